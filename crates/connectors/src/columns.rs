@@ -4,6 +4,19 @@ use squall::{Column, DataType, Rows, SinkError};
 
 use crate::connector::OptionError;
 
+/// The last column of an input that deletes rows.
+#[cfg(any(feature = "postgres", feature = "redis", feature = "kafka"))]
+pub(crate) const DELETED: &str = "squall.deleted";
+
+/// Returns the columns to write, and the position of [`DELETED`] if the input has it.
+#[cfg(any(feature = "postgres", feature = "redis", feature = "kafka"))]
+pub(crate) fn split_deleted(input: &[Column]) -> (&[Column], Option<usize>) {
+    match input {
+        [written @ .., last] if last.name == DELETED => (written, Some(written.len())),
+        _ => (input, None),
+    }
+}
+
 /// Returns the index of the column that `option` names. It must have one of `types`, unless that list is empty.
 pub(crate) fn find_column(
     option: &str,

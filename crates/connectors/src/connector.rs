@@ -101,6 +101,12 @@ pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + '
         false
     }
 
+    /// Returns `true` if the sink can delete by its [`key`](Self::key). If its input then ends with the bool column
+    /// `squall.deleted`, it does not write that column, and deletes the key of each row in which it is true.
+    fn can_delete(&self) -> bool {
+        false
+    }
+
     /// Returns the way in which the sink commits a checkpoint's rows exactly once, or else the reason why it cannot.
     fn commits(&self) -> Commits {
         Commits::Immediately("the sink has no transactions")

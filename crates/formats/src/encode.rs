@@ -16,6 +16,8 @@ pub struct Encoder {
     delimiter: u8,
     header: bool,
     escape_formulas: bool,
+    /// For `debezium-json`: the encoder of `before` and `after`.
+    changed_rows: Option<Box<Encoder>>,
 }
 
 impl Encoder {
@@ -25,6 +27,14 @@ impl Encoder {
     /// Fails if an option is invalid, or if the format cannot hold the columns.
     pub fn new(options: &EncodeOptions, columns: &[Column]) -> Result<Self, FormatError> {
         let format = options.format.unwrap_or_default();
+        if format == Format::DebeziumJson {
+            // The changes of an updating result end with their kind and the previous row.
+            let width = columns.iter().position(|column| column.name == "squall.op").unwrap_or(columns.len());
+            let mut json = options.clone();
+            json.format = Some(Format::Json);
+            let changed_rows = Some(Box::new(Self::new(&json, &columns[..width])?));
+            return Ok(Self { changed_rows, ..Self::new(&json, columns)? });
+        }
         if format == Format::Avro {
             return Err(FormatError::new("format", "sinks cannot write Avro; use JSON or CSV"));
         }
@@ -48,7 +58,7 @@ impl Encoder {
         };
         let keys = columns.iter().enumerate().map(key).collect();
         let (header, escape_formulas) = (options.header, options.escape_formulas);
-        Ok(Self { format, columns: columns.to_vec(), keys, delimiter, header, escape_formulas })
+        Ok(Self { format, columns: columns.to_vec(), keys, delimiter, header, escape_formulas, changed_rows: None })
     }
 
     /// Returns the format.
@@ -73,6 +83,9 @@ impl Encoder {
     pub fn row(&self, row: &[Value], out: &mut Vec<u8>) -> Result<(), EncodeError> {
         if row.len() != self.columns.len() {
             return Err(EncodeError(format!("expected {} values, found {}", self.columns.len(), row.len())));
+        }
+        if let Some(encoder) = &self.changed_rows {
+            return encoder.change(row, out);
         }
         match (self.format, row) {
             (Format::Csv, _) => self.csv(row, true, out),
@@ -100,13 +113,32 @@ impl Encoder {
         let line_break = match self.format {
             Format::Text => memchr::memchr2(b'\n', b'\r', &out[start..]),
             Format::Bytes => memchr::memchr(b'\n', &out[start..]),
-            Format::Json | Format::Csv | Format::Avro | Format::Parquet => None,
+            Format::Json | Format::DebeziumJson | Format::Csv | Format::Avro | Format::Parquet => None,
         };
         if line_break.is_some() {
             out.truncate(start);
             return Err(EncodeError("the value contains a line break; replace it, or use JSON or CSV".to_owned()));
         }
         out.push(b'\n');
+        Ok(())
+    }
+
+    /// Appends a change whose rows have this encoder's columns. A row without a kind is a creation.
+    fn change(&self, change: &[Value], out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let (row, kind) = change.split_at(self.columns.len());
+        let (before, after, op) = match kind {
+            [_, Value::List(before)] => (Some(&before[..]), Some(row), "u"),
+            [op, _] if op.as_str() == Some("d") => (Some(row), None, "d"),
+            _ => (None, Some(row), "c"),
+        };
+        for (key, row) in [("{\"before\":", before), (",\"after\":", after)] {
+            out.extend_from_slice(key.as_bytes());
+            match row {
+                Some(row) => self.row(row, out)?,
+                None => out.extend_from_slice(b"null"),
+            }
+        }
+        [",\"op\":\"", op, "\"}"].iter().for_each(|text| out.extend_from_slice(text.as_bytes()));
         Ok(())
     }
 

@@ -27,6 +27,9 @@ pub enum Format {
     Avro,
     /// Apache Parquet. Only the file and S3 connectors read and write it.
     Parquet,
+    /// Changes as JSON objects with `before`, `after` and `op`. Only sinks write it.
+    #[serde(rename = "debezium-json")]
+    DebeziumJson,
 }
 
 impl Format {

@@ -29,10 +29,11 @@ fn extraction(query: &Query) -> Option<Extraction> {
     let list = |step: &Step| match step {
         Step::Filter(_) => Some(None),
         Step::Unnest(list) => Some(Some(list.clone())),
-        Step::Lookup(_) | Step::WindowTime { .. } | Step::Windows { .. } => None,
+        _ => None,
     };
     let lists = stage.transform.steps.iter().map(list).collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
-    matches!(stage.operator, Operator::Map).then(|| Extraction { lists, items: stage.transform.items.clone() })
+    (matches!(stage.operator, Operator::Map) && !stage.is_weighted)
+        .then(|| Extraction { lists, items: stage.transform.items.clone() })
 }
 
 /// Continues with the list number `list` of the first query. Errors are ignored, because the query reports them.

@@ -30,11 +30,18 @@ type Columns = BTreeSet<usize>;
 
 /// Returns `true` if every new result of a window reaches the query's output, where it can replace the previous one.
 pub fn can_complete(query: &Query) -> bool {
-    query.stages().iter().all(|stage| match stage.operator {
-        Operator::Combine(..) => true,
-        Operator::Window(_, Window::Fixed(_)) => stage.transform.steps.is_empty(),
-        Operator::Map => stage.transform.steps.iter().all(|step| !matches!(step, Step::Filter(_))),
-        _ => false,
+    // For each stage, whether its rows come from a window.
+    let mut windowed = Vec::new();
+    query.stages().iter().all(|stage| {
+        let reads_window = stage.inputs.iter().any(|input| matches!(input, StageInput::Stage(from) if windowed[*from]));
+        windowed.push(reads_window || matches!(stage.operator, Operator::Window(..)));
+        match stage.operator {
+            _ if stage.is_weighted => false,
+            Operator::Combine(..) => !reads_window,
+            Operator::Window(_, Window::Fixed(_)) => stage.transform.steps.is_empty(),
+            Operator::Map => stage.transform.steps.iter().all(|step| !matches!(step, Step::Filter(_))),
+            _ => false,
+        }
     })
 }
 
@@ -52,6 +59,7 @@ pub fn additive_columns_through(query: &Query, input: &str, columns: &Columns) -
 /// Follows partial values through the stages. They come from `input`, or else from the query's own windows.
 fn trace(query: &Query, input: Option<(&str, &Columns)>) -> Option<Columns> {
     let mut outputs: Vec<Columns> = Vec::new();
+    (!query.output().has_changes).then_some(())?;
     for stage in query.stages() {
         let of = |from: &StageInput| match from {
             StageInput::Stream(name) => input.filter(|(own, _)| own == name).map(|(_, columns)| columns.clone()),
@@ -68,7 +76,7 @@ fn trace(query: &Query, input: Option<(&str, &Columns)>) -> Option<Columns> {
             Operator::Map => project(&stage.transform, &partial)?,
             Operator::Combine(calls, _) => sums(calls, calls.keys + 1, &project(&stage.transform, &partial)?)?,
             Operator::Group(calls) => sums(calls, calls.keys, &partial)?,
-            Operator::Window(..) | Operator::TopN(_) | Operator::Join(_) => return None,
+            _ => return None,
         };
         outputs.push(output);
     }
@@ -90,7 +98,9 @@ fn project(transform: &Transform, partial: &Columns) -> Option<Columns> {
             lookup.conditions.iter().any(reads)
                 || lookup.stream_keys.iter().any(|key| copies(key, partial) != Some(false))
         }
-        Step::WindowTime { .. } | Step::Windows { .. } => false,
+        Step::Compute(item) => copies(item, partial) != Some(false),
+        Step::Repeat(_) => true,
+        Step::WindowTime { .. } | Step::Windows { .. } | Step::Spans { .. } => false,
     };
     let copied = transform.items.iter().map(|item| copies(item, partial)).collect::<Option<Vec<_>>>()?;
     let columns: Columns = (0..copied.len()).filter(|column| copied[*column]).collect();
@@ -104,7 +114,7 @@ fn copies(item: &Item, partial: &Columns) -> Option<bool> {
         Item::Column(column) => Some(partial.contains(column)),
         Item::Constant(_) => Some(false),
         Item::Expr(expr) => is_free(expr).then_some(false),
-        Item::Float(item) | Item::Number(_, item) => copies(item, partial),
+        Item::Float(item) | Item::Number(_, item) | Item::Shifted(item, _) | Item::Json(item) => copies(item, partial),
         Item::Filtered(condition, item) => copies(item, partial).filter(|_| is_free(condition)),
     }
 }

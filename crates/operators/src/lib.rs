@@ -46,6 +46,9 @@
 //!
 //! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`].
 //!
+//! A query whose result [has changes](squall_sql::StreamSchema::has_changes) has the stream [`CHANGES`] instead of a
+//! default stream. Read it with a bolt that sums weights, or prepare it for a sink with [`add_delivery`].
+//!
 //! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
 //! the result with [`add_operator`].
 
@@ -73,7 +76,7 @@ mod topology;
 mod transform;
 mod window;
 
-pub use changes::{CHANGES, WEIGHT};
+pub use changes::{BEFORE, CHANGES, DELETED, Delivery, OP, WEIGHT, add_delivery};
 pub use computed_time::computed_event_time;
 pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};
 pub use dedupe::{DedupeOptions, DedupeTime};

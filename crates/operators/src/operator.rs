@@ -54,8 +54,8 @@ impl<'a> OperatorInput<'a> {
 
     /// Returns the positions of the key columns.
     pub(crate) fn key(&self, names: &[String]) -> Result<Vec<usize>, OperatorError> {
-        if self.schema.update_key.is_some() {
-            let message = "this bolt cannot read the updates of a GROUP BY without a window; add a window";
+        if self.schema.is_updating() {
+            let message = "this bolt cannot read the updates of a query; add a window to that query";
             return Err(OperatorError::new("input", message));
         }
         let (columns, mut key) = (|| self.schema.columns.iter().map(|column| column.name.as_str()), Vec::new());

@@ -21,7 +21,8 @@ pub struct QueryOptions {
     pub tasks: Option<u32>,
     /// The action for a row that causes an error.
     pub on_error: OnError,
-    /// For `GROUP BY` without a window: the time after its last row at which a key is forgotten. Defaults to never.
+    /// The time after its last row at which a key is forgotten by `GROUP BY` without a window, and by joins and `DISTINCT`
+    /// whose results only append. Defaults to never.
     pub ttl: Option<Duration>,
     /// The output of a window that gets more rows after idleness has closed it. It must suit the query and its readers.
     pub corrections: Corrections,

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, TaskId, TopologyBuilder, Value};
+use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
 use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
 use squall_types::topology::{Component, Execution, Kind};
 
 use crate::QueryOptions;
+use crate::changes::{self, CHANGES, Constants, MapChanges, Output, OverBolt, PairBolt, ReduceBolt, TemporalBolt};
 use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
 use crate::join::JoinBolt;
@@ -41,7 +42,8 @@ impl Added {
     }
 }
 
-/// Adds the bolts of a query. The results are the default stream of the component `id`.
+/// Adds the bolts of a query. The results are the default stream of the component `id`, or its stream [`CHANGES`] if
+/// they [have changes](squall_sql::StreamSchema::has_changes).
 ///
 /// Other bolts are named after `id`, as in `id.combine`. Add the query's inputs first, so that the bolts can take
 /// their parallelism and be chained to them. The topology fails to start if `options` lacks a table, or if an input's
@@ -49,14 +51,23 @@ impl Added {
 pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options: QueryOptions) -> Added {
     let names = component_names(id, query.stages());
     for (stage, name) in query.stages().iter().zip(&names) {
+        if let Operator::Values(rows) = &stage.operator {
+            let (fields, rows) = (stage.fields.clone(), rows.clone());
+            builder.source(name, SourceSettings::default(), move || Constants::new(fields.clone(), rows.clone()));
+            continue;
+        }
         let streams = |input: &StageInput| match input {
+            StageInput::Stream(stream) if stage.is_weighted => {
+                options.resolve(stream).into_iter().map(|(component, _)| (component, CHANGES.to_owned())).collect()
+            }
             StageInput::Stream(stream) => options.resolve(stream),
             StageInput::Stage(stage) => vec![(names[*stage].clone(), "default".to_owned())],
         };
         let inputs: Vec<_> = stage.inputs.iter().flat_map(streams).collect();
         let is_sized = stage.keys > 0 || !query.is_stateful();
         let (parallelism, tasks) = size(builder, &inputs, is_sized.then_some(&options));
-        let setup = setup(builder, query, stage, &inputs, &options);
+        let stream = if name == id && query.output().has_changes { CHANGES } else { "default" };
+        let setup = Setup { stream, ..setup(builder, query, stage, &inputs, &options) };
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
@@ -146,11 +157,18 @@ fn setup(
     options: &QueryOptions,
 ) -> Setup {
     let mut error = match stage.inputs.as_slice() {
+        [StageInput::Stream(_)] if stage.is_weighted => {
+            let fields: Vec<_> = changes::with_weight(&stage.transform.input).map(str::to_owned).collect();
+            check_fields(builder, inputs, &fields).err()
+        }
         [StageInput::Stream(_)] => check_fields(builder, inputs, &stage.transform.input).err(),
         _ => None,
     };
-    if options.ttl.is_some() && query.output().update_key.is_none() {
-        error = Some("ttl applies only to GROUP BY without a window; remove it".to_owned());
+    if options.ttl.is_some() && !query.stages().iter().any(Stage::can_expire) {
+        error = Some(
+            "ttl applies only to GROUP BY without a window, and to joins and DISTINCT that append; remove it"
+                .to_owned(),
+        );
     }
     let table = |step: &Step| {
         let Step::Lookup(lookup) = step else { return None };
@@ -158,10 +176,20 @@ fn setup(
         if table.is_none() {
             error = Some(format!("the query joins table {:?}; add it to QueryOptions::tables", lookup.table));
         }
+        if stage.is_weighted && table.is_some_and(|table| table.refresh.is_some()) {
+            error = Some(format!("an updating result cannot be joined with {:?}, which is refreshed", lookup.table));
+        }
         Some(SharedTable::new(table?.clone(), lookup.clone()))
     };
     let tables = stage.transform.steps.iter().map(table).collect();
-    Setup { stage: stage.clone(), on_error: options.on_error, changes: options.changes, tables, error }
+    Setup {
+        stage: stage.clone(),
+        on_error: options.on_error,
+        changes: options.changes,
+        stream: "default",
+        tables,
+        error,
+    }
 }
 
 fn add_bolt<'a>(
@@ -173,13 +201,26 @@ fn add_bolt<'a>(
 ) -> BoltDeclarer<'a> {
     let QueryOptions { ttl, corrections, keep_closed, .. } = *options;
     let (stage, setup) = (setup.stage.clone(), Arc::new(setup));
-    let keys = stage.keys;
+    let (keys, ttl, drops_late_rows) = (stage.keys, ttl.filter(|_| stage.can_expire()), stage.drops_late_rows());
     let transformer = {
         let setup = Arc::clone(&setup);
         move || Transformer::new(Arc::clone(&setup))
     };
     match stage.operator {
-        Operator::Map => builder.bolt(id, move || MapBolt(transformer())),
+        Operator::Map if stage.is_weighted => builder.bolt(id, move || MapChanges(Output::new(transformer()))),
+        Operator::Map | Operator::Values(_) => builder.bolt(id, move || MapBolt(transformer())),
+        Operator::Reduce(it) => {
+            builder.bolt(id, move || ReduceBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
+        }
+        Operator::Pair(it) => {
+            builder.bolt(id, move || PairBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
+        }
+        Operator::Temporal(it) => {
+            builder.bolt(id, move || TemporalBolt::new(Output::new(transformer()), keys, it.clone()))
+        }
+        Operator::Over(it) => {
+            builder.bolt(id, move || OverBolt::new(Output::new(transformer()), keys, it.clone(), drops_late_rows, ttl))
+        }
         Operator::Combine(groups, window) => {
             builder.bolt(id, move || CombineBolt::new(Arc::clone(&setup), groups.clone(), window, corrections))
         }

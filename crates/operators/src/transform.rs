@@ -22,6 +22,8 @@ pub(crate) struct Setup {
     pub on_error: OnError,
     /// Whether a `GROUP BY` without a window also emits its changes.
     pub changes: bool,
+    /// The name of the stream that carries the stage's output.
+    pub stream: &'static str,
     /// For each step, the table that it joins.
     pub tables: Vec<Option<SharedTable>>,
     /// A mistake in the topology, reported when a task starts.
@@ -138,7 +140,7 @@ impl Transformer {
     }
 
     pub fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.setup.stage.fields).rejected(self.setup.on_error);
+        streams.stream(self.setup.stream, &self.setup.stage.fields).rejected(self.setup.on_error);
     }
 
     /// Waits until the tables are loaded.
@@ -265,6 +267,18 @@ impl Expansion<'_> {
                 let time = event_time(&row[*time])?;
                 self.windows(step, time, *window)
             }
+            Some(Step::Spans { time, spans }) => {
+                let mut windows = spans.around(event_time(&row[*time])?).ok_or("the time is out of range")?;
+                windows.try_for_each(|(start, end)| self.extend(step, [start, end, end - 1].map(timestamp)))
+            }
+            Some(Step::Compute(item)) => {
+                let value = item.eval(row)?;
+                self.buffers.row.push(value);
+                self.run(step + 1)?;
+                self.buffers.row.pop();
+                Ok(())
+            }
+            Some(Step::Repeat(column)) => (0..row[*column].as_i64().unwrap_or(0)).try_for_each(|_| self.descend(step)),
             Some(Step::Lookup(lookup)) => match self.tables.get(step) {
                 Some(Some(table)) => self.lookup(step, lookup, table.index()),
                 _ => Err(format!("table {:?} is not loaded", lookup.table)),

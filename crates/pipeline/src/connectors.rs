@@ -35,6 +35,7 @@ pub(crate) trait AnySink: Send + Sync {
     fn check(&self, input: &[Column]) -> Vec<OptionError>;
     fn key(&self) -> &[String];
     fn is_idempotent(&self) -> bool;
+    fn can_delete(&self) -> bool;
     fn commits(&self) -> Commits;
     fn is_single_task(&self) -> bool;
     fn local_path(&self) -> Option<&Path>;
@@ -103,6 +104,10 @@ impl<T: SinkConnector> AnySink for Erased<T> {
 
     fn is_idempotent(&self) -> bool {
         self.0.is_idempotent()
+    }
+
+    fn can_delete(&self) -> bool {
+        self.0.can_delete()
     }
 
     fn commits(&self) -> Commits {

@@ -27,6 +27,11 @@ pub(crate) fn computed<'a>(components: &'a [Component], bolt: &'a Component) -> 
     Some((spout, with_keys(computed_event_time(&queries, column, keys.max_delay.0)?, keys)))
 }
 
+/// Returns `true` if a window uses the time of arrival of a spout that has no event time.
+pub(crate) fn is_timed_by_arrival(components: &[Component], spout: &Component) -> bool {
+    components.iter().any(|it| matches!(&it.kind, Kind::Query { query, .. } if query.is_timed_by_arrival(&spout.id)))
+}
+
 fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
     time.idle_after = keys.idle_after.map_or(time.idle_after, |after| after.0);
     time.max_future = keys.max_future.map_or(time.max_future, |limit| limit.0);
@@ -37,6 +42,11 @@ fn with_keys(mut time: EventTime, keys: &EventTimeKeys) -> EventTime {
 impl Pipeline {
     /// Returns the event time of a spout: its own, or the one that a query computes from its rows.
     pub(crate) fn event_time_of(&self, spout: &Component) -> Option<EventTime> {
+        if let Kind::Source { keys, .. } = &spout.kind
+            && let Some(column) = keys.arrival_column.as_ref().filter(|_| is_timed_by_arrival(&self.components, spout))
+        {
+            return Some(EventTime::new(column, std::time::Duration::ZERO).on_late(OnLate::Forward));
+        }
         let Some(keys) = spout.event_time() else {
             let mut all = self.components.iter().filter_map(|bolt| computed(&self.components, bolt));
             return all.find(|(origin, _)| origin.id == spout.id).map(|(_, time)| time);

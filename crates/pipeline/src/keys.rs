@@ -125,7 +125,7 @@ pub(crate) struct SqlKeys {
     /// One `SELECT` statement. The streams and tables that it names are the bolt's inputs.
     #[expect(dead_code, reason = "the query is read from the document, with its place")]
     pub sql: String,
-    /// For `GROUP BY` without a window: forgets a key that has had no row for this long, such as `"24h"`.
+    /// Forgets a key of `GROUP BY` or `DISTINCT`, or a row of a join, after this long without a row, such as `"24h"`.
     pub ttl: Option<Period>,
     /// Makes a result column the event time. The query may only select, filter and unnest the rows of one spout.
     pub event_time: Option<EventTimeKeys>,
@@ -158,6 +158,16 @@ pub(crate) struct SinkKeys {
     /// Declares that `path` names the same file or folder on every worker.
     #[serde(default)]
     pub shared: bool,
+    /// For an updating result: `upsert` writes each key's new row or its deletion, and `final` writes the rows once, when
+    /// the input ends.
+    pub emit: Option<Emit>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Emit {
+    Upsert,
+    Final,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]

@@ -6,6 +6,7 @@
 
 mod backtest;
 mod build;
+mod changes;
 mod check;
 pub mod codes;
 mod connectors;

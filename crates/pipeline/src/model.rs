@@ -8,6 +8,7 @@ use squall::{Checkpoints, Column};
 use squall_operators::Operator;
 use squall_sql::{Query, StreamSchema};
 
+use crate::changes::Reading;
 use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
 use crate::document::params::Params;
@@ -53,7 +54,7 @@ pub(crate) enum Kind {
     Source { connector: Arc<dyn AnySource>, keys: SpoutKeys },
     Query { query: Box<Query>, tables: Vec<String>, keys: SqlKeys },
     Operator(Box<Operators>),
-    Sink { connector: Arc<dyn AnySink>, shared: bool },
+    Sink { connector: Arc<dyn AnySink>, shared: bool, reading: Option<Reading> },
     View(Box<squall::View>),
 }
 
@@ -61,6 +62,7 @@ pub(crate) enum Kind {
 pub(crate) struct Operators {
     pub live: Operator,
     pub recorded: Operator,
+    pub reading: Option<Reading>,
 }
 
 /// A lookup table.
@@ -120,7 +122,7 @@ impl Component {
     pub fn local_path(&self) -> Option<(&Path, bool)> {
         match &self.kind {
             Kind::Source { connector, keys } => Some((connector.local_path()?, keys.shared)),
-            Kind::Sink { connector, shared } => Some((connector.local_path()?, *shared)),
+            Kind::Sink { connector, shared, .. } => Some((connector.local_path()?, *shared)),
             Kind::Query { .. } | Kind::Operator(_) | Kind::View(_) => None,
         }
     }

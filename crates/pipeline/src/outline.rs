@@ -63,6 +63,12 @@ pub struct ComponentOutline {
     pub event_time: Option<String>,
     /// The key columns, if each row replaces the last one with the same key.
     pub update_key: Option<Vec<String>>,
+    /// Whether later rows can remove earlier ones.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_changes: bool,
+    /// The plan of a query, in [`Pipeline::explain`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<String>,
     /// Whether the output depends on earlier rows.
     pub stateful: bool,
     /// Whether rejected rows are neither skipped on purpose nor delivered to a sink.
@@ -97,6 +103,17 @@ impl Pipeline {
         }
     }
 
+    /// Like [`outline`](Self::outline), with the plan of each query and the state that it keeps.
+    pub fn explain(&self) -> Outline {
+        let mut outline = self.outline();
+        for it in &mut outline.components {
+            if let Some(Kind::Query { query, .. }) = self.component(&it.name).map(|component| &component.kind) {
+                it.plan = Some(query.explain().to_owned());
+            }
+        }
+        outline
+    }
+
     fn outline_of(&self, component: &Component) -> ComponentOutline {
         let schema = self.schema_of(component);
         let name = |index: &usize| schema.columns[*index].name.clone();
@@ -115,7 +132,9 @@ impl Pipeline {
             inputs: component.inputs.iter().chain(tables).cloned().collect(),
             columns: schema.columns.clone(),
             event_time: schema.event_time.as_ref().map(name),
-            update_key: schema.update_key.as_ref().map(|key| key.iter().map(name).collect()),
+            update_key: schema.unique_keys().next().map(|key| key.iter().map(name).collect()),
+            has_changes: schema.has_changes,
+            plan: None,
             stateful: component.is_stateful(),
             loses_rejected: component.common.on_error != ErrorPolicy::Skip && !keeps_rejected,
             loses_late: self.loses_late(component),
@@ -143,6 +162,8 @@ fn table_outline(table: &Table) -> ComponentOutline {
         columns: table.columns.clone(),
         event_time: None,
         update_key: None,
+        has_changes: false,
+        plan: None,
         stateful: false,
         loses_rejected: false,
         loses_late: false,
@@ -181,6 +202,13 @@ impl fmt::Display for Outline {
                     _ => "",
                 };
                 writeln!(f, "  {:width$}  {data_type}{note}", printable(name))?;
+            }
+            if it.has_changes {
+                writeln!(f, "  later rows update and remove earlier ones")?;
+            }
+            if let Some(plan) = &it.plan {
+                writeln!(f, "  plan:")?;
+                plan.lines().try_for_each(|line| writeln!(f, "    {}", printable(line)))?;
             }
             if let Some(behaviour) = it.after_idleness {
                 writeln!(f, "  a window that gets more rows after idleness has closed it {behaviour}")?;

@@ -6,6 +6,7 @@ mod expr;
 mod functions;
 mod parse;
 mod plan;
+mod syntax;
 
 pub use error::{EvalError, SqlError};
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};

@@ -8,7 +8,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
 
-use crate::SqlError;
+use crate::{SqlError, syntax};
 
 const MAX_BYTES: usize = 256 << 10;
 /// The deepest syntax tree. Each operator in a chain such as `a + b + c` is one level.
@@ -38,11 +38,7 @@ fn parse_with<T: Visit>(sql: &str, read: fn(&mut Parser<'static>) -> Result<T, P
     if sql.len() > MAX_BYTES {
         return Err(too_large(format!("the query is longer than {} KiB", MAX_BYTES >> 10), None));
     }
-    let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().map_err(|error| {
-        let end = Location::new(error.location.line, error.location.column + 1);
-        SqlError::new(format!("syntax error: {}", error.message), Span::new(error.location, end))
-    })?;
-    check_tokens(&tokens)?;
+    let tokens = syntax::rewrite(&tokenize(sql)?);
     let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens.clone());
     let tree = read(&mut parser).map_err(|error| syntax_error(error, &tokens))?;
     // The parser stops without an error at `END`, and after one expression.
@@ -54,6 +50,18 @@ fn parse_with<T: Visit>(sql: &str, read: fn(&mut Parser<'static>) -> Result<T, P
         ControlFlow::Break(()) => Err(too_deep()),
         ControlFlow::Continue(()) => Ok(tree),
     }
+}
+
+pub(crate) fn tokenize(sql: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
+    let read = |sql: &str| {
+        Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().map_err(|error| {
+            let end = Location::new(error.location.line, error.location.column + 1);
+            SqlError::new(format!("syntax error: {}", error.message), Span::new(error.location, end))
+        })
+    };
+    let tokens = read(sql)?;
+    check_tokens(&tokens)?;
+    syntax::without_backticks(sql, &tokens).map_or(Ok(tokens), |sql| read(&sql))
 }
 
 fn too_large(message: String, span: Option<Span>) -> SqlError {

@@ -67,7 +67,7 @@ pub enum Command {
     /// Run a pipeline in this process
     Run(pipeline::RunArgs),
     /// Check a pipeline, and show its graph, column types and guarantees
-    Check(pipeline::FileArgs),
+    Check(pipeline::CheckArgs),
     /// Run a pipeline's tests in simulated time
     Test(pipeline::FileArgs),
     /// Run a pipeline's alerts and patterns over recorded data

@@ -79,6 +79,10 @@ impl SinkConnector for PostgresSinkOptions {
         !self.key.is_empty()
     }
 
+    fn can_delete(&self) -> bool {
+        !self.key.is_empty()
+    }
+
     fn commits(&self) -> Commits {
         if self.exactly_once {
             Commits::AfterCheckpoints("rows are committed after each checkpoint")
@@ -206,7 +210,7 @@ impl PostgresSink {
             client.batch_execute(BEGIN).await.map_err(fail)?;
         }
         let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
-        let rows: Vec<_> = values.chunks(writer.input.len()).collect();
+        let rows: Vec<_> = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some())).collect();
         let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
         let written = writer.write(client, &rows, self.suspects, held).await.map_err(fail)?;
         // The write has locked the table, so the columns cannot change between this check and the commit.

@@ -7,6 +7,7 @@ use tokio_postgres::{Client, Error};
 use super::encode::Format;
 use super::names::{quote, quote_all, quote_table};
 use super::write::Writer;
+use crate::columns::{DELETED, split_deleted};
 
 /// Lists a table's columns with their base types. A cast to a domain or to `varchar(n)` truncates text silently, while
 /// assigning a value of the base type checks it. A trigger of type 7 runs before each inserted row, and may fill a column.
@@ -67,7 +68,7 @@ pub(super) fn place_staged(
     let has = |name: &str| columns.iter().any(|column| column.name == name);
     let has_dropped = columns.iter().zip(1..).any(|(column, number)| column.number != number);
     let place = |(column, renamed): (&Column, &Option<&Column>)| match renamed {
-        _ if has(&column.name) => Ok(column.clone()),
+        _ if has(&column.name) || column.name == DELETED => Ok(column.clone()),
         Some(renamed) if !has_dropped => Ok(Column::new(renamed.name.clone(), column.data_type)),
         _ => Err(format!(
             "an earlier version of the topology staged values for the column {}, which the table {1} lacks; run: ALTER \
@@ -83,7 +84,7 @@ pub(super) fn place_staged(
 impl Writer {
     /// Returns the writer of `input` to a table, or else the mismatch and the SQL that fixes it.
     pub(super) fn new(table: &str, columns: &[TableColumn], input: &[Column], key: &[String]) -> Result<Self, String> {
-        let table = quote_table(table);
+        let (table, (input, deleted)) = (quote_table(table), split_deleted(input));
         if columns.is_empty() {
             return Err(format!("the table {table} does not exist; create it with: {}", create(&table, input, key)));
         }
@@ -114,8 +115,9 @@ impl Writer {
         let statement =
             if key.is_empty() { format!("COPY {table} ({names}) FROM STDIN") } else { upsert(&table, &matched, key) };
         let formats = input.iter().zip(&matched).map(|(input, column)| Format::new(input.data_type, &column.sql_type));
-        let key = key.iter().filter_map(|name| input.iter().position(|column| column.name == *name)).collect();
-        Ok(Self { statement, input: input.to_vec(), formats: formats.collect(), key })
+        let key: Vec<_> = key.iter().filter_map(|name| input.iter().position(|column| column.name == *name)).collect();
+        let deletion = deleted.map(|_| delete(&table, key.iter().map(|column| matched[*column])));
+        Ok(Self { statement, deletion, input: input.to_vec(), formats: formats.collect(), key })
     }
 }
 
@@ -150,6 +152,18 @@ fn upsert(table: &str, columns: &[&TableColumn], key: &[String]) -> String {
         list(&|number, _| format!("c{number}")),
         quote_all(key),
     )
+}
+
+/// Returns a statement that takes one `text[]` for each key column.
+fn delete<'a>(table: &str, key: impl Iterator<Item = &'a TableColumn>) -> String {
+    let (mut arrays, mut names, mut conditions) = (Vec::new(), Vec::new(), Vec::new());
+    for (column, number) in key.zip(1..) {
+        arrays.push(format!("${number}::text[]"));
+        names.push(format!("c{number}"));
+        conditions.push(format!("target.{} = batch.c{number}::{}", quote(&column.name), column.sql_type));
+    }
+    let (arrays, names, conditions) = (arrays.join(", "), names.join(", "), conditions.join(" AND "));
+    format!("DELETE FROM {table} AS target USING unnest({arrays}) AS batch({names}) WHERE {conditions}")
 }
 
 fn missing_columns(table: &str, missing: &[&Column], columns: &[TableColumn]) -> String {

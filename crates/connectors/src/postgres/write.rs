@@ -42,6 +42,8 @@ pub(super) enum Written {
 pub(super) struct Writer {
     /// `COPY` without a key; otherwise an upsert that takes one `text[]` per column.
     pub statement: String,
+    /// The statement that deletes keys. If there is one, each row ends with a bool that says whether it is deleted.
+    pub deletion: Option<String>,
     pub input: Vec<Column>,
     /// By input column.
     pub formats: Vec<Format>,
@@ -126,12 +128,21 @@ impl Writer {
         copy.finish().await.map(drop)
     }
 
-    /// Sends one array per column, so the number of parameters does not depend on the number of rows.
+    /// Deletes first, so that a new row can take a value that another unique index has for a deleted one.
     async fn upsert(&self, client: &Client, rows: &[&[Value]]) -> Result<(), Error> {
-        let rows = self.last_by_key(rows);
+        let is_deleted = |row: &&[Value]| row.get(self.input.len()) == Some(&Value::Bool(true));
+        let (deleted, written): (Vec<_>, Vec<_>) = self.last_by_key(rows).into_iter().partition(is_deleted);
+        if let Some(deletion) = self.deletion.as_ref().filter(|_| rows.is_empty() || !deleted.is_empty()) {
+            self.execute(client, deletion, &self.key, &deleted).await?;
+        }
+        self.execute(client, &self.statement, &Vec::from_iter(0..self.input.len()), &written).await
+    }
+
+    /// Sends one array per column, so the number of parameters does not depend on the number of rows.
+    async fn execute(&self, client: &Client, statement: &str, sent: &[usize], rows: &[&[Value]]) -> Result<(), Error> {
         let mut text = Vec::new();
-        let mut spans = Vec::with_capacity(rows.len() * self.formats.len());
-        for (column, format) in self.formats.iter().enumerate() {
+        let mut spans = Vec::with_capacity(rows.len() * sent.len());
+        for (column, format) in sent.iter().map(|column| (*column, &self.formats[*column])) {
             spans.extend(rows.iter().map(|row| &row[column]).map(|value| {
                 let start = text.len();
                 (!value.is_null()).then(|| {
@@ -142,10 +153,9 @@ impl Writer {
         }
         let text = String::from_utf8_lossy(&text);
         let cells: Vec<Option<&str>> = spans.into_iter().map(|span| span.map(|span| &text[span])).collect();
-        let columns: Vec<_> =
-            (0..self.formats.len()).map(|column| &cells[column * rows.len()..][..rows.len()]).collect();
+        let columns: Vec<_> = (0..sent.len()).map(|column| &cells[column * rows.len()..][..rows.len()]).collect();
         let parameters: Vec<_> = columns.iter().map(|it| (it as &(dyn ToSql + Sync), Type::TEXT_ARRAY)).collect();
-        client.execute_typed(&self.statement, &parameters).await.map(drop)
+        client.execute_typed(statement, &parameters).await.map(drop)
     }
 
     /// Keeps the last row of each key, because one statement cannot update a row twice.

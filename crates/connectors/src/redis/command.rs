@@ -6,7 +6,7 @@ use squall_formats::EncodeOptions;
 
 use super::RedisSinkOptions;
 use crate::broker::{Destination, Payload, find_columns};
-use crate::columns::find_column;
+use crate::columns::{find_column, split_deleted};
 use crate::connector::OptionError;
 
 /// The longest `ttl`. Redis refuses a time that overflows its clock.
@@ -35,6 +35,8 @@ pub(super) struct Commands {
     pub has_key_columns: bool,
     target: Target,
     ttl_millis: Option<u64>,
+    /// The column that says whether a row is deleted.
+    deleted: Option<usize>,
 }
 
 /// Memory that is reused for each row.
@@ -116,12 +118,14 @@ impl Commands {
             [name] if !name.is_empty() => name,
             _ => return Err(vec![OptionError::new("stream", "set one of `stream`, `hash` and `sorted_set` to a key")]),
         };
-        let mut errors = conflicts(options);
+        let (mut errors, (input, deleted)) = (conflicts(options), split_deleted(input));
         let key = Destination::new(name, b':', &options.key, input).map_err(|error| errors.push(error));
         let target = target(options, input).map_err(|error| errors.push(error));
         let (ttl_millis, has_key_columns) = (options.ttl.map(|ttl| ttl.as_millis() as u64), !options.key.is_empty());
         match (key, target) {
-            (Ok(key), Ok(target)) if errors.is_empty() => Ok(Self { key, has_key_columns, target, ttl_millis }),
+            (Ok(key), Ok(target)) if errors.is_empty() => {
+                Ok(Self { key, has_key_columns, target, ttl_millis, deleted })
+            }
             _ => Err(errors),
         }
     }
@@ -129,6 +133,8 @@ impl Commands {
     /// Adds the commands of a row to `pipeline`, or adds none and returns the reason to reject the row.
     pub(super) fn add(&self, row: &[Value], buffers: &mut Buffers, pipeline: &mut Pipeline) -> Result<(), String> {
         let Buffers { key, value: buffer } = buffers;
+        let is_deleted = self.deleted.is_some_and(|column| row[column] == Value::Bool(true));
+        let row = &row[..self.deleted.unwrap_or(row.len())];
         self.key.write(row, key, |value, text, is_last| {
             // Otherwise two different rows could have the same key.
             let is_ambiguous = !is_last && matches!(value, Value::Str(_) | Value::Bytes(_)) && text.contains(&b':');
@@ -150,6 +156,7 @@ impl Commands {
                 }
                 pipeline.add_command(add);
             }
+            Target::Hash { .. } if is_deleted => _ = pipeline.add_command(command("DEL")),
             Target::Hash { fields } => {
                 let mut set = command("HSET");
                 let nulls = add_fields(&mut set, fields, row, buffer)?;
@@ -163,6 +170,7 @@ impl Commands {
             Target::SortedSet { member, score } => {
                 let member = member.value(row, buffer)?.ok_or("the member must not be null")?;
                 match row[*score] {
+                    _ if is_deleted => pipeline.add_command(command("ZREM")).arg(member),
                     Value::Null => pipeline.add_command(command("ZREM")).arg(member),
                     Value::Int(score) => pipeline.add_command(command("ZADD")).arg(score).arg(member),
                     Value::Float(score) if !score.is_nan() => {

@@ -88,6 +88,10 @@ impl SinkConnector for RedisSinkOptions {
         self.stream.is_none()
     }
 
+    fn can_delete(&self) -> bool {
+        if self.key.is_empty() { self.sorted_set.is_some() } else { self.hash.is_some() }
+    }
+
     fn commits(&self) -> Commits {
         Commits::Immediately("the sink does not wait for checkpoints")
     }

@@ -340,7 +340,7 @@ impl Decoder {
     #[inline]
     fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
-            Format::Json | Format::Avro => self.json(text, out),
+            Format::Json | Format::DebeziumJson | Format::Avro => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
             Format::Text | Format::Bytes => {
                 emit(&self.plan, &mut self.row, &mut self.order, out, |_, converter| converter.text(text))

@@ -214,6 +214,7 @@ fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<Format
     require(matches!(options.decimal_separator, None | Some('.' | ',')), "decimal_separator", separator);
     let size = "`max_record_size` must be between 1B and 1GiB";
     require((1..=1 << 30).contains(&options.max_record_size.0), "max_record_size", size);
+    require(format != Format::DebeziumJson, "format", "only sinks write debezium-json; read its fields as JSON");
     errors.extend((format == Format::Parquet).then(options::no_parquet));
     if format != Format::Csv && !options.columns.is_empty() {
         errors.push(options::csv_only("columns"));

@@ -39,7 +39,7 @@ pub(super) fn detect(plan: &Plan, name: &str, head: &[u8], end: bool) -> Result<
                 .to_owned());
         }
         Format::Json if !plan.records.is_empty() => Some(Framing::Json),
-        Format::Json => json(&head[start..], end || head.len() >= MAX_HEAD),
+        Format::Json | Format::DebeziumJson => json(&head[start..], end || head.len() >= MAX_HEAD),
         Format::Avro => return Err("the avro format applies only to messages".to_owned()),
         Format::Text | Format::Bytes => Some(Framing::Lines),
     };

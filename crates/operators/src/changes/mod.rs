@@ -1,8 +1,29 @@
-//! Updating results, as streams of rows with weights.
+//! The operators for updating results, which are streams of rows with weights.
+//!
+//! A removal can overtake the row that it removes. Every operator therefore sums weights, and treats a row whose sum is
+//! not positive as absent.
 
+mod batch;
+mod delivery;
+mod exact_sum;
+mod frames;
 mod latest;
+mod output;
+mod over;
+mod pair;
+mod partition;
+mod reduce;
+mod temporal;
+mod values;
 
+pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
 pub(crate) use latest::Latest;
+pub(crate) use output::{MapChanges, Output};
+pub(crate) use over::OverBolt;
+pub(crate) use pair::PairBolt;
+pub(crate) use reduce::ReduceBolt;
+pub(crate) use temporal::TemporalBolt;
+pub(crate) use values::Constants;
 
 /// The stream that carries the changes of an updating result. Its fields are the result's columns and [`WEIGHT`].
 pub const CHANGES: &str = "changes";
@@ -10,7 +31,10 @@ pub const CHANGES: &str = "changes";
 /// The last field of a change: an int that says how many copies of the row are added or, if it is negative, removed.
 ///
 /// Changes from different tasks can arrive in any order, so a reader must sum the weights of equal rows.
-pub const WEIGHT: &str = "squall.weight";
+pub const WEIGHT: &str = squall_sql::stage::WEIGHT;
+
+/// The error of a call before `prepare`.
+const UNPREPARED: &str = "the bolt is not prepared";
 
 /// Returns the fields of a stream of changes.
 pub(crate) fn with_weight(columns: &[String]) -> impl Iterator<Item = &str> {

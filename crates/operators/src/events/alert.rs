@@ -104,6 +104,7 @@ impl AlertOptions {
         let labels = self.labels.iter().map(|(name, value)| (name.as_str().into(), value.as_str().into()));
         Ok(Alert {
             reads_previous: all.any(|expr| reads_earlier_rows(expr, width)),
+            deleted: input.schema.columns.iter().position(|column| column.name == crate::DELETED),
             when,
             clear,
             message,
@@ -140,6 +141,8 @@ struct Alert {
     clear: Option<Expr>,
     message: Vec<(String, Option<Expr>)>,
     reads_previous: bool,
+    /// The column that says that an updating result no longer has the row.
+    deleted: Option<usize>,
     fire_after: i64,
     keep_firing_for: i64,
     no_data: Option<i64>,
@@ -232,6 +235,12 @@ impl Logic for Alert {
     const LISTS_ALERTS: bool = true;
 
     fn row(&self, state: &mut State, row: &[Value], time: i64, step: &mut Step<'_>) -> Result<(), String> {
+        if self.deleted.is_some_and(|column| row[column] == Value::Bool(true)) {
+            resolve(&mut state.firing, CONDITION, time, step);
+            resolve(&mut state.silent, NO_DATA, time, step);
+            *state = State::default();
+            return Ok(());
+        }
         if self.reads_previous {
             step.scratch.clear();
             step.scratch.extend(row.iter().chain(&state.previous).cloned());

@@ -1,5 +1,7 @@
 //! A topology with two mocked streams, `a` and `b`, and a table `sites`.
 
+use std::collections::BTreeMap;
+
 use squall::testing::{CompleteOptions, Completed, Mock, complete_topology};
 use squall::{Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, Timestamp, TopologyBuilder, Value};
 use squall_operators::{OperatorInput, OperatorOptions, QueryOptions, Table, add_operator, add_query};
@@ -102,6 +104,27 @@ pub fn run(sql: &str, a: Mock) -> Completed {
 
 pub fn rows(done: &Completed, component: &str) -> Vec<Vec<Value>> {
     done.rows(component, "default").iter().map(|row| row.values().to_vec()).collect()
+}
+
+/// Returns the rows of a query's result, after all its updates.
+pub fn result(done: &Completed, component: &str, schema: &StreamSchema) -> Vec<Vec<Value>> {
+    if schema.has_changes {
+        return fold(done.rows(component, squall_operators::CHANGES).iter().map(squall::testing::CapturedRow::values));
+    }
+    let Some(key) = &schema.update_key else { return rows(done, component) };
+    let keyed = |row: Vec<Value>| (Vec::from_iter(key.iter().map(|at| row[*at].clone())), row);
+    BTreeMap::from_iter(rows(done, component).into_iter().map(keyed)).into_values().collect()
+}
+
+/// Sums the weights of changes, and returns the rows that remain, in order.
+pub fn fold<'a>(changes: impl IntoIterator<Item = &'a [Value]>) -> Vec<Vec<Value>> {
+    let mut sums = BTreeMap::<_, i64>::new();
+    for (weight, row) in changes.into_iter().filter_map(<[Value]>::split_last) {
+        *sums.entry(row).or_default() += weight.as_i64().expect("a weight");
+    }
+    let copies =
+        |(row, sum): (&[Value], i64)| vec![row.to_vec(); usize::try_from(sum).expect("no row is removed twice")];
+    sums.into_iter().flat_map(copies).collect()
 }
 
 /// Returns the record and the reason of every rejected row.

@@ -128,3 +128,18 @@ fn a_row_may_not_expand_without_bound() {
     assert!(done.rows("q", "default").is_empty());
     assert_reasons(&done, &["more than 100000 rows"]);
 }
+
+#[test]
+fn results_do_not_depend_on_how_values_and_units_are_written() {
+    let rows = || Mock::rows([event("1", 0, 0), event("1.0", 0, 0)]);
+    assert_same_rows(
+        run("SELECT count(*) FROM TUMBLE(a, at, '1s') GROUP BY k::json, window_end", rows()).rows("q", "default"),
+        [(2,)],
+    );
+    let later = run("SELECT at + INTERVAL '30' MINUTES FROM a WHERE k = '1'", rows());
+    assert_same_rows(later.rows("q", "default"), [(second(1_800),)]);
+    let split = Pipeline::new(1, 1)
+        .query("local", "SELECT at AT TIME ZONE 'Asia/Tokyo' AS t FROM a WHERE k = '1'")
+        .query("q", "SELECT t AT TIME ZONE 'Asia/Tokyo' FROM local");
+    assert_same_rows(split.run(rows(), Mock::new()).rows("q", "default"), [(second(0),)]);
+}

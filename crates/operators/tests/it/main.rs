@@ -13,6 +13,7 @@ mod onnx;
 mod oracle;
 mod pattern;
 mod planning;
+mod random;
 mod recovery;
 mod state;
 mod tables;

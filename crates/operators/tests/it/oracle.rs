@@ -1,13 +1,12 @@
 //! Compares streaming queries with batch queries in PostgreSQL, over the same seeded, out-of-order rows.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall::testing::{Completed, Mock};
 use squall::{DataType, Timestamp, Value};
 use squall_test_servers::Postgres;
 
-use crate::common::{Pipeline, rejected, rows, sites};
+use crate::common::{Pipeline, rejected, result, sites};
 
 /// Rows are this many milliseconds out of order at most.
 const DISORDER: i64 = 3_000;
@@ -46,7 +45,7 @@ fn stream(seed: u64) -> (Vec<Vec<Value>>, Mock) {
     (rows, mock)
 }
 
-fn literal(value: &Value) -> String {
+pub fn literal(value: &Value) -> String {
     match value {
         Value::Null => "NULL".into(),
         Value::Int(number) => number.to_string(),
@@ -58,7 +57,7 @@ fn literal(value: &Value) -> String {
     }
 }
 
-fn parse(text: &str, data_type: DataType) -> Value {
+pub fn parse(text: &str, data_type: DataType) -> Value {
     match data_type {
         _ if text.is_empty() => Value::Null,
         DataType::Bool => (text == "t").into(),
@@ -111,6 +110,7 @@ impl Oracle {
     /// Runs queries named `q1`, `q2` and so on, and compares the results of the last one with `batch`.
     fn chain(&self, queries: &[&str], batch: &str) {
         let mut pipeline = Pipeline::new(2, 3);
+        pipeline.options.changes = queries.len() > 1;
         (pipeline.options.parallelism, pipeline.options.tasks) = (Some(3), Some(5));
         let names: Vec<_> = (1..=queries.len()).map(|number| format!("q{number}")).collect();
         pipeline = names.iter().zip(queries).fold(pipeline, |pipeline, (name, sql)| pipeline.query(name, sql));
@@ -118,11 +118,7 @@ impl Oracle {
         let schema = pipeline.catalog.streams[last].clone();
         let done = pipeline.run(self.a.clone(), self.b.clone());
         assert_eq!(rejected(&done), [], "{queries:?}");
-        let mut actual = rows(&done, last);
-        if let Some(key) = &schema.update_key {
-            let keyed = |row: Vec<Value>| (Vec::from_iter(key.iter().map(|at| row[*at].clone())), row);
-            actual = BTreeMap::from_iter(actual.into_iter().map(keyed)).into_values().collect();
-        }
+        let mut actual = result(&done, last, &schema);
         let row =
             |line: &str| line.split('|').zip(&schema.columns).map(|(text, it)| parse(text, it.data_type)).collect();
         let mut expected: Vec<Vec<Value>> = self.postgres.psql(batch).lines().map(row).collect();
@@ -138,7 +134,7 @@ impl Oracle {
             let is_equal = actual.len() == expected.len() && actual.iter().zip(expected).all(is_close);
             assert!(is_equal, "{queries:?}\n  actual {actual:?}\nexpected {expected:?}");
         }
-        assert_streamed(&done, last);
+        assert_streamed(&done, last, if schema.has_changes { squall_operators::CHANGES } else { "default" });
     }
 
     /// Checks a query that PostgreSQL can run as it is.
@@ -148,8 +144,8 @@ impl Oracle {
 }
 
 /// Checks that results were emitted as the watermark advanced, and not all at the end of input.
-fn assert_streamed(done: &Completed, component: &str) {
-    let times = || done.rows(component, "default").iter().map(squall::testing::CapturedRow::at);
+fn assert_streamed(done: &Completed, component: &str, stream: &str) {
+    let times = || done.rows(component, stream).iter().map(squall::testing::CapturedRow::at);
     assert!(times().min() < times().max(), "{component} emitted everything at once");
 }
 
@@ -310,5 +306,58 @@ fn unwindowed_queries_match_postgres() {
             "SELECT window_start, sum(n) FROM TUMBLE(q1, at, INTERVAL '1 second') GROUP BY window_start",
         ],
         "SELECT date_bin('1s', at, 'epoch'), sum(n) FROM (TABLE a UNION ALL TABLE b) AS both_ GROUP BY 1",
+    );
+}
+
+#[test]
+fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
+    let oracle = Oracle::start(5);
+    let batch = "SELECT k, window_start, window_end, count(*) FROM hop('2s', '4s') GROUP BY 1, 2, 3";
+    for sql in [
+        "SELECT `k`, window_start, window_end, count(*) \
+         FROM TABLE(HOP(TABLE a, DESCRIPTOR(at), INTERVAL '2' SECONDS, INTERVAL 4000 MILLISECONDS)) GROUP BY ALL",
+        "SELECT k, HOP_START(at, '2s', '4s'), HOP_END(at, '2s', '4s'), count(*) FROM a GROUP BY HOP(at, '2s', '4s'), k",
+        "SELECT k, w.start, w.end, c FROM (SELECT k, hop('2s', '4s') AS w, count(*) AS c FROM a GROUP BY 1, w)",
+        "SELECT k, window_start, window_end, count(*) FROM (SELECT * EXCLUDE (x) FROM HOP(a, at, '2s', '4s')) GROUP BY ALL",
+    ] {
+        oracle.chain(&[sql], batch);
+    }
+    oracle.chain(
+        &["SELECT window_start, sum(n) FROM TUMBLE(a, at, '4s', INTERVAL '1 second') GROUP BY window_start"],
+        "SELECT date_bin('4s', at, timestamptz 'epoch' + '1s'), sum(n) FROM a GROUP BY 1",
+    );
+    oracle.chain(
+        &["SELECT window_start, window_end, count(*) FROM CUMULATE(a, at, '2s', '8s') GROUP BY window_start, window_end"],
+        "SELECT window_start, e, count(*) FROM hop('8s', '8s'), generate_series(window_start, window_end, '2s') e \
+         WHERE at < e GROUP BY 1, 2",
+    );
+    let counts = "WITH c AS (SELECT k, window_start, window_end, count(*) AS n FROM @ GROUP BY 1, 2, 3)";
+    for rest in [
+        ", p AS (SELECT window_start, max(n) AS n FROM c GROUP BY 1) SELECT c.* FROM c JOIN p USING (window_start, n)",
+        "SELECT b.id, c.n FROM b LEFT JOIN c ON b.k = c.k AND b.at >= c.window_start AND b.at < c.window_end",
+        "SELECT * FROM (SELECT *, rank() OVER (PARTITION BY window_end ORDER BY n DESC) AS r FROM c) t WHERE r < 3",
+        "SELECT k, n, sum(n) OVER (PARTITION BY window_end), lead(n) OVER (PARTITION BY window_end ORDER BY k) FROM c",
+    ] {
+        let sql = format!("{counts} {rest}");
+        oracle.chain(&[&sql.replace('@', "HOP(a, at, '2s', '4s')")], &sql.replace('@', "hop('2s', '4s')"));
+    }
+    oracle.same(
+        "SELECT id, row_number() OVER w, rank() OVER v, dense_rank() OVER v, lag(n, 2, 7) OVER w, sum(x) OVER v, \
+         avg(n) OVER (w ROWS 3 PRECEDING), first_value(n) OVER w, max(n) OVER (v RANGE INTERVAL '2 seconds' PRECEDING) \
+         FROM (SELECT * FROM a WHERE id % 2 = 0) t WINDOW w AS (PARTITION BY k ORDER BY at, id), v AS (PARTITION BY k ORDER BY at)",
+    );
+    oracle.same("SELECT id, count(*) OVER (PARTITION BY n ORDER BY at RANGE INTERVAL '3 seconds' PRECEDING) FROM a");
+    oracle.same("SELECT DISTINCT ON (n) n, id FROM a ORDER BY n, at, id");
+    oracle.same(
+        "SELECT a.id, b.id FROM a RIGHT JOIN b ON a.k = b.k AND a.at BETWEEN b.at AND b.at + INTERVAL '1 second'",
+    );
+    oracle.same("SELECT id, unnest(tags), v.name FROM a JOIN (VALUES (1, 'one'), (2, 'two')) v(n, name) USING (n)");
+    oracle.chain(
+        &["SELECT a.id, v.at FROM a LEFT JOIN b FOR SYSTEM_TIME AS OF a.at AS v ON a.k = v.k"],
+        "SELECT id, (SELECT max(at) FROM b WHERE b.k = a.k AND b.at <= a.at) FROM a",
+    );
+    oracle.chain(
+        &["SELECT k, sum(n) AS s FROM a GROUP BY k HAVING sum(n) % 2 = 0", "SELECT count(*), min(s) FROM q1"],
+        "SELECT count(*), min(s) FROM (SELECT sum(n) AS s FROM a GROUP BY k HAVING sum(n) % 2 = 0) t",
     );
 }

@@ -18,33 +18,19 @@ fn errors(sql: &str) -> Vec<(String, String)> {
 
 /// Each query, the start of its underlined text, and a part of its message. `@` is a tumbling window.
 const REFUSED: &[(&str, &str, &str)] = &[
-    ("SELECT DISTINCT k FROM a", "DISTINCT", "not supported"),
-    ("SELECT DISTINCT ON (k) k FROM a", "DISTINCT", "not supported"),
     ("SELECT k FROM a ORDER BY k", "ORDER BY k", "not supported"),
-    ("SELECT k FROM a LIMIT 5", "LIMIT 5", "not supported"),
     ("SELECT k FROM a OFFSET 5", "OFFSET 5", "not supported"),
-    ("SELECT k FROM a FETCH FIRST ROW ONLY", "FETCH", "not supported"),
     ("SELECT k FROM a FOR UPDATE", "FOR", "not supported"),
     ("SELECT k INTO t FROM a", "INTO", "not supported"),
-    ("SELECT k FROM a WINDOW w AS (ORDER BY k)", "WINDOW", "not supported"),
     ("SELECT k FROM a WHERE true CLUSTER BY k", "CLUSTER", "not supported"),
     ("SELECT k FROM a TABLESAMPLE SYSTEM (10)", "TABLESAMPLE", "not supported"),
-    ("WITH t AS (SELECT 1) SELECT * FROM t", "WITH", "not supported"),
-    ("SELECT * FROM (SELECT k FROM a) t", "SELECT k", "subquery"),
-    ("SELECT k FROM a UNION SELECT k FROM b", "UNION", "UNION is not supported"),
-    ("SELECT k FROM a EXCEPT ALL SELECT k FROM b", "EXCEPT", "not supported"),
-    ("(SELECT k FROM a LIMIT 1) UNION ALL SELECT k FROM b", "LIMIT", "not supported"),
     ("SELECT k FROM a UNION ALL SELECT n FROM b", "n", "text and int"),
     ("SELECT k FROM a UNION ALL SELECT k, n FROM b", "SELECT", "2 column(s)"),
-    ("VALUES (1)", "VALUES", "not supported"),
     ("SELECT k FROM a; SELECT k FROM b", "SELECT k FROM b", "one statement"),
     ("DELETE FROM a", "DELETE", "only SELECT"),
-    ("SELECT 1", "SELECT", "FROM"),
     ("SELECT FROM a", "SELECT", "at least one column"),
     ("SELECT k FROM c", "c", "unknown stream"),
     ("SELECT k FROM sites", "sites", "is a table"),
-    ("SELECT k FROM totals", "totals", "updates"),
-    ("SELECT k, k FROM a", "k", "two columns"),
     (r#"SELECT k AS "a b" FROM a"#, r#""a b""#, "not a valid column name"),
     (r#"SELECT "K" FROM a"#, r#""K""#, "unknown column"),
     ("SELECT z.* FROM a", "z", "no stream or table"),
@@ -54,12 +40,9 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT sum(k) FROM a", "sum", "does not accept text"),
     ("SELECT sum(n ORDER BY k) FROM a", "sum", "ORDER BY"),
     ("SELECT sum(n) WITHIN GROUP (ORDER BY n) FROM a", "sum", "WITHIN GROUP"),
-    ("SELECT sum(n) OVER () FROM a", "sum", "OVER"),
     ("SELECT approx_quantile(x, 2) FROM a", "2", "from 0 to 1"),
     ("SELECT k, n FROM a GROUP BY k", "n", "must be in GROUP BY"),
-    ("SELECT count(*) FROM a GROUP BY k", "k", "must be selected"),
     ("SELECT k FROM a GROUP BY 2", "2", "position"),
-    ("SELECT k FROM a GROUP BY ROLLUP (k)", "k", "ROLLUP"),
     ("SELECT k, count(*) FROM @ GROUP BY k", "TUMBLE", "must group by"),
     ("SELECT count(*) FROM @ WHERE window_end > at GROUP BY window_end", "window_end", "after the rows are grouped"),
     ("SELECT * FROM TUMBLE(a, n, INTERVAL '1 second')", "n", "event time"),
@@ -69,23 +52,30 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT * FROM HOP(a, at, INTERVAL '1 hour', INTERVAL '1 minute')", "'1 hour'", "slide is longer"),
     ("SELECT * FROM HOP(a, at, INTERVAL '1 second', INTERVAL '2 days')", "'1 second'", "172800 panes"),
     ("SELECT * FROM SESSION(a, at, INTERVAL '1 second')", "SESSION", "needs GROUP BY"),
-    ("SELECT k FROM a QUALIFY row_number() OVER (PARTITION BY k) <= 1", "row_number", "include the window"),
-    ("SELECT k FROM @ QUALIFY rank() OVER (PARTITION BY window_end) <= 1", "rank", "row_number()"),
-    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end) > 1", "row_number", "row_number()"),
-    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end) <= n", "n", "constant"),
-    ("SELECT k FROM @ QUALIFY row_number() OVER (PARTITION BY window_end ROWS 1 PRECEDING) = 1", "row_number", "frame"),
-    ("SELECT row_number() OVER (PARTITION BY window_end) FROM @", "row_number", "QUALIFY"),
-    ("SELECT a.k FROM a JOIN b ON a.k = b.k", "JOIN b ON a.k = b.k", "bound"),
-    ("SELECT a.k FROM a JOIN b ON a.at < b.at", "JOIN", "bound"),
     ("SELECT a.k FROM a JOIN b ON a.at < b.at AND a.at > b.at", "JOIN", "empty"),
     ("SELECT k FROM a JOIN b ON a.at = b.at", "k", "ambiguous"),
     ("SELECT a.k FROM a JOIN a ON true", "a", "twice"),
-    ("SELECT a.k FROM a FULL JOIN b ON true", "JOIN b", "kind of join"),
-    ("SELECT a.k FROM a JOIN sites USING (k)", "JOIN sites", "ON condition"),
-    ("SELECT a.k FROM a, b", "b", "cross join"),
-    ("SELECT a.k FROM @ JOIN b ON a.at = b.at", "JOIN b", "window"),
     ("SELECT t FROM a CROSS JOIN UNNEST(k) t", "k", "list"),
     ("SELECT t FROM a CROSS JOIN UNNEST(tags) WITH ORDINALITY t", "WITH", "ORDINALITY"),
+    ("VALUES (1)", "VALUES", "reads no stream"),
+    ("WITH RECURSIVE t AS (SELECT 1) SELECT * FROM t", "WITH", "not supported"),
+    ("SELECT k, k, k AS k_2 FROM a", "k_2", "two columns"),
+    ("SELECT DISTINCT k FROM a ORDER BY n LIMIT 1", "n", "must be selected"),
+    ("SELECT k FROM a LIMIT n", "n", "constant"),
+    ("SELECT * EXCLUDE (z) FROM a", "z", "no column"),
+    ("SELECT k FROM a WHERE rank() OVER () = 1", "rank", "not allowed"),
+    ("SELECT ntile(2) OVER () FROM a", "ntile", "not supported"),
+    ("SELECT sum(n) OVER (ORDER BY k RANGE 1 PRECEDING) FROM a", "sum", "one ORDER BY key"),
+    ("SELECT sum(rank() OVER ()) OVER () FROM a", "sum", "nested"),
+    ("SELECT (SELECT n FROM b) FROM a", "SELECT n", "at most one row"),
+    ("SELECT (SELECT max(n) FROM b WHERE b.x < a.x) FROM a", "SELECT", "in this way"),
+    ("SELECT k FROM a WHERE n IN (SELECT n, x FROM b)", "n", "2 columns"),
+    ("SELECT a.k FROM a RIGHT JOIN sites ON true", "JOIN sites", "kind of join"),
+    ("SELECT a.k FROM a JOIN b", "JOIN b", "ON condition"),
+    ("SELECT a.k FROM a JOIN totals FOR SYSTEM_TIME AS OF a.at t ON a.k = t.k", "JOIN", "versions"),
+    ("SELECT * FROM TUMBLE(a, at, INTERVAL '1 hour', 'Asia/Tokyo')", "'1 hour'", "whole number of days"),
+    ("SELECT * FROM CUMULATE(a, at, '2s', '5s')", "'2s'", "divide"),
+    ("SELECT k FROM TABLE(SESSION(TABLE a, DESCRIPTOR(at), '1s')) GROUP BY k, window_end", "SESSION", "PARTITION BY"),
 ];
 
 #[test]
@@ -103,9 +93,9 @@ fn unsupported_sql_is_refused_with_its_span() {
 #[test]
 fn errors_in_several_clauses_are_reported_together() {
     let sql = "SELECT kk, sum(nn), x FROM TUMBLE(a, id, INTERVAL '1 second') WHERE xx > 0 \
-               GROUP BY kkk, window_start HAVING max(idd) > 1 LIMIT 3";
+               GROUP BY kkk, window_start HAVING max(idd) > 1 OFFSET 3";
     let underlined: Vec<_> = errors(sql).into_iter().map(|(_, text)| text).collect();
-    assert_eq!(underlined, ["kk", "nn", "id", "xx", "kkk", "idd", "LIMIT 3"]);
+    assert_eq!(underlined, ["kk", "nn", "id", "xx", "kkk", "idd", "OFFSET 3"]);
 }
 
 #[test]
@@ -117,12 +107,14 @@ fn damaged_queries_are_planned_or_refused_without_a_panic() {
         "SELECT * FROM a JOIN sites s ON a . k = s . k UNION ALL SELECT b . * , k , k , x FROM b",
         "SELECT a . k , count ( * ) FROM a LEFT JOIN b ON a . n = b . x AND b . at BETWEEN a . at AND a . at + \
          INTERVAL '1s' GROUP BY a . k",
+        "WITH t AS ( SELECT DISTINCT k , n FROM a ) SELECT * EXCLUDE ( n ) , ( SELECT count ( * ) FROM b WHERE b . k = \
+         t . k ) FROM t FULL JOIN b USING ( k , n ) WHERE n NOT IN ( SELECT n FROM a ) ORDER BY 1 LIMIT 3",
     ];
     let (catalog, words) = (catalog(), Vec::from_iter(queries.iter().flat_map(|sql| sql.split(' '))));
     for sql in queries {
         let tokens: Vec<_> = sql.split(' ').collect();
         for position in 0..tokens.len() {
-            for word in words.iter().skip(position % 7).step_by(7).chain(&[""]) {
+            for word in words.iter().skip(position % 19).step_by(19).chain(&[""]) {
                 let sql = [&tokens[..position], &[word], &tokens[position + 1..]].concat().join(" ");
                 assert!(squall_sql::plan(&sql, &catalog).err().is_none_or(|errors| !errors.is_empty()), "{sql}");
             }
@@ -179,4 +171,50 @@ fn the_state_version_changes_exactly_with_the_meaning_of_the_state() {
     for (from, to) in edits {
         assert_ne!(version(original), version(&original.replace(from, to)), "{from} to {to}");
     }
+}
+
+#[test]
+fn plans_keep_the_least_state_and_update_only_if_they_must() {
+    let window = |stream| format!("(SELECT k, window_end AS w FROM TUMBLE({stream}, at, '1s') GROUP BY 1, 2)");
+    let cases = [
+        (
+            "SELECT a.id FROM a, b WHERE a.k = b.k AND b.at BETWEEN a.at AND a.at + '1s'".to_owned(),
+            "interval join",
+            false,
+        ),
+        (format!("SELECT k FROM {} l JOIN {} r USING (k, w)", window("a"), window("b")), "interval join", false),
+        (format!("SELECT w, count(*) FROM {} t GROUP BY w", window("a")), "closes its window", false),
+        ("SELECT a.id FROM a JOIN b USING (k)".to_owned(), "grows with the input", false),
+        ("SELECT a.id FROM a LEFT JOIN b USING (k)".to_owned(), "regular left join", true),
+        ("SELECT id FROM a WHERE k IN (SELECT k FROM b)".to_owned(), "semi-join", false),
+        ("SELECT id FROM a, sites WHERE a.k = sites.k".to_owned(), "table join on [a.k = sites.k]", false),
+        ("SELECT DISTINCT ON (k) id FROM a ORDER BY k, at".to_owned(), "top 1", false),
+        ("SELECT * FROM (SELECT *, rank() OVER (ORDER BY n) AS r FROM a) WHERE r <= 3".to_owned(), "top 3", true),
+        ("SELECT lag(n) OVER (PARTITION BY k ORDER BY at) FROM a".to_owned(), "running results", false),
+        ("SELECT lead(n) OVER (PARTITION BY k ORDER BY at) FROM a".to_owned(), "all rows", true),
+    ];
+    for (sql, line, updates) in cases {
+        let query = plan(&sql);
+        assert!(query.explain().contains(line) && query.output().has_changes == updates, "{sql}\n{}", query.explain());
+    }
+    let shared = plan("WITH t AS (SELECT k, count(*) AS c FROM a GROUP BY k) SELECT * FROM t l JOIN t r USING (k)");
+    assert_eq!(shared.stages().iter().filter(|stage| stage.role == "reduce").count(), 1);
+    assert_eq!(shared.output().unique_keys().next(), Some(&vec![0]));
+}
+
+#[test]
+fn the_state_over_an_updating_result_depends_on_how_its_rows_are_computed() {
+    let version = |inner: &str, outer: &str| {
+        let sql = format!("SELECT sum(c) {outer} FROM (SELECT count(*) AS c FROM a {inner}) t");
+        plan(&sql).stages().last().and_then(Stage::state_version)
+    };
+    assert_eq!(version("GROUP BY k", ""), version("WHERE n > 0 GROUP BY k", "+ 1, 'new' AS added"));
+    assert_ne!(version("GROUP BY k", ""), version("GROUP BY k HAVING count(*) > 1", ""));
+}
+
+#[test]
+fn with_defines_names_and_streams_match_in_any_case() {
+    let sql = "WITH a AS (SELECT * FROM A), t AS (SELECT * FROM a) SELECT `k`, k FROM t";
+    assert_eq!(Vec::from_iter(squall_sql::inputs(sql).expect("it parses").into_iter().map(|it| it.0)), ["A"]);
+    assert_eq!(Vec::from_iter(plan(sql).output().columns.iter().map(|column| column.name.as_str())), ["k", "k_2"]);
 }

@@ -5,10 +5,13 @@ mod pushdown;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{BoltDeclarer, Checkpoints, LATE_SETTING, SourceSettings, TopologyBuilder};
+use squall::{BoltDeclarer, Checkpoints, DEFER_SETTING, LATE_SETTING, SourceSettings, TopologyBuilder};
 use squall_connectors::registry::OptionError;
-use squall_operators::{Added, COMPLETE, Corrections, Pinned, QueryOptions, add_operator, add_query};
+use squall_operators::{
+    Added, CHANGES, COMPLETE, Corrections, Delivery, Pinned, QueryOptions, add_delivery, add_operator, add_query,
+};
 
+use crate::changes::Reading;
 use crate::codes;
 use crate::connectors::{AnySink, AnySource};
 use crate::fixtures::Fixture;
@@ -98,6 +101,10 @@ impl Pipeline {
     }
 }
 
+fn delivery_id(reader: &Component) -> String {
+    format!("{}.changes", reader.id)
+}
+
 struct Builder<'a> {
     pipeline: &'a Pipeline,
     target: Target<'a>,
@@ -115,7 +122,11 @@ impl Builder<'_> {
         let id = &component.id;
         let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
         let added = |added: Added| (added.rejected, added.late);
+        if let Some(reading) = self.pipeline.reading(component) {
+            self.delivery(component, &reading);
+        }
         let (rejected, late) = match &component.kind {
+            Kind::Query { .. } if self.replace_query(component) => (Vec::new(), Vec::new()),
             Kind::Source { connector, keys } => {
                 self.source(component, connector.as_ref(), keys)?;
                 (
@@ -126,6 +137,7 @@ impl Builder<'_> {
             Kind::Query { query, tables, keys } => {
                 let mut options = self.query_options(component);
                 (options.ttl, options.keep_closed) = (keys.ttl.map(|it| it.0), keys.keep_closed.map(|it| it.0));
+                options.changes = self.pipeline.needs_changes(component) || matches!(self.target, Target::Test(_));
                 options.corrections = self.pipeline.corrections(component);
                 if options.corrections == Corrections::Both {
                     self.complete.insert(id.clone(), own(COMPLETE));
@@ -166,7 +178,30 @@ impl Builder<'_> {
 
     /// Returns the runtime's components and streams from which `reader` gets the stream `name`.
     fn input(&self, reader: &Component, name: &str) -> Vec<(String, String)> {
+        if self.pipeline.reading(reader).is_some() {
+            return vec![(delivery_id(reader), "default".to_owned())];
+        }
         self.complete.get(name).filter(|_| self.pipeline.replaces_rows(reader)).unwrap_or(&self.streams[name]).clone()
+    }
+
+    /// Adds the bolt that turns the changes of a component's input into the rows that it reads.
+    fn delivery(&mut self, reader: &Component, Reading { delivery, key }: &Reading) {
+        let (input, id) = (&reader.inputs[0], delivery_id(reader));
+        let (schema, inputs) = (&self.pipeline.streams[input], [(input.clone(), CHANGES.to_owned())]);
+        let is_single = key.as_ref().is_some_and(Vec::is_empty);
+        let producer = self.pipeline.component(input).filter(|_| !is_single);
+        let (parallelism, tasks) = producer.map_or((1, 1), |producer| self.counts(producer));
+        let bolt = add_delivery(&mut self.topology, &id, &inputs, (&schema.columns, key.as_deref()), *delivery);
+        let bolt = bolt.parallelism(parallelism).tasks(tasks);
+        if *delivery == Delivery::Final {
+            bolt.state_version(schema.version(), schema.version());
+        }
+    }
+
+    /// In a test that gives the changes of a query, emits those instead. Returns `false` otherwise.
+    fn replace_query(&mut self, component: &Component) -> bool {
+        let Target::Test(fixture) = self.target else { return false };
+        fixture.add_changes(&mut self.topology, &component.id, self.pipeline.schema_of(component))
     }
 
     /// Returns `true` if no source delivers rows as they happen. Standard input ends, but can be a live pipe.
@@ -246,12 +281,17 @@ impl Builder<'_> {
     fn sink(&mut self, component: &Component, connector: &dyn AnySink) -> Result<(), OptionError> {
         let (parallelism, tasks) = self.counts(component);
         let inputs: Vec<_> = component.inputs.iter().flat_map(|input| self.input(component, input)).collect();
-        let (id, columns) = (&component.id, &self.pipeline.schema_of(component).columns);
+        let (id, reading) = (&component.id, self.pipeline.reading(component));
+        let columns = &Reading::columns(reading.as_ref(), &self.pipeline.schema_of(component).columns);
         let mut sink: BoltDeclarer<'_> = match self.target {
             Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, id),
             _ => connector.add(&mut self.topology, id, component.common.on_error.into(), columns)?,
         };
         sink = sink.parallelism(parallelism).tasks(tasks);
+        if reading.is_some() {
+            // After a rollback, nothing would remove a row that was written before its checkpoint.
+            sink = sink.config(DEFER_SETTING, true);
+        }
         for (from, stream) in &inputs {
             let stream = (from.as_str(), stream.as_str());
             sink = match connector.key() {

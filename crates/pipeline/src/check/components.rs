@@ -5,11 +5,12 @@ use squall_connectors::registry::{OptionError, missing_feature};
 use squall_formats::Fields;
 use squall_operators::OperatorInput;
 use squall_sql::StreamSchema;
-use squall_sql::stage::{Operator, Stage};
+use squall_sql::stage::Stage;
 
 use super::Checker;
 use super::event_time::IMPLICIT_ARRIVAL;
 use super::graph::{Declared, LATE_HELP, Section, report_sql};
+use crate::changes::Reading;
 use crate::connectors::ConnectorType;
 use crate::document::{Item, Node, span_in_string, write};
 use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
@@ -194,20 +195,36 @@ impl Checker<'_> {
         Some((operator.name, self.operator(it, operator)?))
     }
 
-    /// Returns `true` if the columns of all inputs are known, and none of the inputs is a stream of updates.
-    fn can_read_inputs(&mut self, it: &Declared<'_>) -> bool {
-        let mut readable = it.inputs.is_some();
-        for (name, span) in it.inputs() {
-            let stream = self.catalog.streams.get(name);
-            readable &= stream.is_some() || self.catalog.tables.contains_key(name);
-            if stream.is_some_and(|stream| stream.update_key.is_some()) {
-                let message = format!("a bolt cannot read `{name}`, which emits updates by key");
-                let problem = self.reader.problems.at(span, message);
-                problem.help(format!("group `{name}` by a window, or read it with a sink"));
-                readable = false;
-            }
+    /// Returns `true` if the columns of all inputs are known.
+    fn can_read_inputs(&self, it: &Declared<'_>) -> bool {
+        let is_known =
+            |name: &String| self.catalog.streams.contains_key(name) || self.catalog.tables.contains_key(name);
+        it.inputs.is_some() && it.inputs().iter().all(|(name, _)| is_known(name))
+    }
+
+    /// Returns the rows that an operator gets from the stream `name`, and how it gets them if they are changes.
+    fn operator_input(
+        &mut self,
+        it: &Declared<'_>,
+        operator: &OperatorType,
+    ) -> Option<(StreamSchema, Option<Reading>)> {
+        let (name, span) = it.inputs().first()?;
+        let schema = self.catalog.streams.get(name)?;
+        if !schema.is_updating() {
+            return Some((schema.clone(), None));
         }
-        readable
+        if operator.name != "alert" {
+            let problem =
+                self.reader.problems.at(span, format!("this bolt cannot read `{name}`, which updates its rows"));
+            problem.help(format!("group `{name}` by a window, or read it with a query, an alert, a view or a sink"));
+            return None;
+        }
+        let key = it.entry.node.get("key").map_or(&[][..], Node::one_or_many);
+        let key: Vec<_> = key.iter().filter_map(|name| Some(name.as_text()?.to_owned())).collect();
+        let reading = Reading::upserts(schema, &key);
+        let columns = Reading::columns(reading.as_ref().ok(), &schema.columns);
+        let reading = reading.map_err(|error| self.report(&it.entry.node, vec![error])).ok()?;
+        Some((StreamSchema::new(columns), Some(reading)))
     }
 
     fn query(&mut self, it: &Declared<'_>) -> Option<Kind> {
@@ -223,8 +240,7 @@ impl Checker<'_> {
             output.event_time = Some(self.time_column(event_time.get("field")?, &output.columns)?);
         }
         self.catalog.streams.insert(it.id().to_owned(), output);
-        let drops_late = |stage: &Stage| stage.keys > 0 && !matches!(stage.operator, Operator::Group(_));
-        if query.stages().iter().any(drops_late) {
+        if query.stages().iter().any(Stage::drops_late_rows) {
             self.add_late_stream(it);
         } else if node.get("keep_closed").is_some() {
             let problem = self.reader.problems.at(&node.span_of(["keep_closed"]), "`keep_closed` has no effect here");
@@ -232,9 +248,10 @@ impl Checker<'_> {
         }
         let keys = keys?;
         let ttl = keys.ttl.map(|ttl| ttl.0);
-        if ttl.is_some() && query.output().update_key.is_none() {
+        if ttl.is_some() && !query.stages().iter().any(Stage::can_expire) {
             let problem = self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` has no effect on this query");
-            problem.help("remove it; it applies to GROUP BY without a window");
+            problem
+                .help("remove it; it applies to GROUP BY without a window, and to joins and DISTINCT that only append");
         } else if ttl.is_some_and(|ttl| ttl.is_zero()) {
             self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` must be greater than zero");
         }
@@ -260,10 +277,11 @@ impl Checker<'_> {
         let input = self.reader.read_own::<InputKey>(node);
         let others = other_keys(&[schema_of::<CommonKeys>(), schema_of::<InputKey>()]);
         let plan = (operator.read)(&mut self.reader, node, &others);
-        let (name, _) = input.and(it.inputs().first()).filter(|_| self.can_read_inputs(it))?;
-        let (plan, schema, env) = (plan?, self.catalog.streams.get(name)?, &self.catalog.env);
+        input.filter(|_| self.can_read_inputs(it))?;
+        let (schema, reading) = self.operator_input(it, operator)?;
+        let (plan, schema, env) = (plan?, &schema, &self.catalog.env);
         let planned = plan(&OperatorInput::live(schema, env))
-            .and_then(|live| Ok(Operators { live, recorded: plan(&OperatorInput::recorded(schema, env))? }));
+            .and_then(|live| Ok(Operators { live, recorded: plan(&OperatorInput::recorded(schema, env))?, reading }));
         match planned {
             Ok(operators) => {
                 self.catalog.streams.insert(it.id().to_owned(), operators.live.output().clone());
@@ -305,8 +323,11 @@ impl Checker<'_> {
                 problem.help("give each stream its own sink, or combine them with UNION ALL");
             }
         }
-        let connector = connector?;
-        self.report(node, connector.check(&columns));
-        Some((type_name?, Kind::Sink { connector, shared: keys?.shared }))
+        let (connector, emit) = (connector?, keys.as_ref().and_then(|keys| keys.emit));
+        let inputs: Vec<_> = it.inputs().iter().filter_map(|(name, _)| self.catalog.streams.get(name)).collect();
+        let reading = Reading::of_sink(connector.as_ref(), node, emit, &inputs);
+        let reading = reading.map_err(|error| self.report(node, vec![error])).unwrap_or_default();
+        self.report(node, connector.check(&Reading::columns(reading.as_ref(), &columns)));
+        Some((type_name?, Kind::Sink { connector, shared: keys?.shared, reading }))
     }
 }

@@ -1,7 +1,7 @@
 //! Checks the settings for event time and late rows that involve several components.
 
 use crate::document::Node;
-use crate::event_time::{computed, origin};
+use crate::event_time::{computed, is_timed_by_arrival, origin};
 use crate::keys::LatePolicy;
 use crate::model::{Component, Kind};
 use crate::problem::Problems;
@@ -46,7 +46,7 @@ pub(super) fn check(components: &[Component], root: &Node, problems: &mut Proble
                 "compute the time in such a query, and join, combine or aggregate its result in a later bolt"
                     .to_owned(),
             ),
-            Some(spout) if spout.event_time().is_some() => (
+            Some(spout) if spout.event_time().is_some() || is_timed_by_arrival(components, spout) => (
                 format!("the rows of `{}` already have an event time", spout.id),
                 "remove one `event_time`, or read the input with a second spout".to_owned(),
             ),

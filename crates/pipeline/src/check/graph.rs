@@ -90,6 +90,17 @@ impl<'n> Declared<'n> {
     }
 }
 
+/// Spells the names in each query as their sections do. In SQL, an unquoted name matches in any case.
+pub(super) fn match_case(declared: &mut [Declared<'_>]) {
+    let ids: Vec<_> = declared.iter().map(|it| it.id().to_owned()).collect();
+    let queries = declared.iter_mut().filter(|it| it.entry.node.get("sql").is_some());
+    for (name, _) in queries.flat_map(|it| it.inputs.iter_mut().flatten()) {
+        if let Some(id) = ids.iter().find(|id| id.eq_ignore_ascii_case(owner(name))) {
+            *name = format!("{id}{}", name[id.len()..].to_ascii_lowercase());
+        }
+    }
+}
+
 /// Returns the sections, each after those that it reads. Reports unknown inputs and cycles.
 pub(super) fn sort<'d, 'n>(declared: &'d [Declared<'n>], problems: &mut Problems) -> Vec<&'d Declared<'n>> {
     for reader in declared {

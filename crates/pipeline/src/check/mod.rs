@@ -3,6 +3,7 @@
 //! A check continues after an error. A component whose input is invalid is checked as far as possible without the
 //! input's columns, so that one mistake is reported once.
 
+mod changes;
 mod checkpoints;
 mod components;
 mod event_time;
@@ -182,6 +183,7 @@ impl Checker<'_> {
             }
         }
         paths::refuse_overlaps(&components, &tables, root, &mut self.reader.problems);
+        changes::check(&components, &tables, root, &mut self.reader.problems);
         event_time::check(&components, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
     }
@@ -206,6 +208,7 @@ impl Checker<'_> {
                 }
             }
         }
+        graph::match_case(&mut declared);
         declared
     }
 }

@@ -84,7 +84,8 @@ impl Checker<'_> {
 fn definition(keys: &ViewKeys, schema: &StreamSchema) -> View {
     let (x, y) = (keys.x.as_deref().unwrap_or_default(), keys.y.as_ref().map_or(&[][..], |y| y.as_slice()));
     let value = y.first().map_or("", String::as_str);
-    let update_key = || schema.update_key.iter().flatten().map(|index| schema.columns[*index].name.clone()).collect();
+    let update_key =
+        || schema.unique_keys().take(1).flatten().map(|index| schema.columns[*index].name.clone()).collect();
     let mut view = match keys.kind {
         ViewType::Line => View::line(x, y),
         ViewType::Bar => View::bar(x, value),

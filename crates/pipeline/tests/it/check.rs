@@ -66,8 +66,8 @@ format = "jsno"
 fn invalid_graphs_are_refused() {
     assert_only(&with_query("SELECT n FROM r", "[bolt.r]\nsql = 'SELECT n FROM q'"), "cycle: q reads r reads q");
     assert_only(&with_query("SELECT reason FROM out.rejected", ""), "cycle");
-    let updates = "[bolt.r]\nsql = 'SELECT k, count(*) AS n FROM s GROUP BY k'";
-    assert_only(&with_query("SELECT n FROM r", updates), "cannot read `r`, which emits updates");
+    let updates = "[bolt.r]\ntype = 'dedupe'\ninput = 'q'\nkey = ['k']\nwithin = '1s'";
+    assert_only(&with_query("SELECT k, count(*) FROM s GROUP BY k", updates), "cannot read `q`, which updates");
     assert_only(&with_query("SELECT n FROM s", "[bolt.out]\nsql = 'SELECT n FROM s'"), "already used");
     assert_only(&with_query("SELECT n FROM s", "[sink.x]\ntype = 'stdout'\ninput = 'q.late'"), "only a spout");
     assert_only(&with_query("SELECT n FROM s", "[sink.x]\ntype = 'stdout'\ninput = ['q', 's']"), "other columns");

@@ -5,6 +5,7 @@
 
 mod accumulator;
 mod collections;
+mod removal;
 
 use squall_types::{DataType, Value};
 

@@ -19,6 +19,8 @@ pub(super) struct Binder<'a> {
     pub env: &'a Environment,
     /// The input columns read so far.
     pub columns: BTreeSet<usize>,
+    /// Whether the binder is inside the operand of `AT TIME ZONE`. Elsewhere, every timestamp column is an instant.
+    is_zoned: bool,
 }
 
 pub(super) fn unsupported(feature: &str, span: Span) -> SqlError {
@@ -27,7 +29,7 @@ pub(super) fn unsupported(feature: &str, span: Span) -> SqlError {
 
 impl<'a> Binder<'a> {
     pub fn new(scope: &'a mut dyn Scope, env: &'a Environment) -> Self {
-        Self { scope, env, columns: BTreeSet::new() }
+        Self { scope, env, columns: BTreeSet::new(), is_zoned: false }
     }
 
     pub fn bind(&mut self, expr: &Ast) -> Bound {
@@ -38,6 +40,10 @@ impl<'a> Binder<'a> {
             return if local { Ok(Operand { ty: Type::Local, ..operand }) } else { Ok(operand) };
         }
         match expr {
+            Ast::AtTimeZone { .. } if !self.is_zoned => self.bind_zoned(expr),
+            Ast::Function(function) if !self.is_zoned && function.name.to_string().eq_ignore_ascii_case("timezone") => {
+                self.bind_zoned(expr)
+            }
             Ast::Identifier(name) => self.column(std::slice::from_ref(name), span),
             Ast::CompoundIdentifier(name) => self.column(name, span),
             Ast::Value(value) => self.literal(value),
@@ -53,6 +59,14 @@ impl<'a> Binder<'a> {
         }
     }
 
+    /// Like [`bind`](Self::bind), but reads the columns that have no time zone as such.
+    pub fn bind_zoned(&mut self, expr: &Ast) -> Bound {
+        let before = std::mem::replace(&mut self.is_zoned, true);
+        let bound = self.bind(expr);
+        self.is_zoned = before;
+        bound
+    }
+
     pub fn bind_all<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<Vec<Operand>, SqlError> {
         exprs.into_iter().map(|expr| self.bind(expr)).collect()
     }
@@ -64,7 +78,8 @@ impl<'a> Binder<'a> {
 
     fn read(&mut self, (index, data_type): (usize, DataType), span: Span) -> Operand {
         self.columns.insert(index);
-        Operand { node: Node::Column(index), ty: data_type.into(), span }
+        let is_local = self.is_zoned && data_type == DataType::Timestamp && self.scope.is_local(index);
+        Operand { node: Node::Column(index), ty: if is_local { Type::Local } else { data_type.into() }, span }
     }
 
     fn unary(&mut self, op: &UnaryOperator, expr: &Ast, span: Span) -> Bound {

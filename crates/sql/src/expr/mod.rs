@@ -6,11 +6,13 @@ pub(crate) mod cast;
 mod literal;
 pub(crate) mod logic;
 pub(crate) mod node;
+mod tree;
 pub(crate) mod types;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sqlparser::ast::{self, Ident};
@@ -36,6 +38,12 @@ pub trait Scope {
     fn intercept(&mut self, _expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
         Ok(None)
     }
+
+    /// Returns `true` if a timestamp column holds a date and time without a zone. `AT TIME ZONE` converts such a value
+    /// in the other direction.
+    fn is_local(&self, _column: usize) -> bool {
+        false
+    }
 }
 
 /// The parameters and user-defined functions that expressions can use.
@@ -53,12 +61,14 @@ pub struct Expr {
     node: Node,
     data_type: DataType,
     columns: BTreeSet<usize>,
+    /// `None` for a column that has no name in the query.
+    tree: Option<Arc<tree::Tree>>,
 }
 
 impl Expr {
     /// Creates an expression that reads one column.
     pub fn column(index: usize, data_type: DataType) -> Self {
-        Self { node: Node::Column(index), data_type, columns: BTreeSet::from([index]) }
+        Self { node: Node::Column(index), data_type, columns: BTreeSet::from([index]), tree: None }
     }
 
     /// Returns the type of the result.
@@ -122,13 +132,7 @@ impl fmt::Debug for Expr {
 /// # Errors
 /// Fails on an unknown name, a type error, an invalid literal or unsupported syntax.
 pub fn bind(expr: &ast::Expr, scope: &mut dyn Scope, env: &Environment) -> Result<Expr, SqlError> {
-    let mut binder = Binder::new(scope, env);
-    let operand = binder.bind(expr)?;
-    let data_type = operand.ty.data_type().ok_or_else(|| {
-        SqlError::new("an interval cannot be stored in a column", operand.span)
-            .help("convert it to seconds with extract(epoch FROM ...)")
-    })?;
-    Ok(Expr { node: operand.node, data_type, columns: binder.columns })
+    tree::compile(expr, scope, env, None)
 }
 
 /// Like [`bind`], but converts the result to `data_type` if SQL allows that without a cast.
@@ -141,9 +145,7 @@ pub fn bind_as(
     env: &Environment,
     data_type: DataType,
 ) -> Result<Expr, SqlError> {
-    let mut binder = Binder::new(scope, env);
-    let operand = binder.bind(expr)?.coerce(data_type.into())?;
-    Ok(Expr { node: operand.node, data_type, columns: binder.columns })
+    tree::compile(expr, scope, env, Some(data_type))
 }
 
 /// Evaluates a constant interval, such as `INTERVAL '5 minutes'`, `'5m'` or `$size`. The result may be zero.
@@ -156,6 +158,16 @@ pub fn interval(expr: &ast::Expr, env: &Environment) -> Result<Duration, SqlErro
         Value::Int(micros) if micros >= 0 => Ok(Duration::from_micros(micros.unsigned_abs())),
         _ => Err(SqlError::new("the interval must not be negative or NULL", operand.span)),
     }
+}
+
+/// Evaluates a constant interval that may be negative or have months, as months and microseconds.
+pub(crate) fn signed_interval(expr: &ast::Expr, env: &Environment) -> Result<(i64, i64), SqlError> {
+    let operand = Binder::new(&mut NoColumns, env).bind(expr)?.coerce(Type::Calendar)?;
+    let value = operand.node.eval(&[]).map_err(|error| error.at(operand.span))?;
+    let interval = crate::functions::interval::Interval::from_value(&value);
+    interval
+        .map(|it| (it.months, it.micros))
+        .ok_or_else(|| SqlError::new("the interval must not be NULL", operand.span))
 }
 
 struct NoColumns;

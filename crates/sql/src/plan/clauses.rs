@@ -2,16 +2,19 @@
 //!
 //! The parser's structs are destructured without `..`, so a clause added by a new version cannot be ignored.
 
-use sqlparser::ast::{self, Spanned};
+use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::{Location, Span};
 
+use super::over::constant;
 use super::planner::{Planner, error};
+use super::stage::{Limit, MAX_FAN_OUT, Ranking};
 use crate::SqlError;
 
 /// The supported clauses of a `SELECT`.
 pub(super) struct Select<'a> {
     /// The span of the keyword.
     pub span: Span,
+    pub distinct: Option<&'a ast::Distinct>,
     pub projection: &'a [ast::SelectItem],
     pub from: &'a [ast::TableWithJoins],
     pub filter: Option<&'a ast::Expr>,
@@ -28,9 +31,17 @@ pub(super) struct Call<'a> {
     pub over: Option<&'a ast::WindowType>,
 }
 
-const TOP_N: &str = "for the first rows of each window, use \
-                     QUALIFY row_number() OVER (PARTITION BY window_start ORDER BY ...) <= N";
-pub(super) const OWN_BOLT: &str = "put the inner query in its own bolt, and select from that bolt";
+/// The `ORDER BY` and `LIMIT` of a query.
+#[derive(Default)]
+pub(super) struct Tail<'a> {
+    pub order: &'a [ast::OrderByExpr],
+    pub limit: Option<Limit>,
+}
+
+pub(super) fn idents(name: &ast::ObjectName) -> Vec<Ident> {
+    let ident = |part: &ast::ObjectNamePart| part.as_ident().cloned().unwrap_or_else(|| Ident::new(part.to_string()));
+    name.0.iter().map(ident).collect()
+}
 
 pub(super) fn parse_query(sql: &str) -> Result<ast::Query, SqlError> {
     let start = Span::new(Location::new(1, 1), Location::new(1, 2));
@@ -102,10 +113,10 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the branches of a query, with `None` for those that are refused.
-    pub(super) fn selects<'q>(&mut self, query: &'q ast::Query) -> Vec<Option<Select<'q>>> {
+    /// Returns the clauses after a query's body.
+    pub(super) fn tail<'q>(&mut self, query: &'q ast::Query) -> Tail<'q> {
         let ast::Query {
-            with,
+            with: _,
             body,
             order_by,
             limit_clause,
@@ -116,17 +127,13 @@ impl Planner<'_> {
             format_clause,
             pipe_operators,
         } = query;
-        if let Some(order_by) = order_by {
-            self.report(unsupported("ORDER BY", self.with_keyword("ORDER", order_by.span())).help(TOP_N));
-        }
-        if let Some(limit) = limit_clause {
-            let word =
-                if matches!(limit, ast::LimitClause::LimitOffset { limit: None, .. }) { "OFFSET" } else { "LIMIT" };
-            self.report(unsupported(word, self.with_keyword(word, limit.span())).help(TOP_N));
-        }
-        if let Some(fetch) = fetch {
-            self.report(unsupported("FETCH", self.with_keyword("FETCH", fetch.span())).help(TOP_N));
-        }
+        let order = match order_by {
+            Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), interpolate: None }) => keys.as_slice(),
+            Some(other) => {
+                self.fail(unsupported("this form of ORDER BY", self.with_keyword("ORDER", other.span()))).unwrap_or(&[])
+            }
+            None => &[],
+        };
         let others = [
             (!locks.is_empty(), "FOR UPDATE or FOR SHARE"),
             (for_clause.is_some(), "FOR"),
@@ -135,39 +142,47 @@ impl Planner<'_> {
             (!pipe_operators.is_empty(), "a pipe operator"),
         ];
         self.refuse_present(body.span(), &others);
-        match with {
-            // The body refers to names that only WITH defines, so checking it would add misleading errors.
-            Some(with) => vec![self.fail(unsupported("WITH", with.with_token.0.span).help(OWN_BOLT))],
-            None => self.branches(body),
+        let limit = self.limit(limit_clause.as_ref(), fetch.as_ref());
+        let is_used = limit_clause.is_some()
+            || fetch.is_some()
+            || matches!(&**body, ast::SetExpr::Select(select) if matches!(select.distinct, Some(ast::Distinct::On(_))));
+        if let Some(order_by) = order_by.as_ref().filter(|_| !is_used && self.nesting == 0) {
+            let refused = unsupported("ORDER BY without LIMIT", self.with_keyword("ORDER", order_by.span()));
+            self.report(
+                refused.help("a stream has no last row to wait for; add LIMIT, or sort where the results are read"),
+            );
         }
+        Tail { order, limit }
     }
 
-    fn branches<'q>(&mut self, body: &'q ast::SetExpr) -> Vec<Option<Select<'q>>> {
-        let word = match body {
-            ast::SetExpr::Select(select) => return vec![Some(self.clauses(select))],
-            ast::SetExpr::Query(query) => return self.selects(query),
-            ast::SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                if (op, set_quantifier) != (&ast::SetOperator::Union, &ast::SetQuantifier::All) {
-                    let end = left.span().end;
-                    let span = self.next_keyword(&op.to_string(), Span::new(end, end));
-                    let clause = format!("{op} {set_quantifier}");
-                    self.report(unsupported(clause.trim_end(), span).help("streams can be combined with UNION ALL"));
-                }
-                let mut branches = self.branches(left);
-                branches.extend(self.branches(right));
-                return branches;
+    fn limit(&mut self, clause: Option<&ast::LimitClause>, fetch: Option<&ast::Fetch>) -> Option<Limit> {
+        let (limit, offset) = match clause {
+            Some(ast::LimitClause::LimitOffset { limit, offset, limit_by }) if limit_by.is_empty() => {
+                (limit.as_ref(), offset.as_ref().map(|offset| &offset.value))
             }
-            ast::SetExpr::Values(_) => "VALUES",
-            ast::SetExpr::Insert(_) => "INSERT",
-            ast::SetExpr::Update(_) => "UPDATE",
-            ast::SetExpr::Delete(_) => "DELETE",
-            ast::SetExpr::Merge(_) => "MERGE",
-            ast::SetExpr::Table(_) => "TABLE",
+            Some(other) => {
+                return self.fail(unsupported("this form of LIMIT", self.with_keyword("LIMIT", other.span())));
+            }
+            None => (None, None),
         };
-        vec![self.fail(unsupported(word, self.with_keyword(word, body.span())).help("write a SELECT statement"))]
+        let (env, one) = (&self.catalog.env, ast::Expr::value(ast::Value::Number("1".to_owned(), false)));
+        let Some(count) = limit.or(fetch.map(|fetch| fetch.quantity.as_ref().unwrap_or(&one))) else {
+            return self.fail(unsupported("OFFSET without LIMIT", self.with_keyword("OFFSET", offset?.span())));
+        };
+        let skipped = self.check(offset.map_or(Ok(0), |offset| constant(offset, MAX_FAN_OUT, env)))?;
+        let (rows, has_ties) = (self.check(constant(count, MAX_FAN_OUT, env))?, fetch.is_some_and(|it| it.with_ties));
+        if rows == 0 || (has_ties && skipped > 0) || fetch.is_some_and(|fetch| fetch.percent) {
+            return self
+                .fail(unsupported("a limit of zero, in percent, or with both ties and an offset", count.span()));
+        }
+        Some(Limit {
+            ranking: if has_ties { Ranking::Rank } else { Ranking::Row },
+            first: skipped + 1,
+            last: skipped + rows,
+        })
     }
 
-    fn clauses<'q>(&mut self, select: &'q ast::Select) -> Select<'q> {
+    pub(super) fn clauses<'q>(&mut self, select: &'q ast::Select) -> Select<'q> {
         let ast::Select {
             select_token,
             optimizer_hints,
@@ -188,17 +203,13 @@ impl Planner<'_> {
             distribute_by,
             sort_by,
             having,
-            named_window,
+            named_window: _,
             qualify,
             window_before_qualify: _,
             value_table_mode,
             flavor,
         } = select;
         let span = select_token.0.span;
-        if matches!(distinct, Some(ast::Distinct::Distinct | ast::Distinct::On(_))) {
-            let help = "use a dedupe bolt, or GROUP BY with a window";
-            self.report(unsupported("SELECT DISTINCT", self.next_keyword("DISTINCT", span)).help(help));
-        }
         let (keys, modifiers) = match group_by {
             ast::GroupByExpr::All(modifiers) => (None, modifiers),
             ast::GroupByExpr::Expressions(keys, modifiers) => (Some(keys.as_slice()), modifiers),
@@ -212,17 +223,16 @@ impl Planner<'_> {
             (!lateral_views.is_empty(), "LATERAL VIEW"),
             (prewhere.is_some(), "PREWHERE"),
             (!connect_by.is_empty(), "CONNECT BY"),
-            (keys.is_none(), "GROUP BY ALL"),
             (!modifiers.is_empty(), "GROUP BY with a modifier"),
             (!cluster_by.is_empty(), "CLUSTER BY"),
             (!distribute_by.is_empty(), "DISTRIBUTE BY"),
             (!sort_by.is_empty(), "SORT BY"),
-            (!named_window.is_empty(), "WINDOW"),
             (value_table_mode.is_some(), "SELECT AS"),
             (*flavor != ast::SelectFlavor::Standard, "FROM before SELECT"),
         ];
         self.refuse_present(span, &others);
         let (filter, having, qualify) = (selection.as_ref(), having.as_ref(), qualify.as_ref());
-        Select { span, projection, from, filter, group_by: keys.unwrap_or_default(), having, qualify }
+        let distinct = distinct.as_ref().filter(|distinct| **distinct != ast::Distinct::All);
+        Select { span, distinct, projection, from, filter, group_by: keys.unwrap_or_default(), having, qualify }
     }
 }

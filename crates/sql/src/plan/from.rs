@@ -1,118 +1,203 @@
-//! Plans a `FROM` clause: the first stream, its window, and `UNNEST`.
+//! Binds the items of a `FROM` clause: streams, tables, subqueries and `UNNEST`.
 
-use std::ops::ControlFlow;
-
-use sqlparser::ast::{self, Ident, Spanned};
+use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
-use squall_types::{Column, DataType, nearest};
+use squall_types::{Column, DataType, Value, nearest};
 
-use super::clauses::{OWN_BOLT, Select, positional, unsupported};
-use super::planner::{Flow, Planner, error};
-use super::relation::{Field, Relation, Time, Visibility, WINDOW_COLUMNS, as_name, defined_name, span_of};
-use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
-use super::{StageInput, Step};
-use crate::{Scope, SqlError};
+use super::clauses::{Select, idents, positional, unsupported};
+use super::context::is_subquery;
+use super::desugar::UNNESTED;
+use super::names::{Name, argument, signature};
+use super::planner::{Branch, Planner, error};
+use super::relation::{Field, Relation, Visibility, as_name, defined_name};
+use super::stage::Step;
+use super::tree::{Kind, Plan};
+use super::walk;
+use super::windowing::Windowing;
+use crate::syntax::AS_OF;
 
-/// The name of a stream or table.
-pub(super) struct Name {
-    pub text: String,
-    pub span: Span,
-}
-
-impl Name {
-    fn new(parts: &[Ident]) -> Self {
-        Self { text: parts.iter().map(|part| part.value.as_str()).collect::<Vec<_>>().join("."), span: span_of(parts) }
-    }
-}
-
-/// A stream or table in `FROM`.
-pub(super) struct Named<'q> {
-    pub name: Name,
-    pub qualifier: String,
-    /// The window function, and its arguments after the stream.
-    pub window: Option<(Name, &'q [ast::FunctionArg])>,
-}
-
-/// The window of an aggregating query.
-#[derive(Clone, Copy)]
-pub(super) struct Windowing {
-    pub window: Window,
-    /// The event time column.
-    pub time: usize,
-    pub span: Span,
-}
-
-/// The rows of a `FROM` clause.
+/// The rows of a `FROM` clause. The relation has one field for each column of the plan.
 pub(super) struct Rows {
-    pub flow: Flow,
+    pub plan: Plan,
     pub relation: Relation,
+    /// The window that `GROUP BY` assigns the rows to.
     pub windowing: Option<Windowing>,
+    /// For each window that the rows already have: the columns that identify it, and all its columns.
+    pub window_columns: Vec<(Vec<usize>, Vec<usize>)>,
+    /// Whether the rows come from a subquery or from a window that is assigned before `GROUP BY`.
+    pub is_nested: bool,
 }
 
-pub(super) fn idents(name: &ast::ObjectName) -> Vec<Ident> {
-    let ident = |part: &ast::ObjectNamePart| part.as_ident().cloned().unwrap_or_else(|| Ident::new(part.to_string()));
-    name.0.iter().map(ident).collect()
-}
+impl Rows {
+    fn new(plan: Plan, qualifier: &str) -> Self {
+        let fields = plan.columns.iter().map(|column| Field::new(qualifier, column.clone())).collect();
+        let relation = Relation { fields, ..Relation::default() };
+        let mut rows =
+            Self { plan: plan.clone(), relation, windowing: None, window_columns: Vec::new(), is_nested: false };
+        rows.set_plan(plan);
+        rows
+    }
 
-/// Returns every stream or table name in a query.
-pub(super) fn mentioned(query: &ast::Query) -> Vec<Name> {
-    struct Names(Vec<Name>);
-    impl ast::Visitor for Names {
-        type Break = ();
-        fn pre_visit_table_factor(&mut self, factor: &ast::TableFactor) -> ControlFlow<()> {
-            match factor {
-                ast::TableFactor::Table { name, args: None, .. } => self.0.push(Name::new(&idents(name))),
-                ast::TableFactor::Table { name, args: Some(args), .. } if signature(&name.to_string()).is_some() => {
-                    self.0.extend(args.args.first().and_then(positional).and_then(as_name).map(Name::new));
-                }
-                _ => {}
-            }
-            ControlFlow::Continue(())
+    /// Returns the results of a subquery. The columns that only its correlation reads have no name.
+    pub fn of_branch(branch: &Branch, qualifier: &str) -> Self {
+        let mut rows = Self { is_nested: true, ..Self::new(branch.plan.clone(), qualifier) };
+        rows.relation.fields[branch.outputs.len()..]
+            .iter_mut()
+            .for_each(|field| field.visibility = Visibility::Shadowed);
+        rows
+    }
+
+    pub fn set_plan(&mut self, plan: Plan) {
+        self.relation.fields.iter_mut().zip(&plan.times).for_each(|(field, time)| field.time = *time);
+        self.plan = plan;
+    }
+
+    /// Adds a step that appends these fields.
+    pub fn extend(&mut self, step: Step, fields: Vec<Field>) {
+        let columns = fields.iter().map(|field| field.column.clone()).collect();
+        self.relation.fields.extend(fields);
+        self.set_plan(Kind::Extend(self.plan.clone(), step, columns).plan());
+    }
+
+    /// Adds `window_time` to the results of a window that do not select it.
+    fn with_window_time(mut self) -> Self {
+        let fields = &self.relation.fields;
+        let window = fields.iter().enumerate().find_map(|(column, field)| Some((column, field.time.window?)));
+        if let Some((column, offset)) = window.filter(|_| fields.iter().all(|field| field.column.name != "window_time"))
+        {
+            let time = Column::new("window_time", DataType::Timestamp);
+            let field = Field { column: time, visibility: Visibility::Implicit, ..fields[column].clone() };
+            self.extend(Step::WindowTime { column, offset }, vec![field]);
         }
+        self
     }
-    let mut names = Names(Vec::new());
-    // `plan` refuses WITH, whose names would look like missing streams.
-    if query.with.is_none() {
-        let _ = ast::Visit::visit(query, &mut names);
-    }
-    names.0
 }
 
-/// Returns the usage of a window function, and the number of intervals that it takes.
-fn signature(function: &str) -> Option<(&'static str, usize)> {
-    match function.to_ascii_uppercase().as_str() {
-        "TUMBLE" => Some(("TUMBLE(stream, time, size)", 1)),
-        "HOP" => Some(("HOP(stream, time, slide, size)", 2)),
-        "SESSION" => Some(("SESSION(stream, time, gap)", 1)),
-        _ => None,
-    }
+/// An item of `FROM`.
+pub(super) struct Factor<'q> {
+    pub rows: Rows,
+    /// The time after `FOR SYSTEM_TIME AS OF`.
+    pub as_of: Option<&'q ast::Expr>,
+}
+
+/// The place of an item in `FROM`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    /// The first item of a query whose `GROUP BY` can assign the rows to windows.
+    Grouped,
+    First,
+    /// The right side of a join, which can be a table.
+    Joined,
 }
 
 impl Planner<'_> {
-    pub(super) fn rows(&mut self, select: &Select<'_>, aggregated: bool) -> Option<Rows> {
-        let Some((ast::TableWithJoins { relation, joins }, rest)) = select.from.split_first() else {
-            return self.fail(error("SELECT needs a FROM clause with a stream", select.span));
+    /// Binds `FROM`. `window` is the window function in `GROUP BY`.
+    pub(super) fn rows(
+        &mut self,
+        select: &Select<'_>,
+        aggregated: bool,
+        window: Option<&ast::Function>,
+    ) -> Option<Rows> {
+        let Some((first, rest)) = select.from.split_first() else {
+            let plan = Kind::Values(vec![Column::new("row", DataType::Bool)], vec![vec![Value::Null]]).plan();
+            return Some(Rows::of_branch(&Branch::new(plan, Vec::new(), select.span), ""));
         };
-        let named = self.named(relation)?;
-        let mut rows = self.stream(&named)?;
-        if let Some((function, arguments)) = &named.window {
-            let windowing = self.windowing(&mut rows.relation, function, arguments)?;
-            self.add_window(&mut rows, &named.qualifier, windowing, aggregated)?;
-        }
-        let windowed = named.window.is_some();
-        rows = joins.iter().try_fold(rows, |rows, join| self.join(rows, join, windowed))?;
+        let joined = select.from.iter().flat_map(|it| &it.joins).map(|join| &join.relation);
+        let keeps_order = joined.chain(rest.iter().map(|it| &it.relation)).all(|factor| self.is_stateless(factor))
+            && select.filter.is_none_or(|filter| walk::find(filter, is_subquery).is_empty());
+        let mut rows = self.joined(first, if aggregated && keeps_order { Place::Grouped } else { Place::First })?;
         for ast::TableWithJoins { relation, joins } in rest {
-            self.unnest(&mut rows, relation)?;
-            rows = joins.iter().try_fold(rows, |rows, join| self.join(rows, join, windowed))?;
+            let cross = ast::JoinOperator::CrossJoin(ast::JoinConstraint::None);
+            let has_outer_side = |join: &ast::Join| {
+                use ast::JoinOperator::{FullOuter, Right, RightOuter};
+                matches!(join.join_operator, Right(_) | RightOuter(_) | FullOuter(_))
+            };
+            if let Some(join) = joins.iter().find(|join| has_outer_side(join)) {
+                let span = self.with_keyword("JOIN", join.relation.span());
+                return self.fail(unsupported("RIGHT JOIN or FULL JOIN after a comma", span).help("add parentheses"));
+            }
+            rows = self.join(rows, relation, &cross)?;
+            rows = self.joins(rows, joins)?;
+        }
+        if let Some(window) = window {
+            self.group_window(
+                &mut rows,
+                window,
+                select.filter.is_none_or(|it| walk::find(it, is_subquery).is_empty()),
+            )?;
         }
         Some(rows)
     }
 
-    /// Reads a reference to a stream or table.
-    pub(super) fn named<'q>(&mut self, factor: &'q ast::TableFactor) -> Option<Named<'q>> {
+    /// Returns `true` if joining this item emits each row at once: it is a table or `UNNEST`.
+    fn is_stateless(&self, factor: &ast::TableFactor) -> bool {
+        let ast::TableFactor::Table { name, args, .. } = factor else {
+            return matches!(factor, ast::TableFactor::UNNEST { .. });
+        };
+        let name = match args.as_ref().and_then(|args| args.args.first()).and_then(positional).and_then(as_name) {
+            Some(parts) => Name::new(parts),
+            None => Name::new(&idents(name)),
+        };
+        name.find_in(&self.catalog.tables).is_some() && self.named_queries.iter().all(|(own, _)| !name.refers_to(own))
+    }
+
+    fn joined(&mut self, from: &ast::TableWithJoins, place: Place) -> Option<Rows> {
+        let Factor { rows, as_of } = self.factor(&from.relation, place)?;
+        if let Some(time) = as_of {
+            return self.fail(error("FOR SYSTEM_TIME applies only to the right side of a join", time.span()));
+        }
+        self.joins(rows, &from.joins)
+    }
+
+    fn joins(&mut self, rows: Rows, joins: &[ast::Join]) -> Option<Rows> {
+        joins.iter().try_fold(rows, |rows, ast::Join { relation, global, join_operator }| {
+            self.refuse_present(relation.span(), &[(*global, "GLOBAL JOIN")]);
+            self.join(rows, relation, join_operator)
+        })
+    }
+
+    pub(super) fn factor<'q>(&mut self, factor: &'q ast::TableFactor, place: Place) -> Option<Factor<'q>> {
+        let (name, alias, args) = match factor {
+            ast::TableFactor::Table { name, alias, args, .. } => (Name::new(&idents(name)), alias, args),
+            ast::TableFactor::Derived { lateral: _, subquery, alias, sample: None } => {
+                let rows = Rows::of_branch(&self.subquery(subquery, None)?, "");
+                return Some(Factor { rows: self.aliased(rows, alias.as_ref())?.with_window_time(), as_of: None });
+            }
+            ast::TableFactor::NestedJoin { table_with_joins, alias } => {
+                let rows = Rows { is_nested: true, ..self.joined(table_with_joins, Place::First)? };
+                return Some(Factor { rows: self.aliased(rows, alias.as_ref())?, as_of: None });
+            }
+            _ => {
+                let unknown = error("expected a stream, a table, a subquery or a window", factor.span());
+                return self.fail(unknown.help("to expand a list, write FROM stream CROSS JOIN UNNEST(list) AS t(x)"));
+            }
+        };
+        self.refuse_table_options(factor);
+        let Some(ast::TableFunctionArgs { args, settings: _ }) = args else {
+            let rows = self.named(&name, place)?;
+            return Some(Factor { rows: self.aliased(rows, alias.as_ref())?.with_window_time(), as_of: None });
+        };
+        let is_versioned = name.text == AS_OF;
+        let Some(usage) = signature(&name.text).map(|it| it.0).or(is_versioned.then_some("a stream or table")) else {
+            let unknown = error(format!("unknown window function {:?}", name.text), name.span);
+            return self.fail(unknown.help("use TUMBLE, HOP, CUMULATE or SESSION"));
+        };
+        let rows = match args.first().and_then(argument).map(|(_, value)| (value, as_name(value))) {
+            Some((_, Some(parts))) => self.named(&Name::new(parts), if is_versioned { place } else { Place::First })?,
+            Some((ast::Expr::Subquery(query), _)) => Rows::of_branch(&self.subquery(query, None)?, ""),
+            _ => return self.fail(error(format!("expected {usage}"), name.span)),
+        };
+        let mut rows = self.aliased(rows, alias.as_ref())?.with_window_time();
+        if !is_versioned {
+            self.table_window(&mut rows, &name, &args[1..], place == Place::Grouped)?;
+        }
+        Some(Factor { rows, as_of: args.get(1).and_then(positional).filter(|_| is_versioned) })
+    }
+
+    fn refuse_table_options(&mut self, factor: &ast::TableFactor) {
         let ast::TableFactor::Table {
-            name,
-            alias,
+            name: _,
+            alias: _,
             args,
             with_hints,
             version,
@@ -124,11 +209,7 @@ impl Planner<'_> {
             inheritance,
         } = factor
         else {
-            return self.fail(match factor {
-                ast::TableFactor::Derived { .. } => unsupported("a subquery", factor.span()).help(OWN_BOLT),
-                _ => error("expected a stream, a table, TUMBLE, HOP or SESSION", factor.span())
-                    .help("to expand a list, write FROM stream CROSS JOIN UNNEST(list) AS t(x)"),
-            });
+            return;
         };
         let others = [
             (!with_hints.is_empty(), "WITH after a stream"),
@@ -140,189 +221,106 @@ impl Planner<'_> {
             (!index_directives.is_empty(), "an index hint"),
             (inheritance.is_some(), "table inheritance"),
             (args.as_ref().is_some_and(|args| args.settings.is_some()), "SETTINGS"),
-            (alias.as_ref().is_some_and(|alias| !alias.columns.is_empty()), "a column list after a stream"),
         ];
         self.refuse_present(factor.span(), &others);
-        let (mut name, mut window) = (Name::new(&idents(name)), None);
-        if let Some(ast::TableFunctionArgs { args, settings: _ }) = args {
-            let Some((usage, intervals)) = signature(&name.text) else {
-                let unknown = error(format!("unknown window function {:?}", name.text), name.span);
-                return self.fail(unknown.help("use TUMBLE, HOP or SESSION"));
-            };
-            let stream = args.first().and_then(positional).and_then(as_name);
-            let Some(stream) = stream.filter(|_| args.len() == intervals + 2) else {
-                return self.fail(error(format!("expected {usage}"), name.span));
-            };
-            window = Some((std::mem::replace(&mut name, Name::new(stream)), &args[1..]));
-        }
-        let qualifier = alias.as_ref().map_or_else(|| name.text.clone(), |alias| self.alias(alias).0);
-        Some(Named { name, qualifier, window })
     }
 
-    /// Returns the name that an alias defines, and its column names.
-    fn alias(&mut self, alias: &ast::TableAlias) -> (String, Vec<String>) {
+    /// Returns the name that an alias defines, and its column names. There can be at most `width` of those.
+    pub(super) fn alias(&mut self, alias: &ast::TableAlias, width: usize) -> Option<(String, Vec<String>)> {
         let ast::TableAlias { explicit: _, name, columns, at } = alias;
         let typed = columns.iter().any(|ast::TableAliasColumnDef { name: _, data_type }| data_type.is_some());
         self.refuse_present(alias.span(), &[(at.is_some(), "AT"), (typed, "a type in an alias")]);
-        (defined_name(name), columns.iter().map(|column| defined_name(&column.name)).collect())
-    }
-
-    /// Starts a stage that reads a stream.
-    pub(super) fn stream(&mut self, named: &Named<'_>) -> Option<Rows> {
-        let (Name { text: name, span }, catalog) = (&named.name, self.catalog);
-        let Some(schema) = catalog.streams.get(name) else {
-            let known = || catalog.streams.keys().chain(catalog.tables.keys()).map(String::as_str);
-            let unknown = error(format!("unknown stream {name:?}"), *span);
-            return self.fail(match nearest(name, known()) {
-                Some(meant) if meant == name => error(format!("{name:?} is a table, not a stream"), *span)
-                    .help(format!("start with a stream, and add JOIN {name} ON ...")),
-                Some(meant) => unknown.help(format!("did you mean {meant:?}?")),
-                None => unknown.help(format!("the streams and tables are {}", Vec::from_iter(known()).join(", "))),
-            });
-        };
-        if schema.update_key.is_some() {
-            let message = format!("{name:?} emits updates by key, which a query cannot read");
-            self.report(error(message, *span).help("add a window to its GROUP BY, or send it to a sink"));
+        if columns.len() > width {
+            return self.fail(error(
+                format!("the alias names {} columns, but there are {width}", columns.len()),
+                alias.span(),
+            ));
         }
-        self.streams.entry(name.clone()).or_default();
-        let field = |(index, column): (usize, &Column)| {
-            let window = schema.window.iter().find(|(own, _)| *own == index).map(|(_, offset)| *offset);
-            let time = Time { event: schema.event_time == Some(index), window };
-            let is_implicit = schema.arrival_time == Some(index) && column.name.starts_with("squall.");
-            let visibility = if is_implicit { Visibility::Implicit } else { Visibility::Listed };
-            Field {
-                time,
-                visibility,
-                origin: Some((name.clone(), index)),
-                ..Field::new(&named.qualifier, column.clone())
-            }
-        };
-        let mut relation =
-            Relation { fields: schema.columns.iter().enumerate().map(field).collect(), ..Relation::default() };
-        let mut flow = Flow::stateless("select", vec![StageInput::Stream(name.clone())], relation.names());
-        let has_window_time = schema.columns.iter().any(|column| column.name == "window_time");
-        if let Some(&(column, offset)) = schema.window.first().filter(|_| !has_window_time) {
-            flow.steps.push(Step::WindowTime { column, offset });
-            relation.fields.push(Field {
-                time: Time { event: true, window: Some(0) },
-                visibility: Visibility::Implicit,
-                origin: Some((name.clone(), column)),
-                ..Field::new(&named.qualifier, Column::new("window_time", DataType::Timestamp))
-            });
+        Some((defined_name(name), columns.iter().map(|column| defined_name(&column.name)).collect()))
+    }
+
+    pub(super) fn aliased(&mut self, mut rows: Rows, alias: Option<&ast::TableAlias>) -> Option<Rows> {
+        let Some(alias) = alias else { return Some(rows) };
+        let fields = &mut rows.relation.fields;
+        let is_listed = |field: &Field| field.visibility == Visibility::Listed;
+        let (qualifier, names) = self.alias(alias, fields.iter().filter(|it| is_listed(it)).count())?;
+        fields.iter_mut().filter(|it| is_listed(it)).zip(names).for_each(|(field, name)| field.column.name = name);
+        fields.iter_mut().for_each(|field| field.qualifier.clone_from(&qualifier));
+        Some(rows)
+    }
+
+    /// Resolves a name to a `WITH` query, a table or a stream.
+    fn named(&mut self, name: &Name, place: Place) -> Option<Rows> {
+        let catalog = self.catalog;
+        if let Some((own, branch)) = self.named_queries.iter().rfind(|(own, _)| name.refers_to(own)) {
+            return Some(Rows::of_branch(branch.as_ref()?, own));
         }
-        Some(Rows { flow, relation, windowing: None })
-    }
-
-    /// Returns the length of an interval in microseconds.
-    pub(super) fn interval(&self, expr: &ast::Expr) -> Result<i64, SqlError> {
-        let micros = i64::try_from(crate::interval(expr, &self.catalog.env)?.as_micros()).ok();
-        micros
-            .filter(|micros| *micros <= MAX_INTERVAL)
-            .ok_or_else(|| error("the interval exceeds 100 years", expr.span()))
-    }
-
-    fn windowing(
-        &mut self,
-        relation: &mut Relation,
-        function: &Name,
-        arguments: &[ast::FunctionArg],
-    ) -> Option<Windowing> {
-        let Some(arguments) = arguments.iter().map(positional).collect::<Option<Vec<_>>>() else {
-            return self.fail(error(format!("expected {}", signature(&function.text)?.0), function.span));
+        if let Some((table, columns)) = name.find_in(&catalog.tables).filter(|_| place == Place::Joined) {
+            self.tables.insert(table.clone());
+            return Some(Rows::new(Kind::Table(table.clone(), columns.clone()).plan(), table));
+        }
+        let Some((stream, schema)) = name.find_in(&catalog.streams) else {
+            return self.unknown_stream(&name.text, name.span);
         };
-        // After an error, the rest of the query is still checked against a placeholder.
-        let time = self.check(event_time(relation, arguments[0])).unwrap_or(0);
-        let length = |expr: &&ast::Expr| {
-            let length = match self.interval(expr) {
-                Ok(0) => Err(error("the interval must be greater than zero", expr.span())),
-                other => other,
-            };
-            self.check(length)
-        };
-        let lengths: Vec<_> = arguments[1..].iter().map(length).collect();
-        let window = match *lengths.as_slice() {
-            [gap] if function.text.eq_ignore_ascii_case("session") => Window::Session { gap: gap.unwrap_or(1) },
-            [Some(size)] => Window::Fixed(FixedWindow::new(size, size)),
-            [Some(slide), Some(size)] => {
-                let (window, span) = (FixedWindow::new(size, slide), arguments[1].span().union(&arguments[2].span()));
-                if slide > size {
-                    let help = "the slide comes first: HOP(stream, time, slide, size)";
-                    self.report(error("the slide is longer than the window", span).help(help));
-                } else if size / window.pane > MAX_FAN_OUT as i64 {
-                    let message =
-                        format!("the window has {} panes, but the limit is {MAX_FAN_OUT}", size / window.pane);
-                    self.report(error(message, span).help("use a longer slide that divides the size"));
-                }
-                Window::Fixed(window)
-            }
-            _ => Window::Fixed(FixedWindow::new(1, 1)),
-        };
-        Some(Windowing { window, time, span: function.span })
-    }
-
-    fn add_window(&mut self, rows: &mut Rows, qualifier: &str, windowing: Windowing, aggregated: bool) -> Option<()> {
-        for field in &mut rows.relation.fields {
-            field.time = Time { event: field.time.is_event_time(), window: None };
-            if WINDOW_COLUMNS.contains(&field.column.name.as_str()) {
-                field.visibility = Visibility::Shadowed;
+        self.streams.entry(stream.clone()).or_default();
+        let mut rows = Rows::new(Kind::Scan(stream.clone(), schema.clone()).plan(), stream);
+        for (index, field) in rows.relation.fields.iter_mut().enumerate() {
+            field.origin = Some((stream.clone(), index));
+            if schema.arrival_time == Some(index) && field.column.name.starts_with("squall.") {
+                field.visibility = Visibility::Implicit;
             }
         }
-        if aggregated {
-            rows.relation.window = Some(qualifier.to_owned());
-            rows.windowing = Some(windowing);
-            return Some(());
-        }
-        let Window::Fixed(window) = windowing.window else {
-            let help = "add GROUP BY with the session's key and window_start";
-            return self.fail(error("SESSION needs GROUP BY", windowing.span).help(help));
-        };
-        rows.flow.steps.push(Step::Windows { time: windowing.time, window });
-        for (name, time) in WINDOW_COLUMNS.into_iter().zip(Time::of_window(Some(window.size))) {
-            let visibility = if name == "window_time" { Visibility::Implicit } else { Visibility::Listed };
-            let column = Column::new(name, DataType::Timestamp);
-            rows.relation.fields.push(Field { time, visibility, ..Field::new(qualifier, column) });
-        }
-        Some(())
+        Some(rows)
     }
 
+    fn unknown_stream(&mut self, name: &str, span: Span) -> Option<Rows> {
+        let catalog = self.catalog;
+        let known = || catalog.streams.keys().chain(catalog.tables.keys()).map(String::as_str);
+        let unknown = error(format!("unknown stream {name:?}"), span);
+        self.fail(match nearest(name, known()) {
+            Some(meant) if meant == name => error(format!("{name:?} is a table, not a stream"), span)
+                .help(format!("start with a stream, and add JOIN {name} ON ...")),
+            Some(meant) => unknown.help(format!("did you mean {meant:?}?")),
+            None => unknown.help(format!("the streams and tables are {}", Vec::from_iter(known()).join(", "))),
+        })
+    }
+
+    /// Adds the elements of `UNNEST(list) AS t(x)`.
     pub(super) fn unnest(&mut self, rows: &mut Rows, factor: &ast::TableFactor) -> Option<()> {
         let ast::TableFactor::UNNEST { alias, array_exprs, with_offset, with_offset_alias, with_ordinality } = factor
         else {
-            let message = "a cross join is supported only with UNNEST";
-            return self.fail(error(message, factor.span()).help("use JOIN with an ON condition"));
+            return None;
         };
         let span = self.with_keyword("UNNEST", factor.span());
-        let (qualifier, mut columns) = alias.as_ref().map_or(("unnest".into(), Vec::new()), |alias| self.alias(alias));
+        let (qualifier, mut columns) =
+            alias.as_ref().map_or(Some(("unnest".into(), Vec::new())), |it| self.alias(it, 2))?;
         let offset = *with_offset || with_offset_alias.is_some();
         self.refuse_present(span, &[(offset, "WITH OFFSET"), (*with_ordinality, "WITH ORDINALITY")]);
         let ([list], 0 | 1) = (array_exprs.as_slice(), columns.len()) else {
             return self.fail(error("UNNEST takes one list and produces one column", span));
         };
+        self.add_elements(rows, list, &qualifier, columns.pop().unwrap_or_else(|| qualifier.clone()))
+    }
+
+    /// Adds the elements of an `UNNEST` in the select list.
+    pub(super) fn unnest_selected(&mut self, rows: &mut Rows, list: &ast::Expr, aggregated: bool) -> Option<()> {
+        if aggregated {
+            let refused = unsupported("UNNEST in the select list of a query that aggregates", list.span());
+            return self.fail(refused.help("use CROSS JOIN UNNEST, or a subquery"));
+        }
+        self.add_elements(rows, list, "", UNNESTED.to_owned())?;
+        rows.relation.fields.last_mut()?.visibility = Visibility::Implicit;
+        Some(())
+    }
+
+    fn add_elements(&mut self, rows: &mut Rows, list: &ast::Expr, qualifier: &str, name: String) -> Option<()> {
         let bound = self.check(crate::bind(list, &mut rows.relation, &self.catalog.env))?;
         let element = match bound.data_type() {
             DataType::TextList => DataType::Text,
             DataType::Json => DataType::Json,
             other => return self.fail(error(format!("UNNEST needs a list or a JSON array, not {other}"), list.span())),
         };
-        rows.flow.steps.push(Step::Unnest(bound));
-        let column = Column::new(columns.pop().unwrap_or_else(|| qualifier.clone()), element);
-        rows.relation.fields.push(Field::new(&qualifier, column));
-        Some(())
+        rows.extend(Step::Unnest(bound), vec![Field::new(qualifier, Column::new(name, element))]);
+        self.within_limit(rows.plan.clone(), list.span()).map(drop)
     }
-}
-
-/// Resolves the time argument of a window.
-fn event_time(relation: &mut Relation, argument: &ast::Expr) -> Result<usize, SqlError> {
-    let column = as_name(argument).map(|name| relation.column(name)).transpose()?;
-    if let Some((index, DataType::Timestamp)) = column.filter(|(index, _)| relation.fields[*index].time.is_event_time())
-    {
-        return Ok(index);
-    }
-    let help = match relation.fields.iter().find(|field| field.time.is_event_time()) {
-        Some(field) => format!("its event time is the timestamp column {:?}", field.column.name),
-        None => "the stream has no event time: set event_time on its spout, and select that column, or window_end, \
-                 in every query before this one"
-            .to_owned(),
-    };
-    Err(error("a window must use the stream's event time", argument.span()).help(help))
 }

@@ -1,37 +1,38 @@
-//! Plans `GROUP BY`: the keys, the aggregate calls, and the scope of the grouped row.
+//! Binds `GROUP BY`: the keys, the grouping sets, and the scope of the grouped row.
+
+use std::collections::BTreeSet;
 
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
-use squall_types::{DataType, Value};
+use squall_types::{Column, DataType, Value};
 
-use super::clauses::{self, Select, positional, unparenthesized, unsupported};
-use super::from::Windowing;
-use super::planner::{Flow, Planner, error};
-use super::relation::{Relation, Time, WINDOW_COLUMNS, as_aggregate, as_name, refuse_over, span_of};
-use super::select::{Entry, with_aliases};
-use super::{Aggregation, Item, Operator, StageInput, Window};
-use crate::aggregate::{Aggregate, Function};
+use super::clauses::{self, Select, function_name, positional, unparenthesized};
+use super::entries::{Entry, with_aliases};
+use super::from::Rows;
+use super::planner::{Planner, error};
+use super::relation::{Relation, as_aggregate, as_name, is_over, refuse_over, span_of};
+use super::stage::{Aggregate, Item};
+use super::tree::{Aggregation, Grouping, Kind, Operand, Plan, WINDOW_COLUMNS};
+use super::windowing::Windowing;
+use super::{calls, rules, walk};
 use crate::{Environment, Scope, SqlError};
 
-/// A group key, or the argument of an aggregate.
-struct Operand {
-    /// The canonical text of the key or of the whole call.
-    text: String,
-    /// The text as written.
-    label: String,
-    item: Item,
-    /// The type of the key or of the aggregate's result.
-    data_type: DataType,
-    span: Span,
-}
+/// The position of the first call of `grouping`. The real positions follow those of the aggregates.
+const FLAGS: usize = 1 << 19;
+/// The most grouping sets. Each one is an aggregate of its own.
+const MAX_SETS: usize = 32;
 
-/// The grouped row: the keys, then the window's columns if there is a window, then the aggregates.
+/// The grouped row: the keys, the window's columns if there is a window, the aggregates, and the calls of `grouping`.
 pub(super) struct Groups<'a> {
     pub input: Relation,
     env: &'a Environment,
     windowing: Option<Windowing>,
     keys: Vec<Operand>,
+    /// The keys of each grouping set.
+    sets: Vec<Vec<usize>>,
     aggregates: Vec<(Aggregate, Operand)>,
+    /// The keys in each call of `grouping`.
+    flags: Vec<Vec<usize>>,
 }
 
 impl Groups<'_> {
@@ -44,66 +45,83 @@ impl Groups<'_> {
         self.key_width() + self.windowing.map_or(0, |_| WINDOW_COLUMNS.len())
     }
 
-    pub fn time(&self, column: usize) -> Time {
-        let size = match self.windowing.map(|windowing| windowing.window) {
-            None => return Time::default(),
-            Some(Window::Fixed(window)) => Some(window.size),
-            Some(Window::Session { .. }) => None,
-        };
-        let position = column.checked_sub(self.key_width());
-        position.and_then(|position| Time::of_window(size).get(position).copied()).unwrap_or_default()
+    /// Returns the position in the grouped row of a column that an expression has been bound to.
+    pub fn position(&self, column: usize) -> usize {
+        column.checked_sub(FLAGS).map_or(column, |flag| self.first_aggregate() + self.aggregates.len() + flag)
     }
 
-    /// Returns the positions of the keys among the result columns, or `None` for a windowed query.
-    pub fn update_key(&self, items: &[Item]) -> Result<Option<Vec<usize>>, SqlError> {
-        if self.windowing.is_some() {
-            return Ok(None);
-        }
-        let position = |(index, key): (usize, &Operand)| {
-            items.iter().position(|item| matches!(item, Item::Column(column) if *column == index)).ok_or_else(|| {
-                error("without a window, every GROUP BY key must be selected", key.span)
-                    .help("the key tells a sink which row an update replaces")
-            })
-        };
-        self.keys.iter().enumerate().map(position).collect::<Result<_, _>>().map(Some)
+    /// Returns the position of a key, and adds it if it is new.
+    fn add_key(&mut self, key: Operand) -> usize {
+        self.keys.iter().position(|known| known.text == key.text).unwrap_or_else(|| {
+            self.keys.push(key);
+            self.keys.len() - 1
+        })
     }
 
-    fn aggregate(&mut self, function: &ast::Function, name: &str) -> Result<(Aggregate, Item, DataType), SqlError> {
-        let (call, span) = (clauses::call(function)?, function.span());
-        let (argument, quantile) = match (name, call.arguments) {
-            ("count", [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]) if !call.distinct => (None, 0.0),
-            ("approx_quantile", [value, rank]) => (Some(value), self.quantile(rank)?),
-            ("approx_quantile", _) => return Err(error("expected approx_quantile(value, fraction)", span)),
-            (_, [value]) => (Some(value), 0.0),
-            _ => return Err(error(format!("{name} takes one argument"), span)),
-        };
-        let (mut item, argument_type) = match argument.map(positional) {
-            None => (Item::Constant(Value::Bool(true)), DataType::Bool),
-            Some(None) => return Err(error(format!("the argument of {name} must be an expression"), span)),
-            Some(Some(value)) => {
-                let bound = crate::bind(value, &mut self.input, self.env)?;
-                let data_type = bound.data_type();
-                (bound.into(), data_type)
+    fn column_key(&self, column: usize) -> Operand {
+        let Column { name, data_type, .. } = self.input.fields[column].column.clone();
+        Operand { text: self.input.describe(column), label: name, item: Item::Column(column), data_type }
+    }
+
+    /// Returns the position in the grouped row of an input column.
+    pub fn grouped(&self, column: usize, span: Span) -> Result<usize, SqlError> {
+        self.keys.iter().position(|key| key.item.as_column() == Some(column)).ok_or_else(|| {
+            let column = &self.input.fields[column].column.name;
+            let message = format!("column {column:?} must be in GROUP BY or inside an aggregate");
+            error(message, span).help(format!("add it to GROUP BY, or write min({column})"))
+        })
+    }
+
+    /// Returns the grouped row of a group without rows.
+    pub fn empty_row(&self) -> Vec<Value> {
+        let results = self.aggregates.iter().map(|(call, _)| call.finish(&call.start()).unwrap_or_default());
+        std::iter::repeat_n(Value::Null, self.first_aggregate()).chain(results).collect()
+    }
+
+    /// Adds the aggregation to a plan. Unless `is_nested`, a key that is a window does not delay the results.
+    pub fn plan(&self, input: &Plan, is_nested: bool) -> Plan {
+        let grouping = self.windowing.map_or(Grouping::Running, |it| Grouping::Window(it.window, it.time));
+        let aggregate = |keys| {
+            let aggregation = Aggregation { keys, calls: self.aggregates.clone(), grouping };
+            match grouping {
+                Grouping::Running if is_nested || self.sets.len() > 1 => rules::aggregate(input.clone(), aggregation),
+                _ => Kind::Aggregate(input.clone(), aggregation).plan(),
             }
         };
-        let Some((resolved, data_type)) = Function::resolve(name, argument_type, quantile) else {
-            return Err(error(format!("{name} does not accept {argument_type}"), span).help("cast the argument"));
+        if self.sets.len() == 1 && self.flags.is_empty() {
+            return aggregate(self.keys.clone());
+        }
+        let branch = |set: &Vec<usize>| {
+            let plan = aggregate(set.iter().map(|key| self.keys[*key].clone()).collect());
+            let key = |(index, key): (usize, &Operand)| {
+                let item = set.iter().position(|own| *own == index).map_or(Item::Constant(Value::Null), Item::Column);
+                (item, Column::new(key.label.as_str(), key.data_type))
+            };
+            let mut items: Vec<_> = self.keys.iter().enumerate().map(key).collect();
+            let results = if self.keys.is_empty() { 0 } else { set.len().max(1) }..plan.width();
+            items.extend(results.map(|column| (Item::Column(column), plan.columns[column].clone())));
+            let bits = |keys: &Vec<usize>| keys.iter().fold(0, |bits, key| bits << 1 | i64::from(!set.contains(key)));
+            items.extend(
+                self.flags
+                    .iter()
+                    .map(|keys| (Item::Constant(bits(keys).into()), Column::new("grouping", DataType::Int))),
+            );
+            Kind::Project(plan, items).plan()
         };
-        if resolved.is_numeric() {
-            item = Item::Number(argument_type, Box::new(item));
-        }
-        if let Some(filter) = call.filter {
-            item = Item::Filtered(crate::bind_as(filter, &mut self.input, self.env, DataType::Bool)?, Box::new(item));
-        }
-        Ok((Aggregate::new(resolved, call.distinct), item, data_type))
+        Kind::Union(self.sets.iter().map(branch).collect()).plan()
     }
 
-    fn quantile(&mut self, argument: &ast::FunctionArg) -> Result<f64, SqlError> {
-        let invalid = || error("the fraction must be a constant from 0 to 1", argument.span());
-        let bound =
-            crate::bind_as(positional(argument).ok_or_else(invalid)?, &mut self.input, self.env, DataType::Float)?;
-        let value = bound.columns().is_empty().then(|| bound.eval(&[]).ok()?.as_f64()).flatten();
-        value.filter(|rank| (0.0..=1.0).contains(rank)).ok_or_else(invalid)
+    fn grouping(&mut self, function: &ast::Function) -> Result<usize, SqlError> {
+        let key = |argument: &ast::FunctionArg| {
+            let text = positional(argument).map(|key| self.input.canonical(key));
+            let position = self.keys.iter().position(|key| Some(&key.text) == text.as_ref());
+            position.ok_or_else(|| error("the arguments of grouping must be keys of GROUP BY", argument.span()))
+        };
+        let keys = clauses::call(function)?.arguments.iter().map(key).collect::<Result<Vec<_>, _>>()?;
+        Ok(self.flags.iter().position(|known| *known == keys).unwrap_or_else(|| {
+            self.flags.push(keys);
+            self.flags.len() - 1
+        }))
     }
 }
 
@@ -113,18 +131,17 @@ impl Scope for Groups<'_> {
             return Ok((self.key_width() + position, DataType::Timestamp));
         }
         let (index, data_type) = self.input.column(name)?;
-        match self.keys.iter().position(|key| matches!(key.item, Item::Column(column) if column == index)) {
-            Some(key) => Ok((key, data_type)),
-            None => {
-                let column = &self.input.fields[index].column.name;
-                let message = format!("column {column:?} must be in GROUP BY or inside an aggregate");
-                Err(error(message, span_of(name)).help(format!("add it to GROUP BY, or write min({column})")))
-            }
-        }
+        Ok((self.grouped(index, span_of(name))?, data_type))
     }
 
     fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
         refuse_over(expr)?;
+        if let ast::Expr::Function(function) = expr
+            && function.args != ast::FunctionArguments::None
+            && function_name(function).is_some_and(|name| name == "grouping")
+        {
+            return Ok(Some((FLAGS + self.grouping(function)?, DataType::Int)));
+        }
         let Some((function, name)) = as_aggregate(expr) else {
             if self.keys.iter().all(|key| matches!(key.item, Item::Column(_))) {
                 return Ok(None);
@@ -133,56 +150,65 @@ impl Scope for Groups<'_> {
             return Ok(self.keys.iter().position(|key| key.text == text).map(|key| (key, self.keys[key].data_type)));
         };
         // A repeated call is bound too, so that its errors are reported.
-        let (aggregate, item, data_type) = self.aggregate(function, &name)?;
+        let (aggregate, item, data_type) = calls::bind(function, &name, &mut self.input, self.env)?;
         let text = self.input.canonical(expr);
         let position = self.aggregates.iter().position(|(_, known)| known.text == text).unwrap_or_else(|| {
-            let operand = Operand { text, label: expr.to_string(), item, data_type, span: expr.span() };
-            self.aggregates.push((aggregate, operand));
+            self.aggregates.push((aggregate, Operand { text, label: expr.to_string(), item, data_type }));
             self.aggregates.len() - 1
         });
         Ok(Some((self.first_aggregate() + position, data_type)))
     }
+
+    fn is_local(&self, column: usize) -> bool {
+        let call = column.checked_sub(self.first_aggregate()).and_then(|call| self.aggregates.get(call));
+        let operand = self.keys.get(column).or(call.map(|(_, operand)| operand));
+        operand.and_then(|operand| operand.item.as_column()).is_some_and(|column| self.input.is_local(column))
+    }
 }
 
 impl<'a> Planner<'a> {
-    /// Binds the keys. Returns `None` if one is invalid, because later errors about grouping would be misleading.
+    /// Binds the keys, and adds the input columns `correlated` to them. Returns `None` if a key is invalid, because
+    /// later errors about grouping would be misleading.
     pub(super) fn groups(
         &mut self,
         select: &Select<'_>,
         entries: &[Entry<'_>],
-        input: Relation,
-        windowing: Option<Windowing>,
+        rows: &Rows,
+        correlated: &[usize],
     ) -> Option<Groups<'a>> {
-        let env = &self.catalog.env;
-        let mut groups = Groups { input, env, windowing, keys: Vec::new(), aggregates: Vec::new() };
-        let (mut valid, mut by_window) = (true, false);
-        for written in select.group_by {
-            let Some(key) = self.check(resolve_key(written, entries, &groups.input)) else {
-                valid = false;
-                continue;
-            };
-            if as_name(unparenthesized(&key)).is_some_and(|name| groups.input.window_column(name).is_some()) {
-                by_window = true;
-                continue;
+        let (env, windowing, input) = (&self.catalog.env, rows.windowing, rows.relation.clone());
+        let (keys, sets, aggregates, flags) = Default::default();
+        let mut groups = Groups { input, env, windowing, keys, sets, aggregates, flags };
+        let (mut valid, mut by_window) = (true, true);
+        for written in self.check(grouping_sets(select.group_by))? {
+            let (mut set, mut has_window) = (Vec::new(), false);
+            for key in written {
+                match self.check(bind_key(key, entries, &mut groups)) {
+                    Some(Some(key)) => set.push(groups.add_key(key)),
+                    Some(None) => has_window = true,
+                    None => valid = false,
+                }
             }
-            let Some(bound) = self.check(crate::bind(&key, &mut groups.input, env)) else {
-                valid = false;
-                continue;
-            };
-            let (text, data_type) = (groups.input.canonical(&key), bound.data_type());
-            if groups.keys.iter().all(|known| known.text != text) {
-                groups.keys.push(Operand {
-                    text,
-                    label: key.to_string(),
-                    item: bound.into(),
-                    data_type,
-                    span: written.span(),
-                });
-            }
+            // A column that identifies the window determines the window's other columns.
+            let is_key = |column: &usize| set.iter().any(|key| groups.keys[*key].item.as_column() == Some(*column));
+            let implied = rows.window_columns.iter().filter(|(identifying, _)| identifying.iter().any(is_key));
+            let implied: Vec<_> = implied.flat_map(|(_, all)| all.clone()).chain(correlated.iter().copied()).collect();
+            set.extend(implied.into_iter().map(|column| groups.add_key(groups.column_key(column))));
+            set.sort_unstable();
+            set.dedup();
+            groups.sets.push(set);
+            by_window &= has_window;
         }
         if let Some(windowing) = windowing.filter(|_| valid && !by_window) {
             let message = "a windowed aggregate must group by window_start, window_end or window_time";
             self.report(error(message, windowing.span).help("add window_start to GROUP BY"));
+        }
+        let keys: BTreeSet<_> = groups.keys.iter().map(|key| &key.text).collect();
+        if let Some((windowing, partition)) = windowing.zip(groups.input.session_keys.as_ref())
+            && (keys != partition.iter().collect() || groups.sets.len() > 1)
+        {
+            let message = "the keys of GROUP BY must be those of the session's PARTITION BY";
+            self.report(error(message, windowing.span).help("write SESSION(TABLE t PARTITION BY key, ...)"));
         }
         if !valid {
             self.check_ungrouped(select, entries, &mut groups);
@@ -192,71 +218,58 @@ impl<'a> Planner<'a> {
 
     /// Reports the errors of the other clauses that do not depend on the keys.
     fn check_ungrouped(&mut self, select: &Select<'_>, entries: &[Entry<'_>], groups: &mut Groups<'_>) {
-        let key = |(index, field): (usize, &super::relation::Field)| {
-            let (item, data_type) = (Item::Column(index), field.column.data_type);
-            Operand { text: String::new(), label: String::new(), item, data_type, span: Span::empty() }
-        };
-        groups.keys = groups.input.fields.iter().enumerate().map(key).collect();
+        groups.keys = (0..groups.input.fields.len()).map(|column| groups.column_key(column)).collect();
         let having = select.having.map(|having| with_aliases(having, entries, &groups.input));
-        let exprs = entries.iter().filter_map(Entry::expr).filter(|expr| refuse_over(expr).is_ok());
-        for expr in exprs.chain(&having) {
+        let is_plain =
+            |expr: &&ast::Expr| walk::find(*expr, |it| is_over(it) || super::context::is_subquery(it)).is_empty();
+        for expr in entries.iter().filter_map(Entry::expr).chain(&having).filter(is_plain) {
             self.check(crate::bind(expr, groups, &self.catalog.env));
-        }
-    }
-
-    /// Completes the stage that feeds the aggregation, and starts the stage that aggregates.
-    pub(super) fn aggregation(&mut self, flow: Flow, groups: &Groups<'_>) -> Flow {
-        let keys = groups.key_width();
-        let aggregation = Aggregation { keys, aggregates: groups.aggregates.iter().map(|(it, _)| *it).collect() };
-        let calls = || groups.aggregates.iter().map(|(_, operand)| operand);
-        let mut items: Vec<_> = groups.keys.iter().map(|key| key.item.clone()).collect();
-        items.resize(keys, Item::Constant(Value::Null));
-        items.extend(groups.windowing.map(|windowing| Item::Column(windowing.time)));
-        items.extend(calls().map(|call| call.item.clone()));
-
-        let mut columns: Vec<_> = groups.keys.iter().map(|key| key.label.clone()).collect();
-        columns.resize(keys, "key".to_owned());
-        columns.extend(groups.windowing.iter().flat_map(|_| WINDOW_COLUMNS.map(str::to_owned)));
-        columns.extend(calls().map(|call| call.label.clone()));
-
-        let texts: Vec<_> = groups.keys.iter().chain(calls()).map(|operand| operand.text.as_str()).collect();
-        let layout = format!("{keys} keys of {}", texts.join(", "));
-        let mut fields: Vec<_> = (1..=keys).map(|number| format!("key{number}")).collect();
-        let Some(Windowing { window, .. }) = groups.windowing else {
-            fields.extend((1..=groups.aggregates.len()).map(|number| format!("argument{number}")));
-            let inputs = vec![StageInput::Stage(self.add_stage(flow, items, fields))];
-            let operator = Operator::Group(aggregation);
-            return Flow { keys, operator, layout, ..Flow::stateless("group", inputs, columns) };
-        };
-        let states: usize = aggregation.aggregates.iter().map(|aggregate| aggregate.start().width()).sum();
-        fields.extend(["first_time".to_owned(), "last_time".to_owned()]);
-        fields.extend((1..=states).map(|number| format!("state{number}")));
-        let combine = Flow { role: "combine", operator: Operator::Combine(aggregation.clone(), window), ..flow };
-        let inputs = vec![StageInput::Stage(self.add_stage(combine, items, fields))];
-        let layout = match window {
-            Window::Fixed(window) => format!("window {} {} with {layout}", window.size, window.slide),
-            Window::Session { gap } => format!("session {gap} with {layout}"),
-        };
-        Flow {
-            keys,
-            operator: Operator::Window(aggregation, window),
-            layout,
-            ..Flow::stateless("window", inputs, columns)
         }
     }
 }
 
-/// Replaces a position or an alias in `GROUP BY` with the selected expression.
-fn resolve_key(key: &ast::Expr, entries: &[Entry<'_>], input: &Relation) -> Result<ast::Expr, SqlError> {
-    match key {
-        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) => {
-            let entry = digits.parse::<usize>().ok().and_then(|position| entries.get(position.checked_sub(1)?));
-            let missing = || error(format!("GROUP BY position {digits} is not in the select list"), *span);
-            entry.and_then(Entry::expr).cloned().ok_or_else(missing)
+/// Expands `ROLLUP`, `CUBE` and `GROUPING SETS` into the keys of each set.
+fn grouping_sets(keys: &[ast::Expr]) -> Result<Vec<Vec<&ast::Expr>>, SqlError> {
+    let mut sets = vec![Vec::new()];
+    for key in keys {
+        let own: Vec<Vec<&ast::Expr>> = match key {
+            ast::Expr::GroupingSets(sets) => sets.iter().map(|set| set.iter().collect()).collect(),
+            ast::Expr::Rollup(parts) => {
+                (0..=parts.len()).rev().map(|end| parts[..end].iter().flatten().collect()).collect()
+            }
+            ast::Expr::Cube(parts) => {
+                let subset = |mask: usize| {
+                    (0..).zip(parts).filter(move |(bit, _)| mask.checked_shr(*bit).is_some_and(|it| it & 1 == 0))
+                };
+                (0..1 << parts.len().min(8)).map(|mask| subset(mask).flat_map(|(_, part)| part).collect()).collect()
+            }
+            ast::Expr::Tuple(keys) => vec![keys.iter().collect()],
+            key => vec![vec![key]],
+        };
+        if sets.len() * own.len() > MAX_SETS {
+            return Err(error(format!("GROUP BY has more than {MAX_SETS} grouping sets"), key.span()));
         }
-        ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_) => {
-            Err(unsupported("ROLLUP, CUBE or GROUPING SETS", key.span()).help("combine several queries with UNION ALL"))
-        }
-        _ => Ok(with_aliases(key, entries, input)),
+        sets = sets.iter().flat_map(|set| own.iter().map(move |own| [set.as_slice(), own].concat())).collect();
     }
+    Ok(sets)
+}
+
+/// Binds a key, which can be a position or an alias. Returns `None` for a column of the aggregated window.
+fn bind_key(key: &ast::Expr, entries: &[Entry<'_>], groups: &mut Groups<'_>) -> Result<Option<Operand>, SqlError> {
+    let key = match key {
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) => {
+            match digits.parse::<usize>().ok().and_then(|position| entries.get(position.checked_sub(1)?)) {
+                Some(Entry::Expr(expr, _)) => (*expr).clone(),
+                Some(Entry::Column(column, _)) => return Ok(Some(groups.column_key(*column))),
+                None => return Err(error(format!("GROUP BY position {digits} is not in the select list"), *span)),
+            }
+        }
+        _ => with_aliases(key, entries, &groups.input),
+    };
+    if as_name(unparenthesized(&key)).is_some_and(|name| groups.input.window_column(name).is_some()) {
+        return Ok(None);
+    }
+    let bound = crate::bind(&key, &mut groups.input, groups.env)?;
+    let (text, data_type) = (groups.input.canonical(&key), bound.data_type());
+    Ok(Some(Operand { text, label: key.to_string(), item: bound.into(), data_type }))
 }

@@ -1,19 +1,36 @@
 //! The query planner: checks a `SELECT` against a [`Catalog`] and splits it into stages.
 //!
-//! The planner only describes the work. The `squall-operators` crate runs each stage as a bolt.
+//! The binder turns the syntax into a relational `tree`, and applies the `rules` as it adds each node. `lower` then
+//! turns the tree into stages. The planner only describes the work. The `squall-operators` crate runs each stage as a bolt.
 
+mod calls;
+mod changes;
 mod clauses;
+mod context;
+mod desugar;
+mod entries;
+mod explain;
 mod from;
 mod group;
 mod join;
+mod lower;
+mod names;
+mod over;
 mod planner;
+mod predicate;
 mod proctime;
-mod rank;
+mod query;
 mod relation;
+mod rules;
 mod schema;
 mod select;
+mod spans;
 pub mod stage;
+mod subquery;
+mod tree;
+mod walk;
 mod window;
+mod windowing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,9 +41,7 @@ pub use schema::{Catalog, StreamSchema};
 
 use crate::{Expr, SqlError};
 use planner::Planner;
-use stage::{
-    Aggregation, IntervalJoin, Item, Lookup, Operator, SortOrder, Stage, StageInput, Step, TopN, Transform, Window,
-};
+use stage::{Stage, StageInput, Step};
 
 /// A name and its byte range in a query.
 type Mention = (String, Option<Range<usize>>);
@@ -40,7 +55,7 @@ type Mention = (String, Option<Range<usize>>);
 pub fn inputs(sql: &str) -> Result<Vec<Mention>, SqlError> {
     let query = clauses::parse_query(sql)?;
     let mut inputs: Vec<(String, _)> = Vec::new();
-    for name in from::mentioned(&query) {
+    for name in names::mentioned(&query) {
         if inputs.iter().all(|(known, _)| *known != name.text) {
             inputs.push((name.text, planner::error("", name.span).byte_range(sql)));
         }
@@ -56,7 +71,7 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
     let mut planner = Planner::new(sql, catalog);
-    let output = planner.query(&query);
+    let output = planner.query(&query, None);
     planner.into_query(output)
 }
 
@@ -68,6 +83,8 @@ pub struct Query {
     /// The input streams, each with the columns that the query reads.
     streams: BTreeMap<String, BTreeSet<usize>>,
     tables: BTreeSet<String>,
+    timed_by_arrival: BTreeSet<String>,
+    explanation: String,
 }
 
 impl Query {
@@ -89,6 +106,16 @@ impl Query {
     /// Returns the names of the tables that the query reads.
     pub fn tables(&self) -> impl Iterator<Item = &str> {
         self.tables.iter().map(String::as_str)
+    }
+
+    /// Returns `true` if a window uses the time of arrival of the stream `input`, which must then be its event time.
+    pub fn is_timed_by_arrival(&self, input: &str) -> bool {
+        self.timed_by_arrival.contains(input)
+    }
+
+    /// Returns the plan as indented lines, with the state that each operator keeps.
+    pub fn explain(&self) -> &str {
+        &self.explanation
     }
 
     /// Returns `true` if the query has keyed state: it aggregates, ranks or joins two streams.

@@ -1,74 +1,74 @@
-//! The planner's state, and the planning of `UNION ALL`.
+//! The binder's state, and the last step from a tree to a [`Query`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sqlparser::ast;
-use sqlparser::dialect::PostgreSqlDialect;
-use sqlparser::tokenizer::{Span, Token, TokenWithSpan, Tokenizer};
-use squall_types::{Column, DataType};
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
+use squall_types::{Column, Value};
 
-use super::relation::Time;
-use super::{Catalog, Item, Operator, Query, Stage, StageInput, Step, StreamSchema, Transform};
+use super::predicate::Predicate;
+use super::relation::Relation;
+use super::schema::is_valid_name;
+use super::stage::Operator;
+use super::tree::{Plan, unique_names};
+use super::{Catalog, Query, StreamSchema, explain, lower};
 use crate::SqlError;
 
 /// The most stages in a query. Each one is a bolt.
 const MAX_STAGES: usize = 100;
+/// The deepest tree. Rules and lowering recurse over it.
+const MAX_DEPTH: usize = 200;
 
 pub(super) fn error(message: impl Into<String>, span: Span) -> SqlError {
     SqlError::new(message, span)
 }
 
-/// A stage whose output columns are not known yet.
-pub(super) struct Flow {
-    pub role: &'static str,
-    pub inputs: Vec<StageInput>,
-    pub keys: usize,
-    pub operator: Operator,
-    pub layout: String,
-    /// The names of the columns that the steps start with.
-    pub columns: Vec<String>,
-    pub steps: Vec<Step>,
-}
-
-impl Flow {
-    pub fn stateless(role: &'static str, inputs: Vec<StageInput>, columns: Vec<String>) -> Self {
-        Self { role, inputs, keys: 0, operator: Operator::Map, layout: String::new(), columns, steps: Vec::new() }
-    }
-}
-
 /// A result column of one `SELECT`.
 #[derive(Clone)]
 pub(super) struct Output {
-    pub column: Column,
-    pub time: Time,
     /// Whether it is the literal `NULL`, which fits any type in a union.
     pub untyped: bool,
     pub span: Span,
 }
 
-/// A planned `SELECT` or union.
+/// A planned query or subquery.
+#[derive(Clone)]
 pub(super) struct Branch {
-    pub stage: usize,
+    /// The results, followed by the columns that only `correlation` reads.
+    pub plan: Plan,
     pub outputs: Vec<Output>,
-    pub update_key: Option<Vec<usize>>,
+    /// The conditions that refer to the outer query. They read its columns, followed by those of `plan`.
+    pub correlation: Vec<Predicate>,
+    /// For a correlated aggregate without `GROUP BY`: the result for an outer row that no row matches.
+    pub unmatched: Option<Vec<Value>>,
     pub span: Span,
 }
 
-/// Collects stages and errors. A method that returns `None` has recorded at least one error.
+impl Branch {
+    pub fn new(plan: Plan, outputs: Vec<Output>, span: Span) -> Self {
+        Self { plan, outputs, correlation: Vec::new(), unmatched: None, span }
+    }
+}
+
+/// Collects errors. A method that returns `None` has recorded at least one.
 pub(super) struct Planner<'a> {
     pub catalog: &'a Catalog,
     pub streams: BTreeMap<String, BTreeSet<usize>>,
     pub tables: BTreeSet<String>,
+    /// The streams whose time of arrival a window uses as their event time.
+    pub timed_by_arrival: BTreeSet<String>,
+    /// The queries that `WITH` has defined, innermost last. An invalid one is `None`.
+    pub named_queries: Vec<(String, Option<Branch>)>,
+    /// The number of queries around the current one.
+    pub nesting: usize,
     tokens: Vec<TokenWithSpan>,
-    stages: Vec<Stage>,
     errors: Vec<SqlError>,
 }
 
 impl<'a> Planner<'a> {
     pub fn new(sql: &str, catalog: &'a Catalog) -> Self {
-        let tokens = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().unwrap_or_default();
-        let (streams, tables) = Default::default();
-        Self { catalog, streams, tables, tokens, stages: Vec::new(), errors: Vec::new() }
+        let tokens = crate::parse::tokenize(sql).unwrap_or_default();
+        let (streams, tables, timed_by_arrival, named_queries, errors) = Default::default();
+        Self { catalog, streams, tables, timed_by_arrival, named_queries, nesting: 0, tokens, errors }
     }
 
     /// Records an error and returns `None`.
@@ -106,65 +106,27 @@ impl<'a> Planner<'a> {
         self.keywords(word).find(|span| span.start >= from.start).unwrap_or(from)
     }
 
-    /// Completes a stage and returns its position.
-    pub fn add_stage(&mut self, flow: Flow, items: Vec<Item>, fields: Vec<String>) -> usize {
-        let Flow { role, inputs, keys, operator, layout, columns, steps } = flow;
-        let transform = Transform { input: columns, steps, items };
-        self.stages.push(Stage { role, inputs, keys, operator, transform, fields, layout });
-        self.stages.len() - 1
+    /// Records the input columns that a clause has referred to.
+    pub fn note_used(&mut self, relation: &Relation) {
+        for (stream, column) in &relation.used {
+            self.streams.entry(stream.clone()).or_default().insert(*column);
+        }
     }
 
-    /// Plans a whole query.
-    pub fn query(&mut self, query: &ast::Query) -> Option<Branch> {
-        let selects = self.selects(query);
-        let branches: Vec<_> = selects.iter().map(|select| self.select(select.as_ref()?)).collect();
-        let mut branches = branches.into_iter().collect::<Option<Vec<_>>>()?;
-        if branches.len() == 1 { branches.pop() } else { self.union(&branches) }
+    /// Returns the plan unless it is too deep.
+    pub fn within_limit(&mut self, plan: Plan, span: Span) -> Option<Plan> {
+        if plan.depth > MAX_DEPTH {
+            return self
+                .fail(error("the query has too many joins or subqueries", span).help("split it into several bolts"));
+        }
+        Some(plan)
     }
 
-    fn union(&mut self, branches: &[Branch]) -> Option<Branch> {
-        let first = branches.first()?;
-        let mut outputs = first.outputs.clone();
-        for branch in branches {
-            if branch.update_key.is_some() {
-                let message = "UNION ALL cannot read the updates of a GROUP BY without a window";
-                self.report(error(message, branch.span).help("add a window, or send each query to its own sink"));
-            }
-            if branch.outputs.len() != outputs.len() {
-                let (found, expected) = (branch.outputs.len(), outputs.len());
-                let message = format!("this SELECT has {found} column(s), but the first in the UNION has {expected}");
-                self.report(error(message, branch.span));
-                continue;
-            }
-            for (output, other) in outputs.iter_mut().zip(&branch.outputs) {
-                let result = unify(output, other);
-                self.check(result);
-            }
-        }
-        for branch in branches {
-            let items = &mut self.stages[branch.stage].transform.items;
-            for ((item, own), output) in items.iter_mut().zip(&branch.outputs).zip(&outputs) {
-                if (own.column.data_type, output.column.data_type) == (DataType::Int, DataType::Float) {
-                    *item = Item::Float(Box::new(item.clone()));
-                }
-            }
-        }
-        let names: Vec<_> = outputs.iter().map(|output| output.column.name.clone()).collect();
-        for branch in branches.iter().filter(|branch| branch.outputs.len() == names.len()) {
-            self.stages[branch.stage].fields.clone_from(&names);
-        }
-        let inputs = branches.iter().map(|branch| StageInput::Stage(branch.stage)).collect();
-        let items = (0..names.len()).map(Item::Column).collect();
-        let stage = self.add_stage(Flow::stateless("union", inputs, names.clone()), items, names);
-        Some(Branch { stage, outputs, update_key: None, span: first.span })
-    }
-
-    /// Checks that the result columns can be the fields of a stream.
-    fn check_names(&mut self, outputs: &[Output]) {
-        let mut seen = BTreeSet::new();
-        for Output { column: Column { name, .. }, span, .. } in outputs {
-            let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
-            if !(1..=128).contains(&name.len()) || name.starts_with(['-', '.']) || !name.bytes().all(allowed) {
+    /// Returns the names of the results, and checks that they can be the fields of a stream.
+    fn field_names(&mut self, branch: &Branch) -> Vec<String> {
+        let (names, mut seen) = (unique_names(&branch.plan.columns), BTreeSet::new());
+        for (name, Output { span, .. }) in names.iter().zip(&branch.outputs) {
+            if !is_valid_name(name) {
                 let help = "use AS with 1 to 128 ASCII letters, digits and underscores";
                 self.report(error(format!("{name:?} is not a valid column name"), *span).help(help));
             } else if !seen.insert(name) {
@@ -173,52 +135,47 @@ impl<'a> Planner<'a> {
                 );
             }
         }
+        names
     }
 
     pub fn into_query(mut self, branch: Option<Branch>) -> Result<Query, Vec<SqlError>> {
-        if let Some(branch) = &branch {
-            self.check_names(&branch.outputs);
-            if self.stages.len() > MAX_STAGES {
-                let message = format!("the query needs {} bolts, but the limit is {MAX_STAGES}", self.stages.len());
-                self.report(error(message, branch.span).help("split it into several queries"));
-            }
+        let query = branch.and_then(|branch| self.lower(&branch));
+        self.errors.sort_by_key(|error| error.span.map(|span| span.start));
+        query.filter(|_| self.errors.is_empty()).ok_or(self.errors)
+    }
+
+    fn lower(&mut self, branch: &Branch) -> Option<Query> {
+        let (plan, names) = (&branch.plan, self.field_names(branch));
+        self.errors.is_empty().then_some(())?;
+        let lower::Lowered { mut stages, update_key, lineage, errors } =
+            lower::lower(plan, names.clone(), &self.catalog.env);
+        errors.into_iter().for_each(|error| self.report(SqlError { span: Some(branch.span), ..error }));
+        if stages.len() > MAX_STAGES {
+            let message = format!("the query needs {} bolts, but the limit is {MAX_STAGES}", stages.len());
+            self.report(error(message, branch.span).help("split it into several queries"));
         }
-        let Some(Branch { outputs, update_key, .. }) = branch.filter(|_| self.errors.is_empty()) else {
-            self.errors.sort_by_key(|error| error.span.map(|span| span.start));
-            return Err(self.errors);
-        };
-        // A join stores whole rows, in which a source may have left the unused columns null.
-        for stage in self.stages.iter_mut().filter(|stage| matches!(stage.operator, Operator::Join(_))) {
+        if self.streams.is_empty() {
+            self.report(error("the query reads no stream", branch.span).help("add a FROM clause with a stream"));
+        }
+        // An interval join stores whole rows, in which a source may have left the unused columns null.
+        for stage in stages.iter_mut().filter(|stage| matches!(stage.operator, Operator::Join(_))) {
             stage.layout += &format!(" using {:?}", self.streams.values().collect::<Vec<_>>());
         }
+        let (has_changes, times) = (plan.updates && update_key.is_none(), || plan.times.iter().enumerate());
         let output = StreamSchema {
-            event_time: outputs.iter().position(|output| output.time.is_event_time()),
-            window: outputs.iter().enumerate().filter_map(|(at, output)| Some((at, output.time.window?))).collect(),
-            columns: outputs.into_iter().map(|output| output.column).collect(),
+            event_time: plan.times.iter().position(|time| time.is_event_time()),
+            window: times().filter_map(|(at, time)| Some((at, time.window?))).collect(),
+            local: times().filter_map(|(at, time)| time.local.then_some(at)).collect(),
+            columns: names.into_iter().zip(&plan.columns).map(|(name, it)| Column::new(name, it.data_type)).collect(),
             arrival_time: None,
+            keys: if has_changes { plan.keys.clone() } else { Vec::new() },
+            lineage: if has_changes || update_key.is_some() { lineage } else { 0 },
+            has_having: update_key.is_some() && stages.last().is_some_and(|it| !it.transform.steps.is_empty()),
+            has_changes,
             update_key,
         };
-        Ok(Query { stages: self.stages, output, streams: self.streams, tables: self.tables })
+        let (streams, tables, timed_by_arrival) =
+            (self.streams.clone(), self.tables.clone(), self.timed_by_arrival.clone());
+        Some(Query { stages, output, streams, tables, timed_by_arrival, explanation: explain::explain(plan) })
     }
-}
-
-/// Widens a union's column so that it can also hold `other`.
-fn unify(output: &mut Output, other: &Output) -> Result<(), SqlError> {
-    output.time = Time {
-        event: output.time.is_event_time() && other.time.is_event_time(),
-        window: output.time.window.filter(|offset| other.time.window == Some(*offset)),
-    };
-    match (output.column.data_type, other.column.data_type) {
-        _ if other.untyped => {}
-        (_, found) if output.untyped => (output.column.data_type, output.untyped) = (found, false),
-        (DataType::Int, DataType::Float) | (DataType::Float, DataType::Int) => {
-            output.column.data_type = DataType::Float;
-        }
-        (expected, found) if expected == found => {}
-        (expected, found) => {
-            let message = format!("UNION ALL cannot combine {expected} and {found} in column {:?}", output.column.name);
-            return Err(error(message, other.span).help("cast one of them"));
-        }
-    }
-    Ok(())
 }

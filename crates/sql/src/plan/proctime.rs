@@ -7,7 +7,7 @@ use sqlparser::ast::{self, Ident, Spanned};
 
 use super::clauses::{self, function_name};
 use super::planner::error;
-use super::{Catalog, from};
+use super::{Catalog, names};
 use crate::SqlError;
 
 const NAME: &str = "proctime";
@@ -44,7 +44,7 @@ fn name_columns(body: &mut ast::SetExpr) {
 
 /// Replaces each call with the name of the column.
 pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), SqlError> {
-    let streams = from::mentioned(query).into_iter().filter_map(|name| catalog.streams.get(&name.text));
+    let streams = names::mentioned(query).into_iter().filter_map(|name| name.find_in(&catalog.streams).map(|it| it.1));
     let names: BTreeSet<_> = streams.filter_map(|schema| Some(&schema.columns[schema.arrival_time?].name)).collect();
     name_columns(&mut query.body);
     let replace = |expr: &mut ast::Expr| match (is_call(expr), names.first()) {

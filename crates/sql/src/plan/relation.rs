@@ -7,32 +7,10 @@ use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, nearest};
 
-use super::clauses::{function_name, unsupported};
+use super::clauses::function_name;
 use super::planner::error;
+use super::tree::{Time, WINDOW_COLUMNS};
 use crate::{Scope, SqlError, aggregate};
-
-/// The columns that a window adds.
-pub(super) const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
-
-/// The relation of a column to the stream's watermark.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Time {
-    /// Whether the watermark refers to the column.
-    pub event: bool,
-    /// The microseconds from the column to `window_time`, if the column identifies the row's window.
-    pub window: Option<i64>,
-}
-
-impl Time {
-    pub fn is_event_time(self) -> bool {
-        self.event || self.window == Some(0)
-    }
-
-    /// Returns the roles of [`WINDOW_COLUMNS`]. Sessions have no fixed size.
-    pub fn of_window(size: Option<i64>) -> [Self; 3] {
-        [size.map(|size| size - 1), Some(-1), Some(0)].map(|window| Self { event: false, window })
-    }
-}
 
 /// The ways in which a query can refer to a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +18,8 @@ pub(super) enum Visibility {
     Listed,
     /// By name, but not with `*`.
     Implicit,
+    /// Only with its qualifier, because `USING` has merged it with another.
+    Qualified,
     /// Not at all, because a window has added a column with the same name.
     Shadowed,
 }
@@ -67,6 +47,8 @@ pub(super) struct Relation {
     pub fields: Vec<Field>,
     /// The qualifier of an aggregated window, whose columns exist only after `GROUP BY`.
     pub window: Option<String>,
+    /// The canonical texts of the keys in `SESSION(TABLE t PARTITION BY keys, ...)`.
+    pub session_keys: Option<Vec<String>>,
     /// The input columns that have been referred to.
     pub used: BTreeSet<(String, usize)>,
 }
@@ -103,13 +85,17 @@ pub(super) fn as_aggregate(expr: &ast::Expr) -> Option<(&ast::Function, String)>
         .map(|name| (function, name))
 }
 
-/// Refuses a call with `OVER`. The supported uses are handled before an expression is bound.
+pub(super) fn is_over(expr: &ast::Expr) -> bool {
+    matches!(expr, ast::Expr::Function(function) if function.over.is_some())
+}
+
+/// Refuses a call with `OVER`. The valid ones are resolved before an expression is bound.
 pub(super) fn refuse_over(expr: &ast::Expr) -> Result<(), SqlError> {
-    match expr {
-        ast::Expr::Function(function) if function.over.is_some() => Err(unsupported("this use of OVER", expr.span())
-            .help("only row_number() is supported, in QUALIFY and as a whole column of the same SELECT")),
-        _ => Ok(()),
+    if is_over(expr) {
+        return Err(error("OVER is not allowed here", expr.span())
+            .help("use it in SELECT or QUALIFY, or filter its result in an outer query"));
     }
+    Ok(())
 }
 
 fn is_qualified_by(parts: &[Ident], qualifier: &str) -> bool {
@@ -124,10 +110,6 @@ fn is_qualified_by(parts: &[Ident], qualifier: &str) -> bool {
 }
 
 impl Relation {
-    pub fn names(&self) -> Vec<String> {
-        (0..self.fields.len()).map(|index| self.unique_name(index)).collect()
-    }
-
     /// Returns a column's name, with a number if an earlier column has the same name.
     fn unique_name(&self, index: usize) -> String {
         let name = &self.fields[index].column.name;
@@ -149,11 +131,17 @@ impl Relation {
         WINDOW_COLUMNS.iter().position(|column| refers_to(last, column))
     }
 
+    /// Returns `true` if the name refers to a column.
+    pub fn knows(&self, name: &[Ident]) -> bool {
+        self.window_column(name).is_some() || !self.matches(name).is_empty()
+    }
+
     /// Returns the columns that a name can refer to. An exact match takes precedence over other cases.
     pub fn matches(&self, name: &[Ident]) -> Vec<usize> {
         let Some((last, qualifier)) = name.split_last() else { return Vec::new() };
         let is_match = |field: &Field| {
             field.visibility != Visibility::Shadowed
+                && (field.visibility != Visibility::Qualified || !qualifier.is_empty())
                 && refers_to(last, &field.column.name)
                 && is_qualified_by(qualifier, &field.qualifier)
         };
@@ -162,19 +150,30 @@ impl Relation {
         if found.iter().any(is_exact) {
             found.retain(is_exact);
         }
+        // A selected window `w` is the columns `w_start` and `w_end`, which can also be written `w.start` and `w.end`.
+        if let Some((window, qualifier)) = qualifier.split_last()
+            && found.is_empty()
+            && ["start", "end"].iter().any(|part| refers_to(last, part))
+        {
+            let column = Ident::new(format!("{}_{}", window.value, last.value));
+            return self.matches(&[qualifier, &[column]].concat());
+        }
         found
     }
 
     /// Returns the columns of `*` or `qualifier.*`.
     pub fn wildcard(&mut self, qualifier: &[Ident]) -> Vec<usize> {
-        let is_listed =
-            |field: &Field| field.visibility == Visibility::Listed && is_qualified_by(qualifier, &field.qualifier);
+        let is_listed = |field: &Field| {
+            (field.visibility == Visibility::Listed
+                || (field.visibility == Visibility::Qualified && !qualifier.is_empty()))
+                && is_qualified_by(qualifier, &field.qualifier)
+        };
         let found: Vec<_> = (0..self.fields.len()).filter(|index| is_listed(&self.fields[*index])).collect();
         found.iter().for_each(|index| self.mark_used(*index));
         found
     }
 
-    fn mark_used(&mut self, index: usize) {
+    pub fn mark_used(&mut self, index: usize) {
         self.used.extend(self.fields[index].origin.clone());
     }
 
@@ -258,5 +257,9 @@ impl Scope for Relation {
                 .help("aggregates belong in SELECT, HAVING or QUALIFY, and cannot be nested")),
             None => Ok(None),
         }
+    }
+
+    fn is_local(&self, column: usize) -> bool {
+        self.fields.get(column).is_some_and(|field| field.time.local)
     }
 }

@@ -18,6 +18,16 @@ pub struct StreamSchema {
     pub arrival_time: Option<usize>,
     /// The key columns, if each row replaces the previous row with the same key.
     pub update_key: Option<Vec<usize>>,
+    /// Whether the stream carries changes: rows with a weight, on the component's stream `changes`.
+    pub has_changes: bool,
+    /// For a stream of changes: the sets of columns that identify a row.
+    pub(super) keys: Vec<Vec<usize>>,
+    /// Whether `HAVING` can remove a row of a result with an `update_key`.
+    pub(super) has_having: bool,
+    /// For an updating result: a hash of the way in which it is computed.
+    pub(super) lineage: u32,
+    /// The timestamp columns that have no time zone.
+    pub(super) local: Vec<usize>,
     /// For window results: the columns that identify the window, each with the microseconds from it to `window_time`.
     pub(super) window: Vec<(usize, i64)>,
 }
@@ -34,6 +44,41 @@ impl StreamSchema {
         self.event_time = Some(column);
         self
     }
+
+    /// Declares that the stream carries changes, and the columns that identify a row if there are any.
+    #[must_use]
+    pub fn with_changes(mut self, key: Option<Vec<usize>>) -> Self {
+        (self.has_changes, self.keys) = (true, Vec::from_iter(key));
+        self
+    }
+
+    /// Returns `true` if later rows can replace or remove earlier ones.
+    pub fn is_updating(&self) -> bool {
+        self.has_changes || self.update_key.is_some()
+    }
+
+    /// Returns `true` if a row can be removed without being replaced.
+    pub fn removes_rows(&self) -> bool {
+        self.has_changes || self.has_having
+    }
+
+    /// Returns a state version for a bolt that stores the rows of an updating result. It changes when a removal would no
+    /// longer repeat the stored row.
+    pub fn version(&self) -> u32 {
+        self.lineage.max(1)
+    }
+
+    /// Returns the sets of columns that identify a row of an updating result, the shortest first. An empty set means that
+    /// the result has at most one row.
+    pub fn unique_keys(&self) -> impl Iterator<Item = &Vec<usize>> {
+        self.update_key.iter().chain(&self.keys)
+    }
+}
+
+/// Returns `true` if a column with this name can be the field of a stream.
+pub(super) fn is_valid_name(name: &str) -> bool {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    (1..=128).contains(&name.len()) && !name.starts_with(['-', '.']) && name.bytes().all(allowed)
 }
 
 /// The names that a query can refer to.

@@ -1,291 +1,303 @@
-//! Plans one `SELECT`.
+//! Binds one `SELECT`.
 
-use std::ops::ControlFlow;
-
-use sqlparser::ast::{self, Ident, Spanned};
-use sqlparser::tokenizer::Span;
+use sqlparser::ast::{self, Spanned};
 use squall_types::{Column, DataType};
 
-use super::clauses::{Select, function_name, unparenthesized, unsupported};
-use super::from::{Rows, idents};
-use super::group::Groups;
-use super::planner::{Branch, Flow, Output, Planner, error};
-use super::rank::{Rank, as_row_number};
-use super::relation::{Relation, Time, as_aggregate, as_name, defined_name, refers_to};
-use super::{Item, Operator, StageInput, Step};
-use crate::{Scope, SqlError};
-
-/// An entry of the select list.
-pub(super) enum Entry<'q> {
-    Expr(&'q ast::Expr, Option<&'q Ident>),
-    /// A column that `*` stands for.
-    Column(usize, Span),
-}
-
-impl<'q> Entry<'q> {
-    pub fn expr(&self) -> Option<&'q ast::Expr> {
-        match self {
-            Self::Expr(expr, _) => Some(expr),
-            Self::Column(..) => None,
-        }
-    }
-}
-
-/// The row that the select list is computed from.
-pub(super) enum Context<'a> {
-    Rows(Relation),
-    Groups(Groups<'a>),
-}
-
-impl Context<'_> {
-    pub fn relation(&self) -> &Relation {
-        match self {
-            Self::Rows(relation) | Self::Groups(Groups { input: relation, .. }) => relation,
-        }
-    }
-
-    pub fn time(&self, item: &Item) -> Time {
-        match (self, item) {
-            (Self::Rows(relation), Item::Column(column)) => relation.fields[*column].time,
-            (Self::Groups(groups), Item::Column(column)) => groups.time(*column),
-            _ => Time::default(),
-        }
-    }
-
-    fn scope(&mut self) -> &mut dyn Scope {
-        match self {
-            Self::Rows(relation) => relation,
-            Self::Groups(groups) => groups,
-        }
-    }
-}
-
-impl Scope for Context<'_> {
-    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
-        self.scope().column(name)
-    }
-
-    fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
-        self.scope().intercept(expr)
-    }
-}
+use super::clauses::{Select, Tail, unparenthesized};
+use super::context::{Base, Context, DERIVED};
+use super::desugar::desugar;
+use super::entries::{Entry, default_name, with_aliases};
+use super::over::{self, Keys, as_key, qualify_condition, sort_order};
+use super::planner::{Branch, Output, Planner, error};
+use super::predicate::{Predicate, conjuncts};
+use super::query::named_result;
+use super::relation::{Relation, as_aggregate, defined_name};
+use super::stage::{Item, Limit, OverCall, Ranking, SortOrder};
+use super::subquery::Subquery;
+use super::tree::{self, Kind, Plan};
+use super::{rules, walk};
 
 /// A bound entry of the select list.
 struct Selected {
-    /// `None` for the rank.
-    item: Option<Item>,
+    item: Item,
+    column: Column,
     text: String,
     output: Output,
 }
 
-/// Returns the selected expression if `expr` is its alias.
-pub(super) fn aliased<'q>(expr: &ast::Expr, entries: &[Entry<'q>]) -> Option<&'q ast::Expr> {
-    let ast::Expr::Identifier(name) = unparenthesized(expr) else { return None };
-    entries.iter().find_map(|entry| match entry {
-        Entry::Expr(expr, Some(alias)) if refers_to(name, &defined_name(alias)) => Some(*expr),
-        _ => None,
-    })
+/// The subqueries and the calls with `OVER` that have been bound.
+#[derive(Default)]
+struct Pending {
+    subqueries: Vec<(usize, Subquery)>,
+    calls: Vec<over::Call>,
 }
 
-/// Replaces aliases of the select list with their expressions. An input column takes precedence over an alias.
-pub(super) fn with_aliases(expr: &ast::Expr, entries: &[Entry<'_>], input: &Relation) -> ast::Expr {
-    let mut expr = expr.clone();
-    let _ = ast::visit_expressions_mut(&mut expr, |node| {
-        let is_unknown =
-            as_name(node).is_some_and(|name| input.window_column(name).is_none() && input.matches(name).is_empty());
-        if let Some(selected) = aliased(node, entries).filter(|_| is_unknown) {
-            *node = ast::Expr::Nested(Box::new(selected.clone()));
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    expr
+/// The keys of `DISTINCT ON` and `ORDER BY`, as positions among the selected entries.
+struct Ordering {
+    distinct_on: Vec<usize>,
+    order: Vec<(usize, SortOrder)>,
 }
 
 fn has_aggregate(node: &impl ast::Visit) -> bool {
-    let find = |expr: &ast::Expr| as_aggregate(expr).map_or(ControlFlow::Continue(()), |_| ControlFlow::Break(()));
-    ast::visit_expressions(node, find).is_break()
-}
-
-/// Returns the name of a column without an alias.
-fn default_name(expr: &ast::Expr, input: &Relation) -> Option<String> {
-    match unparenthesized(expr) {
-        ast::Expr::Cast { expr, .. } => default_name(expr, input),
-        ast::Expr::Function(function) => function_name(function),
-        other => {
-            let name = as_name(other)?;
-            let declared = input.matches(name).first().map(|index| input.fields[*index].column.name.clone());
-            declared.or_else(|| name.last().map(defined_name))
-        }
-    }
+    !walk::find(node, |expr| as_aggregate(expr).is_some()).is_empty()
 }
 
 impl Planner<'_> {
-    pub(super) fn select(&mut self, select: &Select<'_>) -> Option<Branch> {
+    pub(super) fn select(&mut self, syntax: &ast::Select, tail: &Tail<'_>, outer: Option<&Relation>) -> Option<Branch> {
+        let plain = self.check(desugar(syntax))?;
+        let select = self.clauses(&plain.select);
         let aggregated = !select.group_by.is_empty()
             || select.having.is_some()
             || select.projection.iter().any(has_aggregate)
             || select.qualify.is_some_and(has_aggregate);
-        let Rows { mut flow, mut relation, windowing } = self.rows(select, aggregated)?;
-        let env = &self.catalog.env;
-        if let Some(filter) =
-            select.filter.and_then(|it| self.check(crate::bind_as(it, &mut relation, env, DataType::Bool)))
-        {
-            // A filter on the stream's own columns runs before any join or UNNEST, where a source can apply it too.
-            let is_early = filter.columns().iter().all(|column| *column < flow.columns.len());
-            flow.steps.insert(if is_early { 0 } else { flow.steps.len() }, Step::Filter(filter));
+        let mut rows = self.rows(&select, aggregated, plain.window.as_ref())?;
+        let correlation = select.filter.map(|clause| self.filter(&mut rows, clause, outer)).unwrap_or_default();
+        if let Some(list) = &plain.unnest {
+            self.unnest_selected(&mut rows, list, aggregated)?;
         }
-        let entries = self.entries(select, &mut relation, aggregated);
-        let mut context = if aggregated {
-            Context::Groups(self.groups(select, &entries, relation, windowing)?)
-        } else {
-            Context::Rows(relation)
-        };
-        let mut selected: Vec<_> =
-            (1..).zip(&entries).map(|(at, entry)| self.bind_entry(at, entry, &mut context)).collect();
-        let having = select.having.and_then(|having| {
-            let having = with_aliases(having, &entries, context.relation());
-            self.check(crate::bind_as(&having, &mut context, env, DataType::Bool))
+        let outer_width = outer.map_or(0, |outer| outer.fields.len());
+        let mut correlated: Vec<_> =
+            correlation.iter().flat_map(Predicate::columns).filter_map(|it| it.checked_sub(outer_width)).collect();
+        correlated.sort_unstable();
+        correlated.dedup();
+        let mut entries = self.entries(&select, &mut rows.relation);
+        let results = entries.len();
+        entries.extend(correlated.iter().map(|column| Entry::Column(*column, select.span)));
+        let mut context = Context::new(match aggregated {
+            true => Base::Groups(Box::new(self.groups(&select, &entries, &rows, &correlated)?)),
+            false => Base::Rows(rows.relation.clone()),
         });
-        let rank = match select.qualify {
-            Some(clause) => Some(self.rank(clause, &entries, &mut context)?),
-            None => None,
+        let is_nested = rows.is_nested || self.nesting > 0 || tail.limit.is_some() || select.distinct.is_some();
+        let (plan, selected, ordering) =
+            self.results((&select, tail), &entries, (&rows.plan, is_nested), &mut context)?;
+        self.note_used(context.relation());
+
+        let is_grouped = aggregated || select.distinct.is_some() || tail.limit.is_some();
+        let is_key = |predicate: &Predicate| {
+            let is_outer =
+                |(expr, _): &(crate::Expr, String)| expr.columns().iter().all(|column| *column < outer_width);
+            predicate
+                .equality
+                .as_ref()
+                .is_some_and(|[a, b]| [(a, b), (b, a)].iter().any(|(a, b)| is_outer(a) && b.0.as_column().is_some()))
         };
-        for entry in &mut selected {
-            let is_stray =
-                |it: &mut Selected| it.item.is_none() && rank.as_ref().is_none_or(|rank| rank.call != it.text);
-            if let Some(stray) = entry.take_if(is_stray) {
-                let help = "add QUALIFY with this column's alias, as in QUALIFY rank <= 10";
-                self.report(error("row_number() must match the one in QUALIFY", stray.output.span).help(help));
+        let has_over = plain.select.projection.iter().any(|it| !walk::find(it, super::relation::is_over).is_empty());
+        let needs_default = aggregated && select.group_by.is_empty() && !correlation.is_empty();
+        let is_simple =
+            select.having.is_none() && context.derived.is_empty() && tail.limit.is_none_or(|it| it.first == 1);
+        if (is_grouped && !correlation.iter().all(is_key))
+            || (!correlation.is_empty() && (has_over || select.qualify.is_some()))
+            || (needs_default && !is_simple)
+        {
+            let help = "with an aggregate, DISTINCT or LIMIT, compare its columns with the outer query's only by `=`; \
+                        OVER, and HAVING without GROUP BY, need a join instead";
+            return self
+                .fail(error("this subquery cannot refer to the outer query in this way", select.span).help(help));
+        }
+        let unmatched = match &context.base {
+            Base::Groups(groups) if needs_default => {
+                let row = groups.empty_row();
+                Some(selected[..results].iter().map(|entry| entry.item.eval(&row).unwrap_or_default()).collect())
             }
-        }
-        let selected = selected.into_iter().collect::<Option<Vec<_>>>()?;
-        for (stream, column) in &context.relation().used {
-            self.streams.entry(stream.clone()).or_default().insert(*column);
-        }
-        let items: Vec<_> = selected.iter().filter_map(|entry| entry.item.clone()).collect();
-        let mut update_key = None;
-        if let Context::Groups(groups) = &context {
-            update_key = self.check(groups.update_key(&items))?;
-            flow = self.aggregation(flow, groups);
-            flow.steps.extend(having.map(Step::Filter));
-        }
-        let mut outputs: Vec<_> = selected.iter().map(|entry| entry.output.clone()).collect();
-        let names = outputs.iter().map(|output| output.column.name.clone()).collect();
-        let stage = match rank {
-            None => self.add_stage(flow, items, names),
-            Some(rank) => {
-                // Rows are held until their window closes, so only the window's columns keep up with the watermark.
-                outputs.iter_mut().for_each(|output| output.time.event = false);
-                self.add_top_n(flow, rank, &selected, names)
-            }
+            _ => None,
         };
-        Some(Branch { stage, outputs, update_key, span: select.span })
+        let plan = arrange(plan, &select, tail.limit, ordering, results..entries.len());
+        let position = |column: usize| match column.checked_sub(outer_width) {
+            Some(inner) => outer_width + results + correlated.partition_point(|known| *known < inner),
+            None => column,
+        };
+        let correlation = correlation.iter().map(|predicate| predicate.remap(&position)).collect();
+        let outputs = selected.into_iter().take(results).map(|entry| entry.output).collect();
+        Some(Branch { plan, outputs, correlation, unmatched, span: select.span })
     }
 
-    fn add_top_n(&mut self, flow: Flow, rank: Rank, selected: &[Selected], names: Vec<String>) -> usize {
-        let Rank { call, mut items, keys, top } = rank;
-        let stored = || selected.iter().filter(|entry| entry.item.is_some());
-        let mut columns: Vec<_> = (1..=top.order.len()).map(|number| format!("order{number}")).collect();
-        columns.extend(stored().map(|entry| entry.output.column.name.clone()));
-        let mut positions = top.order.len()..;
-        let result = |entry: &Selected| {
-            Item::Column(entry.item.as_ref().and_then(|_| positions.next()).unwrap_or(columns.len()))
-        };
-        let results = selected.iter().map(result).collect();
-        columns.push("row_number".to_owned());
-
-        let texts: Vec<_> = stored().map(|entry| entry.text.as_str()).collect();
-        let layout = format!("top {} by {call} offset {} of {}", top.last, top.window_offset, texts.join(", "));
-        items.extend(stored().filter_map(|entry| entry.item.clone()));
-        let fields = (1..=items.len()).map(|number| format!("field{number}")).collect();
-        let inputs = vec![StageInput::Stage(self.add_stage(flow, items, fields))];
-        let flow = Flow { keys, operator: Operator::TopN(top), layout, ..Flow::stateless("rank", inputs, columns) };
-        self.add_stage(flow, results, names)
+    /// Prepares the context for the subqueries and calls with `OVER` in an expression.
+    fn derive(&mut self, expr: &ast::Expr, context: &mut Context<'_>, pending: &mut Pending) -> Option<()> {
+        self.subqueries(expr, context, &mut pending.subqueries)?;
+        self.over_calls(expr, context, &mut pending.calls)
     }
 
-    /// Expands the wildcards of the select list.
-    fn entries<'q>(&mut self, select: &Select<'q>, relation: &mut Relation, aggregated: bool) -> Vec<Entry<'q>> {
-        use ast::{SelectItem, SelectItemQualifiedWildcardKind as Qualified};
-        if select.projection.is_empty() {
-            self.report(error("SELECT needs at least one column", select.span));
-        }
-        let mut entries = Vec::new();
-        for item in select.projection {
-            match item {
-                SelectItem::UnnamedExpr(expr) => entries.push(Entry::Expr(expr, None)),
-                SelectItem::ExprWithAlias { expr, alias } => entries.push(Entry::Expr(expr, Some(alias))),
-                SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..) if aggregated => self.report(
-                    error("* cannot be selected in a query that aggregates", item.span()).help("list the columns"),
-                ),
-                SelectItem::Wildcard(options) => entries.extend(self.wildcard(&[], options, relation, item.span())),
-                SelectItem::QualifiedWildcard(Qualified::ObjectName(name), options) => {
-                    entries.extend(self.wildcard(&idents(name), options, relation, item.span()));
-                }
-                SelectItem::QualifiedWildcard(Qualified::Expr(_), _) | SelectItem::ExprWithAliases { .. } => {
-                    self.report(unsupported("expanding an expression into columns", item.span()));
-                }
-            }
-        }
-        entries
-    }
-
-    fn wildcard<'q>(
+    /// Binds the clauses after `WHERE`. The plan's columns are the entries, followed by the other keys of the ordering.
+    ///
+    /// Aggregates are numbered in the order in which they are bound, and state versions depend on that order.
+    fn results(
         &mut self,
-        qualifier: &[Ident],
-        options: &ast::WildcardAdditionalOptions,
-        relation: &mut Relation,
-        span: Span,
-    ) -> Vec<Entry<'q>> {
-        let ast::WildcardAdditionalOptions {
-            wildcard_token: _,
-            opt_ilike,
-            opt_exclude,
-            opt_except,
-            opt_replace,
-            opt_rename,
-            opt_alias,
-        } = options;
-        let others = [
-            (opt_ilike.is_some(), "ILIKE after *"),
-            (opt_exclude.is_some(), "EXCLUDE"),
-            (opt_except.is_some(), "EXCEPT after *"),
-            (opt_replace.is_some(), "REPLACE after *"),
-            (opt_rename.is_some(), "RENAME"),
-            (opt_alias.is_some(), "AS after *"),
-        ];
-        self.refuse_present(span, &others);
-        let columns = relation.wildcard(qualifier);
-        if columns.is_empty() {
-            self.report(error("FROM has no stream or table with this name", span));
+        (select, tail): (&Select<'_>, &Tail<'_>),
+        entries: &[Entry<'_>],
+        (input, is_nested): (&Plan, bool),
+        context: &mut Context<'_>,
+    ) -> Option<(Plan, Vec<Selected>, Ordering)> {
+        let (env, mut pending) = (&self.catalog.env, Pending::default());
+        let selected: Vec<_> =
+            (1..).zip(entries).map(|(at, it)| self.bind_entry(at, it, context, &mut pending)).collect();
+        let having = select.having.map(|having| {
+            let having = with_aliases(having, entries, context.relation());
+            over_is_refused(self, &having)?;
+            self.derive(&having, context, &mut pending)?;
+            self.check(crate::bind_as(&having, context, env, DataType::Bool))
+        });
+        let mut qualify = Vec::new();
+        if let Some(clause) = select.qualify.map(|clause| qualify_condition(clause, entries, context.relation())) {
+            self.derive(&clause, context, &mut pending)?;
+            for part in conjuncts(&clause) {
+                qualify.push(self.check(Predicate::bind(part, context, env, &ToString::to_string))?);
+            }
         }
-        columns.into_iter().map(|column| Entry::Column(column, span)).collect()
+        let mut selected = selected.into_iter().collect::<Option<Vec<_>>>()?;
+        let ordering = self.ordering((select, tail), &mut selected, context, &mut pending)?;
+        let keys = self.over_keys(pending.calls, (entries, select.qualify.is_some()), context)?;
+
+        let mut plan = match &context.base {
+            Base::Rows(_) => input.clone(),
+            Base::Groups(groups) => groups.plan(input, is_nested || !context.derived.is_empty()),
+        };
+        plan = self.attach(plan, pending.subqueries, context)?;
+        if let Some(having) = having {
+            plan = Kind::Filter(plan, vec![having?.remap(&|column| context.position(column))]).plan();
+        }
+        if let Some(plan) = window_top_n(&plan, &selected, &keys, &qualify, context) {
+            return Some((plan, selected, ordering));
+        }
+        // A limit applies only to the last node, so the calls that `QUALIFY` reads come last.
+        let is_limited = |keys: &&Keys| {
+            keys.calls
+                .iter()
+                .any(|call| qualify.iter().any(|it| it.columns().any(|column| column == DERIVED + call.derived)))
+        };
+        for keys in keys.iter().filter(|it| !is_limited(it)).chain(keys.iter().filter(is_limited)) {
+            plan = self.within_limit(keys.add_to(plan, context), select.span)?;
+        }
+        let position = |column| context.position(column);
+        plan = rules::filter(plan, qualify.iter().map(|predicate| predicate.remap(&position)).collect(), None);
+        let items = selected.iter().map(|entry| (entry.item.remap(&position), entry.column.clone())).collect();
+        Some((Kind::Project(plan, items).plan(), selected, ordering))
     }
 
-    fn bind_entry(&mut self, position: usize, entry: &Entry<'_>, context: &mut Context<'_>) -> Option<Selected> {
+    /// Resolves the keys of `DISTINCT ON` and `ORDER BY`, and selects those that are not results.
+    fn ordering(
+        &mut self,
+        (select, tail): (&Select<'_>, &Tail<'_>),
+        selected: &mut Vec<Selected>,
+        context: &mut Context<'_>,
+        pending: &mut Pending,
+    ) -> Option<Ordering> {
+        let on = if let Some(ast::Distinct::On(keys)) = select.distinct { keys.as_slice() } else { &[] };
+        let order = if tail.limit.is_some() || !on.is_empty() { tail.order } else { &[] };
+        let (columns, mut positions) = (Vec::from_iter(selected.iter().map(|it| it.column.clone())), Vec::new());
+        for key in on.iter().chain(order.iter().map(|key| &key.expr)) {
+            let text = context.relation().canonical(key);
+            let known =
+                self.check(named_result(key, &columns))?.or_else(|| selected.iter().position(|it| it.text == text));
+            if known.is_none() && select.distinct == Some(&ast::Distinct::Distinct) {
+                return self.fail(error("with SELECT DISTINCT, the keys of ORDER BY must be selected", key.span()));
+            }
+            positions.push(known.unwrap_or(selected.len()));
+            if known.is_none() {
+                selected.push(self.bind_entry(selected.len() + 1, &Entry::Expr(key, None), context, pending)?);
+            }
+        }
+        let directions: Vec<_> = self.check(order.iter().map(sort_order).collect::<Result<_, _>>())?;
+        let order = positions.split_off(on.len()).into_iter().zip(directions).collect();
+        Some(Ordering { distinct_on: positions, order })
+    }
+
+    fn bind_entry(
+        &mut self,
+        position: usize,
+        entry: &Entry<'_>,
+        context: &mut Context<'_>,
+        pending: &mut Pending,
+    ) -> Option<Selected> {
         let (expr, alias) = match *entry {
             Entry::Expr(expr, alias) => (expr, alias),
             Entry::Column(index, span) => {
-                let (relation, item) = (context.relation(), Some(Item::Column(index)));
-                let field = &relation.fields[index];
-                let output = Output { column: field.column.clone(), time: field.time, untyped: false, span };
-                return Some(Selected { item, text: relation.describe(index), output });
+                let item = Item::Column(match &context.base {
+                    Base::Rows(_) => index,
+                    Base::Groups(groups) => self.check(groups.grouped(index, span))?,
+                });
+                let (relation, output) = (context.relation(), Output { untyped: false, span });
+                return Some(Selected {
+                    item,
+                    column: relation.fields[index].column.clone(),
+                    text: relation.describe(index),
+                    output,
+                });
             }
         };
-        let (item, data_type) = match as_row_number(expr) {
-            Some(_) => (None, DataType::Int),
-            None => {
-                let bound = self.check(crate::bind(expr, context, &self.catalog.env))?;
-                let data_type = bound.data_type();
-                (Some(Item::from(bound)), data_type)
-            }
-        };
+        self.derive(expr, context, pending)?;
+        let bound = self.check(crate::bind(expr, context, &self.catalog.env))?;
         let name = alias.map(defined_name).or_else(|| default_name(expr, context.relation()));
+        let column = Column::new(name.unwrap_or_else(|| format!("column{position}")), bound.data_type());
         let output = Output {
-            column: Column::new(name.unwrap_or_else(|| format!("column{position}")), data_type),
-            time: item.as_ref().map(|item| context.time(item)).unwrap_or_default(),
             untyped: matches!(unparenthesized(expr), ast::Expr::Value(value) if value.value == ast::Value::Null),
             span: alias.map_or_else(|| expr.span(), |alias| alias.span),
         };
-        Some(Selected { item, text: context.relation().canonical(expr), output })
+        Some(Selected { item: bound.into(), column, text: context.relation().canonical(expr), output })
     }
+}
+
+fn over_is_refused(planner: &mut Planner<'_>, expr: &ast::Expr) -> Option<()> {
+    planner.check(walk::find(expr, super::relation::is_over).iter().try_for_each(super::relation::refuse_over))
+}
+
+/// Plans a `QUALIFY` that only limits `row_number()` in each window. The results are computed first, so they are what is
+/// stored, and they break ties.
+fn window_top_n(
+    input: &Plan,
+    selected: &[Selected],
+    keys: &[Keys],
+    qualify: &[Predicate],
+    context: &Context<'_>,
+) -> Option<Plan> {
+    let ([keys], [limit], [_]) = (keys, qualify, context.derived.as_slice()) else { return None };
+    let (mut node, is_rank) = (keys.node(context), |entry: &Selected| entry.item.as_column() == Some(DERIVED));
+    let stored: Vec<_> = selected.iter().filter(|entry| !is_rank(entry)).collect();
+    let applies = matches!(node.calls.as_slice(), [(OverCall::Rank(Ranking::Row), _)])
+        && node.partition.iter().any(|key| input.time_of(key).window.is_some())
+        && limit.range.is_some_and(|(column, ..)| column == DERIVED)
+        && stored.iter().all(|entry| !entry.item.columns().contains(&DERIVED));
+    applies.then_some(())?;
+    let mut items: Vec<_> =
+        stored.iter().map(|it| (it.item.remap(&|column| context.position(column)), it.column.clone())).collect();
+    for key in node.partition.iter_mut().chain(node.order.iter_mut().map(|(key, _)| key)) {
+        let key = std::mem::replace(key, Item::Column(items.len()));
+        items.push((key.clone(), Column::new(key.describe(&tree::unique_names(&input.columns)), DataType::Json)));
+    }
+    node.selected = stored.iter().map(|entry| entry.text.clone()).collect();
+    let (rank, mut positions) = (items.len(), 0..);
+    let ranked = rules::over(Kind::Project(input.clone(), items).plan(), node);
+    let plan = rules::filter(ranked, vec![limit.remap(&|_| rank)], None);
+    let result = |entry: &Selected| {
+        (Item::Column(if is_rank(entry) { rank } else { positions.next().unwrap_or(rank) }), entry.column.clone())
+    };
+    Some(Kind::Project(plan, selected.iter().map(result).collect()).plan())
+}
+
+/// Applies `DISTINCT` and `LIMIT` for each value of the `correlated` columns, and drops the columns after those.
+fn arrange(
+    mut plan: Plan,
+    select: &Select<'_>,
+    limit: Option<Limit>,
+    Ordering { distinct_on, order }: Ordering,
+    correlated: std::ops::Range<usize>,
+) -> Plan {
+    let top_n = |plan: Plan, partition: &[usize], limit| {
+        let key = |column: &usize| as_key(Item::Column(*column), plan.columns[*column].data_type);
+        let order = order.iter().filter(|(column, _)| !partition.contains(column));
+        let (partition, order) =
+            (partition.iter().map(key).collect(), order.map(|(it, order)| (key(it), *order)).collect());
+        rules::top_n(plan, partition, order, limit)
+    };
+    match select.distinct {
+        Some(ast::Distinct::Distinct) => plan = rules::distinct(plan),
+        Some(ast::Distinct::On(_)) => {
+            let partition: Vec<_> = distinct_on.into_iter().chain(correlated.clone()).collect();
+            plan = top_n(plan, &partition, Limit { ranking: Ranking::Row, first: 1, last: 1 });
+        }
+        Some(ast::Distinct::All) | None => {}
+    }
+    if let Some(limit) = limit {
+        plan = top_n(plan, &Vec::from_iter(correlated.clone()), limit);
+    }
+    if plan.width() > correlated.end { tree::select(plan, 0..correlated.end) } else { plan }
 }

@@ -2,11 +2,18 @@
 //!
 //! This module is the interface between the planner and `squall-operators`. Topologies do not need it.
 
-use squall_types::{DataType, Value};
+use squall_types::{DataType, Timestamp, Value};
 
+pub use super::changes::{
+    Edge, Frame, JoinKind, Limit, Over, OverCall, OverMode, Ranking, Reduce, RegularJoin, TemporalJoin,
+};
+pub use super::spans::Spans;
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
 use crate::Expr;
 pub use crate::aggregate::{Accumulator, Aggregate, AggregateError};
+
+/// The last field of a row that has a weight.
+pub const WEIGHT: &str = "squall.weight";
 
 /// Hashes a description of keyed state to a non-zero state version.
 pub fn layout_version(layout: &str) -> u32 {
@@ -30,6 +37,8 @@ pub struct Stage {
     pub transform: Transform,
     /// The names of the output fields.
     pub fields: Vec<String>,
+    /// Whether the transform's rows have weights. It passes them on as the last field, and does not see them.
+    pub is_weighted: bool,
     /// Describes the meaning of the keyed state.
     pub(super) layout: String,
 }
@@ -40,6 +49,29 @@ impl Stage {
     /// A stage can take over another stage's state only if their versions are equal.
     pub fn state_version(&self) -> Option<u32> {
         (self.keys > 0).then(|| layout_version(&self.layout))
+    }
+
+    /// Returns `true` if the stage keeps state by event time, so that a row can be too late for it.
+    pub fn drops_late_rows(&self) -> bool {
+        match &self.operator {
+            Operator::Window(..) | Operator::TopN(_) | Operator::Join(_) | Operator::Temporal(_) => true,
+            Operator::Over(over) => match over.mode {
+                OverMode::Window { .. } => true,
+                OverMode::InOrder => !over.by_arrival,
+                OverMode::Updating => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if the stage can forget rows after a time to live, without leaving a result that is never removed.
+    pub fn can_expire(&self) -> bool {
+        match &self.operator {
+            Operator::Group(_) => true,
+            Operator::Reduce(_) | Operator::Pair(_) => !self.is_weighted,
+            Operator::Over(over) => over.mode == OverMode::InOrder && over.by_arrival,
+            _ => false,
+        }
     }
 }
 
@@ -67,6 +99,16 @@ pub enum Operator {
     TopN(TopN),
     /// Joins two streams: `keys, is left, time, columns` to `left columns, right columns`.
     Join(IntervalJoin),
+    /// Joins a stream with the versions of another: `keys, is left, time, columns` to `left columns, right columns`.
+    Temporal(TemporalJoin),
+    /// Joins without a time bound: `keys, is left, columns, weight` to the columns of [`JoinKind`].
+    Pair(RegularJoin),
+    /// Aggregates changes: `keys, arguments, weight` to `keys, results`.
+    Reduce(Reduce),
+    /// Computes calls with `OVER`: `keys, sort keys, columns, weight` to `sort keys, columns, results`.
+    Over(Over),
+    /// Emits these rows once. The stage has no inputs and no transform.
+    Values(Vec<Vec<Value>>),
 }
 
 /// The shape of a `GROUP BY`.
@@ -169,6 +211,49 @@ pub enum Step {
         /// The windows.
         window: FixedWindow,
     },
+    /// Like [`Windows`](Self::Windows), for windows that are not aligned to the epoch or differ in length.
+    Spans {
+        /// The timestamp column.
+        time: usize,
+        /// The windows.
+        spans: Spans,
+    },
+    /// Appends a value.
+    Compute(Item),
+    /// Produces as many copies of the row as this int column says.
+    Repeat(usize),
+}
+
+impl Step {
+    /// Returns the values that the step computes.
+    pub(super) fn items(&self) -> Vec<Item> {
+        match self {
+            Self::Filter(expr) | Self::Unnest(expr) => vec![Item::Expr(expr.clone())],
+            Self::Lookup(it) => {
+                it.stream_keys.iter().cloned().chain(it.conditions.iter().cloned().map(Item::Expr)).collect()
+            }
+            Self::WindowTime { column, .. }
+            | Self::Windows { time: column, .. }
+            | Self::Spans { time: column, .. }
+            | Self::Repeat(column) => vec![Item::Column(*column)],
+            Self::Compute(item) => vec![item.clone()],
+        }
+    }
+
+    /// Returns a text for plans and state versions. `names` are those of the row's columns.
+    pub(super) fn describe(&self, names: &[String]) -> String {
+        let items = Vec::from_iter(self.items().iter().map(|item| item.describe(names))).join(", ");
+        match self {
+            Self::Filter(_) => format!("filter {items}"),
+            Self::Unnest(_) => format!("unnest {items}"),
+            Self::Lookup(it) => format!("{}join {} on {items}", if it.outer { "left " } else { "" }, it.table),
+            Self::WindowTime { .. } => format!("derive window_time from {items}"),
+            Self::Windows { window, .. } => format!("assign {items} to {}", Window::Fixed(*window)),
+            Self::Spans { spans, .. } => format!("assign {items} to {spans}"),
+            Self::Compute(_) => format!("compute {items}"),
+            Self::Repeat(_) => format!("repeat {items} times"),
+        }
+    }
 }
 
 /// A join with a table.
@@ -203,6 +288,10 @@ pub enum Item {
     Filtered(Expr, Box<Item>),
     /// The item, which must be null or a number of this type. A Rust component can emit other types than it declares.
     Number(DataType, Box<Item>),
+    /// A timestamp plus a number of microseconds.
+    Shifted(Box<Item>, i64),
+    /// A JSON value in which whole numbers are ints, so that `1` and `1.0` are the same key.
+    Json(Box<Item>),
 }
 
 impl From<Expr> for Item {
@@ -211,7 +300,78 @@ impl From<Expr> for Item {
     }
 }
 
+/// Replaces the whole floats in a JSON value with ints.
+fn json_key(value: &Value) -> Value {
+    match value {
+        Value::Float(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => Value::Int(*number as i64),
+        Value::List(items) => Value::List(items.iter().map(json_key).collect()),
+        Value::Map(entries) => {
+            Value::Map(std::sync::Arc::new(entries.iter().map(|(key, value)| (key.clone(), json_key(value))).collect()))
+        }
+        other => other.clone(),
+    }
+}
+
 impl Item {
+    /// Returns the position of the column, if the item is one.
+    pub fn as_column(&self) -> Option<usize> {
+        if let Self::Column(column) = self { Some(*column) } else { None }
+    }
+
+    /// Returns the columns that the item reads.
+    pub fn columns(&self) -> Vec<usize> {
+        let mut columns = Vec::new();
+        self.rewrite(&mut |leaf| {
+            match leaf {
+                Self::Expr(expr) => columns.extend(expr.columns()),
+                other => columns.extend(other.as_column()),
+            }
+            leaf.clone()
+        });
+        columns
+    }
+
+    /// Replaces each column, expression and constant. An expression must stay one.
+    pub(super) fn rewrite(&self, leaf: &mut dyn FnMut(&Self) -> Self) -> Self {
+        match self {
+            Self::Column(_) | Self::Expr(_) | Self::Constant(_) => leaf(self),
+            Self::Float(item) => Self::Float(Box::new(item.rewrite(leaf))),
+            Self::Filtered(condition, item) => {
+                let condition = match leaf(&Self::Expr(condition.clone())) {
+                    Self::Expr(replaced) => replaced,
+                    _ => condition.clone(),
+                };
+                Self::Filtered(condition, Box::new(item.rewrite(leaf)))
+            }
+            Self::Number(data_type, item) => Self::Number(*data_type, Box::new(item.rewrite(leaf))),
+            Self::Shifted(item, offset) => Self::Shifted(Box::new(item.rewrite(leaf)), *offset),
+            Self::Json(item) => Self::Json(Box::new(item.rewrite(leaf))),
+        }
+    }
+
+    /// Returns the same item for a row in which each column has moved to `position(column)`.
+    pub(super) fn remap(&self, position: &dyn Fn(usize) -> usize) -> Self {
+        self.rewrite(&mut |leaf| match leaf {
+            Self::Column(column) => Self::Column(position(*column)),
+            Self::Expr(expr) => Self::Expr(expr.remap(position)),
+            other => other.clone(),
+        })
+    }
+
+    /// Returns a text for plans and state versions. `names` are those of the row's columns.
+    pub(super) fn describe(&self, names: &[String]) -> String {
+        let mut leaves = Vec::new();
+        self.rewrite(&mut |leaf| {
+            leaves.push(match leaf {
+                Self::Expr(expr) => expr.to_string(),
+                Self::Constant(value) => value.to_string(),
+                other => other.as_column().and_then(|column| names.get(column).cloned()).unwrap_or_default(),
+            });
+            leaf.clone()
+        });
+        leaves.join(" then ")
+    }
+
     /// Computes the value.
     ///
     /// # Errors
@@ -234,6 +394,11 @@ impl Item {
                 (value @ (Value::Null | Value::Int(_)), _) | (value @ Value::Float(_), DataType::Float) => Ok(value),
                 (value, _) => Err(format!("an aggregate expected {expected}, but found {}", value.type_name())),
             },
+            Self::Shifted(item, offset) => item.eval(row).map(|value| match value {
+                Value::Timestamp(at) => Value::Timestamp(Timestamp::from_micros(at.micros().saturating_add(*offset))),
+                other => other,
+            }),
+            Self::Json(item) => item.eval(row).map(|value| json_key(&value)),
         }
     }
 }

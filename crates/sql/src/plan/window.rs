@@ -21,6 +21,21 @@ pub enum Window {
     },
 }
 
+/// Formats a length of time.
+pub(super) fn length(micros: i64) -> String {
+    squall_types::duration::format(std::time::Duration::from_micros(micros.unsigned_abs()))
+}
+
+impl std::fmt::Display for Window {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match *self {
+            Self::Fixed(FixedWindow { size, slide, .. }) if size == slide => write!(f, "windows of {}", length(size)),
+            Self::Fixed(it) => write!(f, "windows of {} every {}", length(it.size), length(it.slide)),
+            Self::Session { gap } => write!(f, "sessions with a gap of {}", length(gap)),
+        }
+    }
+}
+
 impl Window {
     /// Returns the length of a *pane*. Rows with the same key in the same pane belong to the same windows.
     pub fn pane(self) -> i64 {

@@ -1,6 +1,7 @@
 //! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
 mod finished;
+mod money;
 mod operations;
 mod proof;
 mod recipes;
@@ -142,6 +143,7 @@ async fn kafka_to_postgres() {
     recipes::latest_value(&site.postgres);
     windows_match_a_batch_query(&site).await;
     output_is_exactly_once_through_kills_and_an_update(&site).await;
+    money::balances_always_add_up_to_zero(&site).await;
     no_record_is_lost_with_a_slot_or_a_worker(&site).await;
     status_names_a_dead_server(&mut site);
 }

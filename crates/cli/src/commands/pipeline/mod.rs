@@ -33,6 +33,16 @@ pub struct FileArgs {
     params: Vec<(String, String)>,
 }
 
+/// The arguments of `squall check`.
+#[derive(clap::Args)]
+pub struct CheckArgs {
+    #[command(flatten)]
+    file: FileArgs,
+    /// Print the plan of each query, and the state that it keeps
+    #[arg(long)]
+    explain: bool,
+}
+
 /// Parses `KEY=VALUE`.
 pub fn pair(text: &str) -> Result<(String, String), &'static str> {
     let parts = text.split_once('=').filter(|(key, _)| !key.is_empty());
@@ -60,8 +70,9 @@ impl View for Outline {
 }
 
 /// Checks a file and prints its graph.
-pub fn check(args: &FileArgs, output: Output) -> Result<ExitCode, CliError> {
-    show(&load(&args.file, &args.params)?.outline(), output)?;
+pub fn check(args: &CheckArgs, output: Output) -> Result<ExitCode, CliError> {
+    let pipeline = load(&args.file.file, &args.file.params)?;
+    show(&if args.explain { pipeline.explain() } else { pipeline.outline() }, output)?;
     Ok(ExitCode::SUCCESS)
 }
 

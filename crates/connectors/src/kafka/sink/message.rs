@@ -6,7 +6,7 @@ use squall::{Column, DataType, Value};
 use squall_formats::{EncodeOptions, Encoder, Format};
 
 use super::KafkaSinkOptions;
-use crate::columns::find_column;
+use crate::columns::{find_column, split_deleted};
 use crate::connector::OptionError;
 
 /// Encodes some of a row's columns.
@@ -78,6 +78,7 @@ impl Layout {
         let headers = find("headers_column", options.headers_column.as_slice(), &[DataType::Json]).pop();
         let partition = find("partition_column", options.partition_column.as_slice(), &[DataType::Int]).pop();
         let tombstone = find("tombstone_column", options.tombstone_column.as_slice(), &[DataType::Bool]).pop();
+        let tombstone = tombstone.or(split_deleted(input).1);
         let (key, mut value) = (find("key", &options.key, &[]), find("value", &options.value, &[]));
         if input.is_empty() {
             errors.push(OptionError::new("input", "the input has no columns"));

@@ -101,6 +101,10 @@ impl SinkConnector for KafkaSinkOptions {
         &self.key
     }
 
+    fn can_delete(&self) -> bool {
+        !self.key.is_empty() && self.tombstone_column.is_none()
+    }
+
     fn commits(&self) -> Commits {
         if self.exactly_once {
             Commits::AfterCheckpoints("consumers with isolation.level = read_committed see rows after each checkpoint")

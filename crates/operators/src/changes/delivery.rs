@@ -1,0 +1,213 @@
+//! Turns changes into the rows that a sink, a view or an alert reads.
+//!
+//! With checkpoints, the bolt emits the net change of each checkpoint just before its barrier. A key then has at most one
+//! removed and one added row, whatever the order in which they arrived. Without checkpoints no such moment exists, so the
+//! bolt stores each key's rows.
+
+use hashbrown::HashMap;
+use squall::{
+    Bolt, BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
+    Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
+};
+
+use super::batch::split_weight;
+use super::{UNPREPARED, WEIGHT};
+use crate::operator::Values;
+
+/// The field that is `true` if a row of [`Delivery::Upserts`] deletes its key.
+pub const DELETED: &str = "squall.deleted";
+/// The field that is `c`, `u` or `d` if a row of [`Delivery::Log`] is created, updated or deleted.
+pub const OP: &str = "squall.op";
+/// The field that holds the previous values of an updated row of [`Delivery::Log`], as a list.
+pub const BEFORE: &str = "squall.before";
+
+/// The bolt asks for a checkpoint when it holds the changes of this many keys.
+const MANY_KEYS: usize = 200_000;
+
+/// The form in which a reader gets an updating result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Delivery {
+    /// The new row of each changed key, or the last row of a removed one, followed by [`DELETED`].
+    Upserts,
+    /// The same rows, followed by [`OP`] and [`BEFORE`].
+    Log,
+    /// The net changes, each followed by [`WEIGHT`].
+    Changes,
+    /// The rows of the result when the input ends.
+    Final,
+}
+
+impl Delivery {
+    /// Returns the columns that follow those of the result.
+    pub fn columns(self) -> Vec<Column> {
+        match self {
+            Self::Upserts => vec![Column::new(DELETED, DataType::Bool)],
+            Self::Log => vec![Column::new(OP, DataType::Text), Column::new(BEFORE, DataType::Json)],
+            Self::Changes => vec![Column::new(WEIGHT, DataType::Int)],
+            Self::Final => Vec::new(),
+        }
+    }
+}
+
+/// Adds a bolt that reads streams of changes, and emits them in the given form on its default stream.
+///
+/// `key` lists columns that identify a row of the result. Without one, an update is a deletion and a creation. An empty
+/// key means that the result has at most one row.
+pub fn add_delivery<'a>(
+    builder: &'a mut TopologyBuilder,
+    id: &str,
+    inputs: &[(String, String)],
+    (columns, key): (&[Column], Option<&[usize]>),
+    delivery: Delivery,
+) -> BoltDeclarer<'a> {
+    let key = key.filter(|key| !key.is_empty() || delivery != Delivery::Final);
+    let (has_key, key) = (key.is_some(), key.map_or_else(|| (0..columns.len()).collect(), <[usize]>::to_vec));
+    let names: Vec<_> = key.iter().map(|column| columns[*column].name.as_str()).collect();
+    let fields: Vec<_> = columns.iter().cloned().chain(delivery.columns()).map(|column| column.name).collect();
+    let bolt = builder.bolt(id, move || DeliveryBolt {
+        delivery,
+        fields: fields.clone(),
+        key: key.clone(),
+        has_key,
+        has_checkpoints: false,
+        state: None,
+        only: Vec::new(),
+        positions: HashMap::new(),
+        pending: Vec::new(),
+        scratch: Vec::new(),
+    });
+    let inputs = inputs.iter().map(|(from, stream)| (from.as_str(), stream.as_str()));
+    inputs.fold(bolt, |bolt, input| if names.is_empty() { bolt.global(input) } else { bolt.fields(input, &names) })
+}
+
+/// The rows of one key and their weights, oldest first. None has the weight zero.
+type Weighted = Vec<(Vec<Value>, i64)>;
+
+fn add(rows: &mut Weighted, row: &[Value], weight: i64) {
+    match rows.iter().position(|(known, _)| known == row) {
+        Some(position) if rows[position].1 + weight == 0 => drop(rows.remove(position)),
+        Some(position) => rows[position].1 += weight,
+        None => rows.extend((weight != 0).then(|| (row.to_vec(), weight))),
+    }
+}
+
+/// Returns the newest row whose weight has this sign.
+fn newest(rows: &Weighted, sign: i64) -> Option<&[Value]> {
+    rows.iter().rfind(|(_, weight)| weight.signum() == sign).map(|(row, _)| row.as_slice())
+}
+
+struct DeliveryBolt {
+    delivery: Delivery,
+    fields: Vec<String>,
+    key: Vec<usize>,
+    has_key: bool,
+    has_checkpoints: bool,
+    state: Option<(ValueState<Weighted>, StoredTimers)>,
+    /// The rows of the empty key, for which there is no keyed state.
+    only: Weighted,
+    positions: HashMap<Box<[Value]>, usize>,
+    /// The changes that have not been emitted, by key.
+    pending: Vec<(KeyGroup, Box<[Value]>, Weighted)>,
+    scratch: Vec<Value>,
+}
+
+impl DeliveryBolt {
+    fn emit(&self, before: Option<&[Value]>, after: Option<&[Value]>, out: &mut Collector<'_>) {
+        let mut emit = |row: &[Value], added: &[Value]| out.emit(Values(row.iter().chain(added).cloned()));
+        let Some(row) = after.or(before).filter(|_| before != after) else { return };
+        match (self.delivery, before, after) {
+            (Delivery::Upserts, ..) => emit(row, &[Value::Bool(after.is_none())]),
+            (Delivery::Log, Some(before), Some(_)) => emit(row, &["u".into(), Value::List(before.into())]),
+            (Delivery::Log, ..) => emit(row, &[if after.is_some() { "c" } else { "d" }.into(), Value::Null]),
+            (Delivery::Changes | Delivery::Final, ..) => {
+                before.into_iter().for_each(|row| emit(row, &[Value::Int(-1)]));
+                after.into_iter().for_each(|row| emit(row, &[Value::Int(1)]));
+            }
+        }
+    }
+
+    /// Adds changes to the stored rows of a key, and emits its new row.
+    fn store(&mut self, key: &[Value], changes: &Weighted, out: &mut Collector<'_>) -> Result {
+        if key.is_empty() {
+            let before = newest(&self.only, 1).map(<[Value]>::to_vec);
+            changes.iter().for_each(|(row, weight)| add(&mut self.only, row, *weight));
+            self.emit(before.as_deref(), newest(&self.only, 1), out);
+            return Ok(());
+        }
+        let (state, timers) = self.state.ok_or(UNPREPARED)?;
+        let rows = state.get_or_insert_with(out, key, Vec::new)?;
+        let (before, was_empty) = (newest(rows, 1).map(<[Value]>::to_vec), rows.is_empty());
+        changes.iter().for_each(|(row, weight)| add(rows, row, *weight));
+        let (after, is_empty) = (newest(rows, 1).map(<[Value]>::to_vec), rows.is_empty());
+        if is_empty {
+            state.remove(out, key)?;
+        }
+        match (self.delivery, was_empty, is_empty) {
+            (Delivery::Final, true, false) => timers.set(out, key, Timestamp::MAX)?,
+            (Delivery::Final, false, true) => timers.cancel(out, key, Timestamp::MAX)?,
+            (Delivery::Final, ..) => {}
+            _ => self.emit(before.as_deref(), after.as_deref(), out),
+        }
+        Ok(())
+    }
+}
+
+impl Bolt for DeliveryBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", &self.fields);
+        if !self.key.is_empty() {
+            streams.value_state::<Weighted>("rows").stored_timers("end", TimeDomain::Event);
+        }
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.has_checkpoints = context.has_checkpoints();
+        if !self.key.is_empty() {
+            self.state = Some((context.value_state("rows")?.compact(), context.stored_timers("end")?));
+        }
+        Ok(())
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (row, weight) = split_weight(tuple.values())?;
+        self.scratch.clear();
+        self.scratch.extend(self.key.iter().map(|column| row[*column].clone()));
+        let position = self.positions.get(self.scratch.as_slice()).copied().unwrap_or_else(|| {
+            self.positions.insert(self.scratch.as_slice().into(), self.pending.len());
+            self.pending.push((out.key_group(), self.scratch.as_slice().into(), Vec::new()));
+            if self.pending.len() == MANY_KEYS {
+                out.request_checkpoint(std::time::Duration::ZERO);
+            }
+            self.pending.len() - 1
+        });
+        add(&mut self.pending[position].2, row, weight);
+        Ok(())
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        let is_final = self.delivery == Delivery::Final;
+        if self.pending.is_empty() || (self.has_checkpoints && !is_final && !out.is_at_barrier()) {
+            return Ok(());
+        }
+        self.positions.clear();
+        for (group, key, changes) in std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty()) {
+            if is_final || (self.has_key && !self.has_checkpoints) {
+                out.set_key_group(group);
+                self.store(&key, &changes, out)?;
+            } else {
+                let copies = if self.has_key { 1 } else { changes[0].1.abs() };
+                (0..copies).for_each(|_| self.emit(newest(&changes, -1), newest(&changes, 1), out));
+            }
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let (state, timers) = self.state.ok_or(UNPREPARED)?;
+        for (row, copies) in state.remove(out, timers.key(timer).ok_or("unknown timer")?)?.unwrap_or_default() {
+            (0..copies).for_each(|_| out.emit(Values(row.iter().cloned())));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,276 @@
+//! The bolt for calls with `OVER`, and for Top N without a window.
+
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
+    ValueState,
+};
+use squall_sql::stage::{Edge, Over, OverCall, OverMode};
+
+use super::batch::{Batch, Changes, split_weight};
+use super::frames::{Past, evaluate};
+use super::partition::{Entries, Entry, Partitions, rows, sort_key};
+use super::{Output, UNPREPARED};
+use crate::transform::{Checked, event_time, timestamp};
+
+/// The progress of a partition whose rows are processed in the order of time.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Progress {
+    /// The time of the last processed row. Stored rows up to it only serve the frames of later ones.
+    last: Option<i64>,
+    past: Past,
+}
+
+#[derive(Clone, Copy)]
+struct State {
+    partitions: Partitions,
+    progress: ValueState<Progress>,
+    timers: StoredTimers,
+}
+
+pub(crate) struct OverBolt {
+    output: Output,
+    keys: usize,
+    over: Arc<Over>,
+    drops_late_rows: bool,
+    ttl: Option<Duration>,
+    state: Option<State>,
+    late: Option<LateRows>,
+    batch: Batch,
+}
+
+/// Returns a row's time, which is its first sort key.
+fn time_of(row: &[Value]) -> i64 {
+    row[0].as_timestamp().map_or(i64::MIN, Timestamp::micros)
+}
+
+/// Returns the number of rows, and the length of time, that frames reach back from the current row.
+fn reach(over: &Over) -> (usize, i64) {
+    let edges = || over.calls.iter().filter_map(OverCall::frame).flat_map(|frame| [frame.start, frame.end]);
+    let rows =
+        edges().filter_map(|edge| if let Edge::Rows(rows) = edge { usize::try_from(-rows).ok() } else { None }).max();
+    let time = edges().filter_map(|edge| if let Edge::Range(distance) = edge { Some(-distance) } else { None }).max();
+    // `last_value` can read the newest row before a range.
+    let has_last = over.calls.iter().any(|call| matches!(call, OverCall::Last(..)));
+    (rows.unwrap_or(0).max(has_last.into()), time.unwrap_or(0))
+}
+
+impl OverBolt {
+    pub fn new(output: Output, keys: usize, over: Over, drops_late_rows: bool, ttl: Option<Duration>) -> Self {
+        Self {
+            output,
+            keys,
+            over: Arc::new(over),
+            drops_late_rows,
+            ttl,
+            state: None,
+            late: None,
+            batch: Batch::default(),
+        }
+    }
+
+    fn emit(&mut self, row: &[Value], results: &Checked<Vec<Value>>, weight: i64, out: &mut Collector<'_>) {
+        match results {
+            Ok(results) => self.output.emit(&[row, results].concat(), weight, out),
+            Err(reason) => self.output.fail(row, weight, reason.clone()),
+        }
+    }
+
+    /// Emits the difference between the results for two versions of a partition.
+    fn emit_difference(&mut self, versions: [&Entries; 2], out: &mut Collector<'_>) {
+        let [before, after] = versions.map(|entries| {
+            let (sorts, rows) = rows(&self.over, entries);
+            let results = evaluate(&self.over, &rows, 0, &mut Past::default());
+            Vec::from_iter(results.into_iter().map(|(row, results)| ((sorts[row], results), rows[row])))
+        });
+        let (mut after, mut added) = (after.into_iter().peekable(), Vec::new());
+        for (old, row) in before {
+            added.extend(std::iter::from_fn(|| after.next_if(|(new, _)| *new < old)));
+            if after.next_if(|(new, _)| *new == old).is_none() {
+                self.emit(row, &old.1, -1, out);
+            }
+        }
+        added.into_iter().chain(after).for_each(|((_, results), row)| self.emit(row, &results, 1, out));
+    }
+
+    fn process(&mut self, out: &mut Collector<'_>) -> Result {
+        self.batch.take().iter().try_for_each(|changes| self.update(changes, out))
+    }
+
+    fn update(&mut self, changes: &Changes, out: &mut Collector<'_>) -> Result {
+        let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
+        let (key, mut net) = (&*changes.key, Entries::new());
+        out.set_key_group(changes.group);
+        let known = if over.by_arrival || over.mode == OverMode::InOrder { progress.get(out, key)? } else { None };
+        let (mut last, mut next) = known.map_or_else(Default::default, |known| (known.last, known.past.ranks));
+        next.advance(false);
+        if next.exceed(over.limit) {
+            return Ok(());
+        }
+        for (row, weight) in changes.iter() {
+            let mut row = row.to_vec();
+            if over.by_arrival {
+                // Rows that were read together have one time. Distinct times keep their order.
+                let time = last.map_or(time_of(&row), |last| time_of(&row).max(last + 1));
+                (row[0], last) = (timestamp(time), Some(time));
+            }
+            net.entry(sort_key(&over, &row)).or_insert(Entry { row, copies: 0 }).copies += weight;
+        }
+        if over.by_arrival && over.mode != OverMode::InOrder {
+            progress.get_or_insert_with(out, key, Progress::default)?.last = last;
+        }
+        match over.mode {
+            OverMode::Updating => {
+                let before = partitions.load(&over, key, &Unbounded, out)?;
+                let after = if over.has_removals {
+                    partitions.add(key, &net, out)?;
+                    partitions.load(&over, key, &Unbounded, out)?
+                } else {
+                    partitions.append(&over, key, &before, net, out)?
+                };
+                self.emit_difference([&before, &after], out);
+            }
+            OverMode::Window { key: window, offset } => {
+                if over.limit.is_some() {
+                    let before = partitions.load(&over, key, &Unbounded, out)?;
+                    partitions.append(&over, key, &before, net, out)?;
+                } else {
+                    partitions.add(key, &net, out)?;
+                }
+                timers.set(out, key, Timestamp::from_micros(event_time(&key[window])? + offset + 1))?;
+            }
+            OverMode::InOrder => {
+                partitions.add(key, &net, out)?;
+                match net.values().next() {
+                    _ if over.by_arrival => self.advance(key, i64::MAX, out)?,
+                    Some(first) => timers.set(out, key, Timestamp::from_micros(time_of(&first.row) + 1))?,
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Emits the rows of a partition that are before `until`, and forgets those that no later frame can reach.
+    fn advance(&mut self, key: &[Value], until: i64, out: &mut Collector<'_>) -> Result {
+        let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
+        let (end, unlimited) = (sort_key(&over, &[timestamp(until)]), Over { limit: None, ..(*over).clone() });
+        let entries = partitions.load(&unlimited, key, &Excluded(end.clone()), out)?;
+        let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
+        let (_, all) = rows(&unlimited, &entries);
+        let first = all.partition_point(|row| Some(time_of(row)) <= last);
+        for (row, results) in evaluate(&over, &all, first, &mut past) {
+            self.emit(all[row], &results, 1, out);
+        }
+        let (last, (kept_rows, kept_time)) = (all.last().map(|row| time_of(row)).max(last), reach(&over));
+        // After a pause, rows from the watermark's floor on can still come, but none before the last one.
+        let next =
+            if over.by_arrival { i64::MIN } else { out.watermark_floor().map_or(until, |it| it.micros().min(until)) };
+        let (next, mut remaining) = (next.max(last.map_or(i64::MIN, |last| last + 1)), all.len());
+        for (sort, Entry { row, copies }) in &entries {
+            if remaining < kept_rows + *copies as usize || time_of(row) >= next.saturating_sub(kept_time) {
+                break;
+            }
+            (0..*copies).for_each(|_| past.forget(&over, row));
+            partitions.0.remove(out, key, sort)?;
+            remaining -= *copies as usize;
+        }
+        let is_ranged = |call: &OverCall<usize>| call.frame().is_some_and(|it| matches!(it.start, Edge::Range(_)));
+        let only_ranges = over.limit.is_none() && over.calls.iter().all(is_ranged) && !over.by_arrival;
+        if only_ranges && remaining == 0 && kept_time > 0 {
+            progress.remove(out, key)?;
+        } else {
+            progress.insert(out, key, Progress { last, past })?;
+        }
+        let waiting = partitions.0.scan(out, key, end.., 1)?.pop();
+        let waiting = waiting.and_then(|(sort, _)| sort.reader().ordered(false)?.as_timestamp()).map(Timestamp::micros);
+        let expiry =
+            last.filter(|_| only_ranges && remaining > 0).map(|last| last + kept_time).filter(|at| *at >= until);
+        if let Some(at) = waiting.or(expiry) {
+            timers.set(out, key, Timestamp::from_micros(at + 1))?;
+        }
+        Ok(())
+    }
+
+    fn close_window(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        let State { partitions, progress, .. } = self.state.ok_or(UNPREPARED)?;
+        let entries = partitions.load(&self.over, key, &Unbounded, out)?;
+        self.emit_difference([&Entries::new(), &entries], out);
+        for sort in entries.keys() {
+            partitions.0.remove(out, key, sort)?;
+        }
+        progress.remove(out, key)?;
+        Ok(())
+    }
+
+    /// Returns `true` if the row is on time. Otherwise it is rejected or reported as late.
+    fn admit(&mut self, key: &[Value], row: &[Value], out: &mut Collector<'_>) -> Result<bool> {
+        let (late, columns) = (self.late.as_mut().ok_or(UNPREPARED)?, self.over.order.len());
+        let shown = (&self.output.columns()[columns..], &row[columns..]);
+        let time = match self.over.mode {
+            OverMode::Window { key: window, offset } => event_time(&key[window]).map(|time| time + offset),
+            OverMode::InOrder | OverMode::Updating => event_time(&row[0]),
+        };
+        let Ok(time) = time.inspect_err(|reason| out.reject_row(shown.0, shown.1, reason)) else { return Ok(false) };
+        let mut is_late = time < late.admit(out).micros();
+        if !is_late && out.watermark_peak().is_some_and(|peak| time < peak.micros()) {
+            let progress = self.state.ok_or(UNPREPARED)?.progress.get(out, key)?;
+            is_late = self.over.mode != OverMode::InOrder || progress.is_some_and(|it| Some(time) <= it.last);
+        }
+        if is_late {
+            let at = Timestamp::from_micros(time);
+            late.drop_row(out, shown, at, &format!("the watermark has passed its event time {at}"));
+        }
+        Ok(!is_late)
+    }
+}
+
+impl Bolt for OverBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.output.declare(streams);
+        if self.drops_late_rows {
+            LateRows::declare(streams);
+        }
+        streams.map_state::<i64>("rows").value_state::<Progress>("progress").stored_timers("timers", TimeDomain::Event);
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        self.drops_late_rows
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let partitions = Partitions(context.map_state_with_ttl("rows", self.ttl)?.compact());
+        let progress = context.value_state_with_ttl("progress", self.ttl)?.compact();
+        self.state = Some(State { partitions, progress, timers: context.stored_timers("timers")? });
+        self.late = self.drops_late_rows.then(|| LateRows::new(context)).transpose()?;
+        self.output.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (row, weight) = split_weight(tuple.values())?;
+        let (key, row) = row.split_at(self.keys);
+        let is_on_time = !self.drops_late_rows || self.admit(key, row, out)?;
+        if is_on_time && self.batch.add(out.key_group(), key, row, weight) { self.process(out) } else { Ok(()) }
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let (key, group) = (self.state.ok_or(UNPREPARED)?.timers.key(timer).ok_or("unknown timer")?, out.key_group());
+        self.process(out)?;
+        out.set_key_group(group);
+        match self.over.mode {
+            OverMode::InOrder => self.advance(key, out.current_watermark().unwrap_or(timer.at()).micros(), out),
+            OverMode::Window { .. } | OverMode::Updating => self.close_window(key, out),
+        }
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.process(out)?;
+        self.late.iter_mut().for_each(LateRows::report);
+        self.output.flush(out);
+        Ok(())
+    }
+}

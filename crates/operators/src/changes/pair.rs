@@ -1,0 +1,153 @@
+//! The join without a time bound. It keeps the rows of both sides, and emits the changes that each new one causes.
+
+use std::iter::repeat_n;
+use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use squall::{Bolt, BoltContext, Collector, Declarer, MapState, Result, SortKey, Tuple, Value};
+use squall_sql::stage::{JoinKind, RegularJoin};
+
+use super::batch::split_weight;
+use super::{Output, UNPREPARED};
+use crate::transform::all_hold;
+
+/// The number of rows that are read at a time.
+const PAGE: usize = 1_024;
+
+/// A stored row. Its values are its sort key.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Entry {
+    copies: i64,
+    /// The number of its matches. Maintained only while it has copies, and only if the result depends on it.
+    matches: i64,
+}
+
+pub(crate) struct PairBolt {
+    output: Output,
+    keys: usize,
+    join: RegularJoin,
+    ttl: Option<Duration>,
+    /// The rows of the left and the right side.
+    sides: Option<[MapState<Entry>; 2]>,
+    joined: Vec<Value>,
+}
+
+impl PairBolt {
+    pub fn new(output: Output, keys: usize, join: RegularJoin, ttl: Option<Duration>) -> Self {
+        Self { output, keys, join, ttl, sides: None, joined: Vec::new() }
+    }
+
+    /// Returns the number of copies that count. Without pairs, further copies of a right row change nothing.
+    fn effective(&self, is_left: bool, copies: i64) -> i64 {
+        copies.clamp(0, if is_left || self.join.kind.has_pairs() { i64::MAX } else { 1 })
+    }
+
+    /// Returns `true` if the rows of a side can be emitted without a partner.
+    fn stands_alone(&self, is_left: bool) -> bool {
+        self.join.kind == JoinKind::Full || (is_left && self.join.kind != JoinKind::Inner)
+    }
+
+    /// Emits the result that a row has by itself, if any.
+    fn emit_alone(&mut self, (is_left, row): (bool, &[Value]), is_matched: bool, weight: i64, out: &mut Collector<'_>) {
+        let RegularJoin { kind, left_width, right_width, .. } = self.join;
+        let (before, after) = match kind {
+            _ if !self.stands_alone(is_left) => return,
+            JoinKind::Mark => return self.output.emit(&[row, &[Value::Bool(is_matched)]].concat(), weight, out),
+            _ if is_matched != (kind == JoinKind::Semi) => return,
+            JoinKind::Semi | JoinKind::Anti => (0, 0),
+            _ if is_left => (0, right_width),
+            _ => (left_width, 0),
+        };
+        let nulls = |count| repeat_n(Value::Null, count);
+        self.output.emit(&Vec::from_iter(nulls(before).chain(row.iter().cloned()).chain(nulls(after))), weight, out);
+    }
+
+    /// Emits the pairs of a changed row, and updates its partners. Returns the number of its matches.
+    fn probe(
+        &mut self,
+        key: &[Value],
+        (is_left, row): (bool, &[Value]),
+        change: i64,
+        out: &mut Collector<'_>,
+    ) -> Result<i64> {
+        let other = self.sides.ok_or(UNPREPARED)?[usize::from(is_left)];
+        let (mut start, mut matches, mut partner) = (Unbounded, 0, Vec::new());
+        loop {
+            let mut entries = other.scan(out, key, (start, Unbounded), PAGE)?;
+            for (sort, entry) in entries.iter().filter(|(_, entry)| entry.copies > 0) {
+                let (mut reader, copies) = (sort.reader(), self.effective(!is_left, entry.copies));
+                partner.clear();
+                partner.extend(std::iter::from_fn(|| reader.value()));
+                let (left, right) = if is_left { (row, &partner[..]) } else { (&partner[..], row) };
+                self.joined.clear();
+                self.joined.extend(left.iter().chain(right).cloned());
+                match all_hold(&self.join.conditions, &self.joined) {
+                    Ok(true) => matches += copies,
+                    Ok(false) => continue,
+                    Err(reason) => {
+                        let width = if self.join.kind.has_pairs() { self.joined.len() } else { left.len() };
+                        self.output.fail(&self.joined[..width], change * copies, reason);
+                        continue;
+                    }
+                }
+                if self.join.kind.has_pairs() {
+                    self.output.emit(&self.joined, change * copies, out);
+                }
+                if self.stands_alone(!is_left) {
+                    let (was_matched, is_matched) = (entry.matches > 0, entry.matches + change > 0);
+                    other.insert(out, key, sort, &Entry { matches: entry.matches + change, ..*entry })?;
+                    if was_matched != is_matched {
+                        self.emit_alone((!is_left, &partner), was_matched, -copies, out);
+                        self.emit_alone((!is_left, &partner), is_matched, copies, out);
+                    }
+                }
+            }
+            match (entries.len() == PAGE, entries.pop()) {
+                (true, Some((last, _))) => start = Excluded(last),
+                _ => return Ok(matches),
+            }
+        }
+    }
+}
+
+impl Bolt for PairBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.output.declare(streams);
+        streams.map_state::<Entry>("left").map_state::<Entry>("right");
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let left = context.map_state_with_ttl("left", self.ttl)?.compact();
+        self.sides = Some([left, context.map_state_with_ttl("right", self.ttl)?.compact()]);
+        self.output.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (row, weight) = split_weight(tuple.values())?;
+        let (key, is_left, row) = (&row[..self.keys], row[self.keys] == Value::Bool(true), &row[self.keys + 1..]);
+        if key.iter().any(Value::is_null) {
+            self.emit_alone((is_left, row), false, weight, out);
+            return Ok(());
+        }
+        let (own, sort) = (self.sides.ok_or(UNPREPARED)?[usize::from(!is_left)], SortKey::new().values(row));
+        let mut entry = own.get(out, key, &sort)?.unwrap_or_default();
+        let change = self.effective(is_left, entry.copies + weight) - self.effective(is_left, entry.copies);
+        entry.copies += weight;
+        if change != 0 {
+            entry.matches = self.probe(key, (is_left, row), change, out)?;
+            self.emit_alone((is_left, row), entry.matches > 0, change, out);
+        }
+        if entry.copies == 0 {
+            own.remove(out, key, &sort)?;
+        } else {
+            own.insert(out, key, &sort, &entry)?;
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.output.flush(out);
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! The stored rows of the partitions of an `OVER`, in their sort order.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Excluded, Unbounded};
+
+use squall::{Collector, MapState, Result, SortKey, Value};
+use squall_sql::stage::{Over, Ranking};
+
+use super::frames::{Ranks, are_peers};
+
+/// The number of rows that are read at a time.
+const PAGE: usize = 1_024;
+
+/// A row and its number of copies.
+#[derive(Clone)]
+pub(super) struct Entry {
+    pub row: Vec<Value>,
+    pub copies: i64,
+}
+
+pub(super) type Entries = BTreeMap<SortKey, Entry>;
+
+/// Encodes a whole row. Its other columns break ties in ascending order.
+pub(super) fn sort_key(over: &Over, row: &[Value]) -> SortKey {
+    let keys = row.iter().zip(&over.order);
+    let sort =
+        keys.fold(SortKey::new(), |sort, (value, order)| sort.ordered(value, order.descending, order.nulls_first));
+    sort.values(&row[over.order.len().min(row.len())..])
+}
+
+fn decode(over: &Over, sort: &SortKey) -> Vec<Value> {
+    let mut reader = sort.reader();
+    let mut row: Vec<_> = over.order.iter().filter_map(|order| reader.ordered(order.descending)).collect();
+    row.extend(std::iter::from_fn(|| reader.value()));
+    row
+}
+
+/// Returns each copy of the entries, with its sort key. Beyond the limit, it omits the copies of a row.
+pub(super) fn rows<'a>(over: &Over, entries: &'a Entries) -> (Vec<&'a SortKey>, Vec<&'a [Value]>) {
+    let most = over.limit.filter(|limit| limit.ranking == Ranking::Row).map_or(i64::MAX, |limit| limit.last as i64);
+    let copies = |(sort, entry): (&'a SortKey, &'a Entry)| {
+        (0..entry.copies.min(most)).map(move |_| (sort, entry.row.as_slice()))
+    };
+    entries.iter().flat_map(copies).unzip()
+}
+
+/// Removes the entries whose rank is beyond the limit. Returns `true` if no later row can be within it.
+pub(super) fn cut(over: &Over, entries: &mut Entries) -> bool {
+    let Some(limit) = over.limit else { return false };
+    let (mut ranks, mut previous) = (Ranks::default(), None);
+    let beyond = entries.iter().find(|(_, entry)| {
+        ranks.advance(previous.replace(&entry.row).is_some_and(|previous| are_peers(over, previous, &entry.row)));
+        let is_beyond = ranks.exceed(over.limit);
+        (1..entry.copies.min(limit.last as i64 + 1)).for_each(|_| ranks.advance(true));
+        is_beyond
+    });
+    let beyond = beyond.map(|(sort, _)| sort.clone());
+    beyond.map(|sort| entries.split_off(&sort)).is_some()
+}
+
+/// The number of copies of each row, by partition and sort key.
+#[derive(Clone, Copy)]
+pub(super) struct Partitions(pub MapState<i64>);
+
+impl Partitions {
+    /// Reads the rows before `end` that are within the limit.
+    pub fn load(self, over: &Over, key: &[Value], end: &Bound<SortKey>, out: &mut Collector<'_>) -> Result<Entries> {
+        let (mut entries, mut start, mut page) =
+            (Entries::new(), Unbounded, over.limit.map_or(PAGE, |limit| limit.last + 1));
+        loop {
+            let stored = self.0.scan(out, key, (start, end.clone()), page)?;
+            let last = stored.last().filter(|_| stored.len() == page).map(|(sort, _)| sort.clone());
+            for (sort, copies) in stored.into_iter().filter(|(_, copies)| *copies > 0) {
+                let row = decode(over, &sort);
+                entries.insert(sort, Entry { row, copies });
+            }
+            match (cut(over, &mut entries), last) {
+                (false, Some(last)) => (start, page) = (Excluded(last), 2 * page),
+                _ => return Ok(entries),
+            }
+        }
+    }
+
+    /// Adds to the copies of each row.
+    pub fn add(self, key: &[Value], changes: &Entries, out: &mut Collector<'_>) -> Result {
+        for (sort, change) in changes.iter().filter(|(_, change)| change.copies != 0) {
+            match self.0.get(out, key, sort)?.unwrap_or(0) + change.copies {
+                0 => _ = self.0.remove(out, key, sort)?,
+                copies => self.0.insert(out, key, sort, &copies)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds rows to a partition whose rows are never removed, and keeps only those within the limit. `stored` are its
+    /// current rows. Returns the new ones.
+    pub fn append(
+        self,
+        over: &Over,
+        key: &[Value],
+        stored: &Entries,
+        mut added: Entries,
+        out: &mut Collector<'_>,
+    ) -> Result<Entries> {
+        for (sort, entry) in stored {
+            added.entry(sort.clone()).and_modify(|it| it.copies += entry.copies).or_insert_with(|| entry.clone());
+        }
+        cut(over, &mut added);
+        for sort in stored.keys().filter(|sort| !added.contains_key(*sort)) {
+            self.0.remove(out, key, sort)?;
+        }
+        for (sort, entry) in
+            added.iter().filter(|(sort, entry)| stored.get(*sort).is_none_or(|it| it.copies != entry.copies))
+        {
+            self.0.insert(out, key, sort, &entry.copies)?;
+        }
+        Ok(added)
+    }
+}

@@ -1,0 +1,136 @@
+//! `FOR SYSTEM_TIME AS OF`: joins each left row with the newest right row of its key that is not after it.
+
+use std::iter::repeat_n;
+use std::ops::Bound::{Excluded, Unbounded};
+
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer,
+    Timestamp, Tuple, Value,
+};
+use squall_sql::stage::TemporalJoin;
+
+use super::{Output, UNPREPARED};
+use crate::transform::{all_hold, event_time};
+
+#[derive(Clone, Copy)]
+struct State {
+    /// The copies of each left row that waits for the watermark, by time and values.
+    waiting: MapState<i64>,
+    /// The right rows, newest first.
+    versions: MapState<Vec<Value>>,
+    timers: StoredTimers,
+}
+
+pub(crate) struct TemporalBolt {
+    output: Output,
+    keys: usize,
+    join: TemporalJoin,
+    state: Option<State>,
+    late: Option<LateRows>,
+}
+
+impl TemporalBolt {
+    pub fn new(output: Output, keys: usize, join: TemporalJoin) -> Self {
+        Self { output, keys, join, state: None, late: None }
+    }
+
+    fn emit(&mut self, row: &[Value], version: Option<&[Value]>, copies: i64, out: &mut Collector<'_>) {
+        if let Some(joined) = version.map(|version| [row, version].concat()) {
+            match all_hold(&self.join.conditions, &joined) {
+                Ok(true) => return self.output.emit(&joined, copies, out),
+                Ok(false) => {}
+                Err(reason) => self.output.fail(&joined, copies, reason),
+            }
+        }
+        if self.join.outer {
+            let padded: Vec<_> = row.iter().cloned().chain(repeat_n(Value::Null, self.join.right_width)).collect();
+            self.output.emit(&padded, copies, out);
+        }
+    }
+}
+
+impl Bolt for TemporalBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.output.declare(streams);
+        LateRows::declare(streams);
+        streams
+            .map_state::<i64>("waiting")
+            .map_state::<Vec<Value>>("versions")
+            .stored_timers("timers", TimeDomain::Event);
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        let (waiting, versions) = (context.map_state("waiting")?.compact(), context.map_state("versions")?.compact());
+        self.state = Some(State { waiting, versions, timers: context.stored_timers("timers")? });
+        self.late = Some(LateRows::new(context)?);
+        self.output.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let ((key, rest), state) = (tuple.values().split_at(self.keys), self.state.ok_or(UNPREPARED)?);
+        let (is_left, row, late) = (rest[0] == Value::Bool(true), &rest[2..], self.late.as_mut().ok_or(UNPREPARED)?);
+        let fields = &self.output.columns()[if is_left { 0 } else { self.join.left_width }..];
+        let time = match event_time(&rest[1]) {
+            Ok(time) => time,
+            Err(reason) => {
+                out.reject_row(fields, row, reason);
+                return Ok(());
+            }
+        };
+        if time < late.admit(out).micros() {
+            let effect = if is_left { "" } else { "; it applies only to the rows that have not been joined yet" };
+            let at = Timestamp::from_micros(time);
+            late.drop_row(out, (fields, row), at, &format!("the watermark has passed its event time {at}{effect}"));
+            if is_left {
+                return Ok(());
+            }
+        }
+        if key.iter().any(Value::is_null) {
+            self.emit(row, None, i64::from(is_left), out);
+            return Ok(());
+        }
+        if is_left {
+            let sort = SortKey::new().int(time).values(row);
+            let copies = state.waiting.get(out, key, &sort)?.unwrap_or(0);
+            state.waiting.insert(out, key, &sort, &(copies + 1))?;
+        } else {
+            state.versions.insert(out, key, &SortKey::new().int(-time), &row.to_vec())?;
+        }
+        Ok(state.timers.set(out, key, Timestamp::from_micros(time + 1))?)
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let (state, time) = (self.state.ok_or(UNPREPARED)?, timer.at().micros() - 1);
+        let key = state.timers.key(timer).ok_or("unknown timer")?;
+        let version = state.versions.scan(out, key, SortKey::new().int(-time).., 1)?.pop();
+        for (sort, copies) in
+            state.waiting.scan(out, key, SortKey::new().int(time)..SortKey::new().int(time + 1), usize::MAX)?
+        {
+            let mut reader = sort.reader();
+            reader.int();
+            let row: Vec<_> = std::iter::from_fn(|| reader.value()).collect();
+            self.emit(&row, version.as_ref().map(|(_, version)| version.as_slice()), copies, out);
+            state.waiting.remove(out, key, &sort)?;
+        }
+        // After a pause, rows from the watermark's floor on can still come.
+        let oldest = out.watermark_floor().map_or(time, |floor| floor.micros().min(time));
+        if let Some((needed, _)) =
+            state.versions.scan(out, key, SortKey::new().int(oldest.saturating_neg()).., 1)?.pop()
+        {
+            for (sort, _) in state.versions.scan(out, key, (Excluded(needed), Unbounded), usize::MAX)? {
+                state.versions.remove(out, key, &sort)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.late.iter_mut().for_each(LateRows::report);
+        self.output.flush(out);
+        Ok(())
+    }
+}

@@ -1,0 +1,219 @@
+//! Compares seeded random queries over random changes with PostgreSQL's answer for the rows so far.
+
+use std::time::Duration;
+
+use squall::testing::{CompleteOptions, EPOCH, Mock, complete_topology};
+use squall::{Checkpoints, Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder, Value};
+use squall_operators::{CHANGES, Delivery, QueryOptions, WEIGHT, add_delivery, add_query};
+use squall_sql::{Catalog, StreamSchema};
+use squall_test_servers::Postgres;
+
+use crate::common::{fold, rejected};
+use crate::oracle::{Random, literal, parse};
+
+/// Queries with the columns `k`, `n` and `m`. `@` stands for another such query or for a stream, `#` for a small
+/// number, and `[a|b]` for a choice.
+const QUERIES: &[&str] = &[
+    "SELECT n AS k, k + # AS n, coalesce(m, #) AS m FROM @ t WHERE [n > #|m IS NULL OR k <> n|true]",
+    "SELECT k, [count(*)|count(DISTINCT n)|sum(n)::int8|min(n)] AS n, \
+     [max(m)|sum(DISTINCT m)::int8|count(m) FILTER (WHERE n > #)|(4 * sum(m::float8 / 4))::int8|(1000 * var_pop(m::float8) + 0.123)::int8] AS m \
+     FROM @ t GROUP BY k HAVING [true|count(*) > 1|max(n) < 3]",
+    "SELECT count(*) AS k, min(n) AS n, sum(m)::int8 AS m FROM @ t WHERE [true|k = #]",
+    "SELECT k, n, count(*) + 10 * grouping(k, n) AS m FROM @ t GROUP BY [ROLLUP (k, n)|GROUPING SETS ((k), (n))]",
+    "SELECT l.k, r.n, coalesce(l.m, r.m) AS m FROM @ l [|LEFT|RIGHT|FULL] JOIN @ r ON l.k = r.k [|AND l.n < r.m|AND r.n > #|AND l.n <> #]",
+    "SELECT k, l.n, r.m FROM @ l [|LEFT|RIGHT|FULL] JOIN @ r USING (k) WHERE [true|l.m > #|r.n IS NULL]",
+    "SELECT l.k, r.n, l.m FROM @ l, @ r WHERE l.n = r.k AND l.m <= r.m",
+    "SELECT DISTINCT k, n, [m|0] AS m FROM @ t",
+    "SELECT DISTINCT ON (k) k, n, m FROM @ t ORDER BY k, n [|DESC|NULLS FIRST], m",
+    "SELECT * FROM @ t ORDER BY n [|DESC], k, m [LIMIT 3|LIMIT 2 OFFSET 1|FETCH FIRST 2 ROWS WITH TIES]",
+    "SELECT * FROM @ l [UNION|UNION ALL|EXCEPT|EXCEPT ALL|INTERSECT|INTERSECT ALL] SELECT k, n, [m|k] FROM @ r",
+    "SELECT * FROM @ l WHERE [|NOT] EXISTS (SELECT 1 FROM @ r WHERE r.k = l.k [|AND r.n > l.n]) [|OR l.m = #]",
+    "SELECT * FROM @ l WHERE n [IN|NOT IN|> ALL|<= ANY] (SELECT m FROM @ r WHERE [r.k = l.k|n = #|m IS NOT NULL AND k = #])",
+    "SELECT k, n, (SELECT [count(*)|max(m)|count(n) + 1] FROM @ r WHERE [r.k = l.k|r.n > #]) AS m FROM @ l",
+    "SELECT k, count(*) AS n, max(m) AS m FROM @ l GROUP BY k HAVING max(m) >= (SELECT min(n) FROM @ r)",
+    "SELECT l.k, l.n, r.m FROM @ l [|LEFT] JOIN LATERAL (SELECT m FROM @ i WHERE i.k = l.n ORDER BY m LIMIT 2) r ON true",
+    "SELECT k, n, [m|r] AS m FROM (SELECT *, [row_number|rank|dense_rank]() OVER (PARTITION BY k ORDER BY n [|DESC], m) AS r \
+     FROM @ i) t WHERE r [<= 2|= 2|> 1]",
+    "SELECT k, n, ([sum(m)|min(m)|first_value(m)|last_value(m)|lag(m)|lead(m, 2, 9)] OVER (PARTITION BY k ORDER BY n [|DESC], m \
+     [|ROWS 1 PRECEDING|ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING]))::int8 AS m FROM @ t",
+    "SELECT k, n, count(m) OVER (ORDER BY n [|DESC] RANGE BETWEEN 1 PRECEDING AND [CURRENT ROW|2 FOLLOWING]) AS m FROM @ t",
+    "WITH w AS (SELECT * FROM @ t) SELECT l.k, r.n, r.m FROM w l JOIN w r ON l.m = r.k AND l.n = r.n",
+];
+
+/// `u` and `v` change, and `a` only appends.
+const STREAMS: [&str; 3] = ["u", "v", "a"];
+/// The input comes in this many parts. The result is compared after each.
+const ROUNDS: usize = 3;
+const ROUND: Duration = Duration::from_secs(10);
+
+/// A query, as its text and its subqueries. Shrinking replaces it with those.
+#[derive(Clone)]
+struct Query {
+    sql: String,
+    parts: Vec<Query>,
+}
+
+fn generate(random: &mut Random, depth: i64) -> Query {
+    let (mut query, mut rest) = (
+        Query { sql: String::new(), parts: Vec::new() },
+        QUERIES[random.below(QUERIES.len() as i64) as usize].to_owned(),
+    );
+    while let Some(at) = rest.find(['@', '#', '[']) {
+        query.sql += &rest[..at];
+        let (marker, after) = (rest.as_bytes()[at], &rest[at + 1..]);
+        rest = match marker {
+            b'#' => format!("{}{after}", random.below(4)),
+            b'[' => {
+                let (choices, after) = after.split_once(']').expect("a closed choice");
+                let choices: Vec<_> = choices.split('|').collect();
+                format!("{}{after}", choices[random.below(choices.len() as i64) as usize])
+            }
+            _ if random.below(3) >= depth => format!("{}{after}", STREAMS[random.below(3) as usize]),
+            _ => {
+                let part = generate(random, depth - 1);
+                query.sql += &format!("({})", part.sql);
+                query.parts.push(part);
+                after.to_owned()
+            }
+        };
+    }
+    query.sql += &rest;
+    query
+}
+
+struct Input {
+    has_changes: bool,
+}
+
+impl Spout for Input {
+    type Id = ();
+
+    fn declare(&self, streams: &mut Declarer) {
+        match self.has_changes {
+            true => streams.stream(CHANGES, ["k", "n", "m", WEIGHT]),
+            false => streams.stream("default", ["k", "n", "m"]),
+        };
+    }
+
+    fn next(&mut self, _: &mut SpoutCollector<'_, ()>) -> Result<Next> {
+        Ok(Next::Done)
+    }
+}
+
+/// Returns a stream's mock, and its rows after each round. Within a round, a removal can come before its row.
+fn history(random: &mut Random, has_changes: bool) -> (Mock, Vec<Vec<Vec<Value>>>) {
+    let (mut mock, mut rows, mut rounds) = (Mock::new(), Vec::<Vec<Value>>::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let mut changes = Vec::new();
+        for _ in 0..random.below(12) {
+            let (row, weight) = if has_changes && !rows.is_empty() && random.below(5) < 2 {
+                (rows.swap_remove(random.below(rows.len() as i64) as usize), -1)
+            } else {
+                rows.push(Vec::from_iter((0..3).map(|_| Some(random.below(5)).filter(|number| *number < 4).into())));
+                (rows[rows.len() - 1].clone(), 1)
+            };
+            let change: Vec<_> = row.into_iter().chain(has_changes.then_some(Value::Int(weight))).collect();
+            changes.insert(random.below(changes.len() as i64 + 1) as usize, change);
+        }
+        let stream = if has_changes { CHANGES } else { "default" };
+        let pause = Duration::from_millis(100);
+        let rest = ROUND - pause * changes.len() as u32;
+        mock = changes.into_iter().fold(mock, |mock, change| mock.row_on(stream, change).wait(pause)).wait(rest);
+        rounds.push(rows.clone());
+    }
+    (mock, rounds)
+}
+
+/// Runs a query over the input of a seed. Returns the first difference from PostgreSQL.
+fn difference(postgres: &Postgres, sql: &str, seed: u64) -> Option<String> {
+    let (mut random, mut catalog, mut builder) = (Random(seed), Catalog::default(), TopologyBuilder::new("random"));
+    let (mut settings, mut script) = (CompleteOptions::new().seed(seed), vec![String::new(); ROUNDS]);
+    for name in STREAMS {
+        let (has_changes, schema) =
+            (name != "a", StreamSchema::new(["k", "n", "m"].map(|it| Column::new(it, DataType::Int)).into()));
+        catalog.streams.insert(name.into(), if has_changes { schema.with_changes(None) } else { schema });
+        builder.spout(name, move || Input { has_changes });
+        let (mock, rounds) = history(&mut random, has_changes);
+        settings = settings.mock(name, mock);
+        for (script, rows) in script.iter_mut().zip(rounds) {
+            *script += &format!("CREATE TEMP TABLE IF NOT EXISTS {name} (k int8, n int8, m int8); DELETE FROM {name};");
+            let row = |row: &Vec<Value>| {
+                format!("INSERT INTO {name} VALUES ({});", Vec::from_iter(row.iter().map(literal)).join(","))
+            };
+            script.extend(rows.iter().map(row));
+        }
+    }
+    // The outer query keeps a plain GROUP BY from emitting a row for each input row.
+    let query = match squall_sql::plan(&format!("SELECT * FROM ({sql}) q"), &catalog) {
+        Ok(query) => query,
+        Err(errors) => return Some(format!("{errors:?}")),
+    };
+    let mut options = QueryOptions::default();
+    (options.parallelism, options.tasks) = (Some(1 + random.below(2) as u32), Some(2 + random.below(2) as u32));
+    add_query(&mut builder, "q", &query, options);
+    let output = query.output();
+    if output.has_changes {
+        let key = output.unique_keys().next().map(Vec::as_slice);
+        add_delivery(&mut builder, "net", &[("q".into(), CHANGES.into())], (&output.columns, key), Delivery::Changes);
+    }
+    let (has_checkpoints, crashes) = (seed % 3 != 1, seed % 3 == 2);
+    if has_checkpoints {
+        builder.checkpoints(Checkpoints::new(Duration::from_secs(3)));
+    }
+    if crashes {
+        settings = settings.crash_at(ROUND + Duration::from_millis(random.below(4_000) as u64));
+    }
+    let done = complete_topology(builder, settings).expect("it runs");
+    let errors: Vec<_> = done.metrics().components.iter().filter_map(|it| it.total.errors.last.clone()).collect();
+    if !errors.is_empty() || !rejected(&done).is_empty() {
+        return Some(format!("{errors:?} {:?}", rejected(&done)));
+    }
+    let batch: String =
+        script.iter().zip(0..).map(|(rows, round)| format!("{rows} SELECT {round}, * FROM ({sql}) q;")).collect();
+    let expected = postgres.psql(&format!("SET client_min_messages = error; SET jit = off; {batch}"));
+    let emitted = done.rows(if output.has_changes { "net" } else { "q" }, "default");
+    // A crash delays the later rounds.
+    (if crashes { ROUNDS - 1 } else { 0 }..ROUNDS).find_map(|round| {
+        let row = |line: &str| {
+            Some(line.strip_prefix(&format!("{round}|"))?.split('|').map(|it| parse(it, DataType::Int)).collect())
+        };
+        let mut expected: Vec<Vec<Value>> = expected.lines().filter_map(row).collect();
+        let so_far = emitted
+            .iter()
+            .filter(|row| round + 1 == ROUNDS || row.at() < EPOCH + (ROUND * (round as u32 + 1) - ROUND / 10));
+        let so_far = so_far.map(squall::testing::CapturedRow::values);
+        let mut actual = if output.has_changes { fold(so_far) } else { so_far.map(<[Value]>::to_vec).collect() };
+        actual.sort();
+        expected.sort();
+        (actual != expected).then(|| format!("after round {round}\n  actual {actual:?}\nexpected {expected:?}"))
+    })
+}
+
+fn check(seeds: std::ops::Range<u64>) {
+    let (postgres, mut failures) = (Postgres::start(), Vec::new());
+    for seed in seeds {
+        let mut query = generate(&mut Random(seed), 2);
+        let Some(mut found) = difference(&postgres, &query.sql, seed) else { continue };
+        let failing = |part: &Query| Some((part.clone(), difference(&postgres, &part.sql, seed)?));
+        while let Some(smaller) = query.parts.iter().find_map(failing) {
+            (query, found) = smaller;
+        }
+        failures.push(format!("seed {seed}: {}\n{found}", query.sql));
+        if failures.len() == 5 {
+            break;
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+#[test]
+fn random_queries_match_postgres() {
+    check(0..60);
+}
+
+mod soak {
+    #[test]
+    fn ten_thousand_random_queries_match_postgres() {
+        super::check(60..10_060);
+    }
+}

@@ -1,0 +1,109 @@
+//! Decides how each sink, view and alert reads an updating result.
+
+use squall::Column;
+use squall_connectors::registry::OptionError;
+use squall_operators::Delivery;
+use squall_sql::StreamSchema;
+
+use crate::connectors::AnySink;
+use crate::document::Node;
+use crate::keys::Emit;
+use crate::model::{Component, Kind, Pipeline};
+
+const CHOICES: &str = "set format = \"debezium-json\" for its changes, or emit = \"final\" for the last result of input \
+                       that ends; or write to PostgreSQL or Redis with a `key`, or to Kafka with emit = \"upsert\"";
+
+/// The form in which a component gets the changes of its input.
+#[derive(Clone, Debug)]
+pub(crate) struct Reading {
+    pub delivery: Delivery,
+    /// The columns that identify a row, if any do.
+    pub key: Option<Vec<usize>>,
+}
+
+impl Reading {
+    fn by_own_key(delivery: Delivery, schema: &StreamSchema) -> Self {
+        Self { delivery, key: schema.unique_keys().next().cloned() }
+    }
+
+    /// Returns upserts by the columns `names`, which must identify a row.
+    pub fn upserts(schema: &StreamSchema, names: &[String]) -> Result<Self, OptionError> {
+        let position = |name: &String| schema.columns.iter().position(|column| column.name == *name);
+        let key: Vec<_> = names.iter().filter_map(position).collect();
+        // An unknown name is reported with the component's other options.
+        if key.len() < names.len() || schema.unique_keys().any(|own| own.iter().all(|column| key.contains(column))) {
+            return Ok(Self { delivery: Delivery::Upserts, key: Some(key) });
+        }
+        let help = match schema.unique_keys().next() {
+            Some(own) => format!("write key = {:?}", Vec::from_iter(own.iter().map(|it| &schema.columns[*it].name))),
+            None => {
+                "select the keys of the query's GROUP BY or PARTITION BY, or add DISTINCT ON with this key".to_owned()
+            }
+        };
+        Err(OptionError::new("key", format!("this key does not identify a row of the updating result; {help}")))
+    }
+
+    /// Returns the reading of a sink, or `None` if it reads its input's rows as they are.
+    pub fn of_sink(
+        connector: &dyn AnySink,
+        node: &Node,
+        emit: Option<Emit>,
+        inputs: &[&StreamSchema],
+    ) -> Result<Option<Self>, OptionError> {
+        let is_log = node.get("format").and_then(Node::as_text) == Some("debezium-json");
+        if emit == Some(Emit::Upsert) && (is_log || !connector.can_delete()) {
+            let message = "only PostgreSQL, Redis and Kafka can upsert, with a `key` and without debezium-json";
+            return Err(OptionError::new("emit", message));
+        }
+        let Some(schema) = inputs.iter().find(|schema| schema.is_updating()) else { return Ok(None) };
+        let must_change = is_log || emit.is_some() || inputs.iter().any(|schema| schema.has_changes);
+        let upserts = connector.can_delete() && (connector.is_idempotent() || emit == Some(Emit::Upsert));
+        match inputs {
+            // The rows of GROUP BY replace each other, and only HAVING can remove one.
+            [_] if !must_change => {
+                Ok(Self::upserts(schema, connector.key()).ok().filter(|_| upserts && schema.removes_rows()))
+            }
+            _ if !must_change => Ok(None),
+            [_] if emit == Some(Emit::Final) => Ok(Some(Self::by_own_key(Delivery::Final, schema))),
+            [_] if is_log && node.get("value").is_some() => {
+                Err(OptionError::new("value", "a change has all columns; select those that you need in the query"))
+            }
+            [_] if is_log => Ok(Some(Self::by_own_key(Delivery::Log, schema))),
+            [_] if upserts => Self::upserts(schema, connector.key()).map(Some),
+            [_] => Err(OptionError::new(
+                "input",
+                format!("the input updates its rows, but this sink only appends; {CHOICES}"),
+            )),
+            _ => Err(OptionError::new(
+                "input",
+                "an updating result must be a sink's only input; combine the inputs with UNION ALL",
+            )),
+        }
+    }
+
+    /// Returns the columns that the component gets.
+    pub fn columns(reading: Option<&Self>, result: &[Column]) -> Vec<Column> {
+        result.iter().cloned().chain(reading.into_iter().flat_map(|it| it.delivery.columns())).collect()
+    }
+}
+
+impl Pipeline {
+    /// Returns the way in which a component reads an updating result, unless it is a query or takes the rows as they are.
+    pub(crate) fn reading(&self, component: &Component) -> Option<Reading> {
+        match &component.kind {
+            Kind::Sink { reading, .. } => reading.clone(),
+            Kind::Operator(operators) => operators.reading.clone(),
+            Kind::View(_) => {
+                let schema = self.schema_of(component);
+                schema.removes_rows().then(|| Reading::by_own_key(Delivery::Changes, schema))
+            }
+            Kind::Source { .. } | Kind::Query { .. } => None,
+        }
+    }
+
+    /// Returns `true` if any component reads the changes of this one.
+    pub(crate) fn needs_changes(&self, component: &Component) -> bool {
+        let reads_changes = |it: &&Component| matches!(it.kind, Kind::Query { .. }) || self.reading(it).is_some();
+        self.readers(&component.id).iter().any(reads_changes)
+    }
+}

@@ -1,0 +1,73 @@
+//! Updating results in pipelines: the readers that `check` accepts, and what they get.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{invalid, valid};
+
+const TOP: &str = "SELECT DISTINCT ON (k) k, n FROM s ORDER BY k, n DESC";
+
+fn file(sql: &str, rest: &str) -> String {
+    format!(
+        "name = 't'\n[spout.s]\ntype = 'file'\npath = 'in.jsonl'\nfields = {{ k = 'text', n = 'int' }}\n\
+         [bolt.q]\nsql = \"{sql}\"\n{rest}\n"
+    )
+}
+
+#[test]
+fn a_reader_that_cannot_remove_rows_is_refused() {
+    let refusal = |text: &str| invalid(text, &[]).to_string();
+    let sink = |options: &str| file(TOP, &format!("[sink.out]\ninput = 'q'\n{options}"));
+    assert!(refusal(&sink("type = 'stdout'")).contains("only appends"));
+    assert!(refusal(&sink("type = 'stdout'\nemit = 'upsert'")).contains("can upsert"));
+    let endless = sink("type = 'stdout'\nemit = 'final'").replace("'in.jsonl'", "'in.jsonl'\nfollow = true");
+    assert!(refusal(&endless).contains("does not end"));
+    let postgres =
+        |key| sink(&format!("type = 'postgres'\nurl = 'postgres://localhost/x'\ntable = 't'\nkey = ['{key}']"));
+    assert!(refusal(&postgres("n")).contains(r#"write key = ["k"]"#));
+    assert!(valid(&postgres("k"), &[]).explain().to_string().contains("keeps the top rows"));
+    let table = "[table.t]\ntype = 'file'\npath = 't.csv'\nfields = { k = 'text' }\nrefresh = '1m'\n[view.v]\ntype = 'table'\ninput = 'q'";
+    assert!(refusal(&file(&format!("SELECT n FROM ({TOP}) x JOIN t USING (k)"), table)).contains("is refreshed"));
+}
+
+#[test]
+fn tests_give_changes_and_check_the_last_result() {
+    let rest = "[bolt.total]\nsql = 'SELECT count(*) AS c, sum(n) AS n FROM Q'\n\
+                [bolt.low]\ntype = 'alert'\ninput = 'q'\nkey = ['k']\nwhen = 'n < 0'\n\
+                [bolt.states]\nsql = 'SELECT k, state FROM low'\n\
+                [view.v]\ntype = 'table'\ninput = 'q'\n\
+                [test.having]\ninput.s = [{ k = 'a', n = -5 }, { k = 'b', n = -1 }, { k = 'a', n = 100 }]\n\
+                expect.q = [{ k = 'b', n = -1 }]\nexpect.total = [{ c = 1, n = -1 }]\n\
+                [test.empty]\nexpect.total = [{ c = 0 }]\n\
+                [test.changes]\ninput.q = [{ k = 'a', n = -5 }, { k = 'a', n = -5, _weight = -1 }, { k = 'c', n = -2 }]\n\
+                expect.total = [{ c = 1, n = -2 }]\n\
+                expect.states = [{ k = 'a', state = 'firing' }, { k = 'a', state = 'resolved' }, { k = 'c', state = 'firing' }]";
+    for result in valid(&file("SELECT k, sum(n) AS n FROM s GROUP BY k HAVING sum(n) < 0", rest), &[]).test() {
+        assert!(result.passed(), "{result:?}");
+    }
+}
+
+#[test]
+fn files_get_changes_or_the_final_rows() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let rows: String = (0..20_000).map(|n| format!("{}\n", json!({ "k": format!("k{}", n % 2), "n": n }))).collect();
+    std::fs::write(path("in.jsonl"), rows).unwrap();
+    let sink = |name, option| format!("[sink.{name}]\ntype = 'file'\ninput = 'q'\npath = '{}'\n{option}\n", path(name));
+    let sinks = sink("log", "format = 'debezium-json'") + &sink("last", "emit = 'final'");
+    let pipeline = valid(&file(TOP, &sinks).replace("in.jsonl", &path("in.jsonl")), &[]);
+    squall::Runner::new(pipeline.local(2, false).unwrap().build().unwrap()).without_signals().run().unwrap();
+    let read = |name| {
+        Vec::from_iter(std::fs::read_to_string(path(name)).unwrap().lines().map(|it| it.parse::<Value>().unwrap()))
+    };
+    let mut current = BTreeMap::new();
+    for change in read("log") {
+        let before = current.insert(change["after"]["k"].to_string(), change["after"].clone());
+        assert_eq!(change["op"], if before.is_some() { "u" } else { "c" });
+        assert_eq!(change["before"], before.unwrap_or_default());
+    }
+    let (expected, mut last) = ([json!({ "k": "k0", "n": 19_998 }), json!({ "k": "k1", "n": 19_999 })], read("last"));
+    last.sort_by_key(Value::to_string);
+    assert_eq!((Vec::from_iter(current.into_values()), last), (expected.to_vec(), expected.to_vec()));
+}

@@ -1,0 +1,58 @@
+//! The properties of aggregates that decide how their arguments can be removed again.
+
+use squall_types::Value;
+
+use super::accumulator::State;
+use super::{Accumulator, Aggregate, Function};
+
+impl Aggregate {
+    /// Returns `true` if the call has `DISTINCT` and duplicates affect its function.
+    pub fn is_distinct(&self) -> bool {
+        self.distinct
+    }
+
+    /// Returns the same call without `DISTINCT`.
+    #[must_use]
+    pub fn without_distinct(mut self) -> Self {
+        self.distinct = false;
+        self
+    }
+
+    /// Returns `true` if [`Accumulator::add`] can remove an argument exactly, or if the call [sums
+    /// floats](Self::sums_floats).
+    pub fn is_invertible(&self) -> bool {
+        self.sums_floats() || matches!(self.function, Function::Count | Function::SumInt | Function::AvgInt)
+    }
+
+    /// Returns `true` for `sum` and `avg` of floats. Subtracting from a rounded sum would leave an error behind.
+    pub fn sums_floats(&self) -> bool {
+        matches!(self.function, Function::SumFloat | Function::AvgFloat)
+    }
+
+    /// Returns `Some(true)` if the result is the greatest argument, and `Some(false)` if it is the least.
+    pub fn extreme(&self) -> Option<bool> {
+        matches!(self.function, Function::Min | Function::Max).then_some(self.function == Function::Max)
+    }
+}
+
+impl Accumulator {
+    /// Adds an argument `copies` times. That number may be negative for counts and for sums of ints.
+    pub fn add(&mut self, value: &Value, copies: i64) {
+        match &mut self.0 {
+            _ if value.is_null() => {}
+            State::Count(count) => *count += copies,
+            State::IntSum { sum, count } => {
+                *sum += i128::from(value.as_i64().unwrap_or(0)) * i128::from(copies);
+                *count += copies;
+            }
+            _ => (0..copies).for_each(|_| self.update(value)),
+        }
+    }
+
+    /// Replaces the total of a sum of floats, and changes its number of terms.
+    pub fn set_float_sum(&mut self, total: f64, added: i64) {
+        if let State::FloatSum { sum, count } = &mut self.0 {
+            (*sum, *count) = (total, *count + added);
+        }
+    }
+}

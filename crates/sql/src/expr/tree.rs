@@ -1,0 +1,158 @@
+//! The expression tree: the syntax of an expression, and the column that each of its names resolves to.
+//!
+//! A compiled expression is a closure that reads fixed positions. The planner splits an expression, or moves it to a
+//! row with another layout, by compiling its tree again.
+
+use std::fmt;
+use std::sync::Arc;
+
+use sqlparser::ast::{self, Ident};
+use squall_types::DataType;
+
+use super::bind::Binder;
+use super::types::Type;
+use super::{Environment, Expr, Scope};
+use crate::SqlError;
+
+/// A column that a name or a whole subexpression stands for.
+#[derive(Clone)]
+struct Reference {
+    syntax: ast::Expr,
+    column: usize,
+    data_type: DataType,
+    is_local: bool,
+}
+
+pub(super) struct Tree {
+    syntax: ast::Expr,
+    references: Vec<Reference>,
+    env: Environment,
+    /// The type to which the result is converted.
+    target: Option<DataType>,
+}
+
+/// Records the answers of a scope.
+struct Recorder<'a> {
+    scope: &'a mut dyn Scope,
+    /// The last name that the scope was asked to intercept. The binder resolves it next.
+    name: Option<ast::Expr>,
+    references: Vec<Reference>,
+}
+
+impl Recorder<'_> {
+    fn record(&mut self, syntax: ast::Expr, (column, data_type): (usize, DataType)) {
+        if self.references.iter().all(|known| known.syntax != syntax) {
+            self.references.push(Reference { syntax, column, data_type, is_local: self.scope.is_local(column) });
+        }
+    }
+}
+
+impl Scope for Recorder<'_> {
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
+        let found = self.scope.column(name)?;
+        let syntax = self.name.take().unwrap_or_else(|| ast::Expr::CompoundIdentifier(name.to_vec()));
+        self.record(syntax, found);
+        Ok(found)
+    }
+
+    fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
+        use ast::Expr::{CompoundIdentifier, Function, Identifier};
+        let is_name = matches!(expr, Identifier(_) | CompoundIdentifier(_))
+            || matches!(expr, Function(function) if function.args == ast::FunctionArguments::None);
+        self.name = is_name.then(|| expr.clone());
+        Ok(self.scope.intercept(expr)?.inspect(|found| self.record(expr.clone(), *found)))
+    }
+
+    fn is_local(&self, column: usize) -> bool {
+        self.scope.is_local(column)
+    }
+}
+
+/// Repeats recorded answers.
+struct Replay<'a>(&'a [Reference]);
+
+impl Scope for Replay<'_> {
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
+        let missing = || SqlError::new("unknown column", name.last().map(|part| part.span));
+        self.intercept(&ast::Expr::CompoundIdentifier(name.to_vec()))?.ok_or_else(missing)
+    }
+
+    fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
+        Ok(self.0.iter().find(|known| known.syntax == *expr).map(|known| (known.column, known.data_type)))
+    }
+
+    fn is_local(&self, column: usize) -> bool {
+        self.0.iter().any(|known| known.column == column && known.is_local)
+    }
+}
+
+/// Compiles an expression, and keeps its tree.
+pub(super) fn compile(
+    syntax: &ast::Expr,
+    scope: &mut dyn Scope,
+    env: &Environment,
+    target: Option<DataType>,
+) -> Result<Expr, SqlError> {
+    let mut recorder = Recorder { scope, name: None, references: Vec::new() };
+    let mut binder = Binder::new(&mut recorder, env);
+    let mut operand = binder.bind(syntax)?;
+    if let Some(target) = target {
+        operand = operand.coerce(target.into())?;
+    }
+    let data_type = target.or(operand.ty.data_type()).ok_or_else(|| {
+        SqlError::new("an interval cannot be stored in a column", operand.span)
+            .help("convert it to seconds with extract(epoch FROM ...)")
+    })?;
+    let columns = binder.columns;
+    let tree = Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target };
+    Ok(Expr { node: operand.node, data_type, columns, tree: Some(Arc::new(tree)) })
+}
+
+impl Expr {
+    /// Returns the same expression for a row in which each column has moved to `position(column)`.
+    pub(crate) fn remap(&self, position: &dyn Fn(usize) -> usize) -> Self {
+        match (&self.tree, self.as_column()) {
+            _ if self.columns.iter().all(|column| position(*column) == *column) => self.clone(),
+            (None, Some(column)) => Self::column(position(column), self.data_type),
+            (None, None) => self.clone(),
+            (Some(tree), _) => {
+                let mut references = tree.references.clone();
+                references.iter_mut().for_each(|reference| reference.column = position(reference.column));
+                compile(&tree.syntax, &mut Replay(&references), &tree.env, tree.target)
+                    .expect("the tree has been compiled with the same types")
+            }
+        }
+    }
+
+    /// Returns `true` if the result is a date and time without a zone.
+    pub(crate) fn is_local(&self) -> bool {
+        self.tree.as_ref().filter(|_| self.data_type == DataType::Timestamp).is_some_and(|tree| {
+            let mut scope = Replay(&tree.references);
+            Binder::new(&mut scope, &tree.env).bind_zoned(&tree.syntax).is_ok_and(|operand| operand.ty == Type::Local)
+        })
+    }
+
+    /// Returns the name of a user-defined function that the expression calls.
+    pub(crate) fn user_function(&self) -> Option<String> {
+        let tree = self.tree.as_ref()?;
+        let find = |expr: &ast::Expr| match expr {
+            ast::Expr::Function(function)
+                if tree.env.functions.get(&function.name.to_string().to_lowercase()).is_some() =>
+            {
+                std::ops::ControlFlow::Break(function.name.to_string())
+            }
+            _ => std::ops::ControlFlow::Continue(()),
+        };
+        ast::visit_expressions(&tree.syntax, find).break_value()
+    }
+}
+
+/// Shows the expression as it was written.
+impl fmt::Display for Expr {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.tree {
+            Some(tree) => tree.syntax.fmt(f),
+            None => write!(f, "column {}", self.as_column().unwrap_or_default() + 1),
+        }
+    }
+}

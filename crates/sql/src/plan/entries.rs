@@ -1,0 +1,141 @@
+//! The select list: wildcards, aliases and the names of results.
+
+use sqlparser::ast::{self, Ident, Spanned};
+use sqlparser::tokenizer::Span;
+
+use super::clauses::{Select, function_name, idents, positional, unparenthesized, unsupported};
+use super::planner::{Planner, error};
+use super::relation::{Relation, as_name, defined_name, refers_to};
+use super::walk;
+use crate::syntax::EXCLUDE;
+
+/// An entry of the select list.
+pub(super) enum Entry<'q> {
+    Expr(&'q ast::Expr, Option<&'q Ident>),
+    /// A column that `*` stands for.
+    Column(usize, Span),
+}
+
+impl<'q> Entry<'q> {
+    pub fn expr(&self) -> Option<&'q ast::Expr> {
+        match self {
+            Self::Expr(expr, _) => Some(expr),
+            Self::Column(..) => None,
+        }
+    }
+}
+
+/// Returns the selected expression if `expr` is its alias.
+pub(super) fn aliased<'q>(expr: &ast::Expr, entries: &[Entry<'q>]) -> Option<&'q ast::Expr> {
+    let ast::Expr::Identifier(name) = unparenthesized(expr) else { return None };
+    entries.iter().find_map(|entry| match entry {
+        Entry::Expr(expr, Some(alias)) if refers_to(name, &defined_name(alias)) => Some(*expr),
+        _ => None,
+    })
+}
+
+/// Replaces aliases of the select list with their expressions. An input column takes precedence over an alias.
+pub(super) fn with_aliases(expr: &ast::Expr, entries: &[Entry<'_>], input: &Relation) -> ast::Expr {
+    let mut expr = expr.clone();
+    walk::replace(&mut expr, |node| {
+        if let Some(selected) = aliased(node, entries).filter(|_| as_name(node).is_some_and(|name| !input.knows(name)))
+        {
+            *node = ast::Expr::Nested(Box::new(selected.clone()));
+        }
+    });
+    expr
+}
+
+/// Returns the name of a column without an alias.
+pub(super) fn default_name(expr: &ast::Expr, input: &Relation) -> Option<String> {
+    match unparenthesized(expr) {
+        ast::Expr::Cast { expr, .. } => default_name(expr, input),
+        ast::Expr::Function(function) => function_name(function),
+        other => {
+            let name = as_name(other)?;
+            let declared = input.matches(name).first().map(|index| input.fields[*index].column.name.clone());
+            declared.or_else(|| name.last().map(defined_name))
+        }
+    }
+}
+
+impl Planner<'_> {
+    /// Expands the wildcards of the select list.
+    pub(super) fn entries<'q>(&mut self, select: &Select<'q>, relation: &mut Relation) -> Vec<Entry<'q>> {
+        use ast::{SelectItem, SelectItemQualifiedWildcardKind as Qualified};
+        if select.projection.is_empty() {
+            self.report(error("SELECT needs at least one column", select.span));
+        }
+        let (mut entries, mut first) = (Vec::new(), 0);
+        for item in select.projection {
+            let last = std::mem::replace(&mut first, entries.len());
+            match item {
+                SelectItem::UnnamedExpr(ast::Expr::Function(call))
+                    if function_name(call).is_some_and(|it| it == EXCLUDE) =>
+                {
+                    self.exclude(call, &mut entries, last, relation);
+                }
+                SelectItem::UnnamedExpr(expr) => entries.push(Entry::Expr(expr, None)),
+                SelectItem::ExprWithAlias { expr, alias } => entries.push(Entry::Expr(expr, Some(alias))),
+                SelectItem::Wildcard(options) => entries.extend(self.wildcard(&[], options, relation, item.span())),
+                SelectItem::QualifiedWildcard(Qualified::ObjectName(name), options) => {
+                    entries.extend(self.wildcard(&idents(name), options, relation, item.span()));
+                }
+                SelectItem::QualifiedWildcard(Qualified::Expr(_), _) | SelectItem::ExprWithAliases { .. } => {
+                    self.report(unsupported("expanding an expression into columns", item.span()));
+                }
+            }
+        }
+        entries
+    }
+
+    fn wildcard<'q>(
+        &mut self,
+        qualifier: &[Ident],
+        options: &ast::WildcardAdditionalOptions,
+        relation: &mut Relation,
+        span: Span,
+    ) -> Vec<Entry<'q>> {
+        let ast::WildcardAdditionalOptions {
+            wildcard_token: _,
+            opt_ilike,
+            opt_exclude,
+            opt_except,
+            opt_replace,
+            opt_rename,
+            opt_alias,
+        } = options;
+        let others = [
+            (opt_ilike.is_some(), "ILIKE after *"),
+            (opt_exclude.is_some(), "EXCLUDE"),
+            (opt_except.is_some(), "EXCEPT after *"),
+            (opt_replace.is_some(), "REPLACE after *"),
+            (opt_rename.is_some(), "RENAME"),
+            (opt_alias.is_some(), "AS after *"),
+        ];
+        self.refuse_present(span, &others);
+        let columns = relation.wildcard(qualifier);
+        if columns.is_empty() {
+            self.report(error("FROM has no stream or table with this name", span));
+        }
+        columns.into_iter().map(|column| Entry::Column(column, span)).collect()
+    }
+
+    /// Removes columns from the wildcard whose entries start at `first`.
+    fn exclude(&mut self, call: &ast::Function, entries: &mut Vec<Entry<'_>>, first: usize, relation: &Relation) {
+        let ast::FunctionArguments::List(list) = &call.args else { return };
+        for argument in &list.args {
+            let columns = positional(argument).and_then(as_name).map(|name| relation.matches(name)).unwrap_or_default();
+            let mut listed = entries.split_off(first.min(entries.len()));
+            let before = listed.len();
+            listed.retain(|entry| !matches!(entry, Entry::Column(column, _) if columns.contains(column)));
+            if listed.len() == before {
+                self.report(error(format!("* has no column {argument}"), argument.span()));
+            }
+            entries.append(&mut listed);
+        }
+        if entries.is_empty() {
+            self.report(error("SELECT needs at least one column", call.span()));
+        }
+    }
+}

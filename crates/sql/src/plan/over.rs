@@ -1,0 +1,265 @@
+//! Binds calls with `OVER`, and `QUALIFY`.
+
+use sqlparser::ast::{self, Spanned, WindowFrameBound, WindowFrameUnits};
+use sqlparser::tokenizer::Span;
+use squall_types::{Column, DataType, Value};
+
+use super::clauses::{self, function_name, positional, unsupported};
+use super::context::Context;
+use super::entries::{Entry, aliased, with_aliases};
+use super::planner::{Planner, error};
+use super::relation::{Relation, as_name, is_over};
+use super::stage::{Edge, Frame, Item, MAX_FAN_OUT, OverCall, OverMode, Ranking, SortOrder};
+use super::tree::{Over, Plan};
+use super::window::MAX_INTERVAL;
+use super::{calls, rules, walk};
+use crate::{Environment, Expr, SqlError, aggregate};
+
+/// A call whose arguments are bound.
+pub(super) struct Call {
+    /// Its position among the context's derived values.
+    pub derived: usize,
+    pub function: OverCall<Item>,
+    name: String,
+    spec: ast::WindowSpec,
+    /// Whether the frame has a `RANGE` distance, and whether that is an interval.
+    range: Option<bool>,
+    span: Span,
+}
+
+/// The bound `PARTITION BY` and `ORDER BY` of some calls.
+pub(super) struct Keys {
+    text: String,
+    pub partition: Vec<Item>,
+    pub order: Vec<(Item, SortOrder)>,
+    pub calls: Vec<Call>,
+}
+
+pub(super) fn sort_order(key: &ast::OrderByExpr) -> Result<SortOrder, SqlError> {
+    let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = key;
+    let descending = match sort {
+        _ if with_fill.is_some() => return Err(unsupported("WITH FILL", expr.span())),
+        Some(ast::OrderBySort::Using(_)) => return Err(unsupported("ORDER BY with USING", expr.span())),
+        Some(ast::OrderBySort::Desc) => true,
+        Some(ast::OrderBySort::Asc) | None => false,
+    };
+    Ok(SortOrder { descending, nulls_first: nulls_first.unwrap_or(descending) })
+}
+
+/// Returns a value in the form in which it is compared as a key.
+pub(super) fn as_key(item: Item, data_type: DataType) -> Item {
+    if data_type == DataType::Json { Item::Json(Box::new(item)) } else { item }
+}
+
+/// Replaces the aliases in `QUALIFY`, except inside its own calls with `OVER`. The alias of such a call takes precedence
+/// over an input column.
+pub(super) fn qualify_condition(clause: &ast::Expr, entries: &[Entry<'_>], input: &Relation) -> ast::Expr {
+    let inner: Vec<_> =
+        walk::find(clause, is_over).iter().flat_map(|call| walk::find(call, |it| as_name(it).is_some())).collect();
+    let mut clause = clause.clone();
+    walk::replace(&mut clause, |node| {
+        let Some(selected) = aliased(node, entries).filter(|_| inner.iter().all(|it| it.span() != node.span())) else {
+            return;
+        };
+        if as_name(node).is_some_and(|name| !input.knows(name)) || !walk::find(selected, is_over).is_empty() {
+            *node = ast::Expr::Nested(Box::new(selected.clone()));
+        }
+    });
+    clause
+}
+
+/// Evaluates a constant int from 0 to `most`.
+pub(super) fn constant(syntax: &ast::Expr, most: usize, env: &Environment) -> Result<usize, SqlError> {
+    let bound = crate::bind_as(syntax, &mut Relation::default(), env, DataType::Int).ok();
+    let value = bound.and_then(|bound| usize::try_from(bound.eval(&[]).ok()?.as_i64()?).ok());
+    value
+        .filter(|value| *value <= most)
+        .ok_or_else(|| error(format!("expected a constant from 0 to {most}"), syntax.span()))
+}
+
+/// Returns a frame, and the kind of its `RANGE` distance.
+fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame, Option<bool>), SqlError> {
+    let Some(ast::WindowFrame { units, start_bound, end_bound }) = &spec.window_frame else {
+        return Ok((Frame { start: Edge::Unbounded, end: Edge::Range(0) }, None));
+    };
+    let (end_bound, mut range) = (end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow), None);
+    if *start_bound == WindowFrameBound::Following(None) || *end_bound == WindowFrameBound::Preceding(None) {
+        return Err(error("the frame ends before it starts", span));
+    }
+    let mut edge = |bound: &WindowFrameBound| {
+        let (distance, sign) = match bound {
+            WindowFrameBound::Preceding(None) | WindowFrameBound::Following(None) => return Ok(Edge::Unbounded),
+            WindowFrameBound::CurrentRow => (None, 0),
+            WindowFrameBound::Preceding(distance) => (distance.as_deref(), -1),
+            WindowFrameBound::Following(distance) => (distance.as_deref(), 1),
+        };
+        match (units, distance) {
+            (WindowFrameUnits::Groups, _) => Err(unsupported("a frame in GROUPS", span).help("use ROWS or RANGE")),
+            (WindowFrameUnits::Rows, None) => Ok(Edge::Rows(0)),
+            (WindowFrameUnits::Range, None) => Ok(Edge::Range(0)),
+            (WindowFrameUnits::Rows, Some(rows)) => Ok(Edge::Rows(sign * constant(rows, MAX_FAN_OUT, env)? as i64)),
+            (WindowFrameUnits::Range, Some(distance)) => {
+                let number = constant(distance, MAX_INTERVAL as usize, env);
+                range = Some(number.is_err());
+                let interval =
+                    || crate::interval(distance, env).map(|it| it.as_micros().min(MAX_INTERVAL as u128) as usize);
+                Ok(Edge::Range(sign * number.or_else(|_| interval())? as i64))
+            }
+        }
+    };
+    let frame = Frame { start: edge(start_bound)?, end: edge(end_bound)? };
+    Ok((frame, range))
+}
+
+/// Binds a call's arguments, and returns the type of its result.
+fn function(
+    call: &ast::Function,
+    name: &str,
+    frame: Frame,
+    context: &mut Context<'_>,
+    env: &Environment,
+) -> Result<(OverCall<Item>, DataType), SqlError> {
+    let (parts, span) = (clauses::call(call)?, call.span());
+    let arguments = parts.arguments.iter().map(positional).collect::<Option<Vec<_>>>();
+    let arguments = arguments.filter(|_| !parts.distinct && parts.filter.is_none());
+    let rank = |ranking| Ok((OverCall::Rank(ranking), DataType::Int));
+    let typed = |bound: Expr| (bound.data_type(), Item::from(bound));
+    match (name, arguments.as_deref()) {
+        ("row_number", Some([])) => rank(Ranking::Row),
+        ("rank", Some([])) => rank(Ranking::Rank),
+        ("dense_rank", Some([])) => rank(Ranking::Dense),
+        ("row_number" | "rank" | "dense_rank", _) => {
+            Err(error(format!("{name}() takes no arguments and no FILTER"), span))
+        }
+        ("lag" | "lead", Some([value, rest @ ..])) if rest.len() <= 2 => {
+            let (data_type, value) = typed(crate::bind(value, context, env)?);
+            let rows = rest.first().map_or(Ok(1), |rows| constant(rows, MAX_FAN_OUT, env))? as i64;
+            let default = rest.get(1).map(|default| crate::bind_as(default, context, env, data_type)).transpose()?;
+            let default = default.map_or(Item::Constant(Value::Null), Item::from);
+            Ok((OverCall::Shift(if name == "lag" { -rows } else { rows }, value, default), data_type))
+        }
+        ("lag" | "lead", _) => Err(error(format!("expected {name}(value [, rows [, default]])"), span)),
+        ("first_value" | "last_value", Some([value])) => {
+            let (data_type, value) = typed(crate::bind(value, context, env)?);
+            Ok((
+                if name == "first_value" { OverCall::First(frame, value) } else { OverCall::Last(frame, value) },
+                data_type,
+            ))
+        }
+        _ if aggregate::NAMES.contains(&name) => {
+            let (aggregate, argument, data_type) = calls::bind(call, name, context, env)?;
+            Ok((OverCall::Aggregate(aggregate, frame, argument), data_type))
+        }
+        _ => Err(unsupported(&format!("{name} with OVER"), span)
+            .help("use an aggregate, row_number, rank, dense_rank, lag, lead, first_value or last_value")),
+    }
+}
+
+impl Planner<'_> {
+    /// Binds the new calls in an expression, so that the context can resolve them.
+    pub(super) fn over_calls(
+        &mut self,
+        expr: &ast::Expr,
+        context: &mut Context<'_>,
+        found: &mut Vec<Call>,
+    ) -> Option<()> {
+        for syntax in walk::find(expr, is_over) {
+            let ast::Expr::Function(call) = &syntax else { continue };
+            if context.find(&syntax).is_some() {
+                continue;
+            }
+            let (name, span, env) = (function_name(call).unwrap_or_default(), syntax.span(), &self.catalog.env);
+            let Some(ast::WindowType::WindowSpec(spec @ ast::WindowSpec { window_name: None, .. })) = &call.over else {
+                return self.fail(error("WINDOW does not define this name", span));
+            };
+            if !walk::find(call, is_over).is_empty() {
+                return self
+                    .fail(error("calls with OVER cannot be nested", span).help("put the inner one in a subquery"));
+            }
+            let (frame, range) = self.check(frame(spec, env, span))?;
+            let (function, data_type) = self.check(function(call, &name, frame, context, env))?;
+            found.push(Call {
+                derived: context.derive(&syntax, data_type),
+                function,
+                name,
+                spec: spec.clone(),
+                range,
+                span,
+            });
+        }
+        Some(())
+    }
+
+    /// Binds the keys of the calls, and groups the calls that have the same. With `aliases_win`, an alias that stands
+    /// alone takes precedence over an input column.
+    pub(super) fn over_keys(
+        &mut self,
+        calls: Vec<Call>,
+        (entries, aliases_win): (&[Entry<'_>], bool),
+        context: &mut Context<'_>,
+    ) -> Option<Vec<Keys>> {
+        let mut groups: Vec<Keys> = Vec::new();
+        for call in calls {
+            let (ast::WindowSpec { partition_by, order_by, .. }, mut text, mut keys) =
+                (&call.spec, String::new(), Vec::new());
+            for key in partition_by.iter().chain(order_by.iter().map(|key| &key.expr)) {
+                let alias = aliased(key, entries).filter(|_| aliases_win).cloned();
+                let key = alias.unwrap_or_else(|| with_aliases(key, entries, context.relation()));
+                if !walk::find(&key, is_over).is_empty() {
+                    return self.fail(error("calls with OVER cannot be nested", call.span));
+                }
+                text += &format!("{}; ", context.relation().canonical(&key));
+                keys.push(self.check(crate::bind(&key, context, &self.catalog.env)));
+            }
+            let mut keys = keys.into_iter().collect::<Option<Vec<_>>>()?;
+            let order = keys.split_off(partition_by.len());
+            let fits = |is_interval: bool| match order.as_slice() {
+                [key] if is_interval => key.data_type() == DataType::Timestamp,
+                [key] => matches!(key.data_type(), DataType::Int | DataType::Float),
+                _ => false,
+            };
+            if !call.range.is_none_or(fits) {
+                let message =
+                    "RANGE with a distance needs one ORDER BY key: a timestamp for an interval, or else a number";
+                return self.fail(error(message, call.span));
+            }
+            let directions: Vec<_> = self.check(order_by.iter().map(sort_order).collect::<Result<_, _>>())?;
+            text += &format!("{directions:?}");
+            let key = |key: Expr| as_key(key.clone().into(), key.data_type());
+            let (partition, order) =
+                (keys.into_iter().map(key).collect(), order.into_iter().map(key).zip(directions).collect());
+            match groups.iter_mut().find(|group| group.text == text) {
+                Some(group) => group.calls.push(call),
+                None => groups.push(Keys { text, partition, order, calls: vec![call] }),
+            }
+        }
+        Some(groups)
+    }
+}
+
+impl Keys {
+    /// Returns the node for the calls, over the row that the context's plan has.
+    pub fn node(&self, context: &Context<'_>) -> Over {
+        let place = |item: &Item| item.remap(&|column| context.position(column));
+        let call = |call: &Call| {
+            (call.function.map(place), Column::new(call.name.as_str(), context.derived[call.derived].data_type))
+        };
+        Over {
+            partition: self.partition.iter().map(place).collect(),
+            order: self.order.iter().map(|(item, order)| (place(item), *order)).collect(),
+            calls: self.calls.iter().map(call).collect(),
+            limit: None,
+            mode: OverMode::Updating,
+            by_arrival: false,
+            text: Vec::from_iter(self.calls.iter().map(|call| context.derived[call.derived].text.as_str())).join(", "),
+            selected: Vec::new(),
+        }
+    }
+
+    /// Adds the calls to a plan.
+    pub fn add_to(&self, plan: Plan, context: &mut Context<'_>) -> Plan {
+        let node = self.node(context);
+        self.calls.iter().zip(plan.width()..).for_each(|(call, column)| context.derived[call.derived].column = column);
+        rules::over(plan, node)
+    }
+}

@@ -1,0 +1,239 @@
+//! Binds a whole query: `WITH`, set operations, `VALUES`, `ORDER BY` and `LIMIT`.
+
+use sqlparser::ast::{self, SetOperator, SetQuantifier, Spanned};
+use sqlparser::tokenizer::Span;
+use squall_types::{Column, DataType, Value};
+
+use super::clauses::{Tail, unparenthesized, unsupported};
+use super::over::sort_order;
+use super::planner::{Branch, Output, Planner, error};
+use super::predicate::template;
+use super::relation::{Relation, defined_name, refers_to};
+use super::stage::{Item, Step};
+use super::tree::{self, Aggregation, Grouping, Kind, Operand, Plan};
+use super::{calls, rules};
+use crate::SqlError;
+
+/// Returns the position of the result that an `ORDER BY` or `DISTINCT ON` key names, if it names one.
+pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option<usize>, SqlError> {
+    match unparenthesized(key) {
+        ast::Expr::Identifier(name) => Ok(columns.iter().position(|column| refers_to(name, &column.name))),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) => {
+            let position = digits.parse::<usize>().ok().filter(|position| (1..=columns.len()).contains(position));
+            let missing = || error(format!("position {digits} is not in the select list"), *span);
+            position.map(|position| Some(position - 1)).ok_or_else(missing)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Returns the operands of a chain of `UNION ALL`.
+fn union_operands(body: &ast::SetExpr) -> Vec<&ast::SetExpr> {
+    match body {
+        ast::SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier: SetQuantifier::All, right } => {
+            [union_operands(left), union_operands(right)].concat()
+        }
+        ast::SetExpr::Query(query) if query.to_string() == query.body.to_string() => union_operands(&query.body),
+        other => vec![other],
+    }
+}
+
+impl Planner<'_> {
+    /// Binds a query inside another. `outer` has the columns that its `WHERE` can refer to.
+    pub(super) fn subquery(&mut self, query: &ast::Query, outer: Option<&Relation>) -> Option<Branch> {
+        self.nesting += 1;
+        let branch = self.query(query, outer);
+        self.nesting -= 1;
+        branch
+    }
+
+    pub(super) fn query(&mut self, query: &ast::Query, outer: Option<&Relation>) -> Option<Branch> {
+        let (tail, known) = (self.tail(query), self.named_queries.len());
+        if let Some(ast::With { with_token, recursive, cte_tables }) = &query.with {
+            if *recursive {
+                return self.fail(unsupported("WITH RECURSIVE", with_token.0.span));
+            }
+            for ast::Cte { alias, query, from: _, materialized: _, closing_paren_token: _ } in cte_tables {
+                let branch = self.subquery(query, None).and_then(|branch| self.rename(branch, alias));
+                self.named_queries.push((defined_name(&alias.name), branch));
+            }
+        }
+        let branch = match &*query.body {
+            ast::SetExpr::Select(select) => self.select(select, &tail, outer),
+            ast::SetExpr::Query(inner) if tail.limit.is_none() => self.query(inner, outer),
+            body => self.body(body).and_then(|branch| self.limit_results(branch, &tail)),
+        };
+        self.named_queries.truncate(known);
+        let branch = branch?;
+        Some(Branch { plan: self.within_limit(branch.plan, branch.span)?, ..branch })
+    }
+
+    /// Gives the first results the names in an alias such as `t(a, b)`.
+    fn rename(&mut self, branch: Branch, alias: &ast::TableAlias) -> Option<Branch> {
+        let names = self.alias(alias, branch.outputs.len())?.1;
+        let mut items: Vec<_> = (0..).map(Item::Column).zip(branch.plan.columns.iter().cloned()).collect();
+        items.iter_mut().zip(&names).for_each(|((_, column), name)| column.name.clone_from(name));
+        Some(if names.is_empty() {
+            branch
+        } else {
+            Branch { plan: Kind::Project(branch.plan, items).plan(), ..branch }
+        })
+    }
+
+    fn limit_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
+        let Some(limit) = tail.limit else { return Some(branch) };
+        let key = |key: &ast::OrderByExpr| {
+            let missing = || error("ORDER BY after a set operation must name a result column", key.expr.span());
+            Ok((Item::Column(named_result(&key.expr, &branch.plan.columns)?.ok_or_else(missing)?), sort_order(key)?))
+        };
+        let order = self.check(tail.order.iter().map(key).collect())?;
+        Some(Branch { plan: rules::top_n(branch.plan, Vec::new(), order, limit), ..branch })
+    }
+
+    fn body(&mut self, body: &ast::SetExpr) -> Option<Branch> {
+        let word = match body {
+            ast::SetExpr::Select(select) => return self.select(select, &Tail::default(), None),
+            ast::SetExpr::Query(query) => return self.subquery(query, None),
+            ast::SetExpr::SetOperation { left, op, set_quantifier, right } => {
+                let end = left.span().end;
+                let span = self.next_keyword(&op.to_string(), Span::new(end, end));
+                let is_all = match set_quantifier {
+                    SetQuantifier::All => true,
+                    SetQuantifier::Distinct | SetQuantifier::None => false,
+                    other => return self.fail(unsupported(&format!("{op} {other}"), span)),
+                };
+                let operands = if (*op, is_all) == (SetOperator::Union, true) {
+                    union_operands(body)
+                } else {
+                    vec![&**left, right]
+                };
+                self.nesting += 1;
+                let branches: Vec<_> = operands.into_iter().map(|operand| self.body(operand)).collect();
+                self.nesting -= 1;
+                let (plans, branch) =
+                    self.unify(&branches.into_iter().collect::<Option<Vec<_>>>()?, &op.to_string())?;
+                let plan = match op {
+                    SetOperator::Union if is_all => Kind::Union(plans).plan(),
+                    SetOperator::Union => rules::distinct(Kind::Union(plans).plan()),
+                    _ => self.check(compare_sets(plans, *op == SetOperator::Intersect, is_all))?,
+                };
+                return Some(Branch { plan, ..branch });
+            }
+            ast::SetExpr::Values(values) => return self.values(values),
+            ast::SetExpr::Insert(_) => "INSERT",
+            ast::SetExpr::Update(_) => "UPDATE",
+            ast::SetExpr::Delete(_) => "DELETE",
+            ast::SetExpr::Merge(_) => "MERGE",
+            ast::SetExpr::Table(_) => "TABLE",
+        };
+        self.fail(unsupported(word, self.with_keyword(word, body.span())).help("write a SELECT statement"))
+    }
+
+    /// Converts the branches of a set operation to common types. The first one names the columns.
+    fn unify(&mut self, branches: &[Branch], operation: &str) -> Option<(Vec<Plan>, Branch)> {
+        let first = branches.first()?;
+        let (mut columns, mut outputs, mut is_valid) = (first.plan.columns.clone(), first.outputs.clone(), true);
+        for branch in branches {
+            let (found, expected) = (branch.outputs.len(), outputs.len());
+            if found != expected {
+                let message =
+                    format!("this SELECT has {found} column(s), but the first in the {operation} has {expected}");
+                is_valid = self.fail(error(message, branch.span)).unwrap_or(false);
+                continue;
+            }
+            for ((column, output), (other, source)) in
+                columns.iter_mut().zip(&mut outputs).zip(branch.plan.columns.iter().zip(&branch.outputs))
+            {
+                is_valid &= self.check(widen(column, output, other.data_type, source, operation)).is_some();
+            }
+        }
+        let convert = |branch: &Branch| {
+            let item = |(index, column): (usize, &Column)| {
+                (convert(Item::Column(index), branch.plan.columns[index].data_type, column.data_type), column.clone())
+            };
+            Kind::Project(branch.plan.clone(), columns.iter().enumerate().map(item).collect()).plan()
+        };
+        is_valid.then(|| (branches.iter().map(convert).collect(), Branch::new(first.plan.clone(), outputs, first.span)))
+    }
+
+    fn values(&mut self, values: &ast::Values) -> Option<Branch> {
+        let (span, width) = (self.with_keyword("VALUES", values.span()), values.rows.first()?.content.len());
+        let mut columns: Vec<_> =
+            (1..=width).map(|number| Column::new(format!("column{number}"), DataType::Text)).collect();
+        let (mut outputs, mut rows) = (vec![Output { untyped: true, span }; width], Vec::new());
+        for row in values.rows.iter().map(|row| &row.content) {
+            if row.len() != width || width == 0 {
+                return self.fail(error("the rows of VALUES must have the same number of columns", span));
+            }
+            let mut cells = Vec::new();
+            for ((syntax, column), output) in row.iter().zip(&mut columns).zip(&mut outputs) {
+                let bound = self.check(crate::bind(syntax, &mut Relation::default(), &self.catalog.env))?;
+                let value = self.check(bound.eval(&[]).map_err(|cause| cause.at(syntax.span())))?;
+                let source =
+                    Output { untyped: value.is_null() && bound.data_type() == DataType::Text, span: syntax.span() };
+                self.check(widen(column, output, bound.data_type(), &source, "VALUES"))?;
+                cells.push((value, bound.data_type()));
+            }
+            rows.push(cells);
+        }
+        let cell = |((value, from), column): ((Value, DataType), &Column)| {
+            convert(Item::Constant(value), from, column.data_type).eval(&[]).unwrap_or_default()
+        };
+        let rows = rows.into_iter().map(|row| row.into_iter().zip(&columns).map(cell).collect()).collect();
+        Some(Branch::new(Kind::Values(columns, rows).plan(), outputs, span))
+    }
+}
+
+/// Converts a value to the type that [`widen`] has chosen.
+fn convert(item: Item, from: DataType, to: DataType) -> Item {
+    if (from, to) == (DataType::Int, DataType::Float) { Item::Float(Box::new(item)) } else { item }
+}
+
+/// Widens a column so that it can also hold values of the type `found`.
+fn widen(
+    column: &mut Column,
+    output: &mut Output,
+    found: DataType,
+    source: &Output,
+    context: &str,
+) -> Result<(), SqlError> {
+    match (column.data_type, found) {
+        _ if source.untyped => {}
+        _ if output.untyped => (column.data_type, output.untyped) = (found, false),
+        (DataType::Int, DataType::Float) | (DataType::Float, DataType::Int) => column.data_type = DataType::Float,
+        (expected, found) if expected == found => {}
+        (expected, found) => {
+            let message = format!("{context} cannot combine {expected} and {found} in column {:?}", column.name);
+            return Err(error(message, source.span).help("cast one of them"));
+        }
+    }
+    Ok(())
+}
+
+/// Plans `INTERSECT` or `EXCEPT`: counts the copies of each row on both sides, and repeats the row accordingly.
+fn compare_sets(plans: Vec<Plan>, intersects: bool, is_all: bool) -> Result<Plan, SqlError> {
+    let width = plans[0].width();
+    let tag = |(side, plan): (usize, Plan)| {
+        let flag = |(own, name): (usize, &str)| {
+            (
+                Item::Constant(if own == side { Value::Bool(true) } else { Value::Null }),
+                Column::new(name, DataType::Bool),
+            )
+        };
+        tree::append(plan, ["in_first", "in_second"].into_iter().enumerate().map(flag))
+    };
+    let both = Kind::Union(plans.into_iter().enumerate().map(tag).collect()).plan();
+    let keys = (0..width).map(|column| Operand::of_column(&both, column)).collect();
+    let count = |column| (calls::count(), Operand { data_type: DataType::Int, ..Operand::of_column(&both, column) });
+    let aggregation = Aggregation { keys, calls: vec![count(width), count(width + 1)], grouping: Grouping::All };
+    let counted = rules::aggregate(both, aggregation);
+    let counts = [counted.typed(width), counted.typed(width + 1)];
+    let plan = if is_all {
+        let copies = template(if intersects { "least(c0, c1)" } else { "c0 - c1" }, &counts)?;
+        let counted = tree::append(counted, [(copies.into(), Column::new("copies", DataType::Int))]);
+        Kind::Extend(counted, Step::Repeat(width + 2), Vec::new())
+    } else {
+        Kind::Filter(counted, vec![template(if intersects { "c0 > 0 AND c1 > 0" } else { "c1 = 0" }, &counts)?])
+    };
+    Ok(tree::select(plan.plan(), 0..width))
+}

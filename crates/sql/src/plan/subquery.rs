@@ -1,0 +1,286 @@
+//! Binds `WHERE`, and turns subqueries in expressions into joins.
+
+use sqlparser::ast::{self, BinaryOperator, Ident, Spanned};
+use sqlparser::tokenizer::Span;
+use squall_types::{Column, DataType, Value};
+
+use super::clauses::unparenthesized;
+use super::context::{Base, Context, is_subquery};
+use super::from::Rows;
+use super::planner::{Branch, Planner, error};
+use super::predicate::{Predicate, conjuncts, template};
+use super::relation::{Relation, as_name};
+use super::stage::{Item, JoinKind};
+use super::tree::{self, Kind, Plan, Strategy};
+use super::{rules, walk};
+use crate::{Expr, Scope, SqlError};
+
+/// A bound subquery in an expression.
+pub(super) struct Subquery {
+    branch: Branch,
+    /// The number of outer columns that the correlation was bound to.
+    outer_width: usize,
+    test: Test,
+    negated: bool,
+    span: Span,
+}
+
+enum Test {
+    /// The subquery's one value.
+    Value,
+    Exists,
+    /// Whether a condition holds for any row. In it, `c0` is one of these values and `c1` is the row's.
+    Any(Vec<Expr>, String),
+}
+
+/// The columns of an outer query, followed by those of its subquery. The subquery's names take precedence.
+struct Correlated<'a> {
+    outer: Relation,
+    inner: &'a mut Relation,
+}
+
+impl Scope for Correlated<'_> {
+    fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
+        if !self.inner.knows(name) && self.outer.knows(name) {
+            return self.outer.column(name);
+        }
+        self.inner.column(name).map(|(column, data_type)| (self.outer.fields.len() + column, data_type))
+    }
+
+    fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
+        self.inner.intercept(expr)
+    }
+}
+
+/// Returns the correlation of a subquery that is the right side of a join with a left side of `width` columns.
+pub(super) fn correlation(branch: &Branch, outer_width: usize, width: usize) -> Vec<Predicate> {
+    let position = |column: usize| column.checked_sub(outer_width).map_or(column, |column| width + column);
+    branch.correlation.iter().map(|predicate| predicate.remap(&position)).collect()
+}
+
+/// Joins each row with its row of a subquery, or else with the subquery's result for no rows.
+pub(super) fn left_join(left: Plan, branch: &Branch, predicates: Vec<Predicate>) -> Result<Plan, SqlError> {
+    let Some(unmatched) = branch.unmatched.as_ref().filter(|row| !row.iter().all(Value::is_null)) else {
+        return Ok(rules::join(left, branch.plan.clone(), JoinKind::Left, predicates));
+    };
+    let (first, matched) = (left.width(), left.width() + branch.plan.width());
+    let right =
+        tree::append(branch.plan.clone(), [(Item::Constant(true.into()), Column::new("matched", DataType::Bool))]);
+    let defaults = unmatched.iter().cloned().map(Item::Constant).zip(branch.plan.columns.iter().cloned());
+    let joined = tree::append(rules::join(left, right, JoinKind::Left, predicates), defaults);
+    let mut items: Vec<_> = (0..matched).map(Item::Column).zip(joined.columns.iter().cloned()).collect();
+    for column in 0..unmatched.len() {
+        let columns = [matched, first + column, matched + 1 + column].map(|column| joined.typed(column));
+        items[first + column].0 = template("CASE WHEN c0 THEN c1 ELSE c2 END", &columns)?.into();
+    }
+    Ok(Kind::Project(joined, items).plan())
+}
+
+impl Subquery {
+    /// Appends the values that are tested to a plan, and returns the conditions for a match.
+    fn matching(&self, plan: Plan) -> Result<(Plan, Vec<Predicate>), SqlError> {
+        let Test::Any(values, condition) = &self.test else {
+            let predicates = correlation(&self.branch, self.outer_width, plan.width());
+            return Ok((plan, predicates));
+        };
+        let first = plan.width();
+        let plan =
+            tree::append(plan, values.iter().map(|it| (it.clone().into(), Column::new("value", it.data_type()))));
+        let mut predicates = correlation(&self.branch, self.outer_width, plan.width());
+        for (index, column) in self.branch.plan.columns[..values.len()].iter().enumerate() {
+            let columns = [plan.typed(first + index), (plan.width() + index, column.data_type)];
+            predicates.push(Predicate::template(condition, &columns)?);
+        }
+        Ok((plan, predicates))
+    }
+
+    /// Keeps the rows that pass the test, if a semi-join or an anti-join can do that.
+    fn semi_join(&self, plan: &Plan) -> Result<Option<Plan>, SqlError> {
+        let kind = match (&self.test, self.negated) {
+            (Test::Exists | Test::Any(..), false) => JoinKind::Semi,
+            (Test::Exists, true) => JoinKind::Anti,
+            _ => return Ok(None),
+        };
+        let (left, predicates) = self.matching(plan.clone())?;
+        Ok(Some(tree::select(rules::join(left, self.branch.plan.clone(), kind, predicates), 0..plan.width())))
+    }
+
+    /// Appends columns to a plan, and returns the one that holds the subquery's value.
+    fn attach(&self, plan: Plan) -> Result<(Plan, usize), SqlError> {
+        let ((left, predicates), right) = (self.matching(plan)?, &self.branch.plan);
+        let width = left.width();
+        let (plan, result) = match &self.test {
+            Test::Value => {
+                let keys = rules::with_keys(width, JoinKind::Left, Strategy::Regular, predicates.clone()).keys;
+                let columns = keys.iter().filter_map(|(_, key, _)| match key {
+                    Item::Float(key) | Item::Json(key) => key.as_column(),
+                    key => key.as_column(),
+                });
+                if !right.is_identified_by(&columns.collect::<Vec<_>>()) {
+                    let message = "a subquery that is used as a value must have at most one row";
+                    return Err(error(message, self.span).help("add an aggregate, or ORDER BY with LIMIT 1"));
+                }
+                return Ok((left_join(left, &self.branch, predicates)?, width));
+            }
+            Test::Exists => {
+                let plan = rules::join(left, right.clone(), JoinKind::Mark, predicates);
+                let result = template(if self.negated { "NOT c0" } else { "c0" }, &[plan.typed(width)])?;
+                (plan, result)
+            }
+            Test::Any(values, _) if values.len() > 1 => {
+                let message = "a row can be tested with IN only as a whole condition of WHERE";
+                return Err(error(message, self.span).help("use EXISTS or NOT EXISTS"));
+            }
+            // Without a match, the result is null if a comparison with any row is.
+            Test::Any(..) => {
+                let plan = rules::join(left, right.clone(), JoinKind::Mark, predicates);
+                let is_null = template("c0 IS NULL", &[right.typed(0)])?;
+                let right = tree::append(right.clone(), [(is_null.into(), Column::new("is_null", DataType::Bool))]);
+                let mut predicates = correlation(&self.branch, self.outer_width, width + 1);
+                let columns = [plan.typed(width - 1), (width + right.width(), DataType::Bool)];
+                predicates.push(Predicate::template("c0 IS NULL OR c1", &columns)?);
+                let plan = rules::join(plan, right, JoinKind::Mark, predicates);
+                let sql = format!("CASE WHEN c0 THEN {} WHEN NOT c1 THEN {} END", !self.negated, self.negated);
+                let result = template(&sql, &[plan.typed(width), plan.typed(width + 1)])?;
+                (plan, result)
+            }
+        };
+        let column = plan.width();
+        Ok((tree::append(plan, [(result.into(), Column::new("subquery", DataType::Bool))]), column))
+    }
+}
+
+impl Planner<'_> {
+    fn bind_subquery(&mut self, syntax: &ast::Expr, context: &mut Context<'_>) -> Option<Subquery> {
+        use ast::Expr::{AllOp, AnyOp, Exists, In, Subquery as Scalar};
+        let comparison = |op: &BinaryOperator| format!("c0 {op} c1");
+        let (query, compared, negated) = match syntax {
+            Scalar(query) => (query, None, false),
+            Exists { subquery, negated } => (subquery, None, *negated),
+            In { expr, target: ast::InTarget::Subquery(query), negated, .. } => {
+                (query, Some((expr, comparison(&BinaryOperator::Eq))), *negated)
+            }
+            AnyOp { left, compare_op, right, .. } | AllOp { left, compare_op, right } => {
+                let (Scalar(query), is_all) = (&**right, matches!(syntax, AllOp { .. })) else { return None };
+                let condition =
+                    if is_all { format!("NOT ({})", comparison(compare_op)) } else { comparison(compare_op) };
+                (query, Some((left, condition)), is_all)
+            }
+            _ => return None,
+        };
+        let outer = if let Base::Rows(relation) = &context.base { Some(relation) } else { None };
+        let (branch, outer_width) = (self.subquery(query, outer)?, outer.map_or(0, |outer| outer.fields.len()));
+        let (span, found) = (syntax.span(), branch.outputs.len());
+        let values = match compared.as_ref().map(|(values, _)| unparenthesized(values)) {
+            Some(ast::Expr::Tuple(values)) => values.iter().collect(),
+            other => Vec::from_iter(other),
+        };
+        if !matches!(syntax, Exists { .. }) && found != values.len().max(1) {
+            return self
+                .fail(error(format!("the subquery has {found} columns, but needs {}", values.len().max(1)), span));
+        }
+        if branch.unmatched.is_some() && !matches!(syntax, Scalar(_)) {
+            let message = "this subquery has exactly one row, because it aggregates without GROUP BY";
+            return self.fail(error(message, span).help("compare with its value instead, as in x = (SELECT ...)"));
+        }
+        let env = &self.catalog.env;
+        let bind = |(value, column): (&ast::Expr, &Column)| match value {
+            ast::Expr::Value(_) => crate::bind_as(value, context.base(), env, column.data_type),
+            _ => crate::bind(value, context.base(), env),
+        };
+        let values = self.check(values.into_iter().zip(&branch.plan.columns).map(bind).collect())?;
+        let test = match compared {
+            Some((_, condition)) => Test::Any(values, condition),
+            None if matches!(syntax, Exists { .. }) => Test::Exists,
+            None => Test::Value,
+        };
+        Some(Subquery { branch, outer_width, test, negated, span })
+    }
+
+    /// Binds the new subqueries in an expression, so that the context can resolve them.
+    pub(super) fn subqueries(
+        &mut self,
+        expr: &ast::Expr,
+        context: &mut Context<'_>,
+        found: &mut Vec<(usize, Subquery)>,
+    ) -> Option<()> {
+        let mut quantified = Vec::new();
+        for syntax in walk::find(expr, is_subquery) {
+            if let ast::Expr::AnyOp { right, .. } | ast::Expr::AllOp { right, .. } = &syntax {
+                quantified.push(right.span());
+            }
+            let is_operand = matches!(syntax, ast::Expr::Subquery(_)) && quantified.contains(&syntax.span());
+            if !is_operand && context.find(&syntax).is_none() {
+                let subquery = self.bind_subquery(&syntax, context)?;
+                let is_value = matches!(subquery.test, Test::Value);
+                let data_type = if is_value { subquery.branch.plan.columns[0].data_type } else { DataType::Bool };
+                found.push((context.derive(&syntax, data_type), subquery));
+            }
+        }
+        Some(())
+    }
+
+    /// Adds the values of subqueries to a plan.
+    pub(super) fn attach(
+        &mut self,
+        mut plan: Plan,
+        subqueries: Vec<(usize, Subquery)>,
+        context: &mut Context<'_>,
+    ) -> Option<Plan> {
+        for (derived, mut subquery) in subqueries {
+            if let Test::Any(values, _) = &mut subquery.test {
+                values.iter_mut().for_each(|value| *value = value.remap(&|column| context.position(column)));
+            }
+            let attached = subquery.attach(plan).map_err(|error| SqlError { span: Some(subquery.span), ..error });
+            (plan, context.derived[derived].column) = self.check(attached)?;
+            plan = self.within_limit(plan, subquery.span)?;
+        }
+        Some(plan)
+    }
+
+    /// Applies `WHERE`. Returns its conditions on the outer query, which read its columns followed by those of `rows`.
+    pub(super) fn filter(&mut self, rows: &mut Rows, clause: &ast::Expr, outer: Option<&Relation>) -> Vec<Predicate> {
+        let (env, names) = (&self.catalog.env, rows.relation.clone());
+        let is_outer = |expr: &ast::Expr| {
+            as_name(expr).is_some_and(|name| !names.knows(name) && outer.is_some_and(|outer| outer.knows(name)))
+        };
+        let (mut plain, mut nested, mut correlated) = (Vec::new(), Vec::new(), Vec::new());
+        for part in conjuncts(clause) {
+            if let Some(outer) = outer.filter(|_| !walk::find(part, is_outer).is_empty()) {
+                let mut scope = Correlated { outer: outer.clone(), inner: &mut rows.relation };
+                correlated.extend(self.check(Predicate::bind(part, &mut scope, env, &ToString::to_string)));
+                self.note_used(&scope.outer);
+            } else if walk::find(part, is_subquery).is_empty() {
+                plain.extend(self.check(Predicate::bind(part, &mut rows.relation, env, &|it| names.canonical(it))));
+            } else {
+                nested.push(part);
+            }
+        }
+        let is_whole = nested.is_empty() && correlated.is_empty();
+        let whole = is_whole.then(|| crate::bind_as(clause, &mut rows.relation, env, DataType::Bool).ok()).flatten();
+        rows.set_plan(rules::filter(rows.plan.clone(), plain, whole));
+        for part in nested {
+            let mut context = Context::new(Base::Rows(rows.relation.clone()));
+            let plan = self.filter_by_subquery(&rows.plan, part, &mut context);
+            self.note_used(context.relation());
+            rows.is_nested = true;
+            plan.into_iter().for_each(|plan| rows.set_plan(plan));
+        }
+        correlated
+    }
+
+    fn filter_by_subquery(&mut self, input: &Plan, condition: &ast::Expr, context: &mut Context<'_>) -> Option<Plan> {
+        let mut subqueries = Vec::new();
+        self.subqueries(condition, context, &mut subqueries)?;
+        if let ([(_, only)], true) = (subqueries.as_slice(), is_subquery(condition))
+            && let Some(plan) =
+                self.check(only.semi_join(input).map_err(|it| SqlError { span: Some(only.span), ..it }))?
+        {
+            return self.within_limit(plan, only.span);
+        }
+        let test = self.check(crate::bind_as(condition, context, &self.catalog.env, DataType::Bool))?;
+        let plan = self.attach(input.clone(), subqueries, context)?;
+        let filtered = Kind::Filter(plan, vec![test.remap(&|column| context.position(column))]).plan();
+        Some(tree::select(filtered, 0..input.width()))
+    }
+}

@@ -1,0 +1,250 @@
+//! Binds the window functions `TUMBLE`, `HOP`, `CUMULATE` and `SESSION`.
+
+use jiff::tz::TimeZone;
+use sqlparser::ast::{self, Spanned};
+use sqlparser::tokenizer::Span;
+use squall_types::{Column, DataType};
+
+use super::clauses::{self, function_name, idents, positional, unparenthesized};
+use super::from::Rows;
+use super::names::{Name, argument, signature};
+use super::planner::{Planner, error};
+use super::relation::{Field, Relation, Visibility, as_name};
+use super::stage::{Spans, Step};
+use super::tree::{Kind, Node, Plan, WINDOW_COLUMNS};
+use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
+use crate::expr::signed_interval;
+use crate::syntax::PARTITION;
+use crate::{Environment, Scope, SqlError};
+
+const DAY: i64 = 86_400_000_000;
+/// The names of the arguments after the stream, in their order.
+const ARGUMENTS: [&str; 6] = ["timecol", "slide", "step", "size", "gap", "offset"];
+
+/// The window of an aggregating query.
+#[derive(Clone, Copy)]
+pub(super) struct Windowing {
+    pub window: Window,
+    /// The event time column.
+    pub time: usize,
+    pub span: Span,
+}
+
+enum Shape {
+    Aligned(Window),
+    Spans(Spans),
+}
+
+/// Returns the length of an interval in microseconds.
+fn length(expr: &ast::Expr, env: &Environment) -> Result<i64, SqlError> {
+    match i64::try_from(crate::interval(expr, env)?.as_micros()) {
+        Ok(0) => Err(error("the interval must be greater than zero", expr.span())),
+        Ok(micros @ ..=MAX_INTERVAL) => Ok(micros),
+        _ => Err(error("the interval exceeds 100 years", expr.span())),
+    }
+}
+
+/// Reads the last argument as a time zone, if it is the name of one.
+fn zone(expr: &ast::Expr, env: &Environment) -> Option<TimeZone> {
+    let name = crate::bind_as(expr, &mut Relation::default(), env, DataType::Text).ok()?.eval(&[]).ok()?;
+    TimeZone::get(name.as_str()?).ok().filter(|zone| !zone.is_unknown())
+}
+
+/// Reads `TUMBLE` over months, or over days in a time zone.
+fn calendar(size: &ast::Expr, last: Option<&ast::Expr>, env: &Environment) -> Result<Option<Spans>, SqlError> {
+    let (zone, Ok((months, micros))) = (last.and_then(|last| zone(last, env)), signed_interval(size, env)) else {
+        return Ok(None);
+    };
+    match (months, micros, zone) {
+        (0, _, None) => Ok(None),
+        (1..=1_200, 0, zone) if zone.is_some() || last.is_none() => {
+            Ok(Some(Spans::Months(months, zone.unwrap_or(TimeZone::UTC))))
+        }
+        (0, 1..=MAX_INTERVAL, Some(zone)) if micros % DAY == 0 => Ok(Some(Spans::Days(micros / DAY, zone))),
+        _ => Err(error("a calendar window is a whole number of days or months, without an offset", size.span())
+            .help("write TUMBLE(stream, time, INTERVAL '1 month', 'Europe/Paris')")),
+    }
+}
+
+fn shape(
+    function: &str,
+    lengths: &[&ast::Expr],
+    last: Option<&ast::Expr>,
+    env: &Environment,
+) -> Result<Shape, SqlError> {
+    if let Some(spans) = if function == "tumble" { calendar(lengths[0], last, env)? } else { None } {
+        return Ok(Shape::Spans(spans));
+    }
+    let offset = match last.map(|last| (signed_interval(last, env), last.span())) {
+        None => 0,
+        Some((Ok((0, micros)), _)) if micros.unsigned_abs() <= MAX_INTERVAL.unsigned_abs() && function != "session" => {
+            micros
+        }
+        Some((_, span)) => {
+            return Err(error("expected an offset, such as INTERVAL '15 minutes', or for TUMBLE a time zone", span));
+        }
+    };
+    let (first, size) = (length(lengths[0], env)?, length(lengths[lengths.len() - 1], env)?);
+    let (window, span) = (FixedWindow::new(size, first), Span::union_iter(lengths.iter().map(|it| it.span())));
+    if first > size {
+        let help = "the slide comes first: HOP(stream, time, slide, size)";
+        return Err(error("the slide is longer than the window", span).help(help));
+    } else if size / window.pane > MAX_FAN_OUT as i64 {
+        let message = format!("the window has {} panes, but the limit is {MAX_FAN_OUT}", size / window.pane);
+        return Err(error(message, span).help("use a longer slide that divides the size"));
+    }
+    Ok(match function {
+        "session" => Shape::Aligned(Window::Session { gap: size }),
+        "cumulate" if size % first != 0 => return Err(error("the step must divide the size", span)),
+        "cumulate" => Shape::Spans(Spans::Cumulate { step: first, size, offset }),
+        _ if offset != 0 => Shape::Spans(Spans::Offset(window, offset)),
+        _ => Shape::Aligned(Window::Fixed(window)),
+    })
+}
+
+/// Makes the time of arrival the event time of the one stream below a plan. Returns the new plan and that stream.
+fn timed_by_arrival(plan: &Node) -> Option<(Plan, String)> {
+    let (input, stream) = match &plan.kind {
+        Kind::Scan(stream, schema) if schema.event_time.is_none() => {
+            let schema = schema.clone().with_event_time(schema.arrival_time?);
+            return Some((Kind::Scan(stream.clone(), schema).plan(), stream.clone()));
+        }
+        other => timed_by_arrival(other.inputs().first()?)?,
+    };
+    let kind = match &plan.kind {
+        Kind::Filter(_, conditions) => Kind::Filter(input, conditions.clone()),
+        Kind::Project(_, items) => Kind::Project(input, items.clone()),
+        Kind::Extend(_, step, columns) => Kind::Extend(input, step.clone(), columns.clone()),
+        Kind::Join(_, table, join) => Kind::Join(input, table.clone(), join.clone()),
+        _ => return None,
+    };
+    Some((kind.plan(), stream))
+}
+
+impl Planner<'_> {
+    /// Applies a window function in `FROM`. `arguments` are those after the stream.
+    pub(super) fn table_window(
+        &mut self,
+        rows: &mut Rows,
+        function: &Name,
+        arguments: &[ast::FunctionArg],
+        is_grouped: bool,
+    ) -> Option<()> {
+        let (usage, intervals) = signature(&function.text)?;
+        let mut arguments = arguments.iter().map(argument).collect::<Option<Vec<_>>>().unwrap_or_default();
+        let partition = arguments.pop_if(|(name, _)| name.as_deref() == Some(PARTITION));
+        let place =
+            |name: &Option<String>| name.as_deref().map_or(Some(0), |name| ARGUMENTS.iter().position(|it| *it == name));
+        arguments.sort_by_key(|(name, _)| place(name));
+        if !(intervals + 1..=intervals + 2).contains(&arguments.len())
+            || arguments.iter().any(|it| place(&it.0).is_none())
+        {
+            return self.fail(error(format!("expected {usage}"), function.span));
+        }
+        let values: Vec<_> = arguments.into_iter().map(|(_, value)| value).collect();
+        let time = match values[0] {
+            ast::Expr::Function(call) if function_name(call).is_some_and(|name| name == "descriptor") => {
+                clauses::call(call).ok().and_then(|call| positional(call.arguments.first()?)).unwrap_or(values[0])
+            }
+            other => other,
+        };
+        rows.relation.session_keys =
+            partition.filter(|_| function.refers_to("session")).map(|(_, keys)| match unparenthesized(keys) {
+                ast::Expr::Tuple(keys) => keys.iter().map(|key| rows.relation.canonical(key)).collect(),
+                ast::Expr::Value(value) if value.value == ast::Value::Null => Vec::new(),
+                key => vec![rows.relation.canonical(key)],
+            });
+        let qualifier = rows.relation.fields.first().map(|field| field.qualifier.clone()).unwrap_or_default();
+        self.add_window(rows, (function, &qualifier), Some(time), &values[1..], is_grouped)
+    }
+
+    /// Applies a window function in `GROUP BY`. Without a time argument, it uses the event time.
+    pub(super) fn group_window(&mut self, rows: &mut Rows, call: &ast::Function, keeps_order: bool) -> Option<()> {
+        let function = Name::new(&idents(&call.name));
+        let (usage, intervals) = signature(&function.text)?;
+        let arguments = self.check(clauses::call(call))?.arguments.iter().map(positional).collect::<Option<Vec<_>>>();
+        let arguments = arguments.unwrap_or_default();
+        let time = arguments.first().copied().filter(|first| as_name(first).is_some());
+        let lengths = &arguments[usize::from(time.is_some())..];
+        if !(intervals..=intervals + 1).contains(&lengths.len()) || rows.windowing.is_some() {
+            return self.fail(error(format!("expected one {}", usage.replace("stream, ", "")), function.span));
+        }
+        self.add_window(rows, (&function, ""), time, lengths, keeps_order)
+    }
+
+    /// Resolves the time argument of a window.
+    fn window_time(&mut self, rows: &mut Rows, argument: Option<&ast::Expr>, span: Span) -> Result<usize, SqlError> {
+        let event_time = rows.relation.fields.iter().position(|field| field.time.is_event_time());
+        let column = match argument {
+            Some(argument) => as_name(argument).map(|name| rows.relation.column(name)).transpose()?.map(|it| it.0),
+            None => event_time.inspect(|column| rows.relation.mark_used(*column)),
+        };
+        if let Some(column) = column.filter(|column| rows.plan.columns[*column].data_type == DataType::Timestamp) {
+            if rows.plan.times[column].arrival
+                && let Some((plan, stream)) = timed_by_arrival(&rows.plan)
+            {
+                rows.set_plan(plan);
+                self.timed_by_arrival.insert(stream);
+            }
+            // Over rows that have lost their event time, the windows never close and their results are updated.
+            let is_derived = rows.plan.updates || (rows.is_nested && event_time.is_none());
+            if rows.plan.times[column].is_event_time() || is_derived {
+                return Ok(column);
+            }
+        }
+        let help = match event_time {
+            Some(column) => {
+                format!("its event time is the timestamp column {:?}", rows.relation.fields[column].column.name)
+            }
+            None => {
+                "the stream has no event time: set event_time on its spout, and select that column, or window_end, \
+                     in every query before this one"
+                    .to_owned()
+            }
+        };
+        Err(error("a window must use the stream's event time", argument.map_or(span, Spanned::span)).help(help))
+    }
+
+    fn add_window(
+        &mut self,
+        rows: &mut Rows,
+        (function, qualifier): (&Name, &str),
+        time: Option<&ast::Expr>,
+        arguments: &[&ast::Expr],
+        is_grouped: bool,
+    ) -> Option<()> {
+        let ((_, intervals), span) = (signature(&function.text)?, function.span);
+        // After an error, the rest of the query is still checked against a placeholder.
+        let time = self.window_time(rows, time, span).map_err(|error| self.report(error)).ok();
+        let (name, last) = (function.text.to_lowercase(), arguments.get(intervals).copied());
+        let shape = self.check(shape(&name, &arguments[..intervals], last, &self.catalog.env));
+        let is_timed = time.is_none_or(|time| rows.plan.times[time].is_event_time());
+        let time = time.unwrap_or(0);
+        for field in rows.relation.fields.iter_mut().filter(|it| WINDOW_COLUMNS.contains(&it.column.name.as_str())) {
+            field.visibility = Visibility::Shadowed;
+        }
+        let step = match shape.unwrap_or(Shape::Aligned(Window::Fixed(FixedWindow::new(1, 1)))) {
+            Shape::Aligned(window) if is_grouped && is_timed => {
+                rows.relation.window = Some(qualifier.to_owned());
+                rows.windowing = Some(Windowing { window, time, span });
+                return Some(());
+            }
+            Shape::Aligned(Window::Fixed(window)) => Step::Windows { time, window },
+            Shape::Aligned(Window::Session { .. }) => {
+                let help = "group the stream by the session's key and window_start; join the results in an outer query";
+                return self.fail(error("SESSION needs GROUP BY and an event time", span).help(help));
+            }
+            Shape::Spans(spans) => Step::Spans { time, spans },
+        };
+        let all: Vec<_> = (rows.plan.width()..).take(WINDOW_COLUMNS.len()).collect();
+        let shares_start = matches!(step, Step::Spans { spans: Spans::Cumulate { .. }, .. });
+        rows.window_columns.push((all[usize::from(shares_start)..].to_vec(), all));
+        let field = |name: &str| {
+            let visibility = if name == "window_time" { Visibility::Implicit } else { Visibility::Listed };
+            Field { visibility, ..Field::new(qualifier, Column::new(name, DataType::Timestamp)) }
+        };
+        rows.extend(step, WINDOW_COLUMNS.map(field).into());
+        rows.is_nested = true;
+        Some(())
+    }
+}

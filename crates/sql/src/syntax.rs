@@ -1,0 +1,180 @@
+//! Rewrites the syntax of other streaming systems into tokens that PostgreSQL's grammar can parse.
+//!
+//! New tokens take the span of the text that they replace, so errors still point into the query.
+
+use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
+
+use crate::SqlError;
+
+/// The function that `* EXCLUDE (a, b)` becomes, as a separate item after the wildcard.
+pub(crate) const EXCLUDE: &str = "squall.exclude";
+/// The table function that `t FOR SYSTEM_TIME AS OF time` becomes.
+pub(crate) const AS_OF: &str = "squall.as_of";
+/// The named argument that holds the keys in `SESSION(TABLE t PARTITION BY keys, ...)`.
+pub(crate) const PARTITION: &str = "squall.partition";
+
+const WINDOWS: [&str; 4] = ["TUMBLE", "HOP", "SESSION", "CUMULATE"];
+/// PostgreSQL reads these words after an interval as a column alias, and the amount as seconds.
+const UNITS: [&str; 12] = [
+    "years",
+    "months",
+    "weeks",
+    "week",
+    "days",
+    "hours",
+    "minutes",
+    "seconds",
+    "milliseconds",
+    "millisecond",
+    "microseconds",
+    "microsecond",
+];
+
+/// Replaces the backticks around names with double quotes. Returns `None` if there are none.
+pub(crate) fn without_backticks(sql: &str, tokens: &[TokenWithSpan]) -> Option<String> {
+    let is_operator = |token: &&TokenWithSpan| match &token.token {
+        Token::Char(letter) => *letter == '`',
+        Token::CustomBinaryOperator(text) => text.contains('`'),
+        _ => false,
+    };
+    let mut replaced = None;
+    for token in tokens.iter().filter(is_operator) {
+        let range = SqlError::new("", token.span).byte_range(sql)?;
+        replaced.get_or_insert_with(|| sql.to_owned()).replace_range(range.clone(), &sql[range].replace('`', "\""));
+    }
+    replaced
+}
+
+/// Returns the tokens without white space, and with the other systems' forms replaced.
+pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let is_space = |token: &&TokenWithSpan| matches!(token.token, Token::Whitespace(_));
+    let mut tokens = Tokens(tokens.iter().filter(|token| !is_space(token)).cloned().collect());
+    let mut at = 0;
+    while at < tokens.0.len() {
+        tokens.interval_unit(at);
+        tokens.table_wrapper(at);
+        tokens.table_argument(at);
+        tokens.exclude(at);
+        tokens.system_time(at);
+        at += 1;
+    }
+    tokens.0
+}
+
+struct Tokens(Vec<TokenWithSpan>);
+
+impl Tokens {
+    fn token(&self, at: usize) -> &Token {
+        self.0.get(at).map_or(&Token::EOF, |token| &token.token)
+    }
+
+    fn is_any(&self, at: usize, words: &[&str]) -> bool {
+        matches!(self.token(at), Token::Word(found)
+            if found.quote_style.is_none() && words.iter().any(|word| found.value.eq_ignore_ascii_case(word)))
+    }
+
+    fn are(&self, at: usize, words: &[&str]) -> bool {
+        words.iter().zip(at..).all(|(word, at)| self.is_any(at, &[word]))
+    }
+
+    /// Returns the position of the parenthesis that closes the one at `open`.
+    fn closing(&self, open: usize) -> Option<usize> {
+        let mut depth = 0_usize;
+        let is_last = |at: &usize| {
+            depth += usize::from(*self.token(*at) == Token::LParen);
+            depth -= usize::from(*self.token(*at) == Token::RParen);
+            depth == 0
+        };
+        (*self.token(open) == Token::LParen).then(|| (open..self.0.len()).find(is_last))?
+    }
+
+    /// Returns the position after a name such as `a.b`, or after a parenthesized list.
+    fn after_operand(&self, mut at: usize) -> usize {
+        while matches!(self.token(at), Token::Word(_)) && *self.token(at + 1) == Token::Period {
+            at += 2;
+        }
+        self.closing(at).unwrap_or(at) + 1
+    }
+
+    fn replace(&mut self, range: std::ops::Range<usize>, span: Span, tokens: impl IntoIterator<Item = Token>) {
+        let range = range.start.min(self.0.len())..range.end.min(self.0.len());
+        self.0.splice(range, tokens.into_iter().map(|token| TokenWithSpan::new(token, span)));
+    }
+
+    /// `INTERVAL '30' MINUTES` becomes `INTERVAL '30 minutes'`.
+    fn interval_unit(&mut self, at: usize) {
+        if !(self.is_any(at, &["INTERVAL"]) && self.is_any(at + 2, &UNITS)) {
+            return;
+        }
+        let (unit, span) =
+            (self.token(at + 2).to_string().to_lowercase(), self.0[at + 1].span.union(&self.0[at + 2].span));
+        match self.token(at + 1).clone() {
+            Token::SingleQuotedString(amount) | Token::Number(amount, _) if amount.trim().parse::<f64>().is_ok() => {
+                self.replace(at + 1..at + 3, span, [Token::SingleQuotedString(format!("{amount} {unit}"))]);
+            }
+            parameter @ Token::Placeholder(_) => {
+                let (keyword, one) = (Token::make_keyword("INTERVAL"), Token::SingleQuotedString(format!("1 {unit}")));
+                self.replace(at..at + 3, span, [Token::LParen, keyword, one, Token::Mul, parameter, Token::RParen]);
+            }
+            _ => {}
+        }
+    }
+
+    /// `TABLE(TUMBLE(...))` becomes `TUMBLE(...)`.
+    fn table_wrapper(&mut self, at: usize) {
+        let wraps_window = self.is_any(at, &["TABLE"]) && self.is_any(at + 2, &WINDOWS);
+        if wraps_window && let Some(close) = self.closing(at + 1) {
+            self.0.remove(close);
+            self.0.drain(at..at + 2);
+        }
+    }
+
+    /// In a window function, `TABLE t` becomes `t`, and its partition keys become the last argument.
+    fn table_argument(&mut self, at: usize) {
+        let Some(close) = self.is_any(at, &WINDOWS).then(|| self.closing(at + 1)).flatten() else { return };
+        let table = if *self.token(at + 3) == Token::RArrow { at + 4 } else { at + 2 };
+        if !self.is_any(table, &["TABLE"]) {
+            return;
+        }
+        let (end, span) = (self.after_operand(table + 1), self.0[table].span);
+        let keys_end = self.after_operand(end + 2);
+        let is_partitioned = self.are(end, &["PARTITION", "BY"]) && keys_end <= close;
+        if is_partitioned || self.is_any(at, &["SESSION"]) {
+            let none = vec![TokenWithSpan::new(Token::make_keyword("NULL"), span)];
+            let keys = if is_partitioned { self.0[end + 2..keys_end].to_vec() } else { none };
+            self.0.splice(close..close, keys);
+            self.replace(close..close, span, [Token::Comma, Token::make_word(PARTITION, Some('"')), Token::RArrow]);
+        }
+        if is_partitioned {
+            self.0.drain(end..keys_end);
+        }
+        self.0.remove(table);
+    }
+
+    /// `* EXCLUDE (a)` and `* EXCEPT (a)` become two items.
+    fn exclude(&mut self, at: usize) {
+        let follows_list = at > 0
+            && (matches!(self.token(at - 1), Token::Comma | Token::Period | Token::RParen)
+                || self.is_any(at - 1, &["SELECT", "DISTINCT", "ALL"]));
+        let has_list = *self.token(at + 2) == Token::LParen;
+        if *self.token(at) == Token::Mul && follows_list && has_list && self.is_any(at + 1, &["EXCLUDE", "EXCEPT"]) {
+            self.replace(at + 1..at + 2, self.0[at + 1].span, [Token::Comma, Token::make_word(EXCLUDE, Some('"'))]);
+        }
+    }
+
+    /// `t FOR SYSTEM_TIME AS OF time` becomes a call with `t` and `time`.
+    fn system_time(&mut self, at: usize) {
+        if !matches!(self.token(at), Token::Word(_)) {
+            return;
+        }
+        let name_end = self.after_operand(at);
+        if !self.are(name_end, &["FOR", "SYSTEM_TIME", "AS", "OF"]) {
+            return;
+        }
+        let (end, span) = (self.after_operand(name_end + 4), self.0[name_end].span.union(&self.0[name_end + 3].span));
+        let end = self.closing(end).map_or(end, |close| close + 1);
+        self.replace(end..end, span, [Token::RParen]);
+        self.replace(name_end..name_end + 4, span, [Token::Comma]);
+        self.replace(at..at, span, [Token::make_word(AS_OF, Some('"')), Token::LParen]);
+    }
+}
