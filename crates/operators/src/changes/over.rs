@@ -54,9 +54,7 @@ fn reach(over: &Over) -> (usize, i64) {
     let rows =
         edges().filter_map(|edge| if let Edge::Rows(rows) = edge { usize::try_from(-rows).ok() } else { None }).max();
     let time = edges().filter_map(|edge| if let Edge::Range(distance) = edge { Some(-distance) } else { None }).max();
-    // `last_value` can read the newest row before a range.
-    let has_last = over.calls.iter().any(|call| matches!(call, OverCall::Last(..)));
-    (rows.unwrap_or(0).max(has_last.into()), time.unwrap_or(0))
+    (rows.unwrap_or(0), time.unwrap_or(0))
 }
 
 impl OverBolt {
@@ -171,8 +169,14 @@ impl OverBolt {
         let next =
             if over.by_arrival { i64::MIN } else { out.watermark_floor().map_or(until, |it| it.micros().min(until)) };
         let (next, mut remaining) = (next.max(last.map_or(i64::MIN, |last| last + 1)), all.len());
+        let is_unreachable = |row: &&[Value]| time_of(row) < next.saturating_sub(kept_time);
+        // `last_value` over a frame without a start can read the newest row before a range.
+        let reads_back =
+            |call: &OverCall<usize>| matches!(call, OverCall::Last(frame, _) if frame.start == Edge::Unbounded);
+        let kept_rows = kept_rows
+            .max(all.len() - all.partition_point(is_unreachable) + usize::from(over.calls.iter().any(reads_back)));
         for (sort, Entry { row, copies }) in &entries {
-            if remaining < kept_rows + *copies as usize || time_of(row) >= next.saturating_sub(kept_time) {
+            if remaining < kept_rows + *copies as usize {
                 break;
             }
             (0..*copies).for_each(|_| past.forget(&over, row));

@@ -347,6 +347,10 @@ fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
          FROM (SELECT * FROM a WHERE id % 2 = 0) t WINDOW w AS (PARTITION BY k ORDER BY at, id), v AS (PARTITION BY k ORDER BY at)",
     );
     oracle.same("SELECT id, count(*) OVER (PARTITION BY n ORDER BY at RANGE INTERVAL '3 seconds' PRECEDING) FROM a");
+    oracle.same(
+        "SELECT id, last_value(at) OVER (PARTITION BY k ORDER BY at \
+         RANGE BETWEEN UNBOUNDED PRECEDING AND INTERVAL '2 seconds' PRECEDING) FROM a",
+    );
     oracle.same("SELECT DISTINCT ON (n) n, id FROM a ORDER BY n, at, id");
     oracle.same(
         "SELECT a.id, b.id FROM a RIGHT JOIN b ON a.k = b.k AND a.at BETWEEN b.at AND b.at + INTERVAL '1 second'",

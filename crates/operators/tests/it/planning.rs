@@ -57,6 +57,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT a.k FROM a JOIN a ON true", "a", "twice"),
     ("SELECT t FROM a CROSS JOIN UNNEST(k) t", "k", "list"),
     ("SELECT t FROM a CROSS JOIN UNNEST(tags) WITH ORDINALITY t", "WITH", "ORDINALITY"),
+    ("SELECT * FROM (SELECT k FROM a ORDER BY k) t LIMIT 1", "ORDER BY k", "not supported"),
     ("VALUES (1)", "VALUES", "reads no stream"),
     ("WITH RECURSIVE t AS (SELECT 1) SELECT * FROM t", "WITH", "not supported"),
     ("SELECT k, k, k AS k_2 FROM a", "k_2", "two columns"),
@@ -197,6 +198,8 @@ fn plans_keep_the_least_state_and_update_only_if_they_must() {
         let query = plan(&sql);
         assert!(query.explain().contains(line) && query.output().has_changes == updates, "{sql}\n{}", query.explain());
     }
+    assert_eq!(plan("SELECT DISTINCT k FROM a GROUP BY k").output().update_key, None);
+    assert!(!plan("SELECT k FROM a QUALIFY 3 BETWEEN rank() OVER (ORDER BY x) AND n").explain().contains("top"));
     let shared = plan("WITH t AS (SELECT k, count(*) AS c FROM a GROUP BY k) SELECT * FROM t l JOIN t r USING (k)");
     assert_eq!(shared.stages().iter().filter(|stage| stage.role == "reduce").count(), 1);
     assert_eq!(shared.output().unique_keys().next(), Some(&vec![0]));
@@ -210,6 +213,9 @@ fn the_state_over_an_updating_result_depends_on_how_its_rows_are_computed() {
     };
     assert_eq!(version("GROUP BY k", ""), version("WHERE n > 0 GROUP BY k", "+ 1, 'new' AS added"));
     assert_ne!(version("GROUP BY k", ""), version("GROUP BY k HAVING count(*) > 1", ""));
+    let joined = |rate| plan(&format!("SELECT id FROM a JOIN (VALUES ({rate})) v(n) USING (n)"));
+    let [one, two] = [1, 2].map(|rate| joined(rate).stages().last().and_then(Stage::state_version));
+    assert_ne!(one, two);
 }
 
 #[test]

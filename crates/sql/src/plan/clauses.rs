@@ -146,7 +146,7 @@ impl Planner<'_> {
         let is_used = limit_clause.is_some()
             || fetch.is_some()
             || matches!(&**body, ast::SetExpr::Select(select) if matches!(select.distinct, Some(ast::Distinct::On(_))));
-        if let Some(order_by) = order_by.as_ref().filter(|_| !is_used && self.nesting == 0) {
+        if let Some(order_by) = order_by.as_ref().filter(|_| !is_used) {
             let refused = unsupported("ORDER BY without LIMIT", self.with_keyword("ORDER", order_by.span()));
             self.report(
                 refused.help("a stream has no last row to wait for; add LIMIT, or sort where the results are read"),

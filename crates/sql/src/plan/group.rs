@@ -33,6 +33,8 @@ pub(super) struct Groups<'a> {
     aggregates: Vec<(Aggregate, Operand)>,
     /// The keys in each call of `grouping`.
     flags: Vec<Vec<usize>>,
+    /// Whether the query has `DISTINCT`, so that it must not repeat a key's result.
+    is_distinct: bool,
 }
 
 impl Groups<'_> {
@@ -80,11 +82,14 @@ impl Groups<'_> {
 
     /// Adds the aggregation to a plan. Unless `is_nested`, a key that is a window does not delay the results.
     pub fn plan(&self, input: &Plan, is_nested: bool) -> Plan {
-        let grouping = self.windowing.map_or(Grouping::Running, |it| Grouping::Window(it.window, it.time));
+        let unwindowed = if self.is_distinct { Grouping::All } else { Grouping::Running };
+        let grouping = self.windowing.map_or(unwindowed, |it| Grouping::Window(it.window, it.time));
         let aggregate = |keys| {
             let aggregation = Aggregation { keys, calls: self.aggregates.clone(), grouping };
             match grouping {
-                Grouping::Running if is_nested || self.sets.len() > 1 => rules::aggregate(input.clone(), aggregation),
+                Grouping::Running | Grouping::All if is_nested || self.sets.len() > 1 => {
+                    rules::aggregate(input.clone(), aggregation)
+                }
                 _ => Kind::Aggregate(input.clone(), aggregation).plan(),
             }
         };
@@ -178,7 +183,8 @@ impl<'a> Planner<'a> {
     ) -> Option<Groups<'a>> {
         let (env, windowing, input) = (&self.catalog.env, rows.windowing, rows.relation.clone());
         let (keys, sets, aggregates, flags) = Default::default();
-        let mut groups = Groups { input, env, windowing, keys, sets, aggregates, flags };
+        let mut groups =
+            Groups { input, env, windowing, keys, sets, aggregates, flags, is_distinct: select.distinct.is_some() };
         let (mut valid, mut by_window) = (true, true);
         for written in self.check(grouping_sets(select.group_by))? {
             let (mut set, mut has_window) = (Vec::new(), false);

@@ -56,7 +56,9 @@ impl Predicate {
         };
         let bounds = comparisons.iter().map(bound).collect();
         let ranges = comparisons.iter().map(|(a, op, b)| range(a, op, b, scope, env));
-        let range = ranges.reduce(|a, b| a.zip(b).map(|(a, b)| (a.0, a.1.max(b.1), a.2.min(b.2)))).flatten();
+        let range = ranges
+            .reduce(|a, b| a.zip(b).filter(|(a, b)| a.0 == b.0).map(|(a, b)| (a.0, a.1.max(b.1), a.2.min(b.2))))
+            .flatten();
         Ok(Self { test, equality, bounds, range })
     }
 

@@ -42,7 +42,11 @@ impl Lowering<'_> {
     fn changes(&self, role: &'static str, stages: &[usize], names: Vec<String>, layout: &str, plan: &Node) -> Flow {
         let lineages = Vec::from_iter(stages.iter().map(|stage| self.lineages[*stage]));
         let flow = Flow::stateless(role, stages.iter().copied().map(StageInput::Stage).collect(), names);
-        Flow { layout: format!("{role} {layout} from {lineages:?}"), is_weighted: plan.updates, ..flow }
+        Flow {
+            layout: format!("{role} {layout} from {lineages:?}{}", self.constants),
+            is_weighted: plan.updates,
+            ..flow
+        }
     }
 
     pub(super) fn aggregate(&mut self, plan: &Plan, input: &Plan, it: &Aggregation) -> Flow {

@@ -35,6 +35,7 @@ pub(super) fn lower(root: &Plan, fields: Vec<String>, env: &Environment) -> Lowe
         lineages: Vec::new(),
         shared: BTreeMap::new(),
         running: None,
+        constants: String::new(),
         errors: Vec::new(),
     };
     let update_key = running_aggregate(root).map(|(aggregate, key)| {
@@ -66,6 +67,8 @@ struct Lowering<'a> {
     /// The nodes with several parents, and the stage that emits each.
     shared: BTreeMap<*const Node, Option<usize>>,
     running: Option<*const Node>,
+    /// The rows of `VALUES` so far. They are emitted once, so state that holds them cannot follow an edit.
+    constants: String,
     errors: Vec<SqlError>,
 }
 
@@ -188,6 +191,7 @@ impl Lowering<'_> {
             }
             Kind::Table(..) => unreachable!("a table is only the right side of a lookup"),
             Kind::Values(_, rows) => {
+                self.constants.extend(rows.iter().flatten().map(|value| format!("{value};")));
                 let stage = self.values(rows.clone(), numbered("field", plan.width()).collect());
                 self.read("select", vec![stage], plan, &(0..plan.width()).collect())
             }
