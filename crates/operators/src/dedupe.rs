@@ -122,7 +122,7 @@ struct DedupeBolt {
 impl Bolt for DedupeBolt {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", &self.plan.fields).rejected(self.on_error);
-        self.keyed.declare(streams, self.plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event));
+        self.keyed.declare::<Vec<i64>>(streams, self.plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event));
         self.history.declare(streams);
         if self.plan.time.is_some() {
             LateRows::declare(streams);
@@ -133,7 +133,10 @@ impl Bolt for DedupeBolt {
         self.duplicates = context.counter("duplicates");
         self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
         self.history.prepare(context)?;
-        self.keyed.prepare(context)
+        self.keyed.prepare(context)?;
+        let keyed = self.keyed;
+        context.on_restore(move |old, out| keyed.convert(old, out, |_| 0).map(drop));
+        Ok(())
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -166,7 +169,7 @@ impl Bolt for DedupeBolt {
                 return Ok(());
             }
         }
-        let passed = self.keyed.state(out).get_or_insert_with(self.key.as_slice(), Vec::new);
+        let passed = self.keyed.values().get_or_insert_with(out, &self.key, Vec::new)?;
         let next = passed.partition_point(|at| *at <= (time - self.plan.within).micros());
         let expires = (time + self.plan.within).micros();
         if passed.get(next).is_some_and(|at| *at < expires) {
@@ -174,19 +177,18 @@ impl Bolt for DedupeBolt {
             return Ok(());
         }
         passed.insert(next, time.micros());
-        self.keyed.set_timer(out, &self.key, expires);
+        self.keyed.set_timer(out, &self.key, expires)?;
         out.emit(row);
         Ok(())
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let (key, _) = self.keyed.fired(timer)?;
-        let state = self.keyed.state(out);
-        let Some(passed) = state.get_mut(key) else { return Ok(()) };
+        let Some(passed) = self.keyed.values().get_mut(out, key)? else { return Ok(()) };
         // An update may have changed `within` since the timer was set, so each timer removes exactly one time.
         let expired = passed.drain(..passed.len().min(1)).next();
         if passed.is_empty() {
-            state.remove(key);
+            self.keyed.values().remove(out, key)?;
         }
         if let Some(at) = expired.filter(|_| self.plan.time.is_some()) {
             let (start, end) = (at.saturating_sub(self.plan.reach() - 1), at.saturating_add(self.plan.reach()));

@@ -7,7 +7,7 @@ use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, 
 use squall_sql::stage::{Accumulator, Aggregation};
 
 use crate::changes::Latest;
-use crate::keyed::Keyed;
+use crate::keyed::{Counts, Keyed};
 use crate::transform::Transformer;
 
 #[derive(Serialize, Deserialize)]
@@ -22,6 +22,10 @@ pub(crate) struct GroupBolt {
     aggregation: Aggregation,
     ttl: Option<Duration>,
     keyed: Keyed<Group>,
+    /// The number of groups that never expire.
+    lasting: Option<Counts>,
+    /// Whether the groups from before an update that added the TTL have been given one.
+    has_applied_ttl: bool,
     /// The time of the first row since the last flush, which saves a clock read per row.
     now: Option<Timestamp>,
     result: Vec<Value>,
@@ -38,8 +42,27 @@ impl Group {
 
 impl GroupBolt {
     pub fn new(transformer: Transformer, aggregation: Aggregation, ttl: Option<Duration>) -> Self {
-        let (keyed, latest) = Default::default();
-        Self { transformer, aggregation, ttl, keyed, now: None, result: Vec::new(), latest }
+        let (keyed, result, latest) = Default::default();
+        Self { transformer, aggregation, ttl, keyed, lasting: None, has_applied_ttl: false, now: None, result, latest }
+    }
+
+    fn lasting(&self) -> Counts {
+        self.lasting.expect("the bolt is prepared")
+    }
+
+    /// Makes the groups that never expire do so at `at`, one key group at a time.
+    fn apply_ttl(&self, at: i64, out: &mut Collector<'_>) -> Result {
+        for (key_group, count) in self.lasting().all(out)? {
+            out.set_key_group(key_group);
+            let (values, mut keys) = (self.keyed.values(), Vec::new());
+            values.for_each_in_group(out, |key, group| keys.extend(group.expires.is_none().then(|| key.to_vec())))?;
+            for key in keys {
+                values.get_mut(out, &key)?.into_iter().for_each(|group| group.expires = Some(at));
+                self.keyed.set_timer(out, &key, at)?;
+            }
+            self.lasting().add(out, -count)?;
+        }
+        Ok(())
     }
 }
 
@@ -47,12 +70,18 @@ impl Bolt for GroupBolt {
     fn declare(&self, streams: &mut Declarer) {
         self.transformer.declare(streams);
         Latest::declare(&self.transformer, streams);
-        self.keyed.declare(streams, TimeDomain::Processing);
+        self.keyed.declare::<Group>(streams, TimeDomain::Processing);
+        Counts::declare(streams);
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.latest.prepare(context);
         self.keyed.prepare(context)?;
+        let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
+        context.on_restore(move |old, out| {
+            let count = keyed.convert(old, out, |group| usize::from(group.expires.is_none()))?;
+            lasting.add(out, count as i64)
+        });
         self.transformer.prepare(context)
     }
 
@@ -64,9 +93,12 @@ impl Bolt for GroupBolt {
             existed = false;
             Group { accumulators: self.aggregation.start().collect(), expires: None }
         };
-        let group = self.keyed.state(out).get_or_insert_with(key, empty);
+        let group = self.keyed.values().get_or_insert_with(out, key, empty)?;
         let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
         if let Err(error) = calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument)) {
+            if !existed {
+                self.keyed.values().remove(out, key)?;
+            }
             out.reject(error);
             return Ok(());
         }
@@ -75,9 +107,11 @@ impl Bolt for GroupBolt {
         self.result.clear();
         self.result.extend_from_slice(key);
         let finished = self.aggregation.finish(&group.accumulators, &mut self.result);
-        if let (None, Some(at)) = (std::mem::replace(&mut group.expires, expires), expires) {
-            self.keyed.set_timer(out, key, at);
+        let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
+        if let Some(at) = expires.filter(|_| had_no_expiry) {
+            self.keyed.set_timer(out, key, at)?;
         }
+        self.lasting().add(out, i64::from(expires.is_none()) - i64::from(existed && had_no_expiry))?;
         match finished {
             Ok(()) => {
                 self.latest.set(place, &self.result);
@@ -90,14 +124,17 @@ impl Bolt for GroupBolt {
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let (key, at) = self.keyed.fired(timer)?;
-        let Some(group) = self.keyed.state(out).get_mut(key) else { return Ok(()) };
+        let Some(group) = self.keyed.values().get_mut(out, key)? else { return Ok(()) };
         match group.expires {
             // An upgrade has removed the TTL.
-            _ if self.ttl.is_none() => group.expires = None,
-            Some(expires) if expires > at => self.keyed.set_timer(out, key, expires),
+            Some(_) if self.ttl.is_none() => {
+                group.expires = None;
+                self.lasting().add(out, 1)?;
+            }
+            Some(expires) if expires > at => self.keyed.set_timer(out, key, expires)?,
             Some(_) => {
                 self.latest.replace(key, || group.result(key, &self.aggregation));
-                self.keyed.state(out).remove(key);
+                self.keyed.values().remove(out, key)?;
             }
             None => {}
         }
@@ -106,6 +143,9 @@ impl Bolt for GroupBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.now = None;
+        if let Some(ttl) = self.ttl.filter(|_| !std::mem::replace(&mut self.has_applied_ttl, true)) {
+            self.apply_ttl((out.now() + ttl).micros(), out)?;
+        }
         self.latest.flush(&mut self.transformer, out);
         Ok(())
     }

@@ -4,18 +4,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use squall::metrics::Gauge;
 use squall::{
-    BoltContext, BoltDeclarer, Collector, Declarer, GroupMap, LEAD_SETTING, Result, StateHandle, TimeDomain, Timer,
-    TimerHandle, Timestamp, Value,
+    BoltContext, BoltDeclarer, Collector, Declarer, KeyGroup, LEAD_SETTING, Result, Scope, StateStore, StoredError,
+    StoredTimers, TimeDomain, Timer, Timestamp, Value, ValueState,
 };
+
+use crate::legacy;
+
+/// The result of an operation on stored state.
+pub(crate) type Stored<T = ()> = Result<T, StoredError>;
 
 /// The name of the gauge that counts a bolt's open windows, once for each key. `HOP` counts panes.
 pub const OPEN_WINDOWS: &str = "open_windows";
 
-/// A key of keyed state. Lookups borrow it as a slice of the row.
-type Key = Box<[Value]>;
-
-/// A bolt's state table with values `V`, and its timers.
-pub(crate) struct Keyed<V>(Option<(StateHandle<Key, V>, TimerHandle<Key>)>);
+/// A bolt's table with values `V`, and its timers.
+pub(crate) struct Keyed<V>(Option<(ValueState<V>, StoredTimers)>);
 
 impl<V> Default for Keyed<V> {
     fn default() -> Self {
@@ -23,32 +25,89 @@ impl<V> Default for Keyed<V> {
     }
 }
 
+impl<V> Clone for Keyed<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for Keyed<V> {}
+
 impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
-    pub fn declare(&self, streams: &mut Declarer, domain: TimeDomain) {
-        streams.keyed_state::<Key, V>("state").timers::<Key>("timers", domain);
+    /// Declares the table and the timers, and their predecessors with values `Old`.
+    pub fn declare<Old: Serialize + DeserializeOwned + Send + 'static>(
+        &self,
+        streams: &mut Declarer,
+        domain: TimeDomain,
+    ) {
+        streams.value_state::<V>("values").stored_timers("due", domain);
+        legacy::declare::<Old>(streams, legacy::STATE);
+        legacy::declare_timers(streams, legacy::TIMERS, domain);
     }
 
     pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.0 = Some((context.keyed_state("state")?, context.timers("timers")?));
+        self.0 = Some((context.value_state("values")?.compact(), context.stored_timers("due")?));
         Ok(())
     }
 
-    fn handles(&self) -> &(StateHandle<Key, V>, TimerHandle<Key>) {
-        self.0.as_ref().expect("the bolt is prepared")
+    pub fn values(&self) -> ValueState<V> {
+        self.0.expect("the bolt is prepared").0
     }
 
-    /// Returns the entries of the current key group.
-    pub fn state<'a>(&self, out: &'a mut Collector<'_>) -> &'a mut GroupMap<Key, V> {
-        out.state(&self.handles().0)
+    pub fn timers(&self) -> StoredTimers {
+        self.0.expect("the bolt is prepared").1
     }
 
-    pub fn set_timer(&self, out: &mut Collector<'_>, key: &[Value], micros: i64) {
-        out.set_timer(&self.handles().1, key, Timestamp::from_micros(micros));
+    pub fn set_timer(&self, out: &mut Collector<'_>, key: &[Value], micros: i64) -> Stored {
+        self.timers().set(out, key, Timestamp::from_micros(micros))
     }
 
     /// Returns the key of a timer and its time in microseconds.
     pub fn fired<'a>(&self, timer: &'a Timer<'_>) -> Result<(&'a [Value], i64)> {
-        Ok((timer.key(&self.handles().1).ok_or("unknown timer")?, timer.at().micros()))
+        Ok((self.timers().key(timer).ok_or("unknown timer")?, timer.at().micros()))
+    }
+
+    /// Converts a key group whose old values have the type `V`. Returns the sum of `count` over them.
+    pub fn convert(&self, old: &mut StateStore, out: &mut impl Scope, count: impl Fn(&V) -> usize) -> Stored<usize> {
+        legacy::move_timers(old, out, legacy::TIMERS, self.timers())?;
+        legacy::move_values(old, out, (legacy::STATE, self.values()), count)
+    }
+}
+
+/// A number for each key group. It moves with the group, so a task knows its total without reading all its state.
+#[derive(Clone, Copy)]
+pub(crate) struct Counts(ValueState<i64>);
+
+impl Counts {
+    pub fn declare(streams: &mut Declarer) {
+        streams.value_state::<i64>("counts");
+    }
+
+    pub fn open(context: &mut BoltContext<'_>) -> Result<Self> {
+        Ok(Self(context.value_state("counts")?))
+    }
+
+    /// Returns the number of the current key group.
+    pub fn get(&self, out: &mut impl Scope) -> Stored<i64> {
+        Ok(self.0.get(out, &[])?.copied().unwrap_or(0))
+    }
+
+    /// Returns the task's key groups whose number is not zero, with that number.
+    pub fn all(&self, out: &mut impl Scope) -> Stored<Vec<(KeyGroup, i64)>> {
+        let mut counts = Vec::new();
+        self.0.for_each(out, |group, _, count| counts.push((group, *count))).map(|()| counts)
+    }
+
+    /// Changes the number of the current key group.
+    pub fn add(&self, out: &mut impl Scope, change: i64) -> Stored {
+        if change != 0 {
+            let count = self.0.get_or_insert_with(out, &[], || 0)?;
+            *count += change;
+            if *count == 0 {
+                self.0.remove(out, &[])?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -72,33 +131,34 @@ pub(crate) fn limit_lead(bolt: BoltDeclarer<'_>, reach: i64) -> BoltDeclarer<'_>
 #[derive(Default)]
 pub(crate) struct OpenWindows {
     gauge: Gauge,
-    /// Whether the state that the task started with has been counted.
-    counted: bool,
-    own: i64,
+    counts: Option<Counts>,
+    /// `None` until the state that the task started with has been counted.
+    own: Option<i64>,
 }
 
 impl OpenWindows {
-    pub fn prepare(&mut self, context: &BoltContext<'_>) {
+    /// Returns the counts, to which a conversion of old state must add.
+    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result<Counts> {
         self.gauge = context.summed_gauge(OPEN_WINDOWS);
+        Ok(*self.counts.insert(Counts::open(context)?))
     }
 
-    /// Counts the state that a task inherits from a migration or restart. Only the first call does anything.
-    pub fn count_once<V>(&mut self, keyed: &Keyed<V>, out: &mut Collector<'_>, windows: impl Fn(&V) -> usize)
-    where
-        V: Serialize + DeserializeOwned + Send + 'static,
-    {
-        if !std::mem::replace(&mut self.counted, true) {
-            let groups = out.state_groups(&keyed.handles().0);
-            self.own = groups.map(|group| group.iter().map(|(_, value)| windows(value) as i64).sum::<i64>()).sum();
+    /// Records that an entry of the current key group had `before` windows and now has `after`.
+    pub fn change(&mut self, out: &mut Collector<'_>, before: usize, after: usize) -> Stored {
+        let change = after as i64 - before as i64;
+        self.own = self.own.map(|own| own + change);
+        match self.counts {
+            // A slot can stop without another flush.
+            Some(counts) if change != 0 => counts.add(out, change).and_then(|()| self.publish(out)),
+            _ => Ok(()),
         }
     }
 
-    /// Records that an entry had `before` windows and now has `after`.
-    pub fn change(&mut self, before: usize, after: usize) {
-        self.own += after as i64 - before as i64;
-    }
-
-    pub fn publish(&self) {
-        self.gauge.set(self.own);
+    pub fn publish(&mut self, out: &mut Collector<'_>) -> Stored {
+        if let (None, Some(counts)) = (self.own, self.counts) {
+            self.own = Some(counts.all(out)?.iter().map(|(_, count)| count).sum());
+        }
+        self.gauge.set(self.own.unwrap_or(0));
+        Ok(())
     }
 }

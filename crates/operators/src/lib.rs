@@ -64,6 +64,7 @@ mod history;
 mod join;
 mod keyed;
 mod learning;
+mod legacy;
 mod map;
 mod onnx;
 mod operator;

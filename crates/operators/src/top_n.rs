@@ -7,7 +7,7 @@ use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomai
 use squall_sql::stage::{SortOrder, TopN};
 
 use crate::history::{Found, History, Span};
-use crate::keyed::{Keyed, OpenWindows, was_passed};
+use crate::keyed::{Counts, Keyed, OpenWindows, was_passed};
 use crate::transform::{Transformer, event_time};
 
 pub(crate) struct TopNBolt {
@@ -46,7 +46,8 @@ impl Bolt for TopNBolt {
     fn declare(&self, streams: &mut Declarer) {
         self.transformer.declare(streams);
         LateRows::declare(streams);
-        self.keyed.declare(streams, TimeDomain::Event);
+        self.keyed.declare::<Vec<Vec<Value>>>(streams, TimeDomain::Event);
+        Counts::declare(streams);
         self.history.declare(streams);
     }
 
@@ -55,15 +56,16 @@ impl Bolt for TopNBolt {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.open.prepare(context);
         self.keyed.prepare(context)?;
+        let (keyed, counts) = (self.keyed, self.open.prepare(context)?);
+        context
+            .on_restore(move |old, out| keyed.convert(old, out, |_| 1).and_then(|open| counts.add(out, open as i64)));
         self.history.prepare(context)?;
         self.late = Some(LateRows::new(context)?);
         self.transformer.prepare(context)
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        self.open.count_once(&self.keyed, out, |_| 1);
         let (key, row) = tuple.values().split_at(self.keys);
         let end = match event_time(&key[self.top.window_key]).map(|time| time + self.top.window_offset + 1) {
             Ok(end) => end,
@@ -82,7 +84,7 @@ impl Bolt for TopNBolt {
             late.drop_row(out, row, Timestamp::from_micros(end - 1), "its window has closed");
             return Ok(());
         }
-        let rows = self.keyed.state(out).get_or_default(key);
+        let rows = self.keyed.values().get_or_insert_with(out, key, Vec::new)?;
         let is_new = rows.is_empty();
         let position = rows.partition_point(|kept| compare(&self.top.order, kept, row).is_le());
         if position < self.top.last {
@@ -91,17 +93,16 @@ impl Bolt for TopNBolt {
             rows.insert(position, buffer);
         }
         if is_new {
-            self.open.change(0, 1);
-            self.keyed.set_timer(out, key, end);
+            self.open.change(out, 0, 1)?;
+            self.keyed.set_timer(out, key, end)?;
         }
         Ok(())
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        self.open.count_once(&self.keyed, out, |_| 1);
         let (key, end) = self.keyed.fired(timer)?;
-        let Some(rows) = self.keyed.state(out).remove(key) else { return Ok(()) };
-        self.open.change(1, 0);
+        let Some(rows) = self.keyed.values().remove(out, key)? else { return Ok(()) };
+        self.open.change(out, 1, 0)?;
         self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true);
         for (rank, mut row) in (1..).zip(rows).skip(self.top.first - 1) {
             row.push(Value::Int(rank));
@@ -110,8 +111,8 @@ impl Bolt for TopNBolt {
         Ok(())
     }
 
-    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
-        self.open.publish();
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.open.publish(out)?;
         self.late.iter_mut().for_each(LateRows::report);
         Ok(())
     }

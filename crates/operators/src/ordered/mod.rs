@@ -6,7 +6,6 @@
 //! Rows wait in the [`Queues`] of their key groups. If deadlines use the wall clock, a key must know whether it has
 //! waiting rows, so they wait in its [`Entry`] instead. An update can switch between the two, so both are always read.
 
-mod key;
 mod plan;
 mod queue;
 
@@ -18,15 +17,15 @@ use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
     ALERT_SETTING, AlertList, Bolt, BoltContext, BoltDeclarer, Collector, Declarer, LateRows, OnError, Result,
-    StateHandle, TimeDomain, Timer, TimerHandle, Timestamp, TopologyBuilder, Tuple, Value,
+    StoredTimers, TimeDomain, Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
 use squall_sql::StreamSchema;
 use squall_sql::stage::layout_version;
 
-use self::key::Key;
 use self::queue::Queues;
 use crate::history::{Found, History, Span};
-use crate::keyed::{limit_lead, was_passed, watermark};
+use crate::keyed::{Counts, Stored, limit_lead, was_passed, watermark};
+use crate::legacy;
 use crate::operator::{Operator, OperatorInput, Values};
 use crate::transform::event_time;
 
@@ -188,7 +187,7 @@ struct Plan<L> {
 /// The span of event time for which rows may wait beyond `max_delay`.
 const REACH: i64 = 4_000_000;
 /// A key group keeps up to this many entries that only hold the time of their key's last row.
-const EMPTY_ENTRIES: usize = 16;
+const EMPTY_ENTRIES: i64 = 16;
 
 const NEWER_ROW: &str = "its key has already seen a newer row or deadline";
 
@@ -210,10 +209,12 @@ struct Entry<S> {
 }
 
 struct Handles<S> {
-    state: StateHandle<Key, Entry<S>>,
-    timers: [TimerHandle<Key>; 2],
+    state: ValueState<Entry<S>>,
+    /// The number of entries in each key group, for a logic that matches rows.
+    counts: Counts,
+    timers: [StoredTimers; 2],
     queues: Queues,
-    fixed: StateHandle<Key, Fixed>,
+    fixed: ValueState<Fixed>,
 }
 
 /// The parts of a task that are not saved.
@@ -280,20 +281,20 @@ impl<L: Logic> OrderedBolt<L> {
     }
 
     /// Processes the rows before the watermark in the queue of the current key group.
-    fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) {
+    fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) -> Stored {
         let (times, rows) = self.handles().queues.pop_before(out, watermark);
         for (time, row) in times.into_iter().zip(rows.chunks_exact(self.plan.input.len())) {
             self.select_key(row);
-            self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task));
+            self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task))?;
         }
+        Ok(())
     }
 
     /// Returns the newest event time of any key.
-    fn newest_time(&self, out: &mut Collector<'_>) -> Option<i64> {
-        let newest = |entry: &Entry<L::State>| entry.times.last().copied().or(entry.last);
-        let groups = out.state_groups(&self.handles().state);
-        let in_entries = groups.filter_map(|group| group.iter().filter_map(|(_, it)| newest(it)).max()).max();
-        in_entries.max(self.handles().queues.newest_time(out))
+    fn newest_time(&self, out: &mut Collector<'_>) -> Stored<Option<i64>> {
+        let mut newest = self.handles().queues.newest_time(out);
+        self.handles().state.for_each(out, |_, _, it| newest = newest.max(it.times.last().copied().or(it.last)))?;
+        Ok(newest)
     }
 
     /// Changes the entry of `self.key`, then updates its timers and emits the results.
@@ -301,16 +302,19 @@ impl<L: Logic> OrderedBolt<L> {
         &mut self,
         out: &mut Collector<'_>,
         change: impl FnOnce(&Plan<L>, &mut Entry<L::State>, &[Value], &mut Task),
-    ) {
+    ) -> Stored {
         let (plan, task, key) = (&*self.plan, &mut self.task, self.key.as_slice());
         let handles = self.handles.as_ref().expect("the bolt is prepared");
         if plan.fixed_for.is_some() {
-            task.fixed = out.state(&handles.fixed).remove(key);
+            task.fixed = handles.fixed.remove(out, key)?;
         }
         let (can_rewind, mut removed) = (out.watermark_floor().is_some(), None);
-        let state = out.state(&handles.state);
-        let keeps_empty = L::MATCHES_ROWS && can_rewind && state.len() < EMPTY_ENTRIES;
-        let entry = state.get_or_default(key);
+        let keeps_empty = L::MATCHES_ROWS && can_rewind && handles.counts.get(out)? < EMPTY_ENTRIES;
+        let mut added = 0;
+        let entry = handles.state.get_or_insert_with(out, key, || {
+            added = 1;
+            Entry::default()
+        })?;
         change(plan, entry, key, task);
         let fixed = task.fixed.filter(|it| plan.wall_deadline(entry) == Some(it.deadline));
         let (before, wanted) = (entry.timers, plan.timers(entry, task));
@@ -319,23 +323,27 @@ impl<L: Logic> OrderedBolt<L> {
         if entry.times.is_empty() && plan.logic.is_empty(&entry.state) {
             (after, entry.timers) = ([None; 2], [None; 2]);
             if !keeps_empty {
-                removed = state.remove(key).and_then(|entry| entry.last);
+                removed = handles.state.remove(out, key)?.and_then(|entry| entry.last);
+                added -= 1;
             }
         } else {
             entry.timers = after;
+        }
+        if L::MATCHES_ROWS {
+            handles.counts.add(out, added)?;
         }
         if let Some(end) = removed.filter(|_| L::MATCHES_ROWS) {
             self.history.record(out, key, Span { start: i64::MIN, end, value: () }, |()| true);
         }
         if let Some(fixed) = fixed {
-            out.state(&handles.fixed).insert(key.to_vec().into(), fixed);
+            handles.fixed.insert(out, key, fixed)?;
         }
         for clock in [EVENT, WALL].into_iter().filter(|clock| before[*clock] != after[*clock]) {
             if let Some(at) = before[clock] {
-                out.cancel_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
+                handles.timers[clock].cancel(out, key, Timestamp::from_micros(at))?;
             }
             if let Some(at) = after[clock] {
-                out.set_timer(&handles.timers[clock], key, Timestamp::from_micros(at));
+                handles.timers[clock].set(out, key, Timestamp::from_micros(at))?;
             }
         }
         if !task.output.is_empty() {
@@ -355,24 +363,25 @@ impl<L: Logic> OrderedBolt<L> {
                 late.drop_row(out, (&plan.input, &row), Timestamp::from_micros(time), NEWER_ROW);
             }
         }
+        Ok(())
     }
 
     /// Drops the input row if it is behind a watermark, and its key has seen a newer row. Returns `true` if it did.
     ///
     /// Rows that still wait count as seen, so that the result does not depend on when watermarks arrive.
-    fn drop_if_late(&mut self, row: &[Value], time: i64, out: &mut Collector<'_>) -> bool {
-        let Some(watermark) = self.late.as_mut().map(|late| late.admit(out).micros()) else { return false };
+    fn drop_if_late(&mut self, row: &[Value], time: i64, out: &mut Collector<'_>) -> Stored<bool> {
+        let Some(watermark) = self.late.as_mut().map(|late| late.admit(out).micros()) else { return Ok(false) };
         let is_behind = out.is_behind() && time < watermark;
         if !(is_behind || L::MATCHES_ROWS && was_passed(out, time)) {
-            return false;
+            return Ok(false);
         }
         self.select_key(row);
         let (key, columns) = (self.key.as_slice(), &self.plan.key);
-        let entries = out.state(&self.handles().state);
-        let is_late = match entries.get(key) {
+        let entries = self.handles().counts.get(out)?;
+        let is_late = match self.handles().state.get(out, key)? {
             Some(entry) => entry.times.last().copied().max(entry.last) > Some(time),
             // The key's entry may have been removed after a newer row.
-            None => is_behind && L::MATCHES_ROWS && entries.len() + 1 >= EMPTY_ENTRIES,
+            None => is_behind && L::MATCHES_ROWS && entries + 1 >= EMPTY_ENTRIES,
         };
         let has_key = |other: &[Value]| columns.iter().map(|column| &other[*column]).eq(key);
         let is_late = is_late
@@ -381,7 +390,7 @@ impl<L: Logic> OrderedBolt<L> {
         if let Some(late) = self.late.as_mut().filter(|_| is_late) {
             late.drop_row(out, (&self.plan.input, row), Timestamp::from_micros(time), NEWER_ROW);
         }
-        is_late
+        Ok(is_late)
     }
 
     /// Has a deadline that was fixed at `now` saved before it expires, whatever the checkpoint interval.
@@ -395,30 +404,34 @@ impl<L: Logic> OrderedBolt<L> {
     }
 
     /// Fills the alert list from the state. `prepare` cannot, because restored or migrated state arrives after it.
-    fn list_open_episodes(&mut self, out: &mut Collector<'_>) {
-        let (Some(list), Some(handles)) = (&self.alerts, &self.handles) else { return };
+    fn list_open_episodes(&mut self, out: &mut Collector<'_>) -> Stored {
+        let (Some(list), Some(handles)) = (&self.alerts, &self.handles) else { return Ok(()) };
         let (plan, task) = (&*self.plan, &mut self.task);
-        for group in out.state_groups(&handles.state) {
-            for (key, entry) in group.iter() {
-                plan.logic.open_episodes(&entry.state, &mut task.step(key));
-                task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
-                task.output.clear();
-            }
-        }
+        handles.state.for_each(out, |_, key, entry| {
+            plan.logic.open_episodes(&entry.state, &mut task.step(key));
+            task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
+            task.output.clear();
+        })?;
         list.complete();
+        Ok(())
     }
 }
 
 impl<L: Logic> Bolt for OrderedBolt<L> {
     fn declare(&self, streams: &mut Declarer) {
         streams.stream("default", &self.plan.output).rejected(self.on_error);
-        streams.keyed_state::<Key, Entry<L::State>>("state").keyed_state::<Key, Fixed>("fixed");
+        streams.value_state::<Entry<L::State>>("values").value_state::<Fixed>("fixed_deadlines");
+        legacy::declare::<Entry<L::State>>(streams, legacy::STATE);
+        legacy::declare::<Fixed>(streams, "fixed");
+        Counts::declare(streams);
         Queues::declare(streams);
         self.history.declare(streams);
         if self.plan.time.is_some() {
             LateRows::declare(streams);
         }
-        streams.timers::<Key>("order", TimeDomain::Event).timers::<Key>("clock", TimeDomain::Processing);
+        streams.stored_timers("due", TimeDomain::Event).stored_timers("wall", TimeDomain::Processing);
+        legacy::declare_timers(streams, "order", TimeDomain::Event);
+        legacy::declare_timers(streams, "clock", TimeDomain::Processing);
     }
 
     fn emits_on_event_timers(&self) -> bool {
@@ -426,9 +439,18 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let timers = [context.timers("order")?, context.timers("clock")?];
-        let (state, fixed) = (context.keyed_state("state")?, context.keyed_state("fixed")?);
-        self.handles = Some(Handles { state, timers, queues: Queues::open(context)?, fixed });
+        let (timers, counts) =
+            ([context.stored_timers("due")?, context.stored_timers("wall")?], Counts::open(context)?);
+        let (state, fixed) =
+            (context.value_state("values")?.compact(), context.value_state("fixed_deadlines")?.compact());
+        self.handles = Some(Handles { state, counts, timers, queues: Queues::open(context)?, fixed });
+        context.on_restore(move |old, out| {
+            legacy::move_timers(old, out, "order", timers[EVENT])?;
+            legacy::move_timers(old, out, "clock", timers[WALL])?;
+            legacy::move_values(old, out, ("fixed", fixed), |_| 0)?;
+            let entries = legacy::move_values(old, out, (legacy::STATE, state), |_| usize::from(L::MATCHES_ROWS))?;
+            counts.add(out, entries as i64)
+        });
         self.history.prepare(context)?;
         self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
         self.task.name = context.component().to_string();
@@ -444,11 +466,11 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let row = &tuple.values()[..self.plan.input.len()];
         let now = *self.task.now.get_or_insert_with(|| out.now().micros());
         match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
-            Ok(time) if self.drop_if_late(row, time, out) => {}
+            Ok(time) if self.drop_if_late(row, time, out)? => {}
             Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row),
             Ok(time) => {
                 self.select_key(row);
-                self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task));
+                self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task))?;
             }
             Err(reason) => out.reject(reason),
         }
@@ -457,13 +479,13 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let timers = self.handles().timers;
-        let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timer.key(&timers[clock])?)));
+        let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timers[clock].key(timer)?)));
         let watermark = watermark(out);
         if watermark == i64::MAX && self.plan.silence.is_some() && !self.plan.wall_clock && self.task.end.is_none() {
-            self.task.end = self.newest_time(out);
+            self.task.end = self.newest_time(out)?;
         }
         // The key of a timer may have queued rows, which must come before its deadlines.
-        self.drain_queue(out, watermark);
+        self.drain_queue(out, watermark)?;
         // The only other timers are those of the queues.
         let Some((clock, key)) = fired else { return Ok(()) };
         self.key.clear();
@@ -477,7 +499,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
             } else {
                 plan.advance(entry, key, watermark, task);
             }
-        });
+        })?;
         if clock == WALL && self.task.fixed.is_some_and(|fixed| now < fixed.due) {
             self.request_checkpoint(out, now);
         }
@@ -491,7 +513,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         if !std::mem::replace(&mut self.has_listed, true) {
-            self.list_open_episodes(out);
+            self.list_open_episodes(out)?;
         }
         self.task.now = None;
         self.late.iter_mut().for_each(LateRows::report);

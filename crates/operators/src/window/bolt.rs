@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, Result, StateHandle, StreamHandle, TimeDomain, Timer, Timestamp,
-    Tuple, Value,
+    Bolt, BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, TimeDomain, Timer, Timestamp, Tuple, Value,
+    ValueState,
 };
 use squall_sql::stage::{Accumulator, Aggregation, FixedWindow, Window};
 
 use super::{Closed, Merged, Windows, merge};
 use crate::history::{Found, History, Span};
-use crate::keyed::{Keyed, OpenWindows, was_passed};
+use crate::keyed::{Counts, Keyed, OpenWindows, Stored, was_passed};
 use crate::transform::{Transformer, event_time, timestamp};
-use crate::{COMPLETE, Corrections};
+use crate::{COMPLETE, Corrections, legacy};
 
 /// The extras of one key, by the end of their window.
 type Extras = BTreeMap<i64, Vec<Accumulator>>;
@@ -34,7 +34,7 @@ pub(crate) struct Plan {
 }
 
 struct Handles {
-    extras: StateHandle<Box<[Value]>, Extras>,
+    extras: ValueState<Extras>,
     complete: StreamHandle,
     late: LateRows,
 }
@@ -101,36 +101,37 @@ impl<W: Windows> WindowBolt<W> {
         times: (i64, i64),
         states: &[Value],
         out: &mut Collector<'_>,
-    ) -> Merged<bool> {
-        let windows = self.keyed.state(out).get_or_default(key);
+    ) -> Result<bool> {
+        let windows = self.keyed.values().get_or_insert_with(out, key, W::default)?;
         if windows.has_passed(self.shape, times.0) {
             return Ok(false);
         }
         let before = windows.count();
         let (accumulators, timer) = windows.open(self.shape, times, &self.plan.aggregation)?;
         add(accumulators, states)?;
-        self.open.change(before, windows.count());
+        let after = windows.count();
+        self.open.change(out, before, after)?;
         if let Some(at) = timer {
-            self.keyed.set_timer(out, key, at);
+            self.keyed.set_timer(out, key, at)?;
         }
         Ok(true)
     }
 
-    fn add_extra(&mut self, key: &[Value], end: i64, states: &[Value], out: &mut Collector<'_>) -> Merged<()> {
-        let extras = out.state(&self.handles().extras).get_or_default(key);
+    fn add_extra(&mut self, key: &[Value], end: i64, states: &[Value], out: &mut Collector<'_>) -> Result {
+        let extras = self.handles().extras.get_or_insert_with(out, key, Extras::new)?;
         add(extras.entry(end).or_insert_with(|| self.plan.aggregation.start().collect()), states)?;
-        self.keyed.set_timer(out, key, end);
+        self.keyed.set_timer(out, key, end)?;
         Ok(())
     }
 
-    fn take_extra(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Option<Vec<Accumulator>> {
-        let table = out.state(&self.handles().extras);
-        let extras = if table.is_empty() { None } else { table.get_mut(key) }?;
+    fn take_extra(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Stored<Option<Vec<Accumulator>>> {
+        let table = self.handles().extras;
+        let Some(mut extras) = table.remove(out, key)? else { return Ok(None) };
         let accumulators = extras.remove(&end);
-        if extras.is_empty() {
-            table.remove(key);
+        if !extras.is_empty() {
+            table.insert(out, key, extras)?;
         }
-        accumulators
+        Ok(accumulators)
     }
 
     /// Reports a group that missed a window. `row` is a row of the combining bolt.
@@ -210,9 +211,11 @@ impl<W: Windows> Bolt for WindowBolt<W> {
             streams.stream(COMPLETE, &self.plan.output);
         }
         LateRows::declare(streams);
-        self.keyed.declare(streams, TimeDomain::Event);
+        self.keyed.declare::<W>(streams, TimeDomain::Event);
+        Counts::declare(streams);
         self.history.declare(streams);
-        streams.keyed_state::<Box<[Value]>, Extras>("extras");
+        streams.value_state::<Extras>("extra_windows");
+        legacy::declare::<Extras>(streams, "extras");
     }
 
     fn emits_on_event_timers(&self) -> bool {
@@ -220,17 +223,20 @@ impl<W: Windows> Bolt for WindowBolt<W> {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.open.prepare(context);
         self.keyed.prepare(context)?;
+        let (keyed, counts) = (self.keyed, self.open.prepare(context)?);
+        let extras = context.value_state("extra_windows")?.compact();
+        context.on_restore(move |old, out| {
+            legacy::move_values(old, out, ("extras", extras), |_| 0)?;
+            keyed.convert(old, out, W::count).and_then(|open| counts.add(out, open as i64))
+        });
         self.history.prepare(context)?;
         let complete = context.stream(COMPLETE).unwrap_or(StreamHandle::DEFAULT);
-        self.handles =
-            Some(Handles { extras: context.keyed_state("extras")?, complete, late: LateRows::new(context)? });
+        self.handles = Some(Handles { extras, complete, late: LateRows::new(context)? });
         self.transformer.prepare(context)
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        self.open.count_once(&self.keyed, out, W::count);
         let row = tuple.values();
         let (key, [first, last, states @ .., origin]) = row.split_at(self.plan.aggregation.keys) else {
             return Err("the row does not come from a combining bolt".into());
@@ -260,19 +266,19 @@ impl<W: Windows> Bolt for WindowBolt<W> {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        self.open.count_once(&self.keyed, out, W::count);
         let (key, end) = self.keyed.fired(timer)?;
         let mut closed = None;
-        if let Some(windows) = self.keyed.state(out).get_mut(key) {
+        if let Some(windows) = self.keyed.values().get_mut(out, key)? {
             let (before, next) = (windows.count(), windows.close(self.shape, end, &self.plan.aggregation)?);
-            self.open.change(before, windows.count());
-            if windows.count() == 0 {
-                self.keyed.state(out).remove(key);
+            let after = windows.count();
+            if after == 0 {
+                self.keyed.values().remove(out, key)?;
             }
-            next.1.into_iter().for_each(|at| self.keyed.set_timer(out, key, at));
+            self.open.change(out, before, after)?;
+            next.1.into_iter().try_for_each(|at| self.keyed.set_timer(out, key, at))?;
             closed = next.0;
         }
-        match (&mut closed, self.take_extra(key, end, out)) {
+        match (&mut closed, self.take_extra(key, end, out)?) {
             (Some(closed), Some(extra)) => merge(&mut closed.accumulators, &extra)?,
             (None, Some(accumulators)) => closed = Some(Closed { start: end - self.plan.reach(), accumulators }),
             (_, None) => {}
@@ -280,8 +286,8 @@ impl<W: Windows> Bolt for WindowBolt<W> {
         Ok(closed.map_or(Ok(()), |closed| self.close(key, closed, end, out))?)
     }
 
-    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
-        self.open.publish();
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.open.publish(out)?;
         self.handles().late.report();
         Ok(())
     }

@@ -87,7 +87,9 @@ impl Pipeline {
         self
     }
 
-    pub fn run(self, a: Mock, b: Mock) -> Completed {
+    /// Runs with so little memory that all but the smallest state passes through runs and files.
+    pub fn run(mut self, a: Mock, b: Mock) -> Completed {
+        self.builder.config(squall::STATE_MEMORY_SETTING, "40KiB");
         let done = complete_topology(self.builder, CompleteOptions::new().mock("a", a).mock("b", b)).expect("it runs");
         for component in &done.metrics().components {
             assert_eq!(component.total.errors.last, None, "{} failed", component.id);
