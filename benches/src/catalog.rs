@@ -149,13 +149,24 @@ fn tap((name, open): (&str, bool)) -> Bench {
     bench.higher("mwords_s", "M words/s", json!({ "ratio_min": 0.97 }), Value::Null)
 }
 
-fn checkpoints() -> [Bench; 2] {
+fn checkpoints() -> [Bench; 5] {
     let scales = |bench: Bench, metric| bench.lower(metric, "ms", json!({ "ratio_max": 12.0 }), Value::Null);
     let state = Bench::new("checkpoint-10m-keys", 0.0, checkpoints::run);
     [
         Bench::new("word-count-checkpoints", 10.0, words::run_checkpoints)
             .higher("mwords_s", "M words/s", json!({ "ratio_min": 1.0 }), Value::Null)
             .told("cpu_s_per_m", "CPU-s/M words"),
+        Bench::new("state-group-by-2m", 0.0, crate::state::run_checkpoints)
+            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.8 }), Value::Null)
+            .higher("checkpoints_s", "checkpoints/s", json!({ "min": 0.9 }), Value::Null)
+            .told("bytes_per_key", "bytes")
+            .told("peak_mb", "MB"),
+        Bench::new("state-10m-keys", 0.0, crate::state::run_changes)
+            .lower("uploaded_percent", "%", json!({ "max": 3.0 }), Value::Null)
+            .told("restart_ms", "ms"),
+        Bench::new("state-beyond-memory", 0.0, crate::state::run_beyond_memory)
+            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.5 }), Value::Null)
+            .lower("peak_mb", "MB", json!({ "max": 200.0 }), Value::Null),
         scales(scales(state, "checkpoint_ms"), "restore_ms").told("state_mb", "MB").lower(
             "peak_over_state",
             "times",

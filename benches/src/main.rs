@@ -28,6 +28,7 @@ mod rare;
 mod remote;
 mod rows;
 mod s3;
+mod state;
 mod tally;
 mod web;
 mod words;

@@ -8,7 +8,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
     ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
     ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),
-    ("Manage state", &["checkpoints", "savepoint"]),
+    ("Manage state", &["checkpoints", "savepoint", "state"]),
     ("Run daemons", &["master", "worker", "node", "config"]),
     ("Manage the cluster", &["workers", "drain", "undrain", "forget", "masters", "blobs"]),
     ("Control access", &["certs", "tokens"]),

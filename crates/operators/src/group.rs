@@ -7,8 +7,11 @@ use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, 
 use squall_sql::stage::{Accumulator, Aggregation};
 
 use crate::changes::Latest;
+use crate::inspect::{Decoder, decode};
 use crate::keyed::{Counts, Keyed};
 use crate::transform::Transformer;
+
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>];
 
 #[derive(Serialize, Deserialize)]
 struct Group {
@@ -148,5 +151,50 @@ impl Bolt for GroupBolt {
         }
         self.latest.flush(&mut self.transformer, out);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    use squall::testing::BoltHarness;
+    use squall::{Column, DataType};
+    use squall_sql::stage::Operator;
+    use squall_sql::{Catalog, StreamSchema};
+
+    use super::*;
+    use crate::QueryOptions;
+
+    #[test]
+    fn a_ttl_that_an_update_adds_expires_the_existing_keys() {
+        let mut catalog = Catalog::default();
+        catalog.streams.insert("a".into(), StreamSchema::new(vec![Column::new("k", DataType::Int)]));
+        let query = squall_sql::plan("SELECT k, count(*) FROM a GROUP BY k", &catalog).unwrap();
+        let stage = query.stages().last().unwrap();
+        let Operator::Group(aggregation) = stage.operator.clone() else { panic!("not a group") };
+        let builder = squall::TopologyBuilder::new("t");
+        let setup = Arc::new(crate::topology::setup(&builder, &query, stage, &[], &QueryOptions::default()));
+        let (is_updated, minute) = (Arc::new(AtomicBool::new(false)), Duration::from_secs(60));
+        let has_ttl = is_updated.clone();
+        let make = move || {
+            GroupBolt::new(
+                Transformer::new(setup.clone()),
+                aggregation.clone(),
+                has_ttl.load(Relaxed).then_some(minute),
+            )
+        };
+        let mut bolt = BoltHarness::new(make).input(["k", "argument"]).keyed(["k"]);
+        let count = |bolt: &mut BoltHarness, key: i64| bolt.execute((key, true)).rows[0].values()[1].as_i64().unwrap();
+        assert_eq!([1, 2, 2].map(|key| count(&mut bolt, key)), [1, 1, 2]);
+        is_updated.store(true, Relaxed);
+        bolt.kill();
+        bolt.flush();
+        bolt.advance(minute / 2);
+        assert_eq!(count(&mut bolt, 1), 2);
+        bolt.advance(minute * 3 / 4);
+        bolt.fire_timers();
+        assert_eq!([1, 2].map(|key| count(&mut bolt, key)), [3, 1]);
     }
 }

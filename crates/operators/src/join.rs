@@ -12,9 +12,12 @@ use squall::{
 use squall_sql::stage::IntervalJoin;
 
 use crate::history::{Found, History, Span};
+use crate::inspect::{Decoder, decode};
 use crate::keyed::{self, Keyed, Stored, was_passed};
 use crate::legacy;
 use crate::transform::{Transformer, all_hold, event_time};
+
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Sides>, decode::<Kept>];
 
 const LEFT: usize = 0;
 const RIGHT: usize = 1;

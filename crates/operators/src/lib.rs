@@ -61,6 +61,7 @@ mod events;
 mod expression;
 mod group;
 mod history;
+mod inspect;
 mod join;
 mod keyed;
 mod learning;
@@ -82,6 +83,8 @@ pub use computed_time::computed_event_time;
 pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};
 pub use dedupe::{DedupeOptions, DedupeTime};
 pub use events::{AlertOptions, PatternOptions, PatternStep};
+#[doc(hidden)]
+pub use inspect::state_json;
 pub use keyed::OPEN_WINDOWS;
 pub use learning::{AnomalyMethod, AnomalyOptions, LearnModel, LearnOptions};
 pub use onnx::OnnxOptions;

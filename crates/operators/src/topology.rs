@@ -149,7 +149,7 @@ pub(crate) fn check_fields(
     Ok(())
 }
 
-fn setup(
+pub(crate) fn setup(
     builder: &TopologyBuilder,
     query: &Query,
     stage: &Stage,

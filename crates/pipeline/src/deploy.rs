@@ -207,9 +207,9 @@ impl Writer<'_> {
         for entry in root.entries().iter().filter(|entry| !matches!(entry.node.item, Item::Table(_))) {
             file += &format!("{} = {}\n", key(&entry.key), inline(&self.option("", entry).item));
         }
-        if root.get("checkpoints").is_some() {
-            file += "[checkpoints]\n";
-            for option in root.section("checkpoints") {
+        for section in ["checkpoints", "state"].into_iter().filter(|section| root.get(section).is_some()) {
+            file += &format!("[{section}]\n");
+            for option in root.section(section) {
                 file += &format!("{} = {}\n", key(&option.key), inline(&self.option("", option).item));
             }
         }

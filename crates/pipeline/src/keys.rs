@@ -38,6 +38,14 @@ pub(crate) struct CheckpointKeys {
     pub s3: Option<S3Store>,
 }
 
+/// The state of the bolts.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct StateKeys {
+    /// The memory for state in each process, such as `"512MiB"`. The rest is kept on disk. Defaults to a quarter of the
+    /// process's memory limit, or an eighth of the machine's memory if that is less.
+    pub memory: Option<String>,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, serde::Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ErrorPolicy {

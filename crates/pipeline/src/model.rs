@@ -21,6 +21,8 @@ pub struct Pipeline {
     pub(crate) top: TopKeys,
     /// The section `[checkpoints]`.
     pub(crate) checkpoints: Option<CheckpointKeys>,
+    /// The key `memory` of the section `[state]`.
+    pub(crate) state_memory: Option<String>,
     /// The components, each after those that it reads.
     pub(crate) components: Vec<Component>,
     pub(crate) tables: Vec<Table>,

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{
-    CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys, ViewKeys,
+    CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, StateKeys, TableKeys, TopKeys,
+    ViewKeys,
 };
 use crate::operators::OPERATORS;
 use crate::options::schema_of;
@@ -52,9 +53,11 @@ pub fn schema() -> Value {
         "type": "object",
         "additionalProperties": { "type": ["string", "number", "boolean"] },
     });
-    properties["checkpoints"] = schema_of::<CheckpointKeys>();
-    properties["checkpoints"]["additionalProperties"] = json!(false);
-    accept_placeholders(&mut properties["checkpoints"]);
+    for (section, schema) in [("checkpoints", schema_of::<CheckpointKeys>()), ("state", schema_of::<StateKeys>())] {
+        properties[section] = schema;
+        properties[section]["additionalProperties"] = json!(false);
+        accept_placeholders(&mut properties[section]);
+    }
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
     properties["bolt"] = named("Queries and other operators.", [sql].into_iter().chain(operators).collect());
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
@@ -73,6 +76,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
     let own = [
         ("keys top", schema_of::<TopKeys>()),
         ("keys checkpoints", schema_of::<CheckpointKeys>()),
+        ("keys state", schema_of::<StateKeys>()),
         ("keys common", schema_of::<CommonKeys>()),
         ("keys spout", schema_of::<SpoutKeys>()),
         ("keys event_time", schema_of::<EventTimeKeys>()),

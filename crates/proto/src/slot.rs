@@ -35,6 +35,9 @@ pub const LOCK: &str = "lock";
 /// Where a process of a slot works, in its folder.
 pub const WORK: &str = "work";
 
+/// The folder of state files, in the slot's folder. It outlives a process that crashes, until another topology runs there.
+pub const STATE: &str = "state";
+
 /// What it writes to stdout.
 pub const STDOUT: &str = "stdout.log";
 

@@ -10,6 +10,7 @@ use squall_runtime::host::Misfit;
 use squall_runtime::{AsyncBolt, Bolt, Code, CustomGrouping, Declarer, GroupingFactory, Program, Spout};
 use squall_runtime::{OnError, Sink, Source, SourceSettings, declare_source};
 use squall_types::cluster::checkpoint_files::SAVEPOINT_ATTACHMENT as SAVEPOINT;
+use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, FORMAT_WITH_RUNS};
 use squall_types::topology::{
     Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
     Topology,
@@ -67,7 +68,7 @@ impl TopologyBuilder {
     /// recreated, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
     pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
         self.topology.checkpoints = Some(checkpoints);
-        self
+        self.config(FORMAT_SETTING, FORMAT_WITH_RUNS)
     }
 
     /// Sets how long a root may stay pending before it times out. Defaults to 30 s.

@@ -42,6 +42,8 @@ pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
 pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
+#[doc(hidden)]
+pub use squall_engine::state::{decode_value, entry as state_entry};
 pub use squall_runtime::STATE_MEMORY_SETTING;
 pub use squall_runtime::live::View;
 #[doc(hidden)]

@@ -12,6 +12,7 @@
 
 mod cache;
 mod error;
+mod inspect;
 mod key;
 mod map;
 mod pool;
@@ -26,6 +27,7 @@ mod tree;
 mod value;
 
 pub use error::StoredError;
+pub use inspect::Item;
 pub use key::{SortKey, SortKeyReader};
 pub use map::MapState;
 pub use pool::{Pool, PoolOptions};

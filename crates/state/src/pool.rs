@@ -12,6 +12,8 @@ use crate::StoredError;
 pub(crate) const SMALL_BYTES: usize = 8 << 10;
 /// The maximum size of a write buffer. A larger one is slower to search.
 const MAX_BUFFER_BYTES: usize = 32 << 20;
+/// If files are kept, a larger segment always has one, so that a restart need not download it.
+const KEPT_BYTES: usize = 1 << 20;
 const EXTENSION: &str = "run";
 
 /// The settings of a [`Pool`].
@@ -80,6 +82,9 @@ impl Pool {
 
     /// Reserves memory for a segment's data, or returns `None` if the segment must go to a file.
     pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
+        if self.options.keep_as.is_some() && bytes > KEPT_BYTES {
+            return None;
+        }
         let reservation = self.charge(bytes);
         (bytes <= SMALL_BYTES || self.used.load(Ordering::Relaxed) <= self.options.memory / 2).then_some(reservation)
     }

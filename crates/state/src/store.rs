@@ -89,6 +89,11 @@ impl Store {
         !self.tables.is_empty()
     }
 
+    /// Returns `true` if no table has been opened, and no entry restored.
+    pub fn is_blank(&self) -> bool {
+        !self.is_used() && self.tree.is_blank()
+    }
+
     /// Returns the pool that holds the store's segments.
     pub fn pool(&self) -> &Arc<Pool> {
         &self.tree.pool

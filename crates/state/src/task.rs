@@ -129,14 +129,6 @@ impl TaskState {
         let (snapshot, entries) =
             if bytes.starts_with(MAGIC) { unwrap(bytes).ok_or(StateError::Damaged)? } else { (bytes, &[][..]) };
         self.stored.import(group.get(), entries)?;
-        self.restore_memory(group, snapshot)
-    }
-
-    /// Replaces one key group of the in-memory tables from their snapshot.
-    ///
-    /// # Errors
-    /// Fails like [`restore`](Self::restore).
-    pub fn restore_memory(&mut self, group: KeyGroup, snapshot: &[u8]) -> Result {
         self.memory.restore(group, snapshot)?;
         self.conversion.as_ref().map_or(Ok(()), |convert| convert(&mut self.memory, &mut (&mut self.stored, group)))
     }

@@ -90,7 +90,9 @@ impl Task {
             }
             (segment.info().clone(), segment.saved::<Arc<Vec<u8>>>().unwrap().clone())
         };
-        let runs = self.state.stored.seal().unwrap().wait().unwrap();
+        let sealed = self.state.stored.seal().unwrap();
+        sealed.merged.iter().filter(|segment| !segment.is_saved()).take(2).for_each(|segment| drop(save(segment)));
+        let runs = sealed.wait().unwrap();
         let runs = runs.iter().map(|run| (run.groups.clone(), run.keys, run.segments.iter().map(&mut save).collect()));
         (runs.collect(), copied)
     }

@@ -111,6 +111,8 @@ pub enum Command {
     Checkpoints(checkpoints::SourceArgs),
     /// Copy a checkpoint to a file, from which a topology can start
     Savepoint(checkpoints::SavepointArgs),
+    /// Show one key's state in the newest checkpoint
+    State(checkpoints::StateArgs),
     /// List workers
     Workers,
     /// Move all executors off a worker and stop scheduling on it
@@ -227,6 +229,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Versions(args) => topologies::versions(&args, session).await,
         Command::Rollback(args) => topologies::rollback(&args, session).await,
         Command::Checkpoints(args) => checkpoints::list(&args, session).await,
+        Command::State(args) => checkpoints::state(&args, session).await,
         Command::Savepoint(args) => checkpoints::savepoint(&args, session).await,
         Command::Workers => workers::list(session).await,
         Command::Drain(args) => workers::drain(&args, session).await,

@@ -84,6 +84,8 @@ pub struct Limits {
     pub message: Size,
     /// The largest package.
     pub package: Size,
+    /// The disk space for one topology's checkpoints.
+    pub checkpoints: Size,
     /// The most calls open at once on one connection.
     pub streams: u32,
     /// The most requests under way at once, of all clients.
@@ -106,7 +108,13 @@ impl MasterConfig {
             tls: Tls::default(),
             tokens: Tokens::default(),
             workers: Workers { heartbeat: Duration::from_millis(500), dead_after: Duration::from_secs(3) },
-            limits: Limits { message: Size::mib(8), package: Size::mib(1_024), streams: 256, in_flight: 1_024 },
+            limits: Limits {
+                message: Size::mib(8),
+                package: Size::mib(1_024),
+                checkpoints: Size::mib(32 << 10),
+                streams: 256,
+                in_flight: 1_024,
+            },
             log: Log { format: LogFormat::Text, level: LogLevel::Info },
         }
     }

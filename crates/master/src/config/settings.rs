@@ -65,6 +65,8 @@ squall_daemon::settings! {
         "Maximum size of a gRPC message.";
     "limits.package", limits.package, None,
         "Maximum size of a package.";
+    "limits.checkpoints", limits.checkpoints, None,
+        "Maximum disk space for the checkpoints of one topology. At the limit, the topology pauses.";
     "limits.streams", limits.streams, None,
         "Maximum number of concurrent calls on one connection.";
     "limits.in_flight", limits.in_flight, None,

@@ -4,7 +4,7 @@ use squall_control::{Deployed, State};
 use squall_proto::v1;
 use squall_types::Code;
 use squall_types::cluster::SlotId;
-use squall_types::cluster::checkpoint_files::LOCATION_KEY;
+use squall_types::cluster::checkpoint_files::{LOCATION_KEY, OUTPUT_COMMITTED};
 use squall_types::topology::Kind;
 
 use super::components::printable;
@@ -27,7 +27,7 @@ impl Uncommitted {
     /// Returns `None` if the topology has no checkpoint, or nothing is known to block its commits.
     pub(crate) fn of(state: &State, view: &View, topology: &Deployed) -> Option<Self> {
         let name = topology.name();
-        if !may_have_output(state, topology) || has_no_checkpoint(view, topology) {
+        if !may_have_output(state, topology) || has_no_checkpoint(view, topology) || waits_for_room(view, topology) {
             return None;
         }
         let blocker = blocker(state, view, topology)?;
@@ -68,6 +68,12 @@ fn has_no_checkpoint(view: &View, topology: &Deployed) -> bool {
     reports.any(|it| it.stats.generation > 0 && it.stats.number == 0)
 }
 
+/// Returns `true` if a full store holds up a checkpoint, and the sinks have committed all earlier output.
+fn waits_for_room(view: &View, topology: &Deployed) -> bool {
+    let mut reports = view.checkpoints.iter().filter(|it| topology.slots().any(|slot| *slot == it.slot));
+    reports.any(|it| it.stats.late.contains(OUTPUT_COMMITTED)) && kept_output(view, topology).is_none()
+}
+
 /// Describes a known obstacle to a topology's commits.
 fn blocker(state: &State, view: &View, topology: &Deployed) -> Option<String> {
     bolt_problem(view, topology)
@@ -93,7 +99,7 @@ pub(crate) fn delays_removal(state: &State, view: &View, topology: &Deployed) ->
     };
     let is_at_rest = topology.slots().next().is_some() && topology.slots().all(has_stopped);
     let cannot_begin = || has_no_checkpoint(view, topology) && blocker(state, view, topology).is_some();
-    may_have_output(state, topology) && !is_at_rest && !cannot_begin()
+    may_have_output(state, topology) && !is_at_rest && !cannot_begin() && !waits_for_room(view, topology)
 }
 
 /// Describes a problem of a bolt or sink. A source's problem blocks no commit.

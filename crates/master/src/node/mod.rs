@@ -134,6 +134,7 @@ impl Node {
             certificate: secured.certificate,
             settings_role: config.tokens.settings_role(),
             data_dir: config.data_dir.clone(),
+            checkpoint_bytes: config.limits.checkpoints.get(),
             metrics,
             supported,
             settings: Settings { heartbeat: config.workers.heartbeat, dead_after: config.workers.dead_after },

@@ -152,7 +152,7 @@ struct Alert {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct State {
+pub(super) struct State {
     /// The time of the key's first row, and its number of rows. They repeat after a rollback, so ids come from them.
     origin: i64,
     rows: u64,

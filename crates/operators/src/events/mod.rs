@@ -9,6 +9,8 @@ pub use alert::AlertOptions;
 pub use pattern::{PatternOptions, PatternStep};
 
 use crate::OperatorError;
+use crate::inspect::{Decoder, decode};
+use crate::ordered::Entry;
 
 /// The longest duration in an option. It keeps sums of times far from overflow.
 const MAX_DURATION: Duration = Duration::from_secs(3_650 * 86_400);
@@ -24,3 +26,5 @@ pub(crate) fn positive_micros(option: &str, duration: Duration) -> Result<i64, O
     OperatorError::require(duration.as_micros() > 0, option, "the duration must be greater than zero")?;
     micros(option, duration)
 }
+
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Entry<alert::State>>, decode::<Entry<pattern::State>>];

@@ -166,7 +166,7 @@ struct Pattern {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct State {
+pub(super) struct State {
     /// The number of the key's next row.
     next_row: u64,
     /// The partial matches, oldest first.

@@ -196,7 +196,7 @@ const EVENT: usize = 0;
 const WALL: usize = 1;
 
 #[derive(Default, Serialize, Deserialize)]
-struct Entry<S> {
+pub(crate) struct Entry<S> {
     /// The times of the waiting rows, in ascending order.
     times: Vec<i64>,
     /// The values of the waiting rows, one row after the other.

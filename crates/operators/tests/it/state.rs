@@ -70,3 +70,14 @@ fn rows_are_combined_before_the_shuffle() {
     assert!(partials < 1_000, "{partials}");
     assert_eq!(done.metrics().component("q").expect("q").user.gauges[squall_operators::OPEN_WINDOWS], 0);
 }
+
+#[test]
+fn a_join_matches_and_expires_many_rows_of_one_key() {
+    let sql = "SELECT a.n, b.n AS m FROM a LEFT JOIN b ON a.k = b.k AND a.n % 2 = b.n \
+               AND b.at BETWEEN a.at AND a.at + INTERVAL '10s'";
+    let left = Mock::rows((0..700).map(|n| event("x", n, n % 5)));
+    let right = Mock::new().wait(Duration::from_secs(1)).row(event("x", 0, 6));
+    let mut results = rows(&Pipeline::new(1, 1).query("q", sql).run(left, right), "q");
+    results.sort();
+    assert!(results.into_iter().eq((0..700).map(|n| vec![n.into(), (n % 2 == 0).then_some(0).into()])));
+}

@@ -90,6 +90,9 @@ impl Pipeline {
                 self.checkpoints.as_ref().and_then(|it| it.s3.clone()).filter(|_| matches!(target, Target::Cluster));
             builder.topology.checkpoints(s3.into_iter().fold(checkpoints, Checkpoints::store));
         }
+        if let Some(memory) = &self.state_memory {
+            builder.topology.config(squall::STATE_MEMORY_SETTING, memory.as_str());
+        }
         for component in &self.components {
             builder.add(component).map_err(|error| {
                 let mut problems = Problems::default();

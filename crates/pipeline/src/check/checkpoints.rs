@@ -1,13 +1,23 @@
-//! Checks the section `[checkpoints]`.
+//! Checks the sections `[checkpoints]` and `[state]`.
 
 use squall::Checkpoints;
 use squall_connectors::registry::missing_feature;
 
 use super::Checker;
 use crate::document::{Item, Node};
-use crate::keys::CheckpointKeys;
+use crate::keys::{CheckpointKeys, StateKeys};
 
 impl Checker<'_> {
+    /// Returns the memory budget of state, if the file sets one.
+    pub(super) fn state_memory(&mut self, root: &Node) -> Option<String> {
+        let node = root.get("state").filter(|node| matches!(node.item, Item::Table(_)))?;
+        let memory = self.reader.read::<StateKeys>(node, &[])?.memory?;
+        if let Err(error) = squall::parse_state_memory(&memory) {
+            self.reader.problems.at(&node.span_of(["memory"]), error);
+        }
+        Some(memory)
+    }
+
     pub(super) fn checkpoints(&mut self, root: &Node) -> Option<CheckpointKeys> {
         let node = root.get("checkpoints").filter(|node| matches!(node.item, Item::Table(_)))?;
         let keys: CheckpointKeys = self.reader.read(node, &[])?;

@@ -34,7 +34,7 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 8] = ["params", "checkpoints", "spout", "bolt", "sink", "view", "table", "test"];
+const SECTIONS: [&str; 9] = ["params", "checkpoints", "state", "spout", "bolt", "sink", "view", "table", "test"];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -70,7 +70,7 @@ impl Pipeline {
         let (need_arrival, bolts) = Default::default();
         let mut checker = Checker { text, registry: Registry::new(), reader, catalog, need_arrival, bolts };
         let top = checker.top_level(&root);
-        let checkpoints = checker.checkpoints(&root);
+        let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
         let (components, tables, declared) = checker.components(&root);
         let Checker { mut reader, catalog, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
@@ -89,6 +89,7 @@ impl Pipeline {
                 let pipeline = Self {
                     top,
                     checkpoints,
+                    state_memory,
                     components,
                     tables,
                     streams,
@@ -150,7 +151,7 @@ impl Checker<'_> {
         for Entry { key, span, node } in root.entries() {
             if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
                 let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
-                let name = if matches!(key.as_str(), "params" | "checkpoints") { "" } else { ".NAME" };
+                let name = if matches!(key.as_str(), "params" | "checkpoints" | "state") { "" } else { ".NAME" };
                 problem.help(format!("write [{key}{name}]"));
             }
         }

@@ -183,6 +183,13 @@ fn a_local_run_takes_checkpoints_only_with_a_state_directory() {
 }
 
 #[test]
+fn the_memory_of_state_needs_a_unit_and_reaches_the_topology() {
+    assert_only(&with_query(COUNT, "[state]\nmemory = '512'"), "expected a size with a unit");
+    let builder = crate::valid(&with_query(COUNT, "[state]\nmemory = '64MiB'"), &[]).local(1, false).unwrap();
+    assert_eq!(builder.topology().config[squall::STATE_MEMORY_SETTING], "64MiB");
+}
+
+#[test]
 fn invalid_checkpoint_settings_are_refused() {
     assert_only(&with_query(COUNT, "[checkpoints]\ninterval = '1ms'"), "13:12 `interval` must be at least 10ms");
     assert_only(&with_query(COUNT, "[checkpoints]\nintervall = '1s'"), "did you mean `interval`");

@@ -1,6 +1,6 @@
 //! Runs the coordinator of a generation: performs the engine's decisions on the channels and the store.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,8 +9,9 @@ use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use squall_engine::checkpoint::{self as protocol, Action, Ended, Event};
-use squall_types::Timestamp;
+use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
 use squall_types::topology::{Checked, Checkpoints};
+use squall_types::{Timestamp, codes};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -18,13 +19,15 @@ use super::format::{CheckpointId, Manifest, TaskEntry};
 use super::splits::Unassigned;
 use super::stats::extension_warning;
 use super::storage::{Claim, ClaimError, Storage};
-use super::{CheckpointError, CheckpointStats, Command, Report, retry};
+use super::{Backoff, CheckpointError, CheckpointStats, Command, PAUSED_CAUSE, Report, retry};
 use crate::clock::Clock;
 use crate::source::nanos;
 use crate::store::StoreError;
 
 /// A checkpoint is late after this long, or after three intervals if that is longer.
 const LATE_AFTER: Duration = Duration::from_secs(10);
+/// While the store is full, old files are deleted at this interval, because no commit triggers it.
+const DELETE_WHILE_FULL: Duration = Duration::from_secs(2);
 /// The time that an ending generation spends on deleting old files.
 const LAST_DELETION: Duration = Duration::from_secs(2);
 
@@ -57,6 +60,8 @@ struct InProgress {
 struct Shared {
     status: Mutex<(CheckpointStats, Option<InProgress>)>,
     late_after: Duration,
+    /// Whether the generation began without output that its sinks must commit again.
+    began_committed: bool,
     stop: AtomicBool,
     request: AtomicBool,
     changed: Notify,
@@ -85,7 +90,9 @@ impl CoordinatorHandle {
         let late = in_progress.as_ref().filter(|it| it.began.elapsed() >= self.0.late_after).map(|late| {
             let cause = late.causes.values().min_by_key(|(indirect, _)| *indirect);
             let cause = cause.map_or("a slot or the checkpoint store is not responding", |(_, cause)| cause);
-            format!("checkpoint {} is late: {cause}", late.number)
+            // After a generation's first checkpoint, the next begins only once the sinks have committed.
+            let is_safe = cause.starts_with(PAUSED_CAUSE) && (stats.completed > 0 || self.0.began_committed);
+            format!("checkpoint {} is late{}: {cause}", late.number, if is_safe { OUTPUT_COMMITTED } else { "" })
         });
         CheckpointStats { late, ..stats.clone() }
     }
@@ -119,6 +126,9 @@ pub struct Coordinator {
     entries: Vec<TaskEntry>,
     all_assigned: bool,
     began_ns: u64,
+    /// The participants that cannot upload because the store is full, and whether the sources were told to wait.
+    full: BTreeSet<usize>,
+    is_paused: bool,
     /// At most one deletion of old files.
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
 }
@@ -149,6 +159,7 @@ impl Coordinator {
             handle: CoordinatorHandle(Arc::new(Shared {
                 status: Mutex::new((stats, None)),
                 late_after,
+                began_committed: (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty(),
                 ..Shared::default()
             })),
             claim,
@@ -161,6 +172,8 @@ impl Coordinator {
             entries: Vec::new(),
             all_assigned: true,
             began_ns: 0,
+            full: BTreeSet::new(),
+            is_paused: false,
             deletion: FuturesUnordered::new(),
         }
     }
@@ -182,12 +195,18 @@ impl Coordinator {
     /// Fails if a participant fails or disconnects, a newer generation begins, or the store fails permanently. The
     /// caller must then stop all slots before it begins another generation.
     pub async fn run(mut self) -> Result<Ended, CheckpointError> {
+        let mut delete_at = Instant::now();
         loop {
             if self.handle.0.stop.load(Ordering::Acquire) {
                 self.protocol.stop();
             }
             if self.handle.0.request.swap(false, Ordering::AcqRel) {
                 self.protocol.report(0, Event::Request);
+            }
+            // Without checkpoints, a failure would have more and more input to repeat.
+            if self.is_paused == self.full.is_empty() {
+                self.is_paused = !self.is_paused;
+                self.broadcast(Command::Pause(self.is_paused)).await?;
             }
             if let Some(action) = self.protocol.poll(self.clock.now_ns()) {
                 if let Some(ended) = self.perform(action).await? {
@@ -208,6 +227,10 @@ impl Coordinator {
                 () = self.handle.0.changed.notified() => {}
                 Some(deleted) = self.deletion.next() => log_deletion(deleted),
                 Some(()) = OptionFuture::from(deadline) => {}
+                () = sleep_until(delete_at), if self.is_paused && self.deletion.is_empty() => {
+                    delete_at = Instant::now() + DELETE_WHILE_FULL;
+                    self.deletion.push(Box::pin(self.claim.delete_old_files()));
+                }
             }
         }
     }
@@ -225,6 +248,11 @@ impl Coordinator {
                     self.all_assigned &= all_assigned;
                     self.handle.explain(participant, None);
                 }
+                return Ok(());
+            }
+            Report::Full(is_full) => {
+                self.full.remove(&participant);
+                self.full.extend(is_full.then_some(participant));
                 return Ok(());
             }
             Report::Ready => Event::Ready,
@@ -259,12 +287,16 @@ impl Coordinator {
                 return Ok(Some(ended));
             }
         };
+        self.broadcast(command).await.map(|()| None)
+    }
+
+    async fn broadcast(&mut self, command: Command) -> Result<(), CheckpointError> {
         for index in 0..self.commands.len() {
             if self.commands[index].send(command).await.is_err() {
                 return Err(self.first_failure());
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     /// Writes the manifest and swaps the head.
@@ -276,9 +308,7 @@ impl Coordinator {
         manifest.taken_at_ms = millis(self.clock.timestamp(self.began_ns));
         manifest.duration_ms = (self.clock.now_ns() - self.began_ns) / 1_000_000;
         let handle = self.handle.clone();
-        let explain =
-            |error: &ClaimError| handle.explain(usize::MAX, Some((false, format!("the store fails: {error}"))));
-        retry!(self.claim.commit(&manifest), explain)?;
+        self.commit(&manifest).await?;
         handle.explain(usize::MAX, None);
         let stats = &mut handle.status().0;
         (stats.checkpoint, stats.completed, stats.bytes) = (number, stats.completed + 1, manifest.bytes());
@@ -297,6 +327,28 @@ impl Coordinator {
             self.deletion.push(Box::pin(self.claim.delete_old_files()));
         }
         Ok(())
+    }
+
+    /// Commits a checkpoint, and retries while the store is unavailable or full.
+    async fn commit(&mut self, manifest: &Manifest) -> Result<(), CheckpointError> {
+        let mut backoff = Backoff::default();
+        loop {
+            let error = match self.claim.commit(manifest).await {
+                Err(ClaimError::Store(error)) if !error.is_permanent() => error,
+                result => return Ok(result?),
+            };
+            let is_full = error.code() == codes::CHECKPOINT_STORE_FULL;
+            let cause = if is_full { PAUSED_CAUSE } else { "the store fails" };
+            self.handle.explain(usize::MAX, Some((false, format!("{cause}: {error}"))));
+            if is_full {
+                // The main loop resumes the sources.
+                if !std::mem::replace(&mut self.is_paused, true) {
+                    self.broadcast(Command::Pause(true)).await?;
+                }
+                log_deletion(self.claim.delete_old_files().await);
+            }
+            backoff.wait(&error).await;
+        }
     }
 
     /// Returns the failure that a participant reported before it disconnected, if any.

@@ -19,6 +19,9 @@ const SUPERSEDED: Code = Code::new(2905);
 /// Long pauses have extended the interval.
 pub(super) const LONG_PAUSES: Code = Code::new(2906);
 
+/// Begins the cause of a checkpoint that is late because its store is full.
+pub(crate) const PAUSED_CAUSE: &str = "the sources are paused until the store has room";
+
 /// The reason a generation cannot begin or continue.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -35,6 +35,11 @@ impl Generation {
         Self { lineage: Lineage::new(0), number: 0, manifest, repeats_commits: false, resumed: Vec::new() }
     }
 
+    /// Returns `true` for the result of [`trial`](Self::trial).
+    pub(crate) fn is_trial(&self) -> bool {
+        self.number == 0
+    }
+
     /// Returns the ID of one of this generation's checkpoints.
     pub(crate) fn id(&self, checkpoint: u64) -> CheckpointId {
         CheckpointId { lineage: self.lineage, generation: self.number, number: checkpoint }
@@ -60,6 +65,8 @@ pub enum Command {
     },
     /// Let sinks and sources commit this checkpoint, which is now durable.
     Commit(u64),
+    /// Stop or resume the sources, because the checkpoint store is full or has room again. It needs no answer.
+    Pause(bool),
     /// Close the transactional sinks. The last checkpoint is committed everywhere.
     Close {
         /// Whether the input has ended, as opposed to a stop.
@@ -98,6 +105,8 @@ pub enum Report {
         /// Whether the named task is itself only waiting for another.
         indirect: bool,
     },
+    /// The slot's uploads have found the store full, or have succeeded since.
+    Full(bool),
     /// A row or a state change may be lost, so the generation must end.
     Failed {
         /// The first failure.

@@ -18,11 +18,11 @@ pub mod storage;
 
 pub use coordinator::{Coordinator, CoordinatorHandle, claim};
 pub use error::CheckpointError;
-pub(crate) use error::{Backoff, STATE_FAILED, UNSUPPORTED, retry};
+pub(crate) use error::{Backoff, PAUSED_CAUSE, STATE_FAILED, UNSUPPORTED, retry};
 pub use local::LocalRun;
 pub use message::{Command, Generation, Report};
 pub use participant::Participant;
-pub(crate) use participant::{LaneReport, LaneStatus, Progress};
+pub(crate) use participant::{LaneReport, LaneStatus, Progress, SealedTask};
 pub use rewind::{Rewindable, SaveOutcome};
 pub use squall_engine::checkpoint::Ended;
 pub use stats::CheckpointStats;

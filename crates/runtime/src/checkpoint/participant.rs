@@ -4,13 +4,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use squall_state::Sealed;
 use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::format::{Part, TaskEntry};
+use super::format::{CheckpointId, Part, TaskEntry};
 use super::{Command, Generation};
 use crate::inbox::Inbox;
+use crate::metrics::Counter;
 use crate::store::Store;
 use crate::token::Notify;
 
@@ -23,17 +25,33 @@ pub(crate) struct Progress {
     pub barrier: u64,
     /// Whether that barrier is a last one.
     pub last: bool,
+    /// Whether sources wait because the checkpoint store is full.
+    pub paused: bool,
     /// The latest durable checkpoint of this generation, or 0.
     pub committed: u64,
     /// Set by [`Command::Close`], to whether the input has ended.
     pub closed: Option<bool>,
 }
 
+/// A task's stored state at a barrier, which has yet to be uploaded.
+pub(crate) struct SealedTask {
+    pub id: CheckpointId,
+    pub task: TaskId,
+    /// Identifies the task's entry.
+    pub entry: TaskEntry,
+    pub sealed: Sealed,
+    /// The bytes of merged runs that the checkpoint may upload ahead of their use.
+    pub allowance: usize,
+    pub uploaded: Counter,
+}
+
 /// A message from a lane or a sink to [`Participant::serve`].
 pub(crate) enum LaneReport {
     /// A file of the current checkpoint.
     Part(Part),
-    /// A lane has saved its tasks. It has sent all their parts.
+    /// The stored state of a task in the current checkpoint.
+    Runs(Box<SealedTask>),
+    /// A lane has saved its tasks. It has sent all their parts and runs.
     Saved {
         entries: Vec<TaskEntry>,
         pause_ns: u64,
@@ -148,7 +166,8 @@ impl Participant {
 
     /// Returns `true` if sources may emit rows.
     pub(crate) fn lets_sources_run(&self) -> bool {
-        !self.progress().last && !self.has_failed()
+        let progress = self.progress();
+        !progress.last && !progress.paused && !self.has_failed()
     }
 
     /// Returns `true` if ticks and timers must wait, because their output would follow the last barrier. Once the
@@ -198,6 +217,7 @@ impl Participant {
                 Command::Start => {}
                 Command::Barrier { checkpoint, last } => (progress.barrier, progress.last) = (checkpoint, last),
                 Command::Commit(checkpoint) => progress.committed = checkpoint,
+                Command::Pause(paused) => progress.paused = paused,
                 Command::Close { finished } => progress.closed = Some(finished),
             }
         });

@@ -1,21 +1,21 @@
 //! Runs a participant: passes commands to the lanes, uploads their files and combines their reports.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
-use squall_types::TaskId;
+use squall_types::{TaskId, codes};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::format::{Part, TaskEntry};
-use super::{Command, LaneReport, Participant, Report, retry};
+use super::format::{Part, RunWriter, TaskEntry};
+use super::{Command, LaneReport, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
 use crate::store::{Store, StoreError};
 
-/// The number of files that a slot uploads at once.
+/// The number of files or tasks that a slot uploads at once.
 const UPLOADS: usize = 4;
 /// A slot that is slow to answer a command says why at this interval.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
@@ -25,8 +25,29 @@ const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
 struct Saving {
     lanes: usize,
     entries: Vec<TaskEntry>,
+    /// The uploaded runs, each in an entry that identifies its task.
+    runs: Vec<TaskEntry>,
     pause_ns: u64,
     unassigned: bool,
+}
+
+/// Data of the checkpoint in progress. One checkpoint at a time bounds the queue, and runs wait in it without a copy.
+enum Upload {
+    Part(Part),
+    Runs(Box<SealedTask>),
+}
+
+/// The transient errors of uploads.
+#[derive(Default)]
+struct Trouble {
+    /// The latest one that has not been reported.
+    error: Option<String>,
+    /// The number of uploads that wait for room in the store.
+    blocked: usize,
+}
+
+fn lock(trouble: &Mutex<Trouble>) -> MutexGuard<'_, Trouble> {
+    trouble.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The state of [`Participant::serve`].
@@ -36,7 +57,9 @@ struct Server {
     pending: Option<Command>,
     /// A barrier from another slot can arrive before the command, so lanes may add to this at any time.
     saving: Saving,
-    parts: VecDeque<Part>,
+    uploads: VecDeque<Upload>,
+    /// The latest value of [`Report::Full`].
+    is_full: bool,
     /// The sinks that have answered the pending command.
     sinks: BTreeSet<TaskId>,
     finished_lanes: usize,
@@ -51,31 +74,35 @@ impl Participant {
     /// The first command must not arrive before the slot has started. Only the first call has an effect.
     pub async fn serve(&self, mut commands: mpsc::Receiver<Command>, reports: mpsc::Sender<Report>) {
         let Some(mut lanes) = self.members().reports.take() else { return };
-        let store_error = Mutex::default();
+        let trouble = Mutex::default();
         let (mut server, mut uploads) = (Server::default(), FuturesUnordered::new());
         let mut explain_at = Instant::now();
         loop {
             while uploads.len() < UPLOADS
-                && let Some(part) = server.parts.pop_front()
+                && let Some(next) = server.uploads.pop_front()
             {
-                uploads.push(upload(part, self.store(), &store_error));
+                uploads.push(upload(next, self.store(), &trouble));
             }
             let requested = server.requests.first().copied();
-            let report = match server.answer(self, uploads.is_empty()) {
+            let is_full = lock(&trouble).blocked > 0;
+            let changed = (std::mem::replace(&mut server.is_full, is_full) != is_full).then_some(Report::Full(is_full));
+            let report = match changed.or_else(|| server.answer(self, uploads.is_empty())) {
                 Some(report) => Some(report),
                 None => tokio::select! {
                     biased;
                     command = commands.recv() => {
                         let Some(command) = command else { return };
-                        server.pending = Some(command).filter(|command| *command != Command::Start);
-                        explain_at = Instant::now() + EXPLAIN_EVERY;
+                        if !matches!(command, Command::Start | Command::Pause(_)) {
+                            (server.pending, explain_at) = (Some(command), Instant::now() + EXPLAIN_EVERY);
+                        }
                         self.apply(command);
                         None
                     }
                     Some(report) = lanes.recv() => server.receive(self, report),
                     Some(uploaded) = uploads.next() => {
-                        if let Err(error) = uploaded {
-                            self.fail(format!("{}: {error}", error.code()));
+                        match uploaded {
+                            Ok(runs) => server.saving.runs.extend(runs),
+                            Err(error) => self.fail(format!("{}: {error}", error.code())),
                         }
                         None
                     }
@@ -87,7 +114,7 @@ impl Participant {
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
-                        let error = store_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+                        let error = lock(&trouble).error.take();
                         Some(server.explain(self, error))
                     }
                 },
@@ -101,18 +128,44 @@ impl Participant {
     }
 }
 
-/// Uploads a file. The latest transient error is left in `last_error`.
-async fn upload(part: Part, store: &Arc<dyn Store>, last_error: &Mutex<Option<String>>) -> Result<(), StoreError> {
-    let record =
-        |error: &StoreError| *last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
-    retry!(part.upload(&**store), record)
+/// Uploads a file, or a task's new runs. In the second case, returns the task's entry with its runs.
+async fn upload(
+    next: Upload,
+    store: &Arc<dyn Store>,
+    trouble: &Mutex<Trouble>,
+) -> Result<Option<TaskEntry>, StoreError> {
+    match next {
+        Upload::Part(part) => upload_part(part, store, trouble).await.map(|()| None),
+        Upload::Runs(task) => {
+            let SealedTask { id, task, entry, sealed, allowance, uploaded } = *task;
+            let mut writer = RunWriter::new(id, task, |part| upload_part(part, store, trouble));
+            let runs = writer.write(sealed, allowance).await?;
+            uploaded.add(writer.uploaded as u64);
+            Ok(Some(TaskEntry { runs, ..entry }))
+        }
+    }
+}
+
+/// Uploads a file, and retries while the store is unavailable or full.
+async fn upload_part(part: Part, store: &Arc<dyn Store>, trouble: &Mutex<Trouble>) -> Result<(), StoreError> {
+    let mut is_blocked = false;
+    let mut record = |error: &StoreError| {
+        let is_newly_blocked =
+            error.code() == codes::CHECKPOINT_STORE_FULL && !std::mem::replace(&mut is_blocked, true);
+        let trouble = &mut *lock(trouble);
+        (trouble.error, trouble.blocked) = (Some(error.to_string()), trouble.blocked + usize::from(is_newly_blocked));
+    };
+    let result = retry!(part.upload(&**store), &mut record);
+    lock(trouble).blocked -= usize::from(is_blocked);
+    result
 }
 
 impl Server {
     /// Records a lane's report. Returns a report that must be passed on at once.
     fn receive(&mut self, participant: &Participant, report: LaneReport) -> Option<Report> {
         match report {
-            LaneReport::Part(part) => self.parts.push_back(part),
+            LaneReport::Part(part) => self.uploads.push_back(Upload::Part(part)),
+            LaneReport::Runs(task) => self.uploads.push_back(Upload::Runs(task)),
             LaneReport::Saved { entries, pause_ns, all_assigned } => {
                 self.saving.lanes += 1;
                 self.saving.entries.extend(entries);
@@ -143,7 +196,11 @@ impl Server {
         let all_sinks = self.sinks.len() == members.sinks.len();
         let report = match self.pending? {
             Command::Barrier { checkpoint, .. } if uploaded && self.saving.lanes == members.lanes.len() => {
-                let Saving { entries, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
+                let Saving { mut entries, runs, pause_ns, unassigned, .. } = std::mem::take(&mut self.saving);
+                for saved in runs {
+                    let is_own = |it: &&mut TaskEntry| it.index == saved.index && it.component == saved.component;
+                    entries.iter_mut().find(is_own).expect("a lane reports an entry for each task").runs = saved.runs;
+                }
                 Report::Saved { checkpoint, entries, pause_ns, all_assigned: !unassigned }
             }
             Command::Commit(checkpoint) if all_sinks => Report::Committed(checkpoint),
@@ -158,6 +215,7 @@ impl Server {
     /// Describes the reason why the pending command has no answer yet.
     fn explain(&self, participant: &Participant, store_error: Option<String>) -> Report {
         let (cause, indirect) = match (self.pending, store_error) {
+            (Some(Command::Barrier { .. }), Some(error)) if self.is_full => (format!("{PAUSED_CAUSE}: {error}"), false),
             (Some(Command::Barrier { .. }), Some(error)) => (format!("the store fails: {error}"), false),
             (Some(Command::Barrier { checkpoint, .. }), None) => participant
                 .slowest_lane(checkpoint)

@@ -13,7 +13,6 @@ use squall_proto::internal::{
 };
 use squall_proto::slot;
 use squall_types::Code;
-use squall_types::cluster::checkpoint_files::MASTERS_CHECKPOINT_BYTES;
 use tokio::sync::{mpsc, oneshot};
 
 use super::HostError;
@@ -132,9 +131,9 @@ fn failure(outcome: Option<Outcome>) -> StoreError {
 }
 
 impl Store for WorkerStore {
-    /// Returns a folder in the slot's working directory, which the worker deletes.
     fn state_folder(&self) -> Option<std::path::PathBuf> {
-        std::path::absolute("squall-state").ok()
+        std::env::var_os(squall_proto::slot::VARIABLE)
+            .map(|slot| std::path::Path::new(&slot).join(squall_proto::slot::STATE))
     }
 
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
@@ -169,10 +168,6 @@ impl Store for WorkerStore {
 
     fn delete_files<'a>(&'a self, names: &'a [String]) -> StoreFuture<'a, ()> {
         Box::pin(async move { self.call_file(Kind::Delete(DeleteFiles { names: names.to_vec() })).await.map(drop) })
-    }
-
-    fn checkpoint_size_limit(&self) -> Option<u64> {
-        Some(MASTERS_CHECKPOINT_BYTES)
     }
 }
 

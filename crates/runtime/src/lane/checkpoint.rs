@@ -12,11 +12,14 @@ use squall_types::{Code, Mark, TaskId, Timestamp};
 
 use super::driver::{Head, Lane};
 use crate::api::Failure;
-use crate::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry};
-use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, retry};
+use crate::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
+use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
 use crate::output::target::FlushPolicy;
 use crate::slot::StartError;
 use crate::source::nanos;
+
+/// The rate at which checkpoints upload large merged runs, for each task, in bytes for each second of the interval.
+const MERGED_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// A lane's connection to the checkpoints of its slot.
 #[derive(Clone)]
@@ -123,6 +126,16 @@ impl<H: Head> Lane<H> {
                 guarded(&mut cell.state, |state| state.restore(group, &bytes))
                     .map_err(|error| checkpoints.restore_error(task, STATE_FAILED, &error))?;
             }
+            // Runs are decoded only when they are read, so a trial would learn nothing from them.
+            if !participant.generation().is_trial() {
+                let index = checkpoints.locate(task).1;
+                let saved = manifest.predecessors(topology, component, index).map(|task| &task.runs).collect();
+                let groups = manifest.inherited_groups(topology, component, index);
+                let pool = cell.state.stored.pool().clone();
+                let (runs, horizons) =
+                    load_runs(participant.store(), &pool, saved, groups).await.map_err(unreadable)?;
+                cell.state.stored.adopt(runs, horizons);
+            }
         }
         Ok(())
     }
@@ -163,7 +176,8 @@ impl<H: Head> Lane<H> {
                 entries.push(TaskEntry { state, watermark, floor, peak, ..checkpoints.entry(task) });
             }
         }
-        let has_state = entries.iter().any(|entry| !entry.state.is_empty());
+        let is_stored = self.chain.nodes[0].tasks.iter().any(|cell| cell.state.stored.is_used());
+        let has_state = is_stored || entries.iter().any(TaskEntry::has_state);
         let pause_ns = if has_state { self.chain.wake() - began_ns } else { 0 };
         if !self.is_stopping() {
             checkpoints.status.saved.store(number, Ordering::Release);
@@ -207,26 +221,56 @@ impl<H: Head> Lane<H> {
         }
     }
 
-    /// Encodes a task's keyed state, one key group at a time. Returns `None` if the slot stops or the encoding fails.
+    /// Hands a task's stored state to the participant, which uploads its changes in the background.
+    fn seal(
+        &mut self,
+        checkpoints: &LaneCheckpoints,
+        number: u64,
+        (node, index): (usize, usize),
+    ) -> Result<(), String> {
+        let (now, node) = (self.chain.run.clock.now(), &mut self.chain.nodes[node]);
+        let (task, state) = (node.tasks[index].info.task, &mut node.tasks[index].state);
+        if state.stored.is_blank() {
+            return Ok(());
+        }
+        state.stored.set_now(now);
+        let sealed = guarded(state, |state| state.stored.seal())?;
+        node.publish_state(index);
+        let interval = checkpoints.topology.topology().checkpoints.as_ref().map(|it| it.interval).unwrap_or_default();
+        checkpoints.participant.report(LaneReport::Runs(Box::new(SealedTask {
+            id: checkpoints.participant.generation().id(number),
+            task,
+            entry: checkpoints.entry(task),
+            sealed,
+            allowance: (interval.as_secs_f64() * MERGED_BYTES_PER_SECOND) as usize,
+            uploaded: node.user_metrics.counter("state_uploaded_bytes"),
+        })));
+        Ok(())
+    }
+
+    /// Fails a task whose state cannot be saved, and with it the checkpoint.
+    fn fail_save(&self, (node, index): (usize, usize), error: &str) {
+        let failure = Failure::from(format!("{STATE_FAILED}: cannot save its state: {error}"));
+        self.chain.nodes[node].record_error(index, &failure, false);
+    }
+
+    /// Seals a task's stored state, and encodes its in-memory tables one key group at a time. Returns `None` if the slot
+    /// stops or the encoding fails.
     async fn save_state(
         &mut self,
         checkpoints: &LaneCheckpoints,
         number: u64,
         (node, index): (usize, usize),
     ) -> Option<Section> {
+        self.seal(checkpoints, number, (node, index)).inspect_err(|error| self.fail_save((node, index), error)).ok()?;
         let participant = &checkpoints.participant;
         let cell = &self.chain.nodes[node].tasks[index];
-        let (task, groups) = (cell.info.task, cell.state.held_groups());
+        let (task, groups) = (cell.info.task, cell.state.memory.held_groups());
         let mut writer = SectionWriter::new(participant.generation().id(number), task, SectionKind::State);
         for group in groups {
-            match guarded(&mut self.chain.nodes[node].tasks[index].state, |state| state.snapshot(group)) {
-                Ok(bytes) => writer.push(group, &bytes),
-                Err(error) => {
-                    let failure = Failure::from(format!("{STATE_FAILED}: cannot save its state: {error}"));
-                    self.chain.nodes[node].record_error(index, &failure, false);
-                    return None;
-                }
-            }
+            let snapshot =
+                guarded(&mut self.chain.nodes[node].tasks[index].state, |it| Ok(it.memory.snapshot(group)?));
+            writer.push(group, &snapshot.inspect_err(|error| self.fail_save((node, index), error)).ok()?);
             writer.take_parts().into_iter().for_each(|part| participant.report(LaneReport::Part(part)));
             self.chain.wake();
             self.yield_if_due().await;

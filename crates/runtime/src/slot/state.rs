@@ -1,5 +1,6 @@
 //! The memory budget and the folder of a slot's stored state.
 
+use std::collections::BTreeSet;
 use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use squall_types::Code;
 use super::StartError;
 use super::options::Options;
 use super::program::Program;
+use crate::checkpoint::Participant;
+use crate::checkpoint::format::Manifest;
 
 /// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
 pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
@@ -27,7 +30,7 @@ pub fn parse_state_memory(text: &str) -> Result<u64, String> {
     size.map(|size| size.0).ok_or_else(|| format!("expected a size with a unit, such as \"512MiB\", found {text:?}"))
 }
 
-/// Creates the pool of a slot's stored state.
+/// Creates the pool of a slot's stored state, and deletes the local files that the restored checkpoint does not need.
 pub(super) fn pool(program: &Program, options: &Options) -> Result<Arc<Pool>, StartError> {
     let memory = match program.topology.topology().config.get(STATE_MEMORY_SETTING) {
         Some(value) => parse_state_memory(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
@@ -36,12 +39,18 @@ pub(super) fn pool(program: &Program, options: &Options) -> Result<Arc<Pool>, St
         None => default_memory(cgroup_limit(), machine_memory()),
     };
     let folder = program.store.as_ref().and_then(|store| store.state_folder());
-    Ok(Pool::new(PoolOptions {
+    let generation = program.participant.as_ref().map(Participant::generation);
+    let keep_as = folder.as_ref().and(generation).map(|_| getrandom::u64()).transpose();
+    let pool = Pool::new(PoolOptions {
         memory: usize::try_from(memory).unwrap_or(usize::MAX),
-        keep_as: None,
+        keep_as: keep_as.map_err(StartError::NoRandomness)?,
         folder: folder.unwrap_or_else(std::env::temp_dir),
         threads: !options.one_thread,
-    }))
+    });
+    let tasks = generation.and_then(|generation| generation.manifest.as_ref()).map_or(&[][..], Manifest::tasks);
+    let needed: BTreeSet<_> = tasks.iter().flat_map(|task| task.runs.local_files()).collect();
+    pool.sweep(|name| needed.contains(name));
+    Ok(pool)
 }
 
 /// Returns a quarter of the process's limit, or an eighth of the machine's memory if that is less. Several slots may

@@ -147,7 +147,9 @@ impl StoreError {
     pub fn next_step(&self) -> &'static str {
         match self.code {
             codes::CHECKPOINT_DAMAGED => "restore the missing or damaged data, or start from an intact savepoint",
-            codes::CHECKPOINT_STORE_FULL => "free disk space, or move the topology to S3 with a savepoint",
+            codes::CHECKPOINT_STORE_FULL => {
+                "free disk space, raise the masters' limits.checkpoints, or move the topology to S3"
+            }
             codes::CHECKPOINT_NEAR_LIMIT => "keep less state, or move the topology to S3 with a savepoint",
             codes::CHECKPOINT_STORE_MISMATCH => {
                 "use the topology's own store or an empty one; `squall explain SQ2945` shows how to move checkpoints"

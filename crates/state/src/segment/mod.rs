@@ -176,6 +176,10 @@ impl Segment {
         self.saved.get()?.downcast_ref()
     }
 
+    pub(crate) fn is_saved(&self) -> bool {
+        self.saved.get().is_some()
+    }
+
     /// Returns `true` if the data is in a file.
     pub fn is_on_disk(&self) -> bool {
         matches!(self.data, Data::File(_))
@@ -184,7 +188,7 @@ impl Segment {
     /// Leaves the file for the next process, if a checkpoint refers to it.
     pub(crate) fn keep(&self) {
         if let Data::File(local) = &self.data {
-            local.is_kept.store(self.saved.get().is_some(), Ordering::Relaxed);
+            local.is_kept.store(self.is_saved(), Ordering::Relaxed);
         }
     }
 

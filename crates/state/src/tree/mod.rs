@@ -16,12 +16,14 @@ use crate::error::Result;
 use crate::key::Key;
 use crate::pool::{Pool, SMALL_BYTES};
 use crate::run::{Cursor, Run};
-use crate::segment::filter_hash;
+use crate::segment::{Segment, filter_hash};
 
 /// The memory of an entry in a buffer, apart from long keys and values.
 const ENTRY_BYTES: usize = 128;
-/// With more runs than this, writes wait for a merge.
+/// With more new runs than this, writes wait for a merge.
 const MAX_RUNS: usize = 48;
+/// A larger merged run replaces its inputs only once checkpoints have copied it, so that it delays none of them.
+const HELD_BYTES: usize = if cfg!(test) { 30 << 10 } else { 32 << 20 };
 /// Finished jobs are collected after this many writes.
 const COLLECT_EVERY: u32 = 1_024;
 /// The shortest time between two merges that only drop expired entries.
@@ -46,6 +48,9 @@ struct Compaction {
 pub struct Sealed {
     pending: Vec<Pending>,
     runs: Vec<Arc<Run>>,
+    /// The segments of large merged runs that are not in use yet. A checkpoint should copy some of them, and must retain
+    /// those that earlier ones have copied.
+    pub merged: Vec<Arc<Segment>>,
     /// The times up to which entries have expired.
     pub horizons: Horizons,
 }
@@ -78,6 +83,8 @@ pub(crate) struct Tree {
     pub now_ms: u64,
     swept_ms: Option<u64>,
     writes: u32,
+    /// Whether checkpoints copy the runs.
+    is_saved: bool,
     /// The number of lookups and scans, and of those that read a file.
     pub reads: Cell<u64>,
     pub disk_reads: Cell<u64>,
@@ -96,6 +103,7 @@ impl Tree {
             now_ms: 0,
             swept_ms: None,
             writes: 0,
+            is_saved: false,
             reads,
             disk_reads,
         }
@@ -174,7 +182,7 @@ impl Tree {
         if self.buffer.bytes > self.pool.buffer_bytes() {
             self.frozen.iter().for_each(|frozen| _ = frozen.job.result.wait());
             self.maintain()?;
-            while let Some(compaction) = self.compactions.front().filter(|_| self.runs.len() > MAX_RUNS) {
+            while let Some(compaction) = self.compactions.front().filter(|_| self.is_behind()) {
                 compaction.job.result.wait();
                 self.maintain()?;
             }
@@ -187,13 +195,22 @@ impl Tree {
         }
     }
 
+    /// Returns `true` if runs are written faster than they are merged. The oldest merge does not count, because after a
+    /// rescale it can cover any number of runs, and all of the state.
+    fn is_behind(&self) -> bool {
+        self.compactions.back().is_some_and(|oldest| self.position(oldest) > MAX_RUNS)
+    }
+
     /// Turns the write buffer into a run, and returns all runs. Does not block.
     pub fn seal(&mut self) -> Result<Sealed> {
+        self.is_saved = true;
         self.maintain()?;
         self.freeze();
         self.maintain()?;
         let replaced = self.frozen.back().map_or(0, |frozen| frozen.replaces);
+        let merged = self.compactions.iter().filter_map(|compaction| compaction.job.result.get()?.as_ref().ok());
         Ok(Sealed {
+            merged: merged.flat_map(|run| run.segments.iter().cloned()).collect(),
             pending: self.frozen.iter().map(|frozen| frozen.job.result.clone()).collect(),
             runs: self.runs[replaced..].to_vec(),
             horizons: self.horizons.clone(),
@@ -249,11 +266,17 @@ impl Tree {
             let (newest, job) = (self.runs[0].clone(), self.start(None, count, true));
             self.compactions.push_front(Compaction { newest, count, job });
         }
-        while let Some(number) = self.compactions.iter().position(|it| it.job.result.get().is_some()) {
+        while let Some(number) = self.compactions.iter().position(|compaction| self.can_install(compaction)) {
             let Some(compaction) = self.compactions.remove(number) else { break };
             self.install(self.position(&compaction), compaction.count, compaction.job.result.wait().clone()?);
         }
         Ok(())
+    }
+
+    fn can_install(&self, compaction: &Compaction) -> bool {
+        let is_held = |run: &Arc<Run>| run.bytes() > HELD_BYTES && !run.segments.iter().all(|it| it.is_saved());
+        let may_wait = self.is_saved && !self.is_behind();
+        compaction.job.result.get().is_some_and(|result| !(may_wait && result.as_ref().is_ok_and(is_held)))
     }
 
     fn runs_to_merge(&mut self) -> usize {

@@ -106,7 +106,7 @@ impl Process {
     }
 }
 
-/// Records the topology that owns the slot's logs, and deletes the logs of any other topology.
+/// Records the topology that owns the slot's logs, and deletes the logs and state files of any other topology.
 fn claim_logs(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Result<()> {
     if std::fs::read_to_string(owner).is_ok_and(|name| name == topology.as_str()) {
         return Ok(());
@@ -117,6 +117,11 @@ fn claim_logs(folder: &Path, owner: &Path, topology: &TopologyName) -> io::Resul
         if [slot::STDOUT, slot::STDERR].iter().any(|log| name.to_string_lossy().starts_with(log)) {
             std::fs::remove_file(entry.path())?;
         }
+    }
+    match std::fs::remove_dir_all(folder.join(slot::STATE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotADirectory => std::fs::remove_file(folder.join(slot::STATE))?,
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
     }
     std::fs::write(owner, topology.as_str())
 }

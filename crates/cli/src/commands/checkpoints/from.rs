@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 
 use squall::store::StoreError;
 use squall_runtime::checkpoint::format::{Manifest, SavepointReader};
-use squall_types::cluster::checkpoint_files::{MASTERS_CHECKPOINT_BYTES, SAVEPOINT_ATTACHMENT};
+use squall_types::cluster::checkpoint_files::SAVEPOINT_ATTACHMENT;
 use squall_types::codes;
 use squall_types::topology::{Checked, CheckpointStore, Topology};
 
 use crate::client::submission::Submission;
 use crate::error::{CliError, PipelineError};
-use crate::output::size;
 
 /// The savepoint that a topology starts from.
 #[derive(clap::Args)]
@@ -57,12 +56,7 @@ impl FromArgs {
         if let Some(topology) = topology.and_then(|topology| topology.validate().ok()) {
             let store = topology.topology().checkpoints.as_ref().map(|checkpoints| &checkpoints.store);
             store.map(refuse_literal_keys).transpose()?;
-            let bytes = self.check(&topology)?.map_or(0, |manifest| manifest.bytes());
-            if bytes > MASTERS_CHECKPOINT_BYTES && store.is_some_and(CheckpointStore::is_default) {
-                let (bytes, limit) = (size(bytes), size(MASTERS_CHECKPOINT_BYTES));
-                let message = format!("the savepoint has {bytes} of state, but the masters allow {limit}");
-                return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_FULL).into());
-            }
+            self.check(&topology)?;
         }
         self.path().map_or(Ok(()), |path| submission.attach(SAVEPOINT_ATTACHMENT, path))
     }

@@ -5,6 +5,7 @@
 use squall_control::{Deployed, State, Supported, Target};
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
+use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, STORED_FORM};
 use squall_types::topology::Checked;
 
 use super::read;
@@ -32,11 +33,47 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: Upgrad
     }
     let Some(old) = old else { return Ok(()) };
     keeps_store(name, old, &new, how)?;
+    if !how.in_place && cannot_read(&new, old.shape().checked()) {
+        let cause =
+            format!("that version of {name} was built with Squall 0.2, which cannot read the current checkpoints");
+        let next_step = "build it with this release, or submit it from a savepoint of the pre-upgrade checkpoint";
+        return Err(Fault::new(tonic::Code::FailedPrecondition, CHECKPOINTS_LEFT_BEHIND, cause, next_step));
+    }
     // A rollback in place is the way out of a version that never wrote a checkpoint. Slots check what they restore.
     if new.topology().checkpoints.is_some() && matches!(to, Target::Submitted(_)) {
         squall_control::takes_over(name, old.shape().checked(), &new)?;
     }
     Ok(())
+}
+
+/// Returns `true` if both versions take checkpoints, and the program of `reader` is too old for those of `writer`.
+fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
+    let mut tables = writer.components().iter().flat_map(|component| component.keeps.values());
+    location(reader).and(location(writer)).is_some()
+        && !reader.topology().config.contains_key(FORMAT_SETTING)
+        && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
+}
+
+/// Returns a warning if one version cannot read the other's checkpoints. The old one must then not stay on standby.
+pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option<String> {
+    let old = state.topology(name)?;
+    let description = match to {
+        Target::Submitted(submit) => &submit.description,
+        Target::Earlier(version) => &old.earlier_version(*version).ok()?.description,
+    };
+    let new = read::checked(read::topology(description).ok()?).ok()?;
+    if cannot_read(&new, old.shape().checked()) {
+        let warning =
+            "that version was built with Squall 0.2, and cannot start if the current one has committed a checkpoint";
+        return Some(warning.to_owned());
+    }
+    cannot_read(old.shape().checked(), &new).then(|| {
+        format!(
+            "this update cannot be rolled back, because version {} was built with Squall 0.2 and cannot read the new \
+             checkpoints; run squall savepoint {name} first",
+            old.current().version
+        )
+    })
 }
 
 /// Returns `true` if a new version restores the current version's checkpoints.
@@ -125,6 +162,26 @@ mod tests {
 
     fn s3(url: &str, region: &str) -> Value {
         json!({ "interval": "1s", "store": { "s3": { "url": url, "region": region } } })
+    }
+
+    #[test]
+    fn an_update_to_stored_state_from_release_0_2_is_one_way() {
+        let edited = |stores: bool| {
+            let submit = version(masters(), "i64");
+            let mut description: Value = serde_json::from_str(&submit.description).unwrap();
+            description["config"][FORMAT_SETTING] = 2.into();
+            if stores {
+                description["components"][1]["keeps"]["values"] = json!({ "key": "stored key", "value": "i64" });
+            }
+            Submit { description: description.to_string().into(), ..submit }
+        };
+        let warns =
+            |history: &History, to| one_way(&history.state, &topology("words"), &Target::Submitted(to)).is_some();
+        let mut history = running(masters());
+        assert!(warns(&history, edited(true)) && !warns(&history, edited(false)));
+        history.done(Command::Submit(Box::new(edited(true))));
+        assert_eq!(refusal(&history, version(masters(), "i64"), false), Some(CHECKPOINTS_LEFT_BEHIND));
+        assert_eq!(refusal(&history, edited(false), false), None);
     }
 
     #[test]

@@ -53,9 +53,13 @@ fn planned(
         // Only a refusal matters here, because the plan lists lost state itself.
         enabling::plan(state, &view.reported, old, false)?;
     }
+    costs.extend(version.as_ref().and_then(|it| checkpoint_rules::one_way(state, &it.name, &it.to)));
     let command = match version {
         Some(it) if upgrade::is_beside(state, &it.name, it.has_program, it.how) => {
-            return upgraded(state, view, &it.how.to(it.name, it.to), at);
+            let keeps = if costs.is_empty() { it.how.keeps } else { std::time::Duration::ZERO };
+            let mut response = upgraded(state, view, &UpgradeOptions { keeps, ..it.how }.to(it.name, it.to), at)?;
+            response.costs.extend(costs);
+            return Ok(response);
         }
         Some(it) => {
             let old = state.topology(&it.name).filter(|old| old.slots().next().is_some());

@@ -73,11 +73,15 @@ impl TopologiesService {
         meta: ProposalMeta,
         name: &TopologyName,
         to: Target,
-        how: upgrade::UpgradeOptions,
+        mut how: upgrade::UpgradeOptions,
         is_beside: bool,
     ) -> Answer<(Outcome, Vec<String>)> {
-        let Enabling { mark, losses, warnings } =
+        let Enabling { mark, losses, mut warnings } =
             if how.update { self.enabling(&meta, name, &to, is_beside).await? } else { Enabling::default() };
+        if let Some(warning) = checkpoint_rules::one_way(&self.0.read(), name, &to) {
+            how.keeps = std::time::Duration::ZERO;
+            warnings.push(warning);
+        }
         if let Some(mark) = mark {
             self.0.decide(self.0.own(), mark).await?;
         }

@@ -18,17 +18,19 @@ use bytes::Bytes;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{FileResult, PutFile};
 use squall_types::cluster::TopologyName;
-use squall_types::cluster::checkpoint_files::{MASTERS_CHECKPOINT_BYTES, MAX_FILE_BYTES, is_valid_name};
+use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, is_valid_name};
 use squall_types::codes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::fault::{Answer, Fault};
 
-/// The space for one topology: three retained checkpoints, one being written, one being copied and one being deleted.
-const TOPOLOGY_BYTES: u64 = 6 * MASTERS_CHECKPOINT_BYTES;
+/// Checkpoints leave this much of the disk free for the Raft log, or a twentieth of it if that is less.
+const RESERVED_BYTES: u64 = 512 << 20;
 /// A file counts as at least this size, which limits the number of files.
 const MIN_FILE_BYTES: u64 = 64 << 10;
+/// The number of empty files that are accepted beyond the quota.
+const SPARE_FILES: u64 = 16;
 /// Limits writes, so that they leave disk bandwidth for the Raft log.
 const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
 
@@ -51,12 +53,8 @@ struct Folder {
 }
 
 impl Disk {
-    /// Creates the store of a master. It touches the disk only when it is used.
-    pub(crate) fn new(data_dir: &Path) -> Self {
-        Self::with_quota(data_dir, TOPOLOGY_BYTES)
-    }
-
-    fn with_quota(data_dir: &Path, quota: u64) -> Self {
+    /// Creates the store of a master. Each topology may store `quota` bytes. It touches the disk only when it is used.
+    pub(crate) fn new(data_dir: &Path, quota: u64) -> Self {
         let (path, next_write) = (data_dir.join("checkpoints"), Instant::now().into());
         Self(Arc::new(Folder { path, quota, index: Mutex::default(), writes: AtomicU64::new(0), next_write }))
     }
@@ -157,13 +155,24 @@ impl Folder {
             let others = index.get(topology).into_iter().flatten().filter(|(other, _)| **other != name);
             others.map(|(_, size)| *size).chain([size]).map(|size| size.max(MIN_FILE_BYTES)).sum()
         })?;
-        if used > self.quota {
-            let message = format!("the files of topology {topology} exceed its quota of {} MiB", self.quota >> 20);
+        // A savepoint needs an empty file, and must remain possible at the limit.
+        if used > self.quota + if data.is_empty() { SPARE_FILES * MIN_FILE_BYTES } else { 0 } {
+            let limit = self.quota >> 20;
+            let message =
+                format!("the checkpoints of {topology} have reached the masters' limits.checkpoints of {limit} MiB");
             return Err(io::Error::new(ErrorKind::QuotaExceeded, message));
         }
         if !folder.is_dir() {
             create_private(&folder)?;
             folder.ancestors().skip(1).take(2).try_for_each(sync)?;
+        }
+        let disk = rustix::fs::statvfs(&folder)?;
+        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        if !data.is_empty() && free < RESERVED_BYTES.min(total / 20) {
+            return Err(io::Error::new(
+                ErrorKind::StorageFull,
+                format!("a master's disk has only {} MiB left", free >> 20),
+            ));
         }
         let temporary = folder.join(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
         let write = || {
@@ -244,9 +253,11 @@ fn sync(folder: &Path) -> io::Result<()> {
 
 fn fault(error: &io::Error) -> Fault {
     let (grpc, code, next_step) = match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            (tonic::Code::ResourceExhausted, codes::CHECKPOINT_STORE_FULL, "free disk space on the masters")
-        }
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => (
+            tonic::Code::ResourceExhausted,
+            codes::CHECKPOINT_STORE_FULL,
+            "free disk space on the masters, or raise limits.checkpoints",
+        ),
         _ => (tonic::Code::Unavailable, codes::CHECKPOINT_STORE_FAILED, "check the master's disk"),
     };
     Fault::new(grpc, code, error, next_step)
@@ -274,14 +285,14 @@ mod tests {
     #[tokio::test]
     async fn a_restart_keeps_files_and_a_damaged_one_is_never_served() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::new(dir.path());
+        let disk = Disk::new(dir.path(), 1 << 20);
         for (name, size) in [("damaged", 100), ("empty", 0), ("intact", 100)] {
             put(&disk, name, size).await.unwrap();
         }
         let folder = disk.0.of(&topology());
         fs::write(folder.join("damaged"), [7; 108]).unwrap();
         fs::write(folder.join("3.tmp"), "unfinished").unwrap();
-        let disk = Disk::new(dir.path());
+        let disk = Disk::new(dir.path(), 1 << 20);
         for (name, size) in [("damaged", None), ("empty", Some(0)), ("intact", Some(100)), ("missing", None)] {
             let read = disk.access(&topology(), Kind::Get(name.to_owned())).await.unwrap();
             assert_eq!(read.data, size.map(|size| vec![7; size].into()), "{name}");
@@ -294,12 +305,15 @@ mod tests {
     #[tokio::test]
     async fn a_topology_cannot_exceed_its_quota_or_leave_its_folder() {
         let dir = tempfile::tempdir().unwrap();
-        let disk = Disk::with_quota(dir.path(), 2 * MIN_FILE_BYTES);
+        let disk = Disk::new(dir.path(), 2 * MIN_FILE_BYTES);
         for name in ["a", "b", "b"] {
             put(&disk, name, 1).await.unwrap();
         }
         assert_eq!(put(&disk, "c", 1).await, Err(codes::CHECKPOINT_STORE_FULL));
-        disk.access(&topology(), Kind::Delete(DeleteFiles { names: vec!["a".to_owned()] })).await.unwrap();
+        assert_eq!(put(&disk, "hold", 0).await, Ok(()));
+        disk.access(&topology(), Kind::Delete(DeleteFiles { names: ["a", "hold"].map(str::to_owned).into() }))
+            .await
+            .unwrap();
         assert_eq!(put(&disk, "c", 1).await, Ok(()));
         assert_eq!(put(&disk, "../c", 1).await, Err(codes::BAD_REQUEST));
         assert_eq!(put(&disk, "c", MAX_FILE_BYTES + 1).await, Err(codes::BAD_REQUEST));

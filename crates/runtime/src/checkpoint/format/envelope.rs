@@ -2,22 +2,28 @@
 
 use std::fmt::Display;
 
+use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
 use squall_types::codes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::store::StoreError;
 
-/// The format that this release writes. It is also the newest that it reads.
-const FORMAT: u16 = 1;
+/// The format that all releases read.
+pub(super) const FORMAT: u16 = 1;
 /// The length of the magic and format numbers.
 pub(super) const PREFIX_BYTES: usize = 6;
 pub(super) const CHECKSUM_BYTES: usize = 8;
 
 /// Wraps `body`.
 pub(super) fn seal(magic: [u8; 4], body: &[u8]) -> Vec<u8> {
+    seal_as(FORMAT, magic, body)
+}
+
+/// Wraps `body` with this format number.
+pub(super) fn seal_as(format: u16, magic: [u8; 4], body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.len() + CHECKSUM_BYTES);
     bytes.extend(magic);
-    bytes.extend(FORMAT.to_le_bytes());
+    bytes.extend(format.to_le_bytes());
     bytes.extend_from_slice(body);
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     bytes
@@ -28,9 +34,9 @@ pub(super) fn open<'a>(magic: [u8; 4], bytes: &'a [u8], subject: &str) -> Result
     let intact = bytes.split_last_chunk().filter(|(rest, checksum)| xxh3_64(rest) == u64::from_le_bytes(**checksum));
     let parsed = intact.and_then(|(rest, _)| rest.strip_prefix(&magic)?.split_first_chunk());
     match parsed.map(|(format, body)| (u16::from_le_bytes(*format), body)) {
-        Some((FORMAT, body)) => Ok(body),
+        Some((FORMAT | FORMAT_WITH_RUNS, body)) => Ok(body),
         Some((format, _)) => Err(damaged(format_args!(
-            "{subject} has format {format}, but this release reads only format {FORMAT}; use a newer release"
+            "{subject} has format {format}, but this release reads only up to format {FORMAT_WITH_RUNS}; use a newer release"
         ))),
         None => Err(damaged(format_args!("{subject} is damaged: its checksum does not match"))),
     }

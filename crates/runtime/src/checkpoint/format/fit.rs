@@ -14,7 +14,7 @@ pub(super) struct ComponentEntry {
     pub tasks: u16,
     key: Key,
     format: StateFormat,
-    tables: Tables,
+    pub tables: Tables,
 }
 
 /// The grouping of a component's inputs, with the number of key fields.
@@ -39,6 +39,14 @@ impl ComponentEntry {
             },
             format: component.state,
             tables: component.keeps.clone(),
+        }
+    }
+
+    /// Returns the number of fields by which the inputs are grouped.
+    pub(super) fn key_fields(&self) -> usize {
+        match self.key {
+            Key::None => 0,
+            Key::Fields(fields) | Key::Partial(fields) => fields,
         }
     }
 
@@ -74,7 +82,7 @@ impl Manifest {
         let mut dropped = Vec::new();
         for old in &self.components {
             let saved = self.tasks_of(&old.name);
-            let has_state = saved.iter().any(|task| !task.state.is_empty());
+            let has_state = saved.iter().any(TaskEntry::has_state);
             match topology.index_of(&old.name.as_str().into()) {
                 Some(index) if has_state => self.check_component(old, topology, index)?,
                 None if has_state || saved.iter().any(|task| !task.splits.is_empty()) => dropped.push(old.name.clone()),

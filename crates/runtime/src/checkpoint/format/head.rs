@@ -117,9 +117,9 @@ impl Head {
         self
     }
 
-    /// Returns `true` if neither this head nor any later one can refer to the files of `id`.
+    /// Returns `true` if neither this head nor any later one can list the checkpoint `id`.
     ///
-    /// An outdated head therefore never deletes a file that is in use.
+    /// An outdated head therefore never deletes a file that is in use, provided that it spares the shared ones.
     pub(crate) fn is_obsolete(&self, id: CheckpointId) -> bool {
         let is_passed = self.latest.as_ref().is_some_and(|latest| id.number < latest.id.number);
         id.lineage == self.lineage

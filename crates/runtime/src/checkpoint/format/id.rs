@@ -4,6 +4,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Begins the section names of the files of runs.
+pub(super) const RUN_SECTION: &str = "run";
+/// The section name of the files that came from a savepoint.
+pub(super) const IMPORTED_SECTION: &str = "imported";
+
 /// Identifies one history of checkpoints. A new topology, or one restored from a savepoint, gets a random lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -43,6 +48,11 @@ impl CheckpointId {
     /// Returns the name of one of the checkpoint's files.
     pub(super) fn file_name(self, section: &str, ordinal: usize) -> String {
         format!("{}-{}-{}-{section}-{ordinal}", self.lineage, self.number, self.generation)
+    }
+
+    /// Returns `true` if later checkpoints may refer to the file with this name.
+    pub(crate) fn may_share(name: &str) -> bool {
+        name.split('-').nth(3).is_some_and(|section| section.starts_with(RUN_SECTION) || section == IMPORTED_SECTION)
     }
 
     /// Returns the checkpoint that a file belongs to, or `None` for any other name.

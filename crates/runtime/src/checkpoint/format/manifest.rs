@@ -1,15 +1,18 @@
 //! The table of contents of one checkpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use squall_types::KeyGroup;
+use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
 use squall_types::topology::{Checked, Keying, groups_dealt};
 
+use super::envelope::FORMAT;
 use super::fit::ComponentEntry;
-use super::{Checkpoint, CheckpointId, Section, SectionReader, SectionWriter, damaged};
+use super::{Checkpoint, CheckpointId, Runs, Section, SectionReader, SectionWriter, damaged};
 use crate::store::{Store, StoreError};
 
 /// Lists everything that a checkpoint contains, by component name, key group and split.
@@ -39,8 +42,11 @@ pub struct TaskEntry {
     pub component: String,
     /// The task's index within its component.
     pub index: u16,
-    /// Keyed state and timers: one record per key group.
+    /// The in-memory tables and timers: one record per key group.
     pub state: Section,
+    /// The tables and timers in the state store.
+    #[serde(skip_serializing_if = "Runs::is_empty")]
+    pub runs: Runs,
     /// A sink's output that may not be committed yet.
     pub staged: Section,
     /// The task's watermark, in microseconds.
@@ -74,7 +80,18 @@ impl TaskEntry {
     /// Returns the size of the task's data before compression.
     pub fn bytes(&self) -> u64 {
         let splits: usize = self.splits.iter().map(|(id, split)| id.len() + split.position.len()).sum();
-        self.state.bytes().saturating_add(self.staged.bytes()).saturating_add(splits as u64)
+        let sections = self.state_sections().chain([&self.staged]);
+        sections.map(Section::bytes).fold(splits as u64, u64::saturating_add)
+    }
+
+    /// Returns `true` if the task has keyed state or timers.
+    pub fn has_state(&self) -> bool {
+        !self.state.is_empty() || !self.runs.is_empty()
+    }
+
+    /// Iterates over the sections that hold keyed state and timers.
+    pub(super) fn state_sections(&self) -> impl Iterator<Item = &Section> {
+        std::iter::once(&self.state).chain(self.runs.sections())
     }
 }
 
@@ -121,7 +138,12 @@ impl Manifest {
 
     /// Returns the entries of the tasks whose keys now belong to task `index` of a component of `topology`. If a
     /// component without keys has been rescaled, those are all its tasks.
-    pub fn predecessors(&self, topology: &Checked, component: usize, index: u16) -> impl Iterator<Item = &TaskEntry> {
+    pub fn predecessors<'a>(
+        &'a self,
+        topology: &Checked,
+        component: usize,
+        index: u16,
+    ) -> impl Iterator<Item = &'a TaskEntry> + use<'a> {
         let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
         let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
         let is_keyed =
@@ -135,6 +157,13 @@ impl Manifest {
                 !is_keyed || old.start < groups.end && groups.start < old.end
             }
         })
+    }
+
+    /// Returns the key groups that task `index` of a component of `topology` takes from its predecessors.
+    pub fn inherited_groups(&self, topology: &Checked, component: usize, index: u16) -> Range<u16> {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let is_same = self.components.iter().any(|old| old.name == name && old.tasks == count);
+        if is_same { 0..u16::MAX } else { groups_dealt(self.key_groups, count, index) }
     }
 
     /// Returns a reader of the key groups that belong to task `index` of a component of `topology`.
@@ -151,11 +180,23 @@ impl Manifest {
         SectionReader::over(store, sections, Some(groups.clone()))
     }
 
+    /// Returns the names of the files that other checkpoints may share.
+    pub(crate) fn run_files(&self) -> BTreeSet<String> {
+        let sections = self.tasks.iter().flat_map(|task| task.runs.sections().chain(&task.runs.pending));
+        sections.flat_map(|section| &section.parts).map(|part| part.name.clone()).collect()
+    }
+
+    /// Returns the lowest format that can hold the manifest. Release 0.2.0 would ignore runs, so it must refuse them.
+    pub(super) fn format(&self) -> u16 {
+        if self.tasks.iter().all(|task| task.runs.is_empty()) { FORMAT } else { FORMAT_WITH_RUNS }
+    }
+
     /// Stores the manifest, and returns the entry for the head.
     pub(crate) async fn write(&self, store: &dyn Store) -> Result<Checkpoint, StoreError> {
         let mut writer = SectionWriter::named(self.id, "manifest".to_owned());
         writer.push(KeyGroup::NONE, &self.encode()?);
-        let (manifest, parts) = writer.finish_in_files();
+        let (manifest, mut parts) = writer.finish_in_files();
+        parts.iter_mut().for_each(|part| part.format = self.format());
         try_join_all(parts.iter().map(|part| part.upload(store))).await?;
         let Self { id, topology_version, taken_at_ms, duration_ms, .. } = *self;
         Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest })

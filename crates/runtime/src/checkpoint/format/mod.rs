@@ -4,22 +4,28 @@
 //! [`Section`]s of every task. A section is a sequence of records, split into immutable files called parts.
 //!
 //! ```text
-//! envelope   magic 4 | format u16 (1) | body | xxh3-64 of all before
+//! envelope   magic 4 | format u16 | body | xxh3-64 of all before
 //! head       envelope "SQCH", body: JSON
 //! part       envelope "SQCP", body: one LZ4 block of at most 1 MiB
 //! record     key group u16 | length u64 | bytes; records continue across parts
+//! segment    a section whose records are consecutive pieces of one segment of the state store
 //! manifest   a section with one record: JSON
 //! savepoint  envelope "SQSP", body: length u32 | manifest JSON; then, for each part: length u32 | part
 //! ```
 //!
-//! Numbers are little-endian. A part is named `LINEAGE-NUMBER-GENERATION-SECTION-ORDINAL`. Readers ignore unknown JSON
-//! keys, so optional data needs no new format number.
+//! Numbers are little-endian. A part is named `LINEAGE-NUMBER-GENERATION-SECTION-ORDINAL`. Later checkpoints refer to the
+//! parts of a segment for as long as it is in use.
+//!
+//! Readers ignore unknown JSON keys, so optional data needs no new format number. A manifest that lists [`Runs`] has
+//! format 2, and so has its savepoint. Everything else has format 1.
 
 mod envelope;
 mod fit;
 mod head;
 mod id;
+mod inspect;
 mod manifest;
+mod runs;
 mod savepoint;
 mod section;
 #[cfg(test)]
@@ -27,7 +33,10 @@ pub(super) mod tests;
 
 pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
+pub use inspect::{Item, KeyState};
 pub use manifest::{Manifest, SplitEntry, TaskEntry};
+pub use runs::Runs;
+pub(crate) use runs::{RunWriter, load_runs};
 pub use savepoint::{SavepointReader, write_savepoint};
 pub use section::{Part, Section, SectionKind, SectionReader, SectionWriter};
 

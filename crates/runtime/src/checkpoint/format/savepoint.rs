@@ -11,8 +11,9 @@ use squall_types::cluster::checkpoint_files::MAX_FILE_BYTES;
 use squall_types::codes;
 
 use super::envelope::{self, CHECKSUM_BYTES, PREFIX_BYTES};
+use super::id::IMPORTED_SECTION;
 use super::section::{CONCURRENT_PARTS, PartRef};
-use super::{Checkpoint, CheckpointId, Manifest, Section, damaged};
+use super::{Checkpoint, CheckpointId, Manifest, TaskEntry, damaged};
 use crate::store::{Store, StoreError};
 
 const MAGIC: [u8; 4] = *b"SQSP";
@@ -34,12 +35,12 @@ pub async fn write_savepoint(
         written.map_err(|error| StoreError::io("cannot write the savepoint", &error))
     };
     let mut manifest = Manifest::read(store.clone(), checkpoint).await?;
-    manifest.tasks.iter_mut().for_each(|task| task.staged = Section::default());
+    manifest.tasks.iter_mut().for_each(|task| (task.staged, task.runs.pending) = Default::default());
     let json = manifest.encode()?;
     if json.len() > MAX_MANIFEST_BYTES {
         return Err(StoreError::permanent("the checkpoint's manifest is larger than 256 MiB"));
     }
-    write(&[&envelope::seal(MAGIC, &[&length_of(&json)[..], &json].concat())])?;
+    write(&[&envelope::seal_as(manifest.format(), MAGIC, &[&length_of(&json)[..], &json].concat())])?;
     for batch in parts(&manifest).chunks(CONCURRENT_PARTS) {
         let fetches: Vec<_> = batch.iter().map(|part| part.fetch(&*store)).collect();
         for (part, file) in batch.iter().zip(try_join_all(fetches).await?) {
@@ -56,7 +57,7 @@ fn length_of(bytes: &[u8]) -> [u8; 4] {
 
 /// Returns the parts in the order in which a savepoint holds them.
 fn parts(manifest: &Manifest) -> Vec<PartRef> {
-    manifest.tasks.iter().flat_map(|task| &task.state.parts).cloned().collect()
+    manifest.tasks.iter().flat_map(TaskEntry::state_sections).flat_map(|section| &section.parts).cloned().collect()
 }
 
 /// An open savepoint file. All its methods block, except where they are `async`.
@@ -110,9 +111,9 @@ impl SavepointReader {
         let mut manifest = Manifest { id, topology_version: 0, ..self.manifest.clone() };
         let mut names = Vec::new();
         for task in &mut manifest.tasks {
-            task.staged = Section::default();
-            for part in &mut task.state.parts {
-                part.name = id.file_name("imported", names.len());
+            (task.staged, task.runs.pending) = Default::default();
+            for part in std::iter::once(&mut task.state).chain(task.runs.sections_mut()).flat_map(|it| &mut it.parts) {
+                part.name = id.file_name(IMPORTED_SECTION, names.len());
                 names.push(part.name.clone());
             }
         }

@@ -19,7 +19,7 @@ const MAGIC: [u8; 4] = *b"SQCP";
 /// The size of a full part before compression.
 pub(super) const PART_BYTES: usize = 1 << 20;
 /// A last part up to this size is kept in the manifest, so that a task with little state writes no file.
-const INLINE_BYTES: usize = 8 << 10;
+pub(super) const INLINE_BYTES: usize = 8 << 10;
 const RECORD_HEADER_BYTES: usize = 10;
 /// The number of parts that are read or written at once.
 pub(super) const CONCURRENT_PARTS: usize = 4;
@@ -98,6 +98,7 @@ impl PartRef {
 pub struct Part {
     name: String,
     data: Bytes,
+    pub(super) format: u16,
 }
 
 impl Part {
@@ -106,7 +107,7 @@ impl Part {
     /// # Errors
     /// Fails if the store does.
     pub async fn upload(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let file = envelope::seal(MAGIC, &lz4_flex::block::compress(&self.data));
+        let file = envelope::seal_as(self.format, MAGIC, &lz4_flex::block::compress(&self.data));
         store.put_file(&self.name, file.into()).await
     }
 }
@@ -193,7 +194,7 @@ impl SectionWriter {
     fn close_part(&mut self) {
         let (name, data) = (self.id.file_name(&self.name, self.section.parts.len()), std::mem::take(&mut self.buffer));
         self.section.parts.push(PartRef { name: name.clone(), bytes: data.len() as u32, checksum: xxh3_64(&data) });
-        self.full.push(Part { name, data: data.into() });
+        self.full.push(Part { name, data: data.into(), format: envelope::FORMAT });
     }
 }
 

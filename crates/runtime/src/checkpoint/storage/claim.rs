@@ -7,6 +7,7 @@ use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use squall_types::topology::Checked;
 use squall_types::{Code, codes};
 
+use super::shared::SharedFiles;
 use super::{Storage, hold, open};
 use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, TaskEntry, damaged};
 use crate::health::Issue;
@@ -53,6 +54,7 @@ pub struct Claim {
     restored: Option<Manifest>,
     /// The kept output of sinks that the topology has again, each with its checkpoint's number.
     resumed: Vec<(u64, TaskEntry)>,
+    shared: SharedFiles,
 }
 
 impl Storage {
@@ -151,7 +153,8 @@ impl Storage {
                 restored = Some(manifest);
             }
             let has_failed = head.latest.as_ref().map_or(0, |latest| latest.id.generation) + 1 < generation;
-            let mut claim = Claim { store, head, version, in_doubt: false, restored, resumed: Vec::new() };
+            let (resumed, shared) = Default::default();
+            let mut claim = Claim { store, head, version, in_doubt: false, restored, resumed, shared };
             claim.keep_output(topology).await?;
             // Otherwise the uploads of generations that never commit would fill the store.
             if has_failed && let Err(error) = claim.delete_old_files().await {
@@ -210,6 +213,7 @@ impl Claim {
         }
         check_size(&*self.store, manifest)?;
         let checkpoint = manifest.write(&*self.store).await?;
+        self.shared.record(&self.head, manifest);
         self.update(|head| (!is_latest(head)).then(|| head.with(checkpoint.clone()).without_delivered(manifest))).await
     }
 
@@ -225,9 +229,12 @@ impl Claim {
     ///
     /// The next call deletes whatever a failed call leaves behind.
     pub fn delete_old_files(&self) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
-        let (store, head) = (self.store.clone(), self.head.clone());
+        let (store, head, shared) = (self.store.clone(), self.head.clone(), self.shared.clone());
         async move {
-            let names = hold::unused_files(&head, store.list_files().await?, hold::now_ms());
+            let listed = store.list_files().await?;
+            shared.report_missing(&head, &listed);
+            let mut names = hold::unused_files(&head, listed, hold::now_ms());
+            shared.spare(&store, &head, &mut names).await?;
             if names.is_empty() { Ok(()) } else { store.delete_files(&names).await }
         }
     }

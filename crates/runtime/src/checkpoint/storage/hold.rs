@@ -47,12 +47,16 @@ impl Hold {
     }
 }
 
-/// Selects the files to delete: expired holds, and the parts of obsolete checkpoints that are not held.
+/// Selects expired holds, and the parts of obsolete checkpoints that are not held. Retained checkpoints may share some.
 pub(super) fn unused_files(head: &Head, mut names: Vec<String>, now_ms: u64) -> Vec<String> {
     let holds = names.iter().filter_map(|name| parse(name));
     let held: Vec<u64> = holds.filter(|(_, expiry)| *expiry > now_ms).map(|(number, _)| number).collect();
     names.retain(|name| match CheckpointId::of_file(name) {
-        Some(id) => head.is_obsolete(id) && !held.contains(&id.number),
+        Some(id) => {
+            // The head may no longer lead to a held checkpoint's manifest, so every file that it could share is kept.
+            let is_held = |held: &u64| id.number == *held || id.number < *held && CheckpointId::may_share(name);
+            head.is_obsolete(id) && !held.iter().any(is_held)
+        }
         None => parse(name).is_some_and(|(_, expiry)| expiry <= now_ms),
     });
     names

@@ -9,6 +9,9 @@ mod claim;
 mod hold;
 mod open;
 #[cfg(test)]
+mod run_tests;
+mod shared;
+#[cfg(test)]
 mod tests;
 
 use std::path::PathBuf;

@@ -164,6 +164,9 @@ impl Member {
             return None;
         }
         if self.leaving.is_cancelled() {
+            // The slot may never run this topology again, and the checkpoint store has the same data.
+            let folder = self.context.setup.program.store.as_ref().and_then(|store| store.state_folder());
+            let _ = folder.map(std::fs::remove_dir_all);
             return Some(Ended::Whole);
         }
         let admitted = self.next.take()?;

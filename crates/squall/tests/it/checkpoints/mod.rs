@@ -5,3 +5,4 @@ mod kit;
 mod parts;
 mod runs;
 mod slow_sinks;
+mod stored;

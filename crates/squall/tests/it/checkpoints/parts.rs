@@ -1,7 +1,7 @@
 //! A windowing bolt, a transactional sink and a slow store.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -199,6 +199,8 @@ impl Sink for Committer {
 pub struct SlowStore {
     inner: MemoryStore,
     writes: AtomicU64,
+    /// While this is set, files are refused for lack of space.
+    pub is_full: AtomicBool,
 }
 
 impl SlowStore {
@@ -222,6 +224,10 @@ impl Store for SlowStore {
     }
 
     fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        if self.is_full.load(Relaxed) {
+            let error = StoreError::unavailable("no space left").with_code(squall_types::codes::CHECKPOINT_STORE_FULL);
+            return Box::pin(std::future::ready(Err(error)));
+        }
         self.slow(move || self.inner.put_file(name, data))
     }
 

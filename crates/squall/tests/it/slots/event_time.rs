@@ -198,3 +198,53 @@ async fn idleness_crosses_slots_and_survives_migrations() {
     assert_eq!(say(0, Some(i64::MAX)).await, Some(i64::MAX));
     assert!(seen.all().is_sorted());
 }
+
+/// Logs its floor and peak with each row and watermark.
+struct Bounds(Arc<Log<[Option<Timestamp>; 2]>>);
+
+impl Bolt for Bounds {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.value_state::<i64>("rows");
+    }
+
+    fn execute(&mut self, _: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        self.watermark(Timestamp::MIN, out)
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.0.push([out.watermark_floor(), out.watermark_peak()]);
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_moves_while_a_split_is_idle_keeps_its_floor_and_peak() {
+    use squall::{EventTime, OnLate, SourceSettings};
+
+    use crate::connectors::memory::{Topic, row};
+
+    let (topic, seen, mut topology) = (Topic::live([0..10, 0..100]), Log::new(), TopologyBuilder::new("t"));
+    let time = EventTime::new("at", Duration::ZERO).on_late(OnLate::Forward).idle_after(Duration::from_secs(1));
+    let log = seen.clone();
+    topology.source("in", SourceSettings::default().event_time(time.advance_when_idle(false)), topic.source());
+    let relay = each(&Arc::new(()), ONE, |_, event, out| {
+        out.emit((event.n(),));
+        Ok(())
+    });
+    topology.bolt("relay", relay).fields("in", ["n"]);
+    topology.bolt("bounds", move || Bounds(log.clone())).fields("relay", ["n"]);
+    let place = |slot| -> Place { Arc::new(move |component, _| Some(if component == "in" { 0 } else { slot })) };
+    let mut cluster = Cluster::start(topology, &simulated(), 3, &place(1)).await;
+    pass_seconds(10).await;
+    let [floor, peak] = *seen.all().last().unwrap();
+    assert!(floor.is_some() && floor < peak, "{floor:?} {peak:?}");
+    let before = seen.all().len();
+    cluster.change(&place(2), None).await;
+    topic.append(1, [row(200)]);
+    pass_seconds(10).await;
+    let after = &seen.all()[before..];
+    assert!(
+        !after.is_empty() && after.iter().all(|it| it[0] == floor && it[1] >= Some(at(99_000_000))),
+        "{floor:?} {peak:?} {after:?}"
+    );
+}

@@ -1,0 +1,192 @@
+//! The runs of a task's stored state in a checkpoint.
+//!
+//! Invariant: once a checkpoint has uploaded a segment, each checkpoint of the generation lists it until it is no longer
+//! in use. A checkpoint begins only after the one before has committed, so it refers only to its own files and to those
+//! of the latest committed checkpoint.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use squall_state::{Horizons, Pool, Run, Sealed, Segment, SegmentInfo, SegmentLoader, StoredError};
+use squall_types::{KeyGroup, TaskId};
+
+use super::id::RUN_SECTION;
+use super::section::{CONCURRENT_PARTS, INLINE_BYTES, PART_BYTES};
+use super::{CheckpointId, Part, Section, SectionReader, SectionWriter};
+use crate::checkpoint::retry;
+use crate::store::{Store, StoreError};
+
+/// Lists a task's runs. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Runs {
+    /// Newest first.
+    runs: Vec<RunEntry>,
+    /// The uploaded segments of merged runs that are not in use yet. A restore ignores them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) pending: Vec<Section>,
+    /// For each table with a TTL, the time up to which writes have expired.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    horizons: Vec<(u32, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct RunEntry {
+    groups: Range<u16>,
+    keys: i64,
+    segments: Vec<(SegmentInfo, Section)>,
+}
+
+impl Runs {
+    /// Returns `true` if there are no runs.
+    pub fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// Iterates over the sections that a restore reads.
+    pub(super) fn sections(&self) -> impl Iterator<Item = &Section> {
+        self.runs.iter().flat_map(|run| &run.segments).map(|(_, section)| section)
+    }
+
+    pub(super) fn sections_mut(&mut self) -> impl Iterator<Item = &mut Section> {
+        self.runs.iter_mut().flat_map(|run| &mut run.segments).map(|(_, section)| section)
+    }
+
+    /// Iterates over the names that the segments' files had on the machine that wrote them.
+    pub(crate) fn local_files(&self) -> impl Iterator<Item = &str> {
+        self.runs.iter().flat_map(|run| &run.segments).filter_map(|(info, _)| info.file.as_deref())
+    }
+}
+
+pub(super) fn local_error(error: StoredError) -> StoreError {
+    StoreError::permanent(&error).with_code(error.code())
+}
+
+/// Runs `work` on another thread if it may block.
+async fn run<T: Send + 'static>(
+    may_block: bool,
+    work: impl FnOnce() -> Result<T, StoredError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let result =
+        if may_block { tokio::task::spawn_blocking(work).await.map_err(StoreError::permanent)? } else { work() };
+    result.map_err(local_error)
+}
+
+/// Uploads the new segments of one task.
+pub(crate) struct RunWriter<U> {
+    id: CheckpointId,
+    task: TaskId,
+    upload: U,
+    segments: usize,
+    /// The size of the segments that have been uploaded, before compression.
+    pub uploaded: usize,
+}
+
+impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> {
+    /// Creates a writer that stores each file with `upload`.
+    pub fn new(id: CheckpointId, task: TaskId, upload: U) -> Self {
+        Self { id, task, upload, segments: 0, uploaded: 0 }
+    }
+
+    /// Uploads the runs' new segments, and then those of merged runs for about `allowance` more bytes.
+    pub async fn write(&mut self, mut sealed: Sealed, allowance: usize) -> Result<Runs, StoreError> {
+        let (merged, horizons) = (std::mem::take(&mut sealed.merged), std::mem::take(&mut sealed.horizons));
+        let mut entry = Runs { horizons: horizons.into_iter().collect(), ..Runs::default() };
+        for written in run(!sealed.is_ready(), || sealed.wait()).await? {
+            let mut segments = Vec::new();
+            for segment in &written.segments {
+                segments.push((segment.info().clone(), self.write_segment(segment).await?));
+            }
+            entry.runs.push(RunEntry { groups: written.groups.clone(), keys: written.keys, segments });
+        }
+        // Merging writes each change about three more times, and its uploads must keep up.
+        let limit = self.uploaded.saturating_mul(4).saturating_add(allowance);
+        for segment in &merged {
+            if self.uploaded < limit || segment.saved::<Section>().is_some() {
+                entry.pending.push(self.write_segment(segment).await?);
+            }
+        }
+        Ok(entry)
+    }
+
+    async fn write_segment(&mut self, segment: &Arc<Segment>) -> Result<Section, StoreError> {
+        if let Some(section) = segment.saved::<Section>() {
+            return Ok(section.clone());
+        }
+        self.segments += 1;
+        let mut writer = SectionWriter::named(self.id, format!("{RUN_SECTION}{}n{}", self.task.get(), self.segments));
+        let (mut start, bytes) = (0, segment.info().bytes);
+        while start < bytes {
+            let source = segment.clone();
+            let piece = run(segment.is_on_disk(), move || source.piece(start, CONCURRENT_PARTS * PART_BYTES)).await?;
+            start += piece.len();
+            writer.push(KeyGroup::NONE, &piece);
+            self.upload_all(writer.take_parts()).await?;
+        }
+        let (section, parts) = if bytes <= INLINE_BYTES { writer.finish() } else { writer.finish_in_files() };
+        self.upload_all(parts).await?;
+        self.uploaded += bytes;
+        segment.set_saved(section.clone());
+        Ok(section)
+    }
+
+    async fn upload_all(&self, parts: Vec<Part>) -> Result<(), StoreError> {
+        let uploads: Vec<_> = parts.into_iter().map(&self.upload).collect();
+        try_join_all(uploads).await.map(drop)
+    }
+}
+
+/// Loads the parts of other tasks' runs that hold `groups`, newest first. Retries while the store is unavailable.
+///
+/// A segment whose file is still on this machine is not downloaded.
+pub(crate) async fn load_runs(
+    store: &Arc<dyn Store>,
+    pool: &Arc<Pool>,
+    tasks: Vec<&Runs>,
+    groups: Range<u16>,
+) -> Result<(Vec<Run>, Horizons), StoreError> {
+    let (mut runs, mut horizons) = (Vec::new(), Horizons::new());
+    for task in tasks {
+        for (table, time) in &task.horizons {
+            horizons.insert(*table, horizons.get(table).map_or(*time, |known| *time.max(known)));
+        }
+        for (number, entry) in task.runs.iter().enumerate() {
+            let own = entry.groups.start.max(groups.start)..entry.groups.end.min(groups.end);
+            let mut segments = Vec::new();
+            for (info, section) in &entry.segments {
+                if !own.is_empty() && info.overlaps(&own) {
+                    segments.push(Arc::new(load_segment(store, pool, info, section).await?));
+                }
+            }
+            if !segments.is_empty() {
+                let keys = entry.keys * own.len() as i64 / entry.groups.len() as i64;
+                runs.push((task.runs.len() - number, Run { segments, groups: own, keys }));
+            }
+        }
+    }
+    // The tasks have no key in common, so their runs can alternate. That keeps the large ones last.
+    runs.sort_by_key(|(height, _)| std::cmp::Reverse(*height));
+    Ok((runs.into_iter().map(|(_, run)| run).collect(), horizons))
+}
+
+async fn load_segment(
+    store: &Arc<dyn Store>,
+    pool: &Arc<Pool>,
+    info: &SegmentInfo,
+    section: &Section,
+) -> Result<Segment, StoreError> {
+    let segment = match Segment::open(pool, info) {
+        Some(segment) => segment,
+        None => {
+            let (mut reader, mut loader) = (SectionReader::new(store.clone(), section), SegmentLoader::new(pool));
+            while let Some((_, piece)) = retry!(reader.next())? {
+                loader.write(&piece).map_err(local_error)?;
+            }
+            loader.finish(info).map_err(local_error)?
+        }
+    };
+    segment.set_saved(section.clone());
+    Ok(segment)
+}

@@ -1,0 +1,156 @@
+//! Tests of checkpoints that share the files of runs.
+
+use std::collections::BTreeSet;
+
+use squall_state::{Pool, PoolOptions, ValueState};
+use squall_types::topology::groups_dealt;
+use squall_types::{KeyGroup, TaskId, Value, codes};
+
+use super::*;
+use crate::checkpoint::format::tests::{memory, topology};
+use crate::checkpoint::format::{CheckpointId, Head, Manifest, Part, RunWriter, TaskEntry, load_runs, write_savepoint};
+
+const KEYS: i64 = 2_000;
+
+/// One of the tasks of `count`.
+struct Task {
+    state: squall_state::Store,
+    table: ValueState<(i64, String)>,
+    keys: Vec<i64>,
+}
+
+fn group(key: i64) -> KeyGroup {
+    KeyGroup::new(key as u16 % 8)
+}
+
+impl Task {
+    fn write(&mut self, keys: std::ops::Range<i64>, value: i64) {
+        for key in self.keys.iter().filter(|key| keys.contains(key)) {
+            let out = &mut (&mut self.state, group(*key));
+            self.table.insert(out, &[Value::Int(*key)], (value, "x".repeat(100))).unwrap();
+        }
+    }
+}
+
+/// Claims a generation with this many tasks, and restores them.
+async fn start(storage: &Storage, count: u16) -> Result<(Claim, Vec<Task>), StoreError> {
+    let (topology, pool) = (topology(count.into(), |_| {}), Pool::new(PoolOptions::default()));
+    let (claim, mut tasks) = (storage.claim(&topology, 0).await.unwrap(), Vec::new());
+    for index in 0..count {
+        let (mut state, groups) = (squall_state::Store::new(pool.clone(), 1), groups_dealt(8, count, index));
+        let saved = claim.restored().into_iter().flat_map(|manifest| manifest.predecessors(&topology, 1, index));
+        let (runs, horizons) =
+            load_runs(storage.store(), &pool, saved.map(|it| &it.runs).collect(), groups.clone()).await?;
+        state.adopt(runs, horizons);
+        let keys = (0..KEYS).filter(|key| groups.contains(&group(*key).get())).collect();
+        tasks.push(Task { table: ValueState::open(&mut state, "t", None).unwrap(), state, keys });
+    }
+    Ok((claim, tasks))
+}
+
+/// Commits a checkpoint and deletes old files. Returns the number of bytes that it uploaded.
+async fn commit(storage: &Storage, claim: &mut Claim, tasks: &mut [Task]) -> usize {
+    let (id, store, mut entries, mut uploaded) = (claim.next_id(), storage.store(), Vec::new(), 0);
+    for (task, index) in tasks.iter_mut().zip(0..) {
+        let upload = |part: Part| async move { part.upload(&**store).await };
+        let mut writer = RunWriter::new(id, TaskId::new(index + 2), upload);
+        let runs = writer.write(task.state.seal().unwrap(), 0).await.unwrap();
+        uploaded += writer.uploaded;
+        entries.push(TaskEntry { component: "count".to_owned(), index, runs, ..TaskEntry::default() });
+    }
+    claim.commit(&Manifest::new(id, &topology(tasks.len() as u32, |_| {}), entries)).await.unwrap();
+    claim.delete_old_files().await.unwrap();
+    uploaded
+}
+
+fn values(tasks: &mut [Task]) -> Vec<i64> {
+    let mut entries = Vec::new();
+    for Task { state, table, .. } in tasks {
+        table.for_each(&mut (state, KeyGroup::NONE), |_, key, value| entries.push((key[0].clone(), value.0))).unwrap();
+    }
+    entries.sort();
+    entries.into_iter().map(|(_, value)| value).collect()
+}
+
+async fn head(storage: &Storage) -> Head {
+    Head::read(&**storage.store()).await.unwrap().unwrap().1
+}
+
+/// Asserts that the store has exactly the run files of its retained checkpoints.
+async fn assert_no_leak(storage: &Storage) {
+    let mut needed = BTreeSet::new();
+    for checkpoint in head(storage).await.retained() {
+        needed.extend(Manifest::read(storage.store().clone(), checkpoint).await.unwrap().run_files());
+    }
+    let names = storage.store().list_files().await.unwrap();
+    assert_eq!(names.into_iter().filter(|name| CheckpointId::may_share(name)).collect::<BTreeSet<_>>(), needed);
+}
+
+#[tokio::test]
+async fn shared_files_live_exactly_as_long_as_they_are_needed_across_rescales() {
+    let (storage, mut expected, mut replaced) = (Storage::new(memory()), vec![0; KEYS as usize], Vec::new());
+    for (round, count) in [2, 3, 1, 2].into_iter().enumerate() {
+        let (mut claim, mut tasks) = start(&storage, count).await.unwrap();
+        if round == 0 {
+            tasks.iter_mut().for_each(|task| task.write(0..KEYS, 0));
+            commit(&storage, &mut claim, &mut tasks).await;
+            assert_eq!(commit(&storage, &mut claim, &mut tasks).await, 0);
+        }
+        assert_eq!(values(&mut tasks), expected);
+        for step in round as i64 * 6 + 1..round as i64 * 6 + 7 {
+            let start = step * 700 % 1_600;
+            tasks.iter_mut().for_each(|task| task.write(start..start + 400, step));
+            expected[start as usize..][..400].fill(step);
+            commit(&storage, &mut claim, &mut tasks).await;
+            for old in &replaced {
+                Claim::delete_old_files(old).await.unwrap();
+            }
+            assert_no_leak(&storage).await;
+        }
+        replaced.push(claim);
+    }
+}
+
+#[tokio::test]
+async fn a_held_checkpoint_becomes_a_savepoint_that_needs_no_other_file() {
+    let (storage, folder) = (Storage::new(memory()), tempfile::tempdir().unwrap());
+    let (mut claim, mut tasks) = start(&storage, 2).await.unwrap();
+    let mut held = None;
+    for step in 0..8 {
+        tasks.iter_mut().for_each(|task| task.write(0..if step == 1 { 500 } else { KEYS }, step));
+        commit(&storage, &mut claim, &mut tasks).await;
+        if let Some(checkpoint) = claim.latest().filter(|_| step == 1) {
+            held = Hold::take(storage.store().clone(), checkpoint).await.unwrap().zip(Some(checkpoint.clone()));
+        }
+    }
+    let ((hold, checkpoint), mut bytes) = (held.unwrap(), Vec::new());
+    write_savepoint(storage.store().clone(), &checkpoint, &mut bytes).await.unwrap();
+    assert_eq!(bytes[4], 2, "release 0.2.0 must refuse the format");
+    hold.release().await.unwrap();
+    claim.delete_old_files().await.unwrap();
+    assert_no_leak(&storage).await;
+
+    std::fs::write(folder.path().join("savepoint"), bytes).unwrap();
+    let setup = Setup { external: None, savepoint: Some(folder.path().join("savepoint")) };
+    let imported = Storage::new(memory()).with_setup(setup);
+    for count in [3, 1, 2, 2] {
+        let (mut claim, mut tasks) = start(&imported, count).await.unwrap();
+        assert_eq!(values(&mut tasks), (0..KEYS).map(|key| i64::from(key < 500)).collect::<Vec<_>>());
+        commit(&imported, &mut claim, &mut tasks).await;
+    }
+    let names = imported.store().list_files().await.unwrap();
+    let run = names.into_iter().find(|name| CheckpointId::may_share(name)).unwrap();
+    imported.store().delete_files(std::slice::from_ref(&run)).await.unwrap();
+    let error = start(&imported, 2).await.err().unwrap();
+    assert!(error.code() == codes::CHECKPOINT_DAMAGED && error.to_string().contains(&run), "{error}");
+}
+
+#[test]
+fn a_task_succeeds_only_the_tasks_whose_keys_it_has() {
+    let entries = (0..4).map(|index| TaskEntry { component: "count".to_owned(), index, ..TaskEntry::default() });
+    let id = CheckpointId { lineage: crate::checkpoint::format::Lineage::new(1), generation: 1, number: 1 };
+    let manifest = Manifest::new(id, &topology(4, |_| {}), entries.collect());
+    let of =
+        |count, index| Vec::from_iter(manifest.predecessors(&topology(count, |_| {}), 1, index).map(|it| it.index));
+    assert_eq!([of(4, 2), of(2, 1), of(3, 1), of(8, 5)], [vec![2], vec![2, 3], vec![1, 2], vec![2]]);
+}
