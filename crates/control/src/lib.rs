@@ -1,10 +1,14 @@
-//! The control plane's pure logic: the replicated state machine, planner, plan checker and failure detector. This crate
-//! does no I/O. Time, randomness and worker reports are arguments, and actions are returned as data.
+//! The control plane's pure logic: the replicated state machine, planner, plan checker, failure detector and
+//! the leader's decisions. This crate does no I/O. Time, randomness and worker reports are arguments, and actions are returned as data.
 //!
 //! Invariants:
 //! - applying the same commands in the same order gives the same state on every master, byte for byte;
 //! - an [`Assignment`] is immutable, and is replaced by a newer one that names it as its parent;
 //! - the same input gives the same plan, and a plan moves executors only when necessary.
+
+// The fixture that the master's tests share refers to this crate by name.
+#[cfg(test)]
+extern crate self as squall_control;
 
 mod assignment;
 mod author;
@@ -13,6 +17,7 @@ mod codec;
 mod command;
 pub mod detector;
 mod event;
+pub mod leader;
 mod level;
 mod lifecycle;
 mod line;

@@ -9,7 +9,6 @@
 
 mod api;
 mod bootstrap;
-mod cells;
 pub mod config;
 mod core;
 mod env;
@@ -21,20 +20,18 @@ mod leader;
 pub mod metrics;
 mod node;
 pub mod offline;
-mod platforms;
 mod soft_state;
 mod stores;
 #[cfg(test)]
 mod testing;
 pub mod tokens;
-mod trial;
 
+#[cfg(feature = "simulation")]
+pub use api::convert::link::{desired_state, slot_report};
 pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
 pub use error::NodeError;
 #[cfg(feature = "simulation")]
 pub use injected_bugs::Planted;
-#[cfg(feature = "simulation")]
-pub use leader::{BareLeader, Question};
 pub use node::{Node, Secured, run};
 use squall_daemon::{certs, http};
 pub use stores::blobs;

@@ -16,6 +16,7 @@ mod fault;
 mod lines;
 mod machine;
 mod many;
+mod masters;
 mod operator;
 mod oracle;
 mod plant;

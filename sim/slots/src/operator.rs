@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::{Command, Options, Rebalance, RollbackReason, Stage, State, Submit, Target, Upgrade, UpgradeStep};
-use squall_master::BareLeader;
 use squall_types::cluster::{BlobId, RaftId, Step, TopologyName, WorkerName};
 use squall_types::topology::Checked;
+
+use crate::masters::Masters;
 
 /// The package of a version that doesn't stay up.
 pub const CRASHES: BlobId = BlobId::from_bytes([0xCC; 32]);
@@ -22,19 +23,19 @@ pub struct Operator {
 
 impl Operator {
     /// Submits the topology.
-    pub fn new(checked: &Checked, leader: &mut BareLeader) -> Self {
+    pub fn new(checked: &Checked, masters: &mut Masters) -> Self {
         let mut operator = Self { name: "oracle".parse().expect("legal"), checked: checked.clone(), packages: 0 };
-        store(leader, CRASHES);
-        let submit = Submit { update: false, ..operator.next_version(leader) };
-        leader.decide(Command::Submit(Box::new(submit))).expect("there is none of the name");
+        store(masters, CRASHES);
+        let submit = Submit { update: false, ..operator.next_version(masters) };
+        assert!(masters.apply(Command::Submit(Box::new(submit))), "the first submission was refused");
         operator
     }
 
     /// The same topology, in a program that is another.
-    fn next_version(&mut self, leader: &mut BareLeader) -> Submit {
+    fn next_version(&mut self, masters: &mut Masters) -> Submit {
         self.packages += 1;
         let package = BlobId::from_bytes([self.packages; 32]);
-        store(leader, package);
+        store(masters, package);
         Submit {
             name: self.name.clone(),
             description: Arc::from(self.checked.describe().to_string()),
@@ -58,24 +59,24 @@ impl Operator {
     }
 
     /// Asks for a worker to be emptied, or opens it again.
-    pub fn drain(&self, leader: &mut BareLeader, worker: &WorkerName, drains: bool) {
+    pub fn drain(&self, masters: &mut Masters, worker: &WorkerName, drains: bool) {
         let worker = worker.clone();
-        let _ = leader.decide(if drains { Command::Drain(worker) } else { Command::Undrain(worker) });
+        masters.apply(if drains { Command::Drain(worker) } else { Command::Undrain(worker) });
     }
 
     /// Has spouts stop, or emit again.
-    pub fn activate(&self, leader: &mut BareLeader, active: bool) {
+    pub fn activate(&self, masters: &mut Masters, active: bool) {
         let name = self.name.clone();
-        let _ = leader.decide(if active { Command::Activate(name) } else { Command::Deactivate(name) });
+        masters.apply(if active { Command::Activate(name) } else { Command::Deactivate(name) });
     }
 
     /// Asks for an even spread.
-    pub fn spread(&self, leader: &mut BareLeader) {
-        self.rebalance(leader, BTreeMap::new(), true);
+    pub fn spread(&self, masters: &mut Masters) {
+        self.rebalance(masters, BTreeMap::new(), true);
     }
 
     /// Asks for other numbers of executors, whichever this number comes to.
-    pub fn reshape(&self, leader: &mut BareLeader, which: u64) {
+    pub fn reshape(&self, masters: &mut Masters, which: u64) {
         let mut rest = which;
         let mut executors = |tasks: u32| {
             let digit = rest % u64::from(tasks);
@@ -83,32 +84,31 @@ impl Operator {
             1 + u32::try_from(digit).unwrap_or(0)
         };
         let parallelism = self.checked.components().iter().map(|it| (it.id.clone(), executors(it.tasks))).collect();
-        self.rebalance(leader, parallelism, false);
+        self.rebalance(masters, parallelism, false);
     }
 
-    fn rebalance(&self, leader: &mut BareLeader, parallelism: BTreeMap<squall_types::ComponentId, u32>, evenly: bool) {
+    fn rebalance(&self, masters: &mut Masters, parallelism: BTreeMap<squall_types::ComponentId, u32>, evenly: bool) {
         let rebalance = Rebalance { name: self.name.clone(), parallelism, max_slots: None, evenly };
-        let _ = leader.decide(Command::Rebalance(rebalance));
+        masters.apply(Command::Rebalance(rebalance));
     }
 
     /// Has a new version started beside the one that runs, perhaps one that crashes. The old one waits so long.
-    pub fn upgrade(&mut self, leader: &mut BareLeader, crashes: bool, keeps: Duration) {
-        if leader.state().beside(&self.name).is_some() {
+    pub fn upgrade(&mut self, masters: &mut Masters, crashes: bool, keeps: Duration) {
+        if masters.state().beside(&self.name).is_some() {
             return;
         }
-        let mut submit = self.next_version(leader);
+        let mut submit = self.next_version(masters);
         if crashes {
             submit.package = Some(CRASHES);
         }
-        let _ =
-            leader.upgrade(Upgrade { name: self.name.clone(), to: Target::Submitted(submit), assignment: None, keeps });
+        masters.upgrade(Upgrade { name: self.name.clone(), to: Target::Submitted(submit), assignment: None, keeps });
     }
 
     /// Has the upgrade that is under way undone.
-    pub fn roll_back(&self, leader: &mut BareLeader) {
-        if let Some(since) = leader.state().beside(&self.name).map(squall_control::StandbyVersion::since) {
+    pub fn roll_back(&self, masters: &mut Masters) {
+        if let Some(since) = masters.state().beside(&self.name).map(squall_control::StandbyVersion::since) {
             let to = UpgradeStep::Undo(RollbackReason::ByHand);
-            let _ = leader.decide(Command::StepUpgrade { name: self.name.clone(), since, to });
+            masters.apply(Command::StepUpgrade { name: self.name.clone(), since, to });
         }
     }
 
@@ -126,7 +126,7 @@ pub enum Moment {
     Upgrade(Stage),
 }
 
-fn store(leader: &mut BareLeader, id: BlobId) {
+fn store(masters: &mut Masters, id: BlobId) {
     let held_by: BTreeSet<RaftId> = RaftId::new(1).into_iter().collect();
-    let _ = leader.decide(Command::StoreBlob { id, size: 1, held_by });
+    masters.apply(Command::StoreBlob { id, size: 1, held_by });
 }

@@ -6,14 +6,15 @@
 //! - after the faults end, each executor runs where it is assigned, the spouts finish, and the cluster becomes idle.
 
 mod checkpoints;
-mod leading;
+mod control_plane;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use squall_control::Admin;
-use squall_master::BareLeader;
+use squall_control::leader::Event;
+use squall_control::leader::planning::PlanRequest;
 use squall_proto::v1;
 use squall_types::cluster::{ClusterId, Revision, SlotId, UnixMillis, WorkerName};
 use tokio::time::Instant;
@@ -23,6 +24,7 @@ use crate::dice::Dice;
 use crate::fault::{Ambush, Fault, HEALED, Kind, Strike, ambush, scenario};
 use crate::lines::Lines;
 use crate::machine::{Common, EPOCH_MS, Machine, SLOTS};
+use crate::masters::Masters;
 use crate::operator::{Moment, Operator};
 use crate::oracle::Oracle;
 use crate::plant::Plant;
@@ -67,7 +69,7 @@ pub struct World {
     lines: Lines,
     dice: Dice,
     machines: Vec<Machine>,
-    leader: BareLeader,
+    masters: Masters,
     operator: Operator,
     /// The first event that nobody has looked at.
     unseen: Revision,
@@ -83,9 +85,15 @@ pub struct World {
     /// When whatever has hit a machine, or a slot, was last seen.
     excuses: BTreeMap<WorkerName, Duration>,
     slot_excuses: BTreeMap<SlotId, Duration>,
-    told: BTreeMap<WorkerName, v1::DesiredState>,
-    orders: BTreeMap<(Duration, u64), (WorkerName, v1::DesiredState)>,
-    answers: BTreeMap<(Duration, u64), (u64, bool)>,
+    /// The intact streams to the leader, each with the last desired state sent on it and that state's arrival time.
+    streams: BTreeMap<WorkerName, Option<(Duration, v1::DesiredState)>>,
+    /// The workers whose streams the leader considers open.
+    connected: BTreeSet<WorkerName>,
+    /// Messages by arrival time and sequence number.
+    in_transit: BTreeMap<(Duration, u64), (WorkerName, v1::DesiredState)>,
+    probe_results: BTreeMap<(Duration, u64), Event>,
+    /// The plan that is computed in the next step.
+    plan_request: Option<Box<PlanRequest>>,
     sent: u64,
     trace: String,
     /// Since when nothing has moved.
@@ -114,10 +122,8 @@ impl World {
             Some(audit) => crate::checkpoints::checked(audit),
             None => program(&Seat { oracle: oracle.clone(), process: oracle.begins() }).topology().clone(),
         };
-        let mut leader = BareLeader::new(cluster(), UnixMillis::new(EPOCH_MS));
-        leader.moves_cut_off = plant == Plant::CutOffMoved;
-        leader.rise();
-        let operator = Operator::new(&described, &mut leader);
+        let mut masters = Masters::new(cluster(), UnixMillis::new(EPOCH_MS), plant == Plant::CutOffMoved);
+        let operator = Operator::new(&described, &mut masters);
         Self {
             faults: scenario(&dice),
             ambush: Some(ambush(seed, &dice)),
@@ -127,7 +133,7 @@ impl World {
             audit,
             lines,
             dice,
-            leader,
+            masters,
             operator,
             unseen: Revision::ZERO,
             under_way: Vec::new(),
@@ -138,9 +144,11 @@ impl World {
             cut: BTreeSet::new(),
             excuses: BTreeMap::new(),
             slot_excuses: BTreeMap::new(),
-            told: BTreeMap::new(),
-            orders: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            connected: BTreeSet::new(),
+            in_transit: BTreeMap::new(),
+            probe_results: BTreeMap::new(),
+            plan_request: None,
             sent: 0,
             trace: String::new(),
             rested: None,
@@ -183,7 +191,7 @@ impl World {
         if self.hung_addresses() != hung {
             self.lay_lines();
         }
-        self.lead(now, ms);
+        self.run_leader(now, ms);
         self.lie_in_wait(now, ms);
         self.owners();
         if let Some(audit) = self.audit.clone() {
@@ -227,7 +235,7 @@ impl World {
     fn lie_in_wait(&mut self, now: Duration, ms: u64) {
         let Some(mut ambush) = self.ambush.take_if(|it| it.begins <= now) else { return };
         let Ambush { strikes: Strike { dies, at }, lasts, hits, .. } = ambush;
-        match self.operator.moment(self.leader.state()) {
+        match self.operator.moment(self.masters.state()) {
             Some(now_at) if now_at == at && ambush.waits == 0 => {
                 self.note(now, format_args!("{at:?}"));
                 self.struck = Some(ambush.strikes);
@@ -235,8 +243,8 @@ impl World {
                 return self.strike(now, Fault { kind: dies, begins: now, ends, hits });
             }
             Some(now_at) if now_at == at => ambush.waits -= 1,
-            None if ms.is_multiple_of(200) && self.leader.leads() => match at {
-                Moment::Move(_) => self.operator.reshape(&mut self.leader, self.dice.roll()),
+            None if ms.is_multiple_of(200) && self.masters.has_leader() => match at {
+                Moment::Move(_) => self.operator.reshape(&mut self.masters, self.dice.roll()),
                 Moment::Upgrade(_) => self.upgrade(false),
             },
             Some(_) | None => {}
@@ -277,8 +285,9 @@ impl World {
                 self.down.insert(name);
             }
             Kind::MastersGone => {
-                self.leader.fall();
-                self.answers.clear();
+                self.masters.lose_leader();
+                self.probe_results.clear();
+                self.plan_request = None;
             }
             Kind::CutFromMasters => _ = self.cut_from_masters.insert(name),
             Kind::Isolated => {
@@ -300,17 +309,17 @@ impl World {
             Kind::TaskKilled => self.kill_task(one, slot, fault.hits[1]),
             Kind::TaskKilledTwice => self.kill_task(one, slot, 0),
             // Nobody answers an operator without a leader.
-            _ if !self.leader.leads() => {}
-            Kind::Drained => self.operator.drain(&mut self.leader, &name, true),
-            Kind::Evenly => self.operator.spread(&mut self.leader),
-            Kind::Reshaped => self.operator.reshape(&mut self.leader, fault.hits[1]),
-            Kind::Deactivated => self.operator.activate(&mut self.leader, false),
+            _ if !self.masters.has_leader() => {}
+            Kind::Drained => self.operator.drain(&mut self.masters, &name, true),
+            Kind::Evenly => self.operator.spread(&mut self.masters),
+            Kind::Reshaped => self.operator.reshape(&mut self.masters, fault.hits[1]),
+            Kind::Deactivated => self.operator.activate(&mut self.masters, false),
             Kind::Upgraded | Kind::UpgradedBadly => self.upgrade(fault.kind == Kind::UpgradedBadly),
-            Kind::RolledBack => self.operator.roll_back(&mut self.leader),
+            Kind::RolledBack => self.operator.roll_back(&mut self.masters),
             Kind::LateState => {
-                if let Some(desired) = self.told.get(&name).cloned() {
+                if let Some((_, desired)) = self.streams.get(&name).cloned().flatten() {
                     self.sent += 1;
-                    self.orders.insert((fault.ends, self.sent), (name, desired));
+                    self.in_transit.insert((fault.ends, self.sent), (name, desired));
                 }
             }
         }
@@ -326,7 +335,7 @@ impl World {
                 if !still(&[Kind::DaemonKilled, Kind::MachineDies, Kind::MachineWiped]) =>
             {
                 self.down.remove(&name);
-                self.told.remove(&name);
+                self.streams.remove(&name);
                 self.machines[one].start_daemon(now);
                 self.lay_lines();
             }
@@ -336,9 +345,10 @@ impl World {
                 self.slot_excuses.insert(SlotId { worker: name, number: slot }, now);
                 self.lay_lines();
             }
-            Kind::MastersGone if !self.leader.leads() => {
-                self.told.clear();
-                self.leader.rise();
+            Kind::MastersGone if !self.masters.has_leader() => {
+                self.streams.clear();
+                self.connected.clear();
+                self.masters.elect();
             }
             Kind::CutFromMasters if !still(&[Kind::CutFromMasters]) => _ = self.cut_from_masters.remove(&name),
             Kind::Isolated if !still(&[Kind::Isolated]) => {
@@ -354,9 +364,9 @@ impl World {
             }
             Kind::SlowLines => self.lines.slow_down(FAIR),
             Kind::TaskKilledTwice => self.kill_task(one, slot, 0),
-            Kind::Drained if !still(&[Kind::Drained]) => self.operator.drain(&mut self.leader, &name, false),
+            Kind::Drained if !still(&[Kind::Drained]) => self.operator.drain(&mut self.masters, &name, false),
             Kind::Deactivated if !self.under_way.iter().any(|it| it.kind == Kind::Deactivated) => {
-                self.operator.activate(&mut self.leader, true);
+                self.operator.activate(&mut self.masters, true);
             }
             _ => {}
         }
@@ -367,7 +377,7 @@ impl World {
         if self.audit.is_some() {
             self.operator.rescale(self.dice.roll());
         }
-        self.operator.upgrade(&mut self.leader, crashes, keeps);
+        self.operator.upgrade(&mut self.masters, crashes, keeps);
     }
 
     fn kill_task(&self, machine: usize, slot: u16, which: u64) {
@@ -424,7 +434,7 @@ impl World {
     /// Whoever is hit now has an excuse.
     fn excuse(&mut self, now: Duration) {
         let cut = self.cut.iter().flat_map(|(one, other)| [one, other]);
-        let workers = self.leader.state().workers().iter();
+        let workers = self.masters.state().workers().iter();
         let drained = workers.filter(|(_, worker)| worker.admin == Admin::Draining).map(|(name, _)| name);
         for name in self.down.iter().chain(&self.isolated).chain(cut).chain(drained) {
             self.excuses.insert(name.clone(), now);
@@ -434,7 +444,7 @@ impl World {
                 let all = machine.processes.get(&number).into_iter().flatten();
                 let slot = SlotId { worker: machine.name.clone(), number };
                 // Nobody can be asked at an address that only a dead daemon knows.
-                let unknown = machine.core.is_none() && !self.leader.knows_address(&slot);
+                let unknown = machine.core.is_none() && !self.masters.knows_address(&slot);
                 if unknown || all.filter(|process| !process.hung).count() == 0 {
                     self.slot_excuses.insert(slot, now);
                 }
@@ -469,7 +479,7 @@ impl World {
         let Some((topology, assignment)) = self.deployed().and_then(|it| Some((it, it.assignment()?))) else {
             return self.oracle.violated("nothing is assigned".to_owned());
         };
-        if let Some(at) = self.operator.moment(self.leader.state()) {
+        if let Some(at) = self.operator.moment(self.masters.state()) {
             self.oracle.violated(format!("all was well for long, and the topology is still at {at:?}"));
         }
         let version = Some((topology.current().version, assignment.version));

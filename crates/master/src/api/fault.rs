@@ -1,5 +1,6 @@
 //! The error type of gRPC handlers, and its conversion to a status.
 
+use squall_control::leader::planning::PlanError;
 use squall_control::{Compacted, Refusal};
 use squall_proto::Failure;
 use squall_types::{Code, Retry, codes};
@@ -73,6 +74,24 @@ impl From<Refusal> for Fault {
         let mut fault = Self::new(grpc_code(&refusal), refusal.code(), &refusal, refusal.next_step());
         fault.0.retry = refusal.retry();
         fault
+    }
+}
+
+impl From<PlanError> for Fault {
+    fn from(error: PlanError) -> Self {
+        let code = codes::PLAN_BREAKS_RULES;
+        match error {
+            PlanError::Refused(refusal) => refusal.into(),
+            PlanError::Violation(_) => Self::new(
+                tonic::Code::Internal,
+                code,
+                error,
+                "report this bug with a backup: squall masters backup FILE",
+            ),
+            PlanError::NoCapacityYet => {
+                Self::new(tonic::Code::FailedPrecondition, code, error, "try again later").with_retry(Retry::Later)
+            }
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Health issues of topologies with checkpoints: rollbacks, a recovery that cannot start, and late checkpoints.
 
 use squall_control::State;
+use squall_control::leader::SlotReport;
 use squall_proto::v1;
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
@@ -16,8 +17,6 @@ pub(super) const ROLLED_BACK: Code = Code::new(2902);
 /// The next generation cannot start.
 pub(super) const WAITING: Code = Code::new(2921);
 
-/// The number of failures without a commit at which a topology counts as failing.
-pub(crate) const FAILING: u32 = 3;
 /// A wait for the next generation is amber after the first time, and red after the second.
 const WAITING_MS: (u64, u64) = (5_000, 30_000);
 
@@ -43,7 +42,7 @@ fn rolled_back(name: &TopologyName, stats: &v1::CheckpointStats) -> Option<v1::C
     let cause = format!("the topology failed {times} and has not recovered: {}", printable(&stats.last_error));
     let advice = if stats.next_step.is_empty() { "fix the cause if it persists" } else { &stats.next_step };
     let next_step = format!("{}; Squall keeps retrying, and squall logs {name} has details", printable(advice));
-    let concern = if stats.permanent || stats.failures >= FAILING { red } else { amber };
+    let concern = if stats.permanent || stats.failures >= SlotReport::FAILING { red } else { amber };
     Some(concern(format!("topology {name}"), ROLLED_BACK, cause, next_step))
 }
 

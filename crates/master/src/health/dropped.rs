@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use squall_control::leader::cells::DROPPED_KEY;
+use squall_control::leader::trial::ack_deadline;
 use squall_control::{Deployed, State};
 use squall_proto::live::reaches_sink;
 use squall_proto::v1;
 use squall_types::codes;
 use squall_types::topology::Checked;
 
-use super::progress::{ack_deadline, after_colon};
-use crate::cells::DROPPED_KEY;
+use super::progress::after_colon;
 use crate::health::issues::amber;
 use crate::soft_state::{ComponentProgress, Count, VersionProgress, View};
 

@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use squall_control::leader::{SlotReport, SlotReports};
 use squall_control::{Audit, Deployed, Event, EventKind, Line, RollbackReason, State, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis};
 use squall_types::{Code, codes};
 
-use crate::soft_state::{Roots, SlotReports};
-
-/// Consecutive failures after which a slot is reported as failing.
-const FAILING: u32 = 3;
+use crate::soft_state::Roots;
 
 /// Time for which a state loss or failed upgrade is reported.
 const LOST: Duration = Duration::from_secs(10 * 60);
@@ -110,25 +108,15 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
     latest.into_iter().map(concern).collect()
 }
 
-/// Returns whether a slot's process keeps failing.
-pub(crate) const fn is_failing(report: &v1::SlotReport) -> bool {
-    report.failures >= FAILING
-}
-
 /// Returns a failing slot's last error, without the count and the delay that differ between slots.
-pub(crate) fn last_failure(report: &v1::SlotReport) -> Option<&str> {
+pub(crate) fn last_failure(report: &SlotReport) -> Option<&str> {
     let error = report.text.split_once(", last: ").map_or(&*report.text, |(_, error)| error);
-    is_failing(report).then(|| error.rsplit_once("; next start in ").map_or(error, |(error, _)| error))
-}
-
-/// Returns whether a failing slot is currently down, and so has lost its state.
-pub(crate) fn is_down(report: &v1::SlotReport) -> bool {
-    is_failing(report) && report.state() != v1::SlotState::Running
+    report.is_failing().then(|| error.rsplit_once("; next start in ").map_or(error, |(error, _)| error))
 }
 
 /// Reports a slot whose process keeps failing or cannot start.
 pub(crate) fn failing(slot: &SlotId, topology: &Deployed, reported: &SlotReports) -> Option<v1::Concern> {
-    let report = reported.of_version(slot, topology).filter(|report| is_failing(report))?;
+    let report = reported.of_version(slot, topology).filter(|report| report.is_failing())?;
     let runs_nowhere = runs_nowhere(topology, reported);
     let back = if topology.versions().nth(1).is_some() {
         format!(", or: squall rollback {}", topology.name())
@@ -147,7 +135,7 @@ pub(crate) fn failing(slot: &SlotId, topology: &Deployed, reported: &SlotReports
 pub(crate) fn runs_nowhere(topology: &Deployed, reported: &SlotReports) -> bool {
     let slots: BTreeSet<_> = topology.slots().collect();
     let reports: Vec<_> = slots.into_iter().filter_map(|slot| reported.of_version(slot, topology)).collect();
-    let runs = |report: &&v1::SlotReport| report.state() == v1::SlotState::Running;
+    let runs = |report: &&SlotReport| report.is_running();
     reports.iter().any(|report| report.failures > 0) && !reports.iter().any(runs)
 }
 

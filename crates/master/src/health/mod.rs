@@ -1,5 +1,6 @@
 //! Computes cluster status and health from a snapshot of the replicated state, Raft and the leader's soft state.
 
+pub(crate) mod assessment;
 pub(crate) mod causes;
 pub(crate) mod certificates;
 pub(crate) mod checkpoints;
@@ -8,10 +9,13 @@ pub(crate) mod dropped;
 pub(crate) mod issues;
 pub(crate) mod progress;
 mod silence;
+pub(crate) mod trial;
 pub(crate) mod uncommitted;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use squall_control::leader::planning::Blocked;
+use squall_control::leader::{SlotReport, WorkerView, platforms};
 use squall_control::plan::WorkerStatus;
 use squall_control::{Admin, Deployed, State};
 use squall_proto::v1;
@@ -22,9 +26,7 @@ use squall_types::codes;
 use crate::api::convert::{self, count};
 use crate::core::Me;
 use crate::health::issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
-use crate::leader::Blocked;
-use crate::platforms;
-use crate::soft_state::{View, WorkerView};
+use crate::soft_state::View;
 
 /// The inputs to a status or health response.
 pub(crate) struct ClusterSnapshot<'a> {
@@ -118,9 +120,8 @@ impl ClusterSnapshot<'_> {
         let Some(view) = self.view else { return 0 };
         let unheard =
             |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.standing == WorkerStatus::Unheard);
-        let runs = |report: &v1::SlotReport| report.state() == v1::SlotState::Running;
         let is_up = |(slot, topology): &(&SlotId, &Deployed)| {
-            unheard(slot) || view.reported.of_version(slot, topology).is_some_and(runs)
+            unheard(slot) || view.reported.of_version(slot, topology).is_some_and(SlotReport::is_running)
         };
         self.slots().filter(is_up).count()
     }

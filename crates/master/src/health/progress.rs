@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use squall_control::leader::trial::{MIN_PENDING, ack_deadline};
+use squall_control::leader::{SlotReport, SlotState};
 use squall_control::plan::WorkerStatus;
 use squall_control::{Deployed, Lifecycle, State};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use squall_types::codes;
-use squall_types::topology::Delivery;
 
 use super::components::printable;
 use crate::health::issues::{amber, failing_tuples, red};
@@ -20,8 +21,6 @@ const FAILING: Duration = Duration::from_secs(3);
 const IDLE: Duration = Duration::from_secs(10);
 /// The fewest records that a component must have rejected, with none accepted, before it is reported.
 const MIN_REJECTED: u64 = 10;
-/// The lower bound on the time that roots may stay pending, for topologies with a very short message timeout.
-const MIN_PENDING: Duration = Duration::from_secs(5);
 /// The time that a worker may take to apply a desired state.
 const APPLY: Duration = Duration::from_secs(10);
 
@@ -122,17 +121,6 @@ pub(crate) fn after_colon(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(": {}", printable(message)) }
 }
 
-/// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.
-pub(crate) fn ack_deadline(version: &Deployed) -> Option<Duration> {
-    let topology = version.shape().checked().topology();
-    let deadline = topology.message_timeout.max(MIN_PENDING);
-    match &topology.checkpoints {
-        // A row is acked when its checkpoint commits.
-        Some(checkpoints) => Some(deadline + checkpoints.interval * 3),
-        None => (topology.delivery == Delivery::AtLeastOnce).then_some(deadline),
-    }
-}
-
 /// Describes a spout that has had pending roots and no ack for the message timeout.
 pub(crate) fn blocked(version: &Deployed, progress: &VersionProgress) -> Option<String> {
     let deadline = ack_deadline(version)?;
@@ -176,8 +164,8 @@ pub(crate) fn unapplied(topology: &Deployed, view: &View) -> Vec<String> {
 
 /// Returns the topologies that have a process on a worker, in a slot that is no longer assigned to them.
 pub(super) fn stopping(state: &State, view: &View, worker: &WorkerName) -> Vec<String> {
-    let is_stopping = |(slot, report): &(SlotId, &v1::SlotReport)| {
-        !matches!(report.state(), v1::SlotState::Waiting | v1::SlotState::Kept)
+    let is_stopping = |(slot, report): &(SlotId, &SlotReport)| {
+        !matches!(report.state, SlotState::Waiting | SlotState::Kept)
             && state.slots().get(slot).is_none_or(|name| name.as_str() != report.topology)
     };
     let names = view.reported.on(worker).filter(is_stopping).map(|(_, report)| report.topology.clone());
@@ -187,9 +175,10 @@ pub(super) fn stopping(state: &State, view: &View, worker: &WorkerName) -> Vec<S
 #[cfg(test)]
 mod tests {
     use squall_control::Command;
+    use squall_control::leader::WorkerView;
 
     use super::*;
-    use crate::soft_state::{Applied, WorkerView};
+    use crate::soft_state::Applied;
     use crate::testing::{History, blob, slot, topology, worker};
 
     fn running() -> History {
@@ -300,9 +289,8 @@ mod tests {
         let before = history.state.revision();
         history.done(Command::Deactivate(topology("words")));
         let mut unapplied = |revision, active| {
-            let report =
-                v1::SlotReport { topology: "words".to_owned(), topology_version: 1, active, ..Default::default() };
-            view.reported.take(&worker("w"), &[report]);
+            let report = SlotReport { active, ..crate::testing::running(0, "words") };
+            view.reported.update(&worker("w"), &[report]);
             view.applied.insert(worker("w"), Applied { revision, ..Applied::default() });
             unapplied(history.state.topology(&topology("words")).unwrap(), &view).concat()
         };

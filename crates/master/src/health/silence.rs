@@ -9,7 +9,7 @@ use squall_types::codes;
 
 use super::components::printable;
 use crate::api::convert;
-use crate::health::issues::{amber, is_failing};
+use crate::health::issues::amber;
 use crate::soft_state::View;
 
 /// Returns an issue if a slot that should run the topology has no recent metrics.
@@ -43,9 +43,8 @@ fn reason(slot: &SlotId, topology: &Deployed, view: &View) -> Option<String> {
         return Some("its worker has not started it yet".to_owned());
     };
     let is_reporting = view.progress_of(topology).is_some_and(|it| it.reporting.get(slot) == Some(&report.incarnation));
-    let is_running = report.state() == v1::SlotState::Running;
-    match is_running {
-        _ if is_failing(report) => None,
+    match report.is_running() {
+        _ if report.is_failing() => None,
         true => (!is_reporting).then(|| "its process has just started or is not responding".to_owned()),
         false => Some(printable(&convert::process(report))),
     }

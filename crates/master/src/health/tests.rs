@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use squall_control::leader::SlotReports;
 use squall_control::{Command, RollbackReason, UpgradeStep};
 use squall_raft::Standing as Vote;
 use squall_types::cluster::{ClusterId, Revision};
 
 use super::*;
 use crate::health::issues::{losses, undone};
-use crate::soft_state::{Roots, SlotReports, VersionProgress};
-use crate::testing::{History, blob, id, leading, slot, topology, voters, worker};
+use crate::soft_state::{Roots, VersionProgress};
+use crate::testing::{History, blob, id, leading, running, slot, topology, voters, worker};
 
 fn me() -> Me {
     Me { id: id(1), name: "m1".parse().unwrap(), address: "m1:7400".to_owned(), cluster: ClusterId::new(7).unwrap() }
@@ -30,8 +31,7 @@ fn view(workers: &[(&str, WorkerStatus)]) -> View {
 
 /// Returns a view in which `words` runs in slot 0 of a worker and has recent metrics.
 fn reporting(name: &str, mut view: View) -> View {
-    let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
-    view.reported.take(&worker(name), &[v1::SlotReport { topology, topology_version: 1, state, ..Default::default() }]);
+    view.reported.update(&worker(name), &[running(0, "words")]);
     view.tickets.insert(worker(name), String::new());
     view.progress.insert(("words".to_owned(), 1), VersionProgress::replay(&slot(name, 0), &[(0, 0, 0)]));
     view
@@ -71,8 +71,8 @@ fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
     history.assigns("words", &[slot("w1", 0)]);
     let well = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
     let mut restarted = well.clone();
-    let report = v1::SlotReport { incarnation: 2, ..well.reported.at(&slot("w1", 0)).unwrap().clone() };
-    restarted.reported.take(&worker("w1"), &[report]);
+    let report = SlotReport { incarnation: 2, ..well.reported.at(&slot("w1", 0)).unwrap().clone() };
+    restarted.reported.update(&worker("w1"), &[report]);
     for (view, reason) in [
         (View { progress: BTreeMap::new(), ..well.clone() }, "its process has just started or is not responding"),
         (restarted, "its process has just started or is not responding"),
@@ -226,9 +226,13 @@ fn state_that_was_lost_is_a_concern_for_ten_minutes() {
     history.assigns("words", &[slot("w1", 0)]);
     let lost = || losses(&history.state, history.now, None);
     assert_eq!(lost(), []);
-    let command =
-        crate::leader::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &SlotReports::default())
-            .unwrap();
+    let command = squall_control::leader::losses::of_slot(
+        &history.state,
+        &slot("w1", 0),
+        &topology("words"),
+        &SlotReports::default(),
+    )
+    .unwrap();
     history.done(command.clone());
     history.done(command);
     let shown = losses(&history.state, history.now, Some(&topology("words")));
@@ -246,8 +250,12 @@ fn a_topology_answers_for_no_other_that_had_its_name() {
     history.registers("w1", 1, "w1:7500");
     history.submits("words", None);
     history.assigns("words", &[slot("w1", 0)]);
-    let lost =
-        crate::leader::losses::of_slot(&history.state, &slot("w1", 0), &topology("words"), &SlotReports::default());
+    let lost = squall_control::leader::losses::of_slot(
+        &history.state,
+        &slot("w1", 0),
+        &topology("words"),
+        &SlotReports::default(),
+    );
     history.done(lost.unwrap());
     history.upgrades("words", &[slot("w1", 1)]);
     history.steps("words", UpgradeStep::Undo(RollbackReason::Lost(slot("w1", 1))));

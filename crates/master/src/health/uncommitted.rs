@@ -1,5 +1,6 @@
 //! Decides whether removing a topology could lose output that is only in its checkpoints.
 
+use squall_control::leader::SlotReport;
 use squall_control::{Deployed, State};
 use squall_proto::v1;
 use squall_types::Code;
@@ -9,7 +10,7 @@ use squall_types::topology::Kind;
 
 use super::components::printable;
 use crate::api::fault::Fault;
-use crate::health::issues::{is_down, red};
+use crate::health::issues::red;
 use crate::soft_state::View;
 
 /// A kill would lose output.
@@ -95,7 +96,7 @@ pub(crate) fn kept_output(view: &View, topology: &Deployed) -> Option<String> {
 /// A sink that waits for a lock reports no problem, so the lack of one is no confirmation.
 pub(crate) fn delays_removal(state: &State, view: &View, topology: &Deployed) -> bool {
     let has_stopped = |slot: &SlotId| {
-        view.reported.of_version(slot, topology).is_some_and(|report| report.upgraded >= topology.revision().get())
+        view.reported.of_version(slot, topology).is_some_and(|report| report.upgraded >= topology.revision())
     };
     let is_at_rest = topology.slots().next().is_some() && topology.slots().all(has_stopped);
     let cannot_begin = || has_no_checkpoint(view, topology) && blocker(state, view, topology).is_some();
@@ -117,8 +118,9 @@ fn missing_slot(view: &View, topology: &Deployed) -> Option<String> {
     if topology.slots().next().is_none() {
         return Some("its executors have no slot".to_owned());
     }
-    let is_missing =
-        |slot: &&SlotId| !view.is_heard(&slot.worker) || view.reported.of_version(slot, topology).is_some_and(is_down);
+    let is_missing = |slot: &&SlotId| {
+        !view.is_heard(&slot.worker) || view.reported.of_version(slot, topology).is_some_and(SlotReport::is_down)
+    };
     topology.slots().find(is_missing).map(|slot| format!("slot {slot} is down or cannot be reached"))
 }
 

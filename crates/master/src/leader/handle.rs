@@ -1,26 +1,23 @@
-//! Handle to the leader's background tasks, and the messages that it sends them.
+//! The handle through which services reach the leader's shell.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-#[cfg(feature = "simulation")]
-use std::{collections::BTreeMap, sync::Arc};
 
-use squall_control::State;
-use squall_control::plan::Stuck;
+use squall_control::leader::planning::PlannerStatus;
+use squall_control::leader::{Event, SlotReport, Witnessed};
 use squall_proto::v1;
 use squall_types::cluster::{Revision, TopologyName, WorkerIncarnation, WorkerName};
 use squall_types::codes;
-use tokio::sync::{mpsc, oneshot, watch as channel};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::fault::{Answer, Fault};
-#[cfg(feature = "simulation")]
-use crate::soft_state::WorkerView;
 use crate::soft_state::{SlotMetrics, View};
 
-/// Maximum time that a caller waits for the planner.
-const PLANNED: Duration = Duration::from_secs(1);
+/// The longest time that a caller waits for the planner.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One stream of a worker.
+/// Identifies one stream of a worker.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Link {
     pub worker: WorkerName,
@@ -32,130 +29,89 @@ pub(crate) struct Link {
 pub(crate) struct Attached {
     pub worker: WorkerName,
     pub incarnation: WorkerIncarnation,
-    pub reports: Vec<v1::SlotReport>,
+    pub slots: Vec<SlotReport>,
     pub witnessed: Vec<Witnessed>,
     /// The revision of the latest desired state that the worker has applied.
     pub applied: Revision,
-    pub down: mpsc::Sender<v1::MasterMessage>,
+    pub outbound: mpsc::Sender<v1::MasterMessage>,
     /// The secret that authenticates this leader to the worker's daemon.
     pub ticket: String,
 }
 
-/// A worker's report of how long another worker has been silent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Witnessed {
-    pub worker: WorkerName,
-    pub silent: Duration,
-}
-
-/// A message to the worker monitor, from a worker's stream or from a service.
-pub(crate) enum LeaderMessage {
-    Attached(Attached, oneshot::Sender<(Link, CancellationToken)>),
-    Beat {
-        link: Link,
-        reports: Vec<v1::SlotReport>,
-        concerns: Vec<v1::Concern>,
+/// A message that counts only if it arrives on the worker's newest stream.
+pub(crate) enum LinkMessage {
+    Heartbeat {
+        slots: Vec<SlotReport>,
+        issues: Vec<v1::Concern>,
         witnessed: Vec<Witnessed>,
         applied: Revision,
         leaving: bool,
     },
-    Probed {
-        id: u64,
-        answered: bool,
-    },
-    Stats {
-        link: Link,
-        stats: v1::SlotStats,
-    },
-    Goodbye(Link),
+    Stats(Box<v1::SlotStats>),
+    Goodbye,
+    Closed,
+}
+
+/// A message to the shell, from a worker's stream or from a service.
+pub(crate) enum LeaderMessage {
+    Attached(Attached, oneshot::Sender<(Link, CancellationToken)>),
+    Link(Link, LinkMessage),
+    /// An event for the state machine that does not depend on a stream.
+    Event(Event),
     /// A daemon was rejected, with the given reason, because a later incarnation is registered.
-    TurnedAway(WorkerName, String),
-    Closed(Link),
+    Rejected(WorkerName, String),
     View(oneshot::Sender<View>),
     /// Requests slot metrics for one topology or for all.
     SlotMetrics(Option<TopologyName>, oneshot::Sender<SlotMetrics>),
 }
 
-/// The result of the planner's latest run.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PlannerStatus {
-    /// The sequence number of the last planning request handled.
-    pub asked: u64,
-    /// Rules that the last plan broke.
-    pub broken: Vec<String>,
-    /// Executors that should leave a worker which is being drained, and can't.
-    pub stuck: Vec<Stuck>,
-    /// Topologies that wait for each other's slots.
-    pub blocked: Vec<super::Blocked>,
-}
-
-/// Handle to the leader's background tasks. Dropped when leadership ends.
+/// A handle to the leader's shell, valid for one term.
 pub(crate) struct LeaderHandle {
     pub inbox: mpsc::Sender<LeaderMessage>,
-    pub planned: channel::Receiver<PlannerStatus>,
-    pub wanted: channel::Sender<u64>,
-    pub over: CancellationToken,
+    pub planner: watch::Receiver<PlannerStatus>,
+    pub plan_requests: AtomicU64,
+    /// Cancelled when the term ends.
+    pub ended: CancellationToken,
     pub heartbeat: Duration,
     #[cfg(feature = "simulation")]
-    pub seen: channel::Receiver<Arc<BTreeMap<WorkerName, WorkerView>>>,
+    pub liveness: watch::Receiver<squall_control::leader::Workers>,
 }
 
 impl LeaderHandle {
-    /// Registers a worker's stream, replacing any older one. The token is cancelled when this stream becomes invalid.
-    pub(crate) async fn attach(&self, attached: Attached) -> Answer<(Link, CancellationToken)> {
-        let (answer, answered) = oneshot::channel();
-        self.send(LeaderMessage::Attached(attached, answer)).await?;
-        answered.await.map_err(|_| over())
+    pub(crate) async fn send(&self, message: LeaderMessage) -> Answer<()> {
+        self.inbox.send(message).await.map_err(|_| not_leader())
     }
 
-    pub(crate) async fn send(&self, said: LeaderMessage) -> Answer<()> {
-        self.inbox.send(said).await.map_err(|_| over())
+    async fn call<T>(&self, message: impl FnOnce(oneshot::Sender<T>) -> LeaderMessage) -> Answer<T> {
+        let (reply, response) = oneshot::channel();
+        self.send(message(reply)).await?;
+        response.await.map_err(|_| not_leader())
+    }
+
+    /// Registers a worker's stream, replacing any older one. The token is cancelled when this stream becomes invalid.
+    pub(crate) async fn attach(&self, attached: Attached) -> Answer<(Link, CancellationToken)> {
+        self.call(|reply| LeaderMessage::Attached(attached, reply)).await
     }
 
     /// Returns a snapshot of the leader's soft state.
     pub(crate) async fn view(&self) -> Answer<View> {
-        let (answer, answered) = oneshot::channel();
-        self.send(LeaderMessage::View(answer)).await?;
-        answered.await.map_err(|_| over())
+        self.call(LeaderMessage::View).await
     }
 
     /// Returns slot metrics for one topology or for all.
-    pub(crate) async fn counted(&self, topology: Option<TopologyName>) -> Answer<SlotMetrics> {
-        let (answer, answered) = oneshot::channel();
-        self.send(LeaderMessage::SlotMetrics(topology, answer)).await?;
-        answered.await.map_err(|_| over())
+    pub(crate) async fn slot_metrics(&self, topology: Option<TopologyName>) -> Answer<SlotMetrics> {
+        self.call(|reply| LeaderMessage::SlotMetrics(topology, reply)).await
     }
 
-    /// Waits, for at most [`PLANNED`], until a plan for the current state has been applied.
-    pub(crate) async fn planned(&self) {
-        let mut wanted = 0;
-        self.wanted.send_modify(|number| {
-            *number += 1;
-            wanted = *number;
-        });
-        let mut planned = self.planned.clone();
-        let _ = tokio::time::timeout(PLANNED, planned.wait_for(|done| done.asked >= wanted)).await;
-    }
-
-    /// Returns whether no more executors will leave the worker: it has none, or they cannot be placed elsewhere.
-    pub(crate) fn is_settled(&self, state: &State, worker: &WorkerName) -> bool {
-        let planned = self.planned.borrow();
-        state.slots_on(worker).all(|(slot, name)| {
-            let stays = planned.stuck.iter().any(|it| it.topology == *name && it.slot == *slot)
-                || planned.blocked.iter().any(|it| it.topology == *name);
-            stays && state.change(name).is_none()
-        })
-    }
-
-    /// Waits until leadership ends.
-    pub(crate) async fn over(&self) {
-        self.over.cancelled().await;
-    }
-
-    /// Returns the workers' status as of its last change.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn seen(&self) -> Arc<BTreeMap<WorkerName, WorkerView>> {
-        self.seen.borrow().clone()
+    /// Waits, for at most [`PLAN_TIMEOUT`], until a plan for the current state has been applied.
+    pub(crate) async fn wait_for_plan(&self) {
+        let number = self.plan_requests.fetch_add(1, Ordering::Relaxed) + 1;
+        let planned = async {
+            if self.send(LeaderMessage::Event(Event::PlanRequested(number))).await.is_ok() {
+                let _ = self.planner.clone().wait_for(|status| status.handled >= number).await;
+            }
+        };
+        let _ = tokio::time::timeout(PLAN_TIMEOUT, planned).await;
     }
 
     pub(crate) fn heartbeat_millis(&self) -> u64 {
@@ -163,7 +119,7 @@ impl LeaderHandle {
     }
 }
 
-fn over() -> Fault {
+fn not_leader() -> Fault {
     let next_step = "try again; any master forwards the call once a leader is elected";
     Fault::new(tonic::Code::Unavailable, codes::NOT_LEADER, "this master is no longer the leader", next_step)
 }

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use squall_control::Supported;
+use squall_control::leader::Settings;
 use squall_raft::{Health, Role, Status};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::shell::{self, Shell};
+use super::{member_poll, promotion, proposals};
 use crate::core::{Core, Leader};
 use crate::error::NodeError;
 use crate::leader::handle::LeaderHandle;
-use crate::leader::{Settings, Term};
 
 /// Publishes the current leader and the leader handle, as their only writer.
 pub(crate) struct Leadership {
@@ -19,25 +20,18 @@ pub(crate) struct Leadership {
     pub leader: watch::Sender<Leader>,
     pub leading: watch::Sender<Option<Arc<LeaderHandle>>>,
     pub settings: Settings,
-    pub supported: Supported,
 }
 
-/// What a master's part in its cluster is at one moment.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
-    Leads,
-    Follows,
-}
-
-fn part(status: &Status) -> Part {
-    if status.role == Role::Leader && status.established.is_some() { Part::Leads } else { Part::Follows }
+/// Returns `true` if this master is the leader and has applied all entries from earlier terms.
+fn is_leading(status: &Status) -> bool {
+    status.role == Role::Leader && status.established.is_some()
 }
 
 impl Leadership {
-    /// Follows until the log stops.
+    /// Runs until the log stops.
     ///
     /// # Errors
-    /// If the log stopped by itself, or a part of what a leader runs did.
+    /// Fails if the log or one of the leader's tasks stops unexpectedly.
     pub(crate) async fn run(self) -> Result<(), NodeError> {
         let mut status = self.core.log.status();
         loop {
@@ -47,48 +41,43 @@ impl Leadership {
                 Health::Shutdown => return Ok(()),
                 Health::Stopped(reason) => return Err(NodeError::Log(reason.clone())),
             }
-            match part(&now) {
-                Part::Leads => self.lead(&mut status).await?,
-                Part::Follows => {
-                    self.publish(self.leader_of(&now));
-                    if status.changed().await.is_err() {
-                        return Ok(());
-                    }
-                }
+            if is_leading(&now) {
+                self.lead(&mut status).await?;
+                continue;
+            }
+            self.publish(self.leader_of(&now));
+            if status.changed().await.is_err() {
+                return Ok(());
             }
         }
     }
 
-    /// Runs what a leader runs, for as long as this one leads.
+    /// Runs the leader's tasks until the term ends.
     async fn lead(&self, status: &mut watch::Receiver<Status>) -> Result<(), NodeError> {
         let term = status.borrow().term;
         tracing::info!("this master became the leader in term {term}");
-        let over = CancellationToken::new();
-        let _over = over.clone().drop_guard();
-        let Term { leading, watch, planner, recorder } = Term::begin(&self.core, self.settings, over);
-        let mut parts = JoinSet::new();
-        parts.spawn(watch.run());
-        parts.spawn(planner.run());
-        parts.spawn(recorder.run());
-        parts.spawn(crate::leader::maintenance(self.core.clone(), self.supported));
-        parts.spawn(crate::leader::member_poll(self.core.clone(), self.supported));
-        parts.spawn(crate::leader::migrations(self.core.clone(), leading.clone()));
-        parts.spawn(crate::leader::upgrades(self.core.clone(), leading.clone()));
-        parts.spawn(crate::leader::kills(self.core.clone(), leading.clone()));
-        parts.spawn(crate::leader::finishing(self.core.clone(), leading.clone()));
-        parts.spawn(crate::stores::packages::chase(self.core.clone()));
-        self.leading.send_replace(Some(leading));
+        let (core, ended) = (&self.core, CancellationToken::new());
+        let _guard = ended.clone().drop_guard();
+        let (records, recorded) = mpsc::channel(shell::QUEUE);
+        let (shell, handle) = Shell::new(core.clone(), self.settings, records, ended);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(shell.run());
+        tasks.spawn(proposals::record(core.clone(), recorded));
+        tasks.spawn(promotion::run(core.clone()));
+        tasks.spawn(member_poll::run(core.clone(), self.settings.supported));
+        tasks.spawn(crate::stores::packages::chase(core.clone()));
+        self.leading.send_replace(Some(Arc::new(handle)));
         self.publish(Leader::Here);
-        let lost = status
-            .wait_for(|now| part(now) == Part::Follows || now.term != term || !matches!(now.health, Health::Running));
+        let lost =
+            status.wait_for(|now| !is_leading(now) || now.term != term || !matches!(now.health, Health::Running));
         let ended = tokio::select! {
             _ = lost => Ok(()),
-            Some(ended) = parts.join_next() => Err(NodeError::part("a leader task", ended)),
+            Some(ended) = tasks.join_next() => Err(NodeError::part("a leader task", ended)),
         };
         tracing::info!("this master is no longer the leader");
         self.publish(Leader::Nobody);
         self.leading.send_replace(None);
-        parts.shutdown().await;
+        tasks.shutdown().await;
         ended
     }
 

@@ -23,6 +23,7 @@ impl Node {
     /// How workers stand as this master sees them; none if it doesn't lead.
     pub fn workers(&self) -> Option<BTreeMap<WorkerName, WorkerStatus>> {
         let leading = self.formed.get()?.leading.borrow().clone()?;
-        Some(leading.seen().iter().map(|(name, seen)| (name.clone(), seen.standing)).collect())
+        let workers = leading.liveness.borrow();
+        Some(workers.iter().map(|(name, view)| (name.clone(), view.standing)).collect())
     }
 }

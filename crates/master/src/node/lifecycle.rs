@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
+use squall_control::leader::Settings;
 use squall_control::{Outcome, State, Supported};
+use squall_daemon::{Peers, Prober};
 use squall_proto::internal::file_replicas_server::FileReplicasServer;
 use squall_proto::internal::packages_server::PackagesServer;
 use squall_proto::internal::store_server::StoreServer;
@@ -37,14 +39,12 @@ use crate::env::Env;
 use crate::error::NodeError;
 use crate::health::certificates::CertificateHealth;
 use crate::http::Readiness;
-use crate::leader::Settings;
 use crate::leader::leadership::Leadership;
 use crate::metrics::Metrics;
 use crate::stores::blobs::{BlobError, BlobStore};
 use crate::stores::checkpoint_files::{self, CheckpointsService, ReplicaService};
 use crate::stores::machine::{Machine, empty};
 use crate::stores::packages::{self, BlobsService, FetchService};
-use squall_daemon::{Peers, Prober};
 
 /// The resources that a master starts with.
 pub(super) struct Lifecycle {
@@ -114,8 +114,7 @@ impl Lifecycle {
         });
         open(&self.middleware, self.message, &self.formed, &core, service);
         let mut parts = JoinSet::new();
-        let leadership =
-            Leadership { core: core.clone(), leader, leading, settings: self.settings, supported: self.supported };
+        let leadership = Leadership { core: core.clone(), leader, leading, settings: self.settings };
         parts.spawn(leadership.run());
         parts.spawn(log_ends(ended));
         parts.spawn(belongs(core.clone(), self.me.clone()));

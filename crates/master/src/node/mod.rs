@@ -27,11 +27,11 @@ use crate::core::{Core, Leader};
 use crate::env::Env;
 use crate::error::{NodeError, chain};
 use crate::http::Readiness;
-use crate::leader::Settings;
 use crate::metrics::{Kind, Metrics};
 use lifecycle::Lifecycle;
 pub(crate) use lifecycle::blobs as packages_of;
 pub use run::run;
+use squall_control::leader::Settings;
 use squall_daemon::{Peers, Prober};
 
 /// How long a master may take to hand over and end.
@@ -137,7 +137,11 @@ impl Node {
             checkpoint_bytes: config.limits.checkpoints.get(),
             metrics,
             supported,
-            settings: Settings { heartbeat: config.workers.heartbeat, dead_after: config.workers.dead_after },
+            settings: Settings {
+                heartbeat: config.workers.heartbeat,
+                dead_after: config.workers.dead_after,
+                supported,
+            },
             middleware,
             formed: formed.clone(),
             readiness: readiness.clone(),

@@ -1,14 +1,16 @@
-//! The leader's unreplicated knowledge of workers and slots. A new leader rebuilds it from heartbeats.
+//! The leader's unreplicated data for status and health: slot metrics and their history. A new leader rebuilds it.
 
 mod applied;
 mod flows;
 mod lag;
 mod progress;
-mod reported;
+mod stats;
 mod view;
 
-pub(crate) use applied::{Applied, AppliedRevisions};
-pub(crate) use flows::{Flows, Mark, Roots};
-pub(crate) use progress::{ComponentProgress, Count, Outcomes, SlotHistory, Trend, VersionProgress};
-pub(crate) use reported::SlotReports;
-pub(crate) use view::{CheckpointReport, ComponentReport, SlotMetrics, View, WorkerView, is_gone};
+pub(crate) use applied::AppliedRevisions;
+pub(crate) use flows::{Flows, Roots};
+pub(crate) use progress::{ComponentProgress, Count, Outcomes, Trend, VersionProgress};
+pub(crate) use stats::Stats;
+pub(crate) use view::{ComponentReport, SlotMetrics, View};
+#[cfg(test)]
+pub(crate) use {applied::Applied, view::CheckpointReport};

@@ -1,35 +1,17 @@
 //! Snapshots of the leader's soft state, handed to its tasks and to the services.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use squall_control::Deployed;
+use squall_control::leader::planning::Blocked;
+use squall_control::leader::{SlotReports, WorkerView};
 use squall_control::plan::{Stuck, WorkerStatus};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, WorkerName};
 
+use super::applied::Applied;
 use super::flows::{Flows, Roots};
-use super::reported::SlotReports;
-use super::{Applied, VersionProgress};
-
-/// A worker as the leader sees it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct WorkerView {
-    pub standing: WorkerStatus,
-    /// Time since the worker's last message.
-    pub silent: Duration,
-    /// Slots whose process died with no daemon left to restart it.
-    pub lost: BTreeSet<u16>,
-    /// Slots occupied by a process from an earlier cluster epoch.
-    pub kept: BTreeSet<u16>,
-    /// The worker is shutting down.
-    pub leaving: bool,
-}
-
-/// Returns whether a slot's executors are permanently lost.
-pub(crate) fn is_gone(seen: &WorkerView, slot: &SlotId) -> bool {
-    !seen.standing.keeps() || seen.lost.contains(&slot.number) || seen.kept.contains(&slot.number)
-}
+use super::progress::VersionProgress;
 
 /// The event times and the problem that a component has recently reported from one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +62,7 @@ pub(crate) struct View {
     /// Executors that should leave a worker which is being drained, and can't.
     pub stuck: Vec<Stuck>,
     /// Topologies that wait for each other's slots.
-    pub blocked: Vec<crate::leader::Blocked>,
+    pub blocked: Vec<Blocked>,
 }
 
 impl View {

@@ -15,7 +15,7 @@ const COMMITTED: u64 = RESTS + 30_000;
 impl World {
     /// Runs one step. Returns `true` once the run is over.
     pub(super) fn audit(&mut self, audit: &Audit, now: Duration, ms: u64) -> bool {
-        let is_offline = |it: &&crate::machine::Machine| it.core.is_none() || !self.heard_by_master(&it.name);
+        let is_offline = |it: &&crate::machine::Machine| it.core.is_none() || !self.reaches_leader(&it.name);
         audit.set_offline(self.machines.iter().filter(is_offline).map(|it| it.name.clone()).collect());
         for (slot, trap) in audit.take_sprung() {
             self.note(now, format_args!("{slot}: {:?} at {:?}", trap.crash, trap.point));
@@ -56,7 +56,7 @@ impl World {
 
     /// Describes the change that is still in progress, or the slot that has not finished.
     fn unsettled(&self) -> Option<String> {
-        if let Some(moment) = self.operator.moment(self.leader.state()) {
+        if let Some(moment) = self.operator.moment(self.masters.state()) {
             return Some(format!("the topology is at {moment:?}"));
         }
         let deployed = self.deployed()?;

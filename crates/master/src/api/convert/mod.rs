@@ -1,9 +1,11 @@
 //! Converts domain types to protobuf messages.
 
+pub(crate) mod link;
 mod settings;
 
 use std::collections::BTreeSet;
 
+use squall_control::leader::{SlotReport, SlotReports, SlotState};
 use squall_control::{
     Audit, Deployed, Event, EventKind, Lifecycle, Options, Outcome, Reply, Stage, StandbyVersion, State, Unplaced,
     Version,
@@ -13,17 +15,12 @@ use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
 use squall_types::codes;
 
-use crate::health::issues::{failing, is_failing, runs_nowhere, topology_of, without_program};
-use crate::soft_state::SlotReports;
+use crate::health::issues::{failing, runs_nowhere, topology_of, without_program};
+pub(crate) use link::slot;
 
 /// A number that is small by nature, in the width that the protos have for it.
 pub(crate) fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
-}
-
-/// Wraps a message to a worker.
-pub(crate) fn message(kind: v1::master_message::Kind) -> v1::MasterMessage {
-    v1::MasterMessage { kind: Some(kind) }
 }
 
 pub(crate) fn millis(at: Option<UnixMillis>) -> u64 {
@@ -40,10 +37,6 @@ pub(crate) fn version(outcome: &Outcome) -> u64 {
         Ok(Reply::Version(version)) => version.get(),
         Ok(Reply::Done | Reply::StopsAt(_) | Reply::Epoch(_)) | Err(_) => 0,
     }
-}
-
-pub(crate) fn slot(slot: &SlotId) -> v1::Slot {
-    v1::Slot { worker: slot.worker.to_string(), number: slot.number.into() }
 }
 
 /// Why an executor has no place, as a concern about its topology.
@@ -126,8 +119,7 @@ fn health(topology: &Deployed, reported: &SlotReports) -> v1::Health {
     let placed = topology.assignment().map_or(0, |it| it.places.len());
     let slots: BTreeSet<_> = topology.slots().collect();
     let reports: Vec<_> = slots.into_iter().filter_map(|slot| reported.of_version(slot, topology)).collect();
-    let runs = |report: &&v1::SlotReport| report.state() == v1::SlotState::Running;
-    let is_well = reports.iter().all(|report| runs(report) && !is_failing(report));
+    let is_well = reports.iter().all(|report| report.is_running() && !report.is_failing());
     match placed {
         0 if topology.is_finished() => v1::Health::Green,
         0 => v1::Health::Red,
@@ -144,29 +136,29 @@ pub(crate) fn slots(topology: &Deployed, reported: &SlotReports) -> Vec<v1::Slot
 }
 
 /// What the process of a slot does, in words.
-pub(crate) fn process(report: &v1::SlotReport) -> String {
-    let state = match report.state() {
-        v1::SlotState::Running => "its process is running",
-        v1::SlotState::Starting => "its process is starting",
-        v1::SlotState::Stopping => "its process is stopping",
-        v1::SlotState::Waiting | v1::SlotState::Exited => "its process is not running",
-        v1::SlotState::Kept => "a process from an earlier cluster epoch occupies the slot",
-        v1::SlotState::Unspecified => "its process is in a state unknown to this release",
+pub(crate) fn process(report: &SlotReport) -> String {
+    let state = match report.state {
+        SlotState::Running => "its process is running",
+        SlotState::Starting => "its process is starting",
+        SlotState::Stopping => "its process is stopping",
+        SlotState::Waiting | SlotState::Exited => "its process is not running",
+        SlotState::Kept => "a process from an earlier cluster epoch occupies the slot",
+        SlotState::Unknown => "its process is in a state unknown to this release",
     };
     if report.text.is_empty() { state.to_owned() } else { format!("{state}: {}", report.text.replace('\n', " | ")) }
 }
 
-fn status(slot: &SlotId, report: Option<&v1::SlotReport>) -> v1::SlotStatus {
+fn status(slot: &SlotId, report: Option<&SlotReport>) -> v1::SlotStatus {
     let slot = Some(self::slot(slot));
     let Some(report) = report else { return v1::SlotStatus { slot, ..v1::SlotStatus::default() } };
     v1::SlotStatus {
         slot,
-        state: report.state,
+        state: link::slot_state(report.state).into(),
         address: report.address.clone(),
         incarnation: report.incarnation,
         pid: report.pid,
         failures: report.failures.max(report.failed_generations),
-        assignment_version: report.assignment_version,
+        assignment_version: report.assignment_version.get(),
         text: report.text.clone(),
     }
 }
@@ -309,25 +301,21 @@ mod tests {
         history.submits("words", Some(blob(1)));
         history.assigns("words", &[slot("w1", 0), slot("w2", 0)]);
         let words = history.state.topology(&topology("words")).unwrap();
-        let seen = |first: (v1::SlotState, u32), second: (v1::SlotState, u32)| {
+        let seen = |first: (SlotState, u32), second: (SlotState, u32)| {
             let mut reported = SlotReports::default();
             for (name, (state, failures)) in [("w1", first), ("w2", second)] {
-                let (topology, state) = ("words".to_owned(), state.into());
-                let text = "exit code 2".to_owned();
-                let report = v1::SlotReport {
-                    topology,
-                    topology_version: 1,
+                let report = SlotReport {
                     state,
                     failures,
-                    text,
-                    ..v1::SlotReport::default()
+                    text: "exit code 2".to_owned(),
+                    ..crate::testing::running(0, "words")
                 };
-                reported.take(&worker(name), &[report]);
+                reported.update(&worker(name), &[report]);
             }
             let concerns = super::topology(words, &reported, Redaction::LikelySecrets).concerns;
             (health(words, &reported), concerns.into_iter().map(|it| it.cause).collect::<Vec<_>>())
         };
-        use v1::SlotState::{Running, Starting, Waiting};
+        use SlotState::{Running, Starting, Waiting};
         assert_eq!(health(words, &SlotReports::default()), v1::Health::Green, "nothing is known against it");
         assert_eq!(seen((Running, 0), (Running, 1)), (v1::Health::Green, vec![]));
         assert_eq!(seen((Running, 0), (Starting, 0)), (v1::Health::Amber, vec![]));

@@ -118,12 +118,12 @@ fn location(topology: &Checked) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use squall_control::leader::SlotReports;
+    use squall_control::leader::losses;
     use squall_control::{Command, Options, Submit};
     use squall_types::codes;
 
     use super::*;
-    use crate::leader::losses;
-    use crate::soft_state::SlotReports;
     use crate::testing::{History, slot, topology};
 
     /// Returns an update of `words` with these checkpoint settings and this value type in its table.

@@ -189,7 +189,7 @@ impl Cluster for ClusterService {
         let topology: TopologyName = read::parsed("topology", &request.topology)?;
         let now = self.0.cluster_time();
         let flows =
-            if stale { Flows::default() } else { self.0.leading()?.counted(Some(topology.clone())).await?.flows };
+            if stale { Flows::default() } else { self.0.leading()?.slot_metrics(Some(topology.clone())).await?.flows };
         let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows);
         Ok(Response::new(self.known(stale, why).await??))
     }

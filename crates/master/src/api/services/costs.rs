@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use squall_control::leader::planning::has_same_tasks;
 use squall_control::{Assignment, Deployed, State};
 use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::duration;
-
-use crate::leader::is_same_tasks;
 
 /// A new version beside the old one.
 pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> String {
@@ -51,7 +50,7 @@ pub(crate) fn places(before: &State, after: &State, name: &TopologyName, goal: &
     if old.has_checkpoints() && new.has_checkpoints() {
         return (now.topology != goal.topology || now.places != goal.places).then(|| from_checkpoint(old));
     }
-    if old.current().version == new.current().version && is_same_tasks(new, now, goal) {
+    if old.current().version == new.current().version && has_same_tasks(new, now, goal) {
         let moves = goal.places.iter().filter(|(executor, slot)| now.places.get(*executor) != Some(*slot)).count();
         let text =
             "executor(s) move while they run; no tuple is lost: their input waits while keyed state is transferred";

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use squall_control::leader::planning::{self, StandbyPlacement};
 use squall_control::plan::{self, Move};
 use squall_control::{Command, Deployed, Envelope, Refusal, State, Submit, Target, Upgrade};
 use squall_proto::v1::{self, plan_request::What};
@@ -9,13 +10,12 @@ use squall_types::cluster::{Platform, RequestId, TopologyName, UnixMillis};
 use squall_types::codes;
 
 use super::rollback::{self, Undo};
-use super::upgrade::{self, Placed, UpgradeOptions};
+use super::upgrade::{self, UpgradeOptions};
 use super::{checkpoint_rules, costs, enabling, read, rebalance, state_moves};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
 use crate::health::uncommitted::Uncommitted;
-use crate::leader::{planner_input, sound};
 use crate::soft_state::View;
 
 /// What would happen.
@@ -84,8 +84,8 @@ fn planned(
         // Its end, which is what a plan of it is to show.
         apply(&mut changed, Command::FinishKill(name), second, at)?;
     }
-    let input = planner_input(&changed, &view.workers, at);
-    let plan = sound(&input, plan::plan(&input))?;
+    let input = planning::input(&changed, &view.workers, at);
+    let plan = planning::checked_plan(&input)?;
     let mut response = response(state.revision().get(), &changed, &plan);
     for it in response.moves.iter_mut().filter(|it| it.component.is_empty()) {
         // It is no more in what is planned.
@@ -184,7 +184,7 @@ fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::Pla
 
 /// What an upgrade would do: where its version goes, and what it takes over.
 fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> Answer<v1::PlanResponse> {
-    let Placed { candidate, assignment, plan } = upgrade::place(state, view, upgrade, at)?;
+    let StandbyPlacement { candidate, assignment, plan } = planning::place_standby(state, &view.workers, upgrade, at)?;
     if !assignment.unplaced.is_empty() {
         let unplaced = convert::count(assignment.unplaced.len());
         return Err(Refusal::NoRoomBeside { name: upgrade.name.clone(), unplaced }.into());

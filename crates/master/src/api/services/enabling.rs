@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use squall_control::leader::{SlotReport, SlotReports, losses};
 use squall_control::{CellScope, Command, Deployed, Refusal, State, SwapCell, Target};
 use squall_types::cluster::checkpoint_files::{FIRST_VERSION_KEY, LOCATION_KEY};
 use squall_types::cluster::{Revision, TopologyName};
@@ -12,9 +13,6 @@ use squall_types::cluster::{Revision, TopologyName};
 use super::checkpoint_rules::{CHECKPOINTS_LEFT_BEHIND, has_checkpoints};
 use super::state_moves;
 use crate::api::fault::{Answer, Fault};
-use crate::health::issues::is_down;
-use crate::leader::losses;
-use crate::soft_state::SlotReports;
 
 /// The extra work of deploying a version that turns checkpoints on.
 #[derive(Debug, Default)]
@@ -38,7 +36,7 @@ pub(super) fn plan(state: &State, reported: &SlotReports, old: &Deployed, is_bes
     let loss = |slot| losses::of_slot(state, slot, name, reported);
     if is_beside {
         // These losses were recorded when the processes died.
-        let down = slots.into_iter().filter(|slot| reported.of_version(slot, old).is_some_and(is_down));
+        let down = slots.into_iter().filter(|slot| reported.of_version(slot, old).is_some_and(SlotReport::is_down));
         let warn = |slot| format!("slot {slot} of version {version} is down, so its keyed state is lost");
         let warnings = down.filter(|slot| loss(slot).is_some()).map(warn).collect();
         return Ok(Enabling { mark, losses: Vec::new(), warnings });
@@ -83,7 +81,6 @@ fn mark(state: &State, old: &Deployed) -> Answer<Option<Command>> {
 #[cfg(test)]
 mod tests {
     use squall_control::{RollbackReason, UpgradeStep};
-    use squall_proto::v1;
 
     use super::*;
     use crate::health::issues;
@@ -130,8 +127,12 @@ mod tests {
         in_place.losses.into_iter().for_each(|loss| history.done(loss));
         assert!(issues::losses(&history.state, history.now, None)[0].cause.contains("count in slot"));
 
-        let down = v1::SlotReport { topology: "words".into(), topology_version: 1, failures: 9, ..Default::default() };
-        reported.take(&worker("w"), &[down]);
+        let down = SlotReport {
+            state: squall_control::leader::SlotState::Waiting,
+            failures: 9,
+            ..crate::testing::running(0, "words")
+        };
+        reported.update(&worker("w"), &[down]);
         assert!(planned(&history, &reported, true).unwrap().warnings[0].contains("is down"));
     }
 }

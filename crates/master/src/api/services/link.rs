@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
+use squall_control::detector::ProbeId;
+use squall_control::leader::{Event, SlotReport, Witnessed, platforms};
 use squall_control::plan::WorkerStatus;
 use squall_control::{Capacity, Command, Line, Refusal, Registration};
 use squall_proto::v1::worker_message::Kind;
@@ -15,13 +17,12 @@ use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::read;
-use crate::api::convert::message;
+use crate::api::convert::link::{message, slot_report};
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
 use crate::core::Core;
 use crate::leader::clocks::MAX_SKEW;
-use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, Witnessed};
-use crate::platforms;
+use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMessage};
 use crate::tokens::{Caller, Denied};
 
 /// How long a worker may take to say who it is.
@@ -104,14 +105,14 @@ impl Serving {
         self.welcome(ticket.clone()).await;
         let (incarnation, down) = (registration.incarnation, self.down.clone());
         let applied = Revision::new(hello.revision);
-        let attached = Attached { worker, incarnation, reports, witnessed, applied, down, ticket };
+        let attached = Attached { worker, incarnation, slots: reports, witnessed, applied, outbound: down, ticket };
         let (link, replaced) = self.leading.attach(attached).await?;
         let ended = tokio::select! {
             ended = self.listen(&link) => ended,
             () = replaced.cancelled() => Err(replaced_by_another()),
         };
         // A leader that is none any more needs not be told.
-        let _ = self.leading.send(LeaderMessage::Closed(link)).await;
+        let _ = self.leading.send(LeaderMessage::Link(link, LinkMessage::Closed)).await;
         ended
     }
 
@@ -164,7 +165,7 @@ impl Serving {
         if let Err(fault) = &decided
             && fault.code() == codes::STALE_WORKER
         {
-            self.leading.send(LeaderMessage::TurnedAway(worker.clone(), fault.failure().cause.clone())).await?;
+            self.leading.send(LeaderMessage::Rejected(worker.clone(), fault.failure().cause.clone())).await?;
         }
         decided.map(|_| ())
     }
@@ -185,17 +186,24 @@ impl Serving {
         let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
     }
 
+    /// Returns `true` if no more executors will leave the worker.
+    fn is_settled(&self, worker: &WorkerName) -> bool {
+        let state = self.core.read();
+        self.leading.planner.borrow().is_settled(&state, worker)
+    }
+
     async fn listen(&mut self, link: &Link) -> Answer<()> {
+        let on_link = |message| LeaderMessage::Link(link.clone(), message);
         loop {
             let next = tokio::select! {
                 next = self.up.message() => next,
-                () = self.leading.over() => return Err(self.core.leading().err().unwrap_or_else(|| out_of_turn("another leader has taken over"))),
+                () = self.leading.ended.cancelled() => return Err(self.core.leading().err().unwrap_or_else(|| out_of_turn("another leader has taken over"))),
             };
             let Ok(Some(message)) = next else { return Ok(()) };
             let said = match message.kind.ok_or_else(|| out_of_turn("the worker sent an empty message"))? {
                 Kind::Hello(_) => return Err(out_of_turn("the worker sent a second hello")),
                 Kind::Heartbeat(beat) => {
-                    let settled = beat.leaving && self.leading.is_settled(&self.core.read(), &link.worker);
+                    let settled = beat.leaving && self.is_settled(&link.worker);
                     let answer = v1::MasterHeartbeat { number: beat.number, settled, next_bytes: 0 };
                     // A worker that takes no answers is deaf; its own clock tells it so.
                     let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
@@ -203,11 +211,13 @@ impl Serving {
                     let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
                     self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
                     let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
-                    LeaderMessage::Beat { link: link.clone(), reports, concerns, witnessed, applied, leaving }
+                    on_link(LinkMessage::Heartbeat { slots: reports, issues: concerns, witnessed, applied, leaving })
                 }
-                Kind::Stats(stats) => LeaderMessage::Stats { link: link.clone(), stats },
-                Kind::ProbeResult(result) => LeaderMessage::Probed { id: result.id, answered: result.answered },
-                Kind::Goodbye(_) => LeaderMessage::Goodbye(link.clone()),
+                Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(stats))),
+                Kind::ProbeResult(result) => {
+                    LeaderMessage::Event(Event::Probed { id: ProbeId(result.id), answered: result.answered })
+                }
+                Kind::Goodbye(_) => on_link(LinkMessage::Goodbye),
             };
             self.leading.send(said).await?;
         }
@@ -231,7 +241,7 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
 }
 
 /// Slots as reported, checked.
-pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<v1::SlotReport>> {
+pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<SlotReport>> {
     if reports.len() > MOST_SLOTS {
         return Err(Fault::field("reports", format!("a worker may have at most {MOST_SLOTS} slots")));
     }
@@ -241,7 +251,7 @@ pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<v1::SlotReport>>
             return Err(Fault::field("reports.certificate", "not a SHA-256 fingerprint"));
         }
     }
-    Ok(reports.to_vec())
+    Ok(reports.iter().filter_map(slot_report).collect())
 }
 
 /// What a worker says of others, checked.

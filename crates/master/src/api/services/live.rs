@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
+use squall_control::leader::cells;
 use squall_control::{Deployed, State};
 use squall_proto::internal::slot_live_client::SlotLiveClient;
 use squall_proto::internal::{SlotViews, TapSlot};
@@ -24,7 +25,6 @@ use tonic::{Request, Response, Status};
 use super::read;
 use crate::api::convert;
 use crate::api::fault::Fault;
-use crate::cells;
 use crate::core::Core;
 
 /// The interval at which the placement is checked and broken streams are reopened.

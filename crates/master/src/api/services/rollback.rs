@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use squall_control::leader::SlotReport;
+use squall_control::leader::planning::place_standby;
 use squall_control::{Command, Deployed, Envelope, Stage, State, Submit, Target, Upgrade, UpgradeStep};
 use squall_proto::v1;
 use squall_types::cluster::{RequestId, SlotId, TopologyName, TopologyVersion, UnixMillis};
@@ -94,7 +96,7 @@ pub(super) fn undo(
 
 /// Returns a slot that cannot hand over the state that it received at the switch.
 fn damaged_slot<'a>(version: &'a Deployed, view: &View) -> Option<&'a SlotId> {
-    let is_intact = |report: &v1::SlotReport| report.state() == v1::SlotState::Running && report.failures == 0;
+    let is_intact = |report: &SlotReport| report.is_running() && report.failures == 0;
     let mut slots = version.slots();
     slots.find(|slot| !view.is_heard(&slot.worker) || !view.reported.of_version(slot, version).is_some_and(is_intact))
 }
@@ -119,7 +121,7 @@ fn hand_back(
     let (to, warnings) = target(&after, name, None, reset_parallelism)?;
     // The old version was running a moment ago, so the version that is rolled back need not stay on standby.
     let mut upgrade = Upgrade { name: name.clone(), to, assignment: None, keeps: Duration::ZERO };
-    upgrade.assignment = Some(upgrade::place(&after, view, &upgrade, now)?.assignment);
+    upgrade.assignment = Some(place_standby(&after, &view.workers, &upgrade, now)?.assignment);
     apply(&mut after.clone(), 2, Command::Upgrade(Box::new(upgrade.clone())))?;
     Ok(HandBack { finish, after, upgrade, warnings })
 }
@@ -145,9 +147,9 @@ mod tests {
         }
         let parent = history.state.topology(&name).unwrap().parent();
         history.done(Command::Advance { name: name.clone(), parent, to: Advance::Finish });
-        let (topology, state) = ("words".to_owned(), v1::SlotState::Running.into());
-        let report = v1::SlotReport { number: 1, topology, topology_version: 2, state, failures, ..Default::default() };
-        view.reported.take(&worker("w"), &[report]);
+        let report =
+            SlotReport { topology_version: TopologyVersion::new(2), failures, ..crate::testing::running(1, "words") };
+        view.reported.update(&worker("w"), &[report]);
         view.tickets.insert(worker("w"), String::new());
         match undo(&history.state, &view, &name, &v1::RollbackRequest::default(), history.now) {
             Undo::Resume(warning) => warning.unwrap(),

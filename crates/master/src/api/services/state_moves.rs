@@ -1,5 +1,6 @@
 //! Counts the key groups that a planned change transfers or drops.
 
+use squall_control::leader::planning::has_same_tasks;
 use squall_control::{Assignment, Deployed, State};
 use squall_proto::v1;
 use squall_types::TaskId;
@@ -7,7 +8,6 @@ use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::topology::{Keying, groups_dealt};
 
 use crate::api::convert::count;
-use crate::leader::is_same_tasks;
 
 /// The keyed components of a version.
 fn keyed(topology: &Deployed) -> impl Iterator<Item = (usize, String)> {
@@ -86,7 +86,7 @@ pub(crate) fn moved(before: &State, after: &State, name: &TopologyName, goal: &A
     let Some(now) = old.assignment().filter(|_| old.current().version == new.current().version) else {
         return Vec::new();
     };
-    if !is_same_tasks(new, now, goal) {
+    if !has_same_tasks(new, now, goal) {
         return lost(old, "the topology's tasks change, so its processes restart and the state starts empty");
     }
     let moved = |(index, component): (usize, String)| {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use squall_control::leader::Verdict;
 use squall_control::{Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep};
 use squall_daemon::redact::Redaction;
 use squall_proto::v1::{self, topologies_server::Topologies};
@@ -15,10 +16,10 @@ use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, state_m
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
+use crate::health::trial;
 use crate::health::{self, causes, progress};
 use crate::soft_state::View;
 use crate::stores::packages;
-use crate::trial::{self, Verdict};
 
 /// Answers what operators ask about topologies.
 #[derive(Clone)]
@@ -131,7 +132,7 @@ impl TopologiesService {
     /// The executors that a change left without a place, once the planner has looked at it.
     async fn unplaced(&self, name: &TopologyName) -> Vec<v1::Executor> {
         if let Ok(leading) = self.0.leading() {
-            leading.planned().await;
+            leading.wait_for_plan().await;
         }
         let state = self.0.read();
         let mut unplaced = state.topology(name).map(convert::without_place).unwrap_or_default();
@@ -382,7 +383,7 @@ impl Topologies for TopologiesService {
             let state = self.0.read();
             state.topology(name).ok_or_else(|| Fault::from(state.unknown_topology(name)))?;
         }
-        let counted = self.0.leading()?.counted(topology).await?;
+        let counted = self.0.leading()?.slot_metrics(topology).await?;
         Ok(Response::new(v1::StatsResponse { slots: counted.slots, silent: counted.silent }))
     }
 }

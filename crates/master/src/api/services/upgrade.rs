@@ -1,20 +1,18 @@
 //! Starts an upgrade: places the new version alongside the running one and proposes the result.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_control::plan::{self, Plan};
-use squall_control::{
-    Assignment, Command, Deployed, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade,
-};
+use squall_control::leader::planning::place_standby;
+use squall_control::leader::platforms::{host_of, runs};
+use squall_control::{Command, Line, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade};
 use squall_proto::v1;
-use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
+use squall_types::cluster::{Platform, Revision, TopologyName, TopologyVersion};
 use squall_types::codes;
 
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
-use crate::leader::{fits_alone, planned_as_it_is, planner_input, sound, stand_beside};
-use crate::soft_state::View;
 
 /// How long the old version waits, unless it is asked otherwise.
 const KEEPS: Duration = Duration::from_secs(60);
@@ -63,7 +61,7 @@ impl UpgradeOptions {
 /// Checks a submission's durations and platform, and carries rebalances over to it. Returns warnings for the caller.
 pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
     super::read::durations(state, &submit.description)?;
-    crate::platforms::check(state, submit)?;
+    check_platform(state, submit)?;
     let running = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism);
     running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
 }
@@ -99,34 +97,20 @@ pub(crate) fn to_undo(
     Ok(Some((StandbyVersion::since(beside), old)))
 }
 
-/// Where a new version would go beside the one that runs.
-pub(crate) struct Placed {
-    pub candidate: Deployed,
-    pub assignment: Assignment,
-    pub plan: Plan,
-}
-
-/// Places the version that an upgrade would start.
-pub(crate) fn place(state: &State, view: &View, upgrade: &Upgrade, now: UnixMillis) -> Answer<Placed> {
-    let candidate = state.candidate(upgrade)?.ok_or_else(|| Fault::from(state.unknown_topology(&upgrade.name)))?;
-    let mut input = planner_input(state, &view.workers, now);
-    stand_beside(&mut input.topologies, &upgrade.name, planned_as_it_is(&candidate));
-    crate::platforms::tag_workers(&mut input);
-    let plan = sound(&input, plan::plan(&input))?;
-    let beside = upgrade.name.beside();
-    if let Some(planned) = plan.assignments.get(&beside) {
-        fits_alone(&input, &beside, planned)?;
+/// Checks a submission's platform. An update that no worker can run is refused, so the running version is kept.
+fn check_platform(state: &State, submit: &Submit) -> Answer<()> {
+    let platform = Platform::of(&submit.description).map_err(|error| Fault::field("description", error))?;
+    let is_update = submit.update && state.topology(&submit.name).is_some();
+    let Some(platform) = platform.filter(|_| is_update) else { return Ok(()) };
+    let workers = || state.workers().values().map(|worker| worker.registration.tags.iter().map(Line::as_str));
+    if state.workers().is_empty() || workers().any(|tags| runs(tags, &platform)) {
+        return Ok(());
     }
-    let planned = plan.assignments.get(&beside).cloned().unwrap_or_else(|| Assignment {
-        version: candidate.parent().next(),
-        parent: candidate.parent(),
-        topology: candidate.current().version,
-        places: std::collections::BTreeMap::new(),
-        unplaced: std::collections::BTreeMap::new(),
-    });
-    let parent = candidate.parent();
-    let assignment = Assignment { version: parent.next(), parent, ..planned };
-    Ok(Placed { candidate, assignment, plan })
+    let hosts: BTreeSet<String> = workers().flatten().filter_map(host_of).map(|host| host.to_string()).collect();
+    let hosts = Vec::from_iter(hosts).join(", ");
+    let cause = format!("the program is built for {platform}, but the workers run {hosts}");
+    let next_step = "build the program for the workers' platform; for a topology file, pass --runtime";
+    Err(Fault::new(tonic::Code::FailedPrecondition, codes::WRONG_PLATFORM, cause, next_step))
 }
 
 /// Has an upgrade begun.
@@ -136,12 +120,12 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
         let view = core.leading()?.view().await?;
         let now = core.cluster_time();
         let (state, asked) = (core.read().clone(), upgrade.clone());
-        let placed = core.env.aside(move || place(&state, &view, &asked, now)).await;
+        let placed = core.env.aside(move || place_standby(&state, &view.workers, &asked, now)).await;
         upgrade.assignment = match placed {
             Ok(placed) => Some(placed.assignment),
             // A request that was run before is answered as it was, whatever has become of that.
             Err(_) if matches!(core.read().answered(meta.request, now), Ok(Some(_))) => None,
-            Err(fault) => return Err(fault),
+            Err(error) => return Err(error.into()),
         };
         tries += 1;
         match core.decide(meta.clone(), Command::Upgrade(Box::new(upgrade.clone()))).await {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use squall_control::leader::planning;
 use squall_control::plan::{self, Candidate, Explanation, Refused, WorkerStatus};
 use squall_control::{Deployed, Lifecycle};
 use squall_proto::v1;
@@ -12,7 +13,6 @@ use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::health::issues::topology_of;
 use crate::health::{ClusterSnapshot, components};
-use crate::leader::planner_input;
 use crate::soft_state::Flows;
 
 /// Explains a topology's issues and the placement of `wanted`: an executor such as `count[3 5]`, a component, or all.
@@ -90,7 +90,7 @@ fn unknown_executor(topology: &Deployed, wanted: &str) -> Fault {
 
 /// Returns the planner's explanation for one executor, or `None` if this master is not the leader.
 fn explain(known: &ClusterSnapshot<'_>, name: &TopologyName, id: ExecutorId, now: UnixMillis) -> Option<Explanation> {
-    plan::explain(&planner_input(known.state, &known.view?.workers, now), name, id)
+    plan::explain(&planning::input(known.state, &known.view?.workers, now), name, id)
 }
 
 fn considered(explained: Explanation) -> Vec<v1::Considered> {
@@ -144,7 +144,7 @@ fn failing(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId])
     let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
     let slots: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).collect();
     let said = slots.into_iter().filter_map(|slot| Some((slot, view.reported.of(slot, topology.name())?)));
-    let failing = said.filter(|(_, report)| report.failures > 0 || report.state() != v1::SlotState::Running);
+    let failing = said.filter(|(_, report)| report.failures > 0 || !report.is_running());
     failing.map(|(slot, report)| format!("slot {slot}: {}", convert::process(report))).collect()
 }
 

@@ -1,0 +1,55 @@
+//! Conclusions that the leader's host draws from a topology's metrics and health issues.
+
+use std::collections::BTreeMap;
+
+use squall_types::cluster::TopologyName;
+
+/// The result of comparing a new version with the one on standby.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The new version is no worse, is idle, or is not on trial.
+    Passed,
+    /// The leader has no metrics of one of the versions.
+    Unknown,
+    /// The new version is starting, or none of its tuples has succeeded yet.
+    Unproven,
+    /// The new version is worse, for this reason.
+    Worse(String),
+}
+
+/// The facts about one topology that the leader cannot derive from slot reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assessment {
+    /// The verdict on its current version.
+    pub verdict: Verdict,
+    /// Its current version rejects more records than the one on standby, or has no metrics yet.
+    pub may_reject_more: bool,
+    /// Its checkpoints may hold output whose commit is not confirmed.
+    pub may_have_uncommitted_output: bool,
+    /// A component reports a problem, or output is kept for a removed sink.
+    pub has_problem: bool,
+}
+
+/// The assumptions for a topology without an assessment, under which no decision loses data.
+static UNKNOWN: Assessment = Assessment {
+    verdict: Verdict::Unknown,
+    may_reject_more: true,
+    may_have_uncommitted_output: true,
+    has_problem: true,
+};
+
+/// Assessments by topology.
+#[derive(Clone, Debug, Default)]
+pub struct Assessments(BTreeMap<TopologyName, Assessment>);
+
+impl Assessments {
+    pub(super) fn of(&self, name: &TopologyName) -> &Assessment {
+        self.0.get(name).unwrap_or(&UNKNOWN)
+    }
+}
+
+impl FromIterator<(TopologyName, Assessment)> for Assessments {
+    fn from_iter<I: IntoIterator<Item = (TopologyName, Assessment)>>(assessments: I) -> Self {
+        Self(assessments.into_iter().collect())
+    }
+}

@@ -1,0 +1,43 @@
+//! The leader's decisions, as a pure state machine.
+//!
+//! A [`Leader`] exists for one leadership term. Its host passes it [`Event`]s together with the replicated state and the
+//! time, and performs the [`Action`]s that it returns. The master and the slot simulation are both such hosts.
+//!
+//! The leader monitors workers, plans placements, advances migrations and upgrades, removes killed topologies, frees
+//! the slots of finished ones, and computes each worker's desired state.
+//!
+//! Invariants:
+//! - a leader changes the cluster only by proposing commands, which the replicated state validates;
+//! - its own state is not replicated, and the next leader rebuilds it from heartbeats;
+//! - each [`Job`] has at most one proposal in flight, so it never decides on a state that lacks its last decision.
+
+mod assessment;
+pub mod cells;
+mod desired;
+mod fencing;
+mod finishing;
+mod kills;
+mod liveness;
+pub mod losses;
+mod machine;
+mod maintenance;
+mod migrations;
+mod notifier;
+pub mod planning;
+pub mod platforms;
+mod protocol;
+mod reports;
+mod rounds;
+mod stranded;
+#[cfg(test)]
+mod tests;
+pub mod trial;
+mod upgrades;
+mod workers;
+
+pub use assessment::{Assessment, Assessments, Verdict};
+pub use desired::{DesiredSlot, DesiredState, Peer, UpgradePart, UpgradeRole};
+pub use machine::Leader;
+pub use protocol::{Action, Context, Event, Job, Probe, Proposal, Settings, TICK, Witnessed};
+pub use reports::{SlotReport, SlotReports, SlotState};
+pub use workers::{WorkerView, Workers};

@@ -1,0 +1,82 @@
+//! Builds the planner's input from the replicated state and the workers' status.
+
+use std::sync::Arc;
+
+use squall_types::cluster::{Step, TopologyName, UnixMillis};
+
+use crate::leader::platforms;
+use crate::leader::workers::{WorkerView, Workers, effective_status};
+use crate::plan::{self, Input};
+use crate::{Assignment, Deployed, State, Worker};
+
+/// Returns the planner's input at the cluster time `now`.
+pub fn input(state: &State, workers: &Workers, now: UnixMillis) -> Input {
+    let workers = state.workers().iter().map(|(name, it)| (name.clone(), planned_worker(it, workers.get(name), now)));
+    let topologies = state.topologies().iter().map(|(name, it)| (name.clone(), planned_current_version(state, it)));
+    let mut input = Input { workers: workers.collect(), topologies: topologies.collect() };
+    for (name, standby) in state.upgrades() {
+        add_standby(&mut input, name, standby.other());
+    }
+    platforms::tag_workers(&mut input);
+    input
+}
+
+/// Adds a standby version as a topology with its own slots. Anti-affinity with the topology also applies to it.
+pub(super) fn add_standby(input: &mut Input, name: &TopologyName, version: &Deployed) {
+    for topology in input.topologies.values_mut() {
+        if topology.options.anti_affinity.contains(name) {
+            topology.options.anti_affinity.insert(name.beside());
+        }
+    }
+    input.topologies.insert(name.beside(), planned_topology(version));
+}
+
+/// Returns the target of a topology's migration, while it is being prepared.
+pub(super) fn prepared<'s>(state: &'s State, name: &TopologyName) -> Option<&'s Arc<Assignment>> {
+    state.change(name).filter(|migration| migration.step == Step::Prepare).map(|migration| &migration.other)
+}
+
+fn planned_worker(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -> plan::Worker {
+    let registration = &worker.registration;
+    plan::Worker {
+        slots: registration.slots,
+        cpu_percent: registration.capacity.cpu_percent.into(),
+        memory_mib: registration.capacity.memory_mib,
+        tags: registration.tags.iter().map(ToString::to_string).collect(),
+        zone: registration.zone.to_string(),
+        standing: effective_status(worker, view, now),
+        lost: view.map(|view| view.lost.clone()).unwrap_or_default(),
+        kept: view.map(|view| view.kept.clone()).unwrap_or_default(),
+    }
+}
+
+fn planned_current_version(state: &State, topology: &Deployed) -> plan::Topology {
+    let mut planned = planned_topology(topology);
+    planned.evenly = topology.evenly_since().is_some();
+    if topology.is_finished() {
+        planned.components.clear();
+    }
+    // Plans assume that a migration in preparation succeeds.
+    if let Some(target) = prepared(state, topology.name()) {
+        planned.current = Some((**target).clone());
+        planned.evenly = false;
+    }
+    planned
+}
+
+/// Describes a version's requirements and current assignment.
+pub(in crate::leader) fn planned_topology(version: &Deployed) -> plan::Topology {
+    let options = version.options();
+    let options = plan::Options {
+        max_slots: options.max_slots.unwrap_or(0),
+        anti_affinity: options.anti_affinity.clone(),
+        hard_cpu: options.hard_cpu,
+        hard_memory: options.hard_memory,
+    };
+    let mut planned = plan::Topology::new(version.shape().checked(), version.current().version, options);
+    planned.current = version.assignment().map(|it| (**it).clone());
+    if let Some(platform) = version.shape().platform() {
+        planned.components.iter_mut().for_each(|component| _ = component.tags.insert(platform.tag()));
+    }
+    planned
+}

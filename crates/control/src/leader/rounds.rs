@@ -1,0 +1,152 @@
+//! Periodically checks whether migrations, upgrades, kills and maintenance can take their next step.
+//!
+//! The interval depends on the work in progress, and an idle cluster has no rounds.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use squall_types::cluster::Revision;
+
+use super::assessment::Assessments;
+use super::finishing::{self, Finishing};
+use super::liveness::Liveness;
+use super::migrations::Migrations;
+use super::protocol::{Action, Context, Job, Proposal};
+use super::reports::SlotReports;
+use super::upgrades::Upgrades;
+use super::workers::Workers;
+use super::{kills, maintenance, trial};
+use crate::{Deployed, State, Supported};
+
+/// The interval while a migration or upgrade is in progress.
+const WHILE_CHANGING: Duration = Duration::from_millis(25);
+/// The interval while a killed topology waits.
+const WHILE_KILLING: Duration = Duration::from_millis(100);
+/// The shortest interval for maintenance.
+const MAINTENANCE: Duration = Duration::from_millis(200);
+/// The interval while any topology has slots.
+const WHILE_RUNNING: Duration = Duration::from_secs(1);
+
+/// The leader's observations of workers and slots.
+#[derive(Clone, Copy)]
+pub(super) struct Observed<'a> {
+    pub liveness: &'a Liveness,
+    pub reports: &'a SlotReports,
+}
+
+/// The schedule of rounds, and the state of the jobs that run in them.
+pub(super) struct Rounds {
+    supported: Supported,
+    migrations: Migrations,
+    upgrades: Upgrades,
+    finishing: Finishing,
+    /// The jobs with a proposal in flight.
+    proposing: BTreeSet<Job>,
+    last: Option<Duration>,
+    next: Option<Duration>,
+    /// The revision for which `next` was computed.
+    scheduled_for: Option<Revision>,
+}
+
+impl Rounds {
+    pub fn new(supported: Supported) -> Self {
+        let (migrations, upgrades, finishing, proposing) = Default::default();
+        Self { supported, migrations, upgrades, finishing, proposing, last: None, next: None, scheduled_for: None }
+    }
+
+    pub const fn deadline(&self) -> Option<Duration> {
+        self.next
+    }
+
+    /// Starts a round if one is due. A round that needs assessments continues when they arrive.
+    pub fn poll(&mut self, cx: Context<'_>, observed: Observed<'_>, actions: &mut Vec<Action>) {
+        if self.scheduled_for.replace(cx.state.revision()) != Some(cx.state.revision()) {
+            self.schedule(cx);
+        }
+        if self.next.is_none_or(|next| cx.now < next) {
+            return;
+        }
+        self.next = None;
+        let needs_assessment = |topology: &&Deployed| {
+            cx.state.beside(topology.name()).is_some()
+                || kills::is_killed(topology)
+                || finishing::has_ended(cx.state, observed.reports, observed.liveness.connected(), topology)
+        };
+        let names: Vec<_> =
+            cx.state.topologies().values().filter(needs_assessment).map(|it| it.name().clone()).collect();
+        match names.is_empty() {
+            true => self.run(cx, observed, &Assessments::default(), actions),
+            false => actions.push(Action::Assess(names)),
+        }
+    }
+
+    fn schedule(&mut self, cx: Context<'_>) {
+        let after = |interval| self.last.map_or(cx.now, |last| last + interval);
+        let maintenance = maintenance::due_in(cx, self.supported).map(|wait| after(MAINTENANCE).max(cx.now + wait));
+        self.next = interval(cx.state).map(after).into_iter().chain(maintenance).min();
+    }
+
+    /// Lets each job without a proposal in flight take its next step.
+    pub fn run(
+        &mut self,
+        cx: Context<'_>,
+        observed: Observed<'_>,
+        assessments: &Assessments,
+        actions: &mut Vec<Action>,
+    ) {
+        // The interval counts from here, so that a slow assessment cannot make rounds follow each other without a pause.
+        self.last = Some(cx.now);
+        self.schedule(cx);
+        let Observed { liveness, reports } = observed;
+        let is_changing = cx.state.changes().next().is_some() || cx.state.upgrades().next().is_some();
+        let workers = if is_changing { liveness.detected(cx) } else { Workers::new() };
+        for job in [Job::Migrate, Job::Upgrade, Job::Kill, Job::Maintain] {
+            if self.proposing.contains(&job) {
+                continue;
+            }
+            let proposal = match job {
+                Job::Migrate => Proposal { job, sequences: self.migrations.steps(cx, &workers, reports) },
+                Job::Upgrade => Proposal::independent(job, self.upgrades.steps(cx, &workers, reports, assessments)),
+                Job::Kill => Proposal::independent(job, kills::commands(cx, reports, assessments)),
+                _ => Proposal::independent(job, maintenance::commands(cx, self.supported, assessments)),
+            };
+            if !proposal.sequences.is_empty() {
+                self.proposing.insert(job);
+                actions.push(Action::Propose(proposal));
+            }
+        }
+        let ended = cx.state.topologies().values().filter(|it| {
+            !assessments.of(it.name()).has_problem && finishing::has_ended(cx.state, reports, liveness.connected(), it)
+        });
+        actions.extend(self.finishing.next(cx.now, ended).map(|it| Action::CollectResults(Box::new(it.clone()))));
+    }
+
+    pub fn collected(&mut self, cx: Context<'_>, cells: Option<Vec<(String, Vec<u8>)>>, actions: &mut Vec<Action>) {
+        match cells.and_then(|cells| self.finishing.commands(cx.state, cells)) {
+            Some(commands) => actions.push(Action::Propose(Proposal { job: Job::Finish, sequences: vec![commands] })),
+            None => self.finishing.end(cx.now, false),
+        }
+    }
+
+    pub fn proposed(&mut self, now: Duration, job: Job, succeeded: bool) {
+        self.proposing.remove(&job);
+        if job == Job::Finish {
+            self.finishing.end(now, succeeded);
+        }
+    }
+}
+
+/// Returns the interval that the work in progress requires, apart from maintenance.
+fn interval(state: &State) -> Option<Duration> {
+    let topologies = || state.topologies().values();
+    let is_changing = state.changes().next().is_some()
+        || state.upgrades().next().is_some()
+        || topologies().any(|it| trial::announce_end(state, it).is_some());
+    if is_changing {
+        Some(WHILE_CHANGING)
+    } else if topologies().any(kills::is_killed) {
+        Some(WHILE_KILLING)
+    } else {
+        (!state.slots().is_empty()).then_some(WHILE_RUNNING)
+    }
+}

@@ -1,0 +1,95 @@
+//! The trial of a new version: the period in which it is compared with the one on standby.
+
+use std::time::Duration;
+
+use squall_types::cluster::UnixMillis;
+use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
+use squall_types::topology::Delivery;
+
+use super::cells;
+use crate::{Command, Deployed, Stage, State};
+
+/// The topology setting that turns the comparison off when it is `false`.
+const SETTING: &str = "squall.rollback_on_failures";
+/// The time after the switch before a version can pass, and for which it must be worse before it is rolled back.
+pub const OBSERVE: Duration = Duration::from_secs(3);
+/// The lower bound on the time that tuples may stay pending, for topologies with a very short message timeout.
+pub const MIN_PENDING: Duration = Duration::from_secs(5);
+
+/// Returns `true` unless the version's settings turn the comparison off.
+pub fn is_compared(new: &Deployed) -> bool {
+    new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) != Some(false)
+}
+
+/// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.
+pub fn ack_deadline(version: &Deployed) -> Option<Duration> {
+    let topology = version.shape().checked().topology();
+    let deadline = topology.message_timeout.max(MIN_PENDING);
+    match &topology.checkpoints {
+        // A row is acked when its checkpoint commits.
+        Some(checkpoints) => Some(deadline + checkpoints.interval * 3),
+        None => (topology.delivery == Delivery::AtLeastOnce).then_some(deadline),
+    }
+}
+
+/// Returns the longest time by which an undecided trial extends the standby period.
+pub(super) fn extension(new: &Deployed) -> Duration {
+    ack_deadline(new).unwrap_or_default().saturating_add(OBSERVE * 3)
+}
+
+/// Returns the command that tells a topology's coordinator whether it may commit rejected records, if that has changed.
+///
+/// A rollback restores the newest checkpoint, so the old version never sees the records that one has covered.
+pub(super) fn announce(state: &State, topology: &Deployed, may_reject_more: bool, now: UnixMillis) -> Option<Command> {
+    let Some(standby) = state.beside(topology.name()) else { return announce_end(state, topology) };
+    let (old, new) = if standby.is_new() { (topology, standby.other()) } else { (standby.other(), topology) };
+    if !old.has_checkpoints() || standby.keeps().is_zero() || !is_compared(new) {
+        return None;
+    }
+    let holds = match standby.stage() {
+        Stage::Prepare | Stage::Drain | Stage::Hand => true,
+        Stage::Wait => now.since(standby.since_at()) < OBSERVE || may_reject_more,
+        // The verdict also applies to the last checkpoint of the version that is rolled back.
+        Stage::Return => return None,
+    };
+    cells::write(state, topology, TRIAL_KEY, Trial { version: new.current().version.get(), holds }.encode())
+}
+
+/// Returns the command that ends the trial of a topology's current version, once its upgrade has finished.
+pub(super) fn announce_end(state: &State, topology: &Deployed) -> Option<Command> {
+    let trial = Trial::decode(&state.topology_cell(topology.name(), TRIAL_KEY)?.value)?;
+    let has_passed = trial.version == topology.current().version.get() && state.beside(topology.name()).is_none();
+    has_passed.then(|| cells::write(state, topology, TRIAL_KEY, Vec::new())).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::UpgradeStep;
+    use crate::leader::tests::history::{History, slot, topology};
+
+    #[test]
+    fn checkpoints_are_held_while_a_version_may_reject_more_and_until_its_trial_ends() {
+        let (mut history, name) = (History::new(1), topology("words"));
+        history.registers("w", 1, "w:7500");
+        history.submits_with_checkpoints("words");
+        history.assigns("words", &[slot("w", 0)]);
+        history.upgrades("words", &[slot("w", 1)]);
+        let holds = |history: &mut History, may_reject_more, after| {
+            let words = history.state.topology(&name).unwrap();
+            let command = announce(&history.state, words, may_reject_more, history.now.plus(after));
+            command.into_iter().for_each(|command| history.done(command));
+            Trial::decode(&history.state.topology_cell(&name, TRIAL_KEY).unwrap().value)
+                .map(|it| (it.version, it.holds))
+        };
+        assert_eq!(holds(&mut history, false, OBSERVE), Some((2, true)), "the new version starts on trial");
+        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+            history.steps("words", step);
+        }
+        assert_eq!(holds(&mut history, false, Duration::ZERO), Some((2, true)), "it has not been observed yet");
+        assert_eq!(holds(&mut history, false, OBSERVE), Some((2, false)));
+        assert_eq!(holds(&mut history, true, OBSERVE), Some((2, true)));
+        history.steps("words", UpgradeStep::Finish);
+        assert_eq!(holds(&mut history, true, OBSERVE), None);
+    }
+}

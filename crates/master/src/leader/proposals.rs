@@ -1,0 +1,40 @@
+//! Commits the leader's commands to the log.
+
+use std::sync::Arc;
+
+use squall_control::Command;
+use squall_control::leader::{Event, Job, Proposal};
+use tokio::sync::mpsc;
+
+use crate::core::Core;
+
+/// Commits a proposal, and returns the event that reports the result.
+pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposal) -> Event {
+    let mut succeeded = true;
+    for sequence in sequences {
+        for (index, command) in sequence.into_iter().enumerate() {
+            let Err(fault) = core.decide(core.own(), command).await else { continue };
+            let (code, cause) = (fault.code(), &fault.failure().cause);
+            match job {
+                Job::Finish => {
+                    tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}")
+                }
+                Job::Migrate if index > 0 => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
+                // The state has usually changed since the decision, which the job then makes again.
+                _ => tracing::debug!(%code, ?job, "the leader's command was not applied: {cause}"),
+            }
+            succeeded = false;
+            break;
+        }
+    }
+    Event::Proposed { job, succeeded }
+}
+
+/// Commits the leader's observations in order, so that the shell never waits for Raft.
+pub(super) async fn record(core: Arc<Core>, mut commands: mpsc::Receiver<Command>) {
+    while let Some(command) = commands.recv().await {
+        if let Err(fault) = core.decide(core.own(), command).await {
+            tracing::warn!(code = %fault.code(), "cannot record a worker's status change: {}", fault.failure().cause);
+        }
+    }
+}
