@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_there_as_a_whole_or_not_at_all() {
+    fn a_file_appears_complete_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("state.bin");
         let mut partial = PartialFile::begin(&target, true).unwrap();
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_there_is_never_replaced_not_even_one_that_came_meanwhile() {
+    fn an_existing_file_is_never_replaced_even_if_created_meanwhile() {
         let dir = tempfile::tempdir().unwrap();
         let target = dir.path().join("x");
         let mut partial = PartialFile::begin(&target, false).unwrap();

@@ -8,17 +8,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::CliError;
 
-/// SIGTERM and Ctrl-C; and, where it is asked for, the end of whoever holds the other end of stdin.
+/// Receives SIGTERM and Ctrl-C, and optionally the end of stdin.
 pub(crate) struct Stop {
     terminate: Signal,
     interrupt: Signal,
     parent: Option<pipe::Receiver>,
-    /// Whether it was SIGTERM last, which leaves time to end in order.
+    /// Whether the last request was SIGTERM, which allows a graceful shutdown.
     in_order: bool,
 }
 
 impl Stop {
-    /// From here on these signals come here. `until_stdin_ends`: stdin is a pipe, and its end counts like one.
+    /// Installs the signal handlers. With `until_stdin_ends`, stdin is a pipe whose end also requests a shutdown.
     pub(crate) fn new(until_stdin_ends: bool) -> Result<Self, CliError> {
         let of = |kind| signal(kind).map_err(|source| CliError::System { what: "install a signal handler", source });
         let parent = if until_stdin_ends {
@@ -36,7 +36,7 @@ impl Stop {
         })
     }
 
-    /// Returns when it is to end.
+    /// Waits for a shutdown request.
     pub(crate) async fn asked(&mut self) {
         let orphaned = async {
             match &mut self.parent {
@@ -51,7 +51,7 @@ impl Stop {
         }
     }
 
-    /// Does what is to be done before the end, if there is time for it: whoever asks again doesn't wait.
+    /// Runs `before` if the shutdown is graceful. A second request interrupts it.
     pub(crate) async fn first(&mut self, before: impl Future<Output = ()>) {
         if self.in_order {
             tokio::select! {
@@ -62,7 +62,7 @@ impl Stop {
     }
 }
 
-/// Waits until nobody can write to it any more. What is written is nothing to us.
+/// Waits until all writers have closed the pipe, and discards their data.
 async fn ended(pipe: &mut pipe::Receiver) {
     let mut nothing = [0; 64];
     while pipe.read(&mut nothing).await.is_ok_and(|read| read > 0) {}

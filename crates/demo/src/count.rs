@@ -10,7 +10,7 @@ use squall::{
 use super::rows::{Partial, Tagged};
 use super::settings::SettingsContext as _;
 
-/// The counter of hashtags that came when the last window that could count them was closed.
+/// The counter of hashtags that arrived after their last window had closed.
 pub const LATE: &str = "late";
 /// With checkpoints, this gauge and one named [`LATE`] hold the final counts, without rows that were rolled back.
 pub const HASHTAGS: &str = "hashtags";

@@ -10,23 +10,23 @@ use super::source::{BAD_LINES, DISTINCT_POSTS, POSTS};
 /// The topology's cumulative metrics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Metrics {
-    /// When, in nanoseconds.
+    /// The time of the snapshot, in nanoseconds.
     pub at_ns: u64,
-    /// Posts that were emitted, those that were emitted again included.
+    /// Emitted posts, including replays.
     pub posts: u64,
     /// Hashtags that were counted.
     pub hashtags: u64,
     /// Posts of which every hashtag is counted.
     pub acked: u64,
-    /// Posts that failed, for whatever reason.
+    /// Posts that failed, timed out or were lost.
     pub failed: u64,
     /// Emissions that repeated an earlier one.
     pub again: u64,
     /// Posts that are neither acked nor failed yet.
     pub pending: u64,
-    /// Hashtags that came when no window could count them any more.
+    /// Hashtags that arrived after their last window had closed.
     pub late: u64,
-    /// Lines that are no posts.
+    /// Lines that are not posts.
     pub bad_lines: u64,
     /// From the emission of a post to the merging of the first partial top that counts it, in microseconds.
     pub latency: LatencySnapshot,
@@ -68,7 +68,7 @@ impl Metrics {
         }
     }
 
-    /// Posts a second since `earlier`.
+    /// Returns the posts per second since `earlier`.
     pub fn rate_since(&self, earlier: &Self) -> u64 {
         let seconds = self.at_ns.saturating_sub(earlier.at_ns).max(1) as f64 / 1e9;
         (self.posts.saturating_sub(earlier.posts) as f64 / seconds).round() as u64

@@ -8,13 +8,13 @@ use super::source::{NEXT_POST, NOTES, POSTS};
 /// The demo's results so far.
 #[derive(Clone, Debug, Default)]
 pub struct Results {
-    /// The newest window's.
+    /// The ranking of the newest window.
     pub window: Option<Trend>,
-    /// The whole input's, once it has ended.
+    /// The ranking of the whole input, once it has ended.
     pub overall: Option<Trend>,
-    /// What the user should know, the oldest first. Only few notes are made.
+    /// A few warnings for the user, oldest first.
     pub notes: Vec<String>,
-    /// How long the next post is away, where one has to wait for it.
+    /// The time until the next post, if there is a wait.
     pub next_post: Option<String>,
 }
 

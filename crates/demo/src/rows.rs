@@ -8,7 +8,7 @@ use squall::{Timestamp, Tuple};
 #[derive(Tuple)]
 pub struct Post<'a> {
     pub text: &'a str,
-    /// Event time: when it was written.
+    /// The post's event time.
     pub at: Timestamp,
     /// When the spout emitted it.
     pub emitted: Timestamp,
@@ -28,7 +28,7 @@ pub struct Partial {
     /// The end of the window; [`Timestamp::MAX`] stands for the whole input.
     pub end: Timestamp,
     pub counts: BTreeMap<String, i64>,
-    /// When the newest post that it counts was emitted; none if the task has counted nothing since its last.
+    /// The emission time of the newest counted post, or `None` if nothing was counted since the last partial ranking.
     pub emitted: Option<Timestamp>,
 }
 

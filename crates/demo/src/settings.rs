@@ -7,44 +7,44 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use squall::{BoltContext, Config, ContextError, SpoutContext, Timestamp, WindowError, WindowSpec};
 
-/// The topology's setting that holds all of them.
+/// The key of the topology setting that holds the demo's settings.
 const KEY: &str = "demo";
 
 /// Settings shared by the demo's components.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Settings {
-    /// Where posts come from.
+    /// The input.
     pub posts: Posts,
-    /// How much time the window covers.
+    /// The window's length.
     pub(crate) window: Duration,
-    /// By how much it moves.
+    /// The window's slide.
     pub(crate) slide: Duration,
-    /// How many hashtags are shown.
+    /// The number of hashtags to show.
     pub top: usize,
-    /// When the input ends, if it is to end before its own end.
+    /// A time limit for the input.
     pub(crate) end: Option<End>,
-    /// A task of `hashtags` panics each time it has taken so many posts.
+    /// Each task of `hashtags` panics after this many posts, repeatedly.
     pub panic_every: Option<NonZeroU64>,
     /// Whether the topology takes checkpoints instead of using acks.
     #[serde(default)]
     pub checkpoints: bool,
 }
 
-/// Where posts come from.
+/// The demo's input.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Posts {
-    /// Made up.
+    /// Generated posts.
     MadeUp {
-        /// What they depend on.
+        /// The generator's seed.
         seed: u64,
-        /// Posts a second over all tasks; `None`: as many as the topology takes.
+        /// Posts per second over all tasks, or `None` for no limit.
         rate: Option<f64>,
     },
     /// Read from a JSON file or a pipe.
     Read {
-        /// On the machine where the spout runs.
+        /// The path on the machine where the spout runs.
         path: PathBuf,
-        /// How much faster than they were written; `None`: as fast as the topology takes them.
+        /// The replay speed relative to the posts' times, or `None` for no limit.
         speed: Option<f64>,
     },
     /// Read from Bluesky's firehose.
@@ -54,26 +54,26 @@ pub enum Posts {
     },
 }
 
-/// When an input ends.
+/// A time limit for the input.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct End {
-    /// So long after the spout was opened.
+    /// The duration, counted from the spout's `open`.
     after: Duration,
-    /// Whoever was opened when: a spout that is started anew ends with the others.
+    /// An absolute deadline, so that a restarted spout ends with the others.
     latest: Timestamp,
 }
 
 impl End {
-    /// How long a spout may take to be opened without ending the sooner for it.
+    /// The time that a spout may take to open without shortening its run.
     pub const OPENING: Duration = Duration::from_secs(10);
 
-    /// The end of an input that is to last so long, if its topology is submitted now.
+    /// Creates a limit of `after` for a topology that is submitted at `now`.
     #[must_use]
     pub fn new(after: Duration, now: Timestamp) -> Self {
         Self { after, latest: now + after + Self::OPENING }
     }
 
-    /// Whether a spout has come to it.
+    /// Returns `true` if a spout that opened at `opened` has reached the limit.
     pub(crate) fn has_come(self, opened: Timestamp, now: Timestamp) -> bool {
         self.has_elapsed(opened, now) || now >= self.latest
     }
@@ -85,25 +85,25 @@ impl End {
 }
 
 impl Settings {
-    /// Posts, counted over a window that moves.
+    /// Creates settings for counting `posts` over a sliding window.
     ///
     /// # Errors
-    /// The window can't be cut into slides.
+    /// Fails if `slide` does not divide `window`.
     pub fn new(posts: Posts, window: Duration, slide: Duration, top: usize) -> Result<Self, WindowError> {
         WindowSpec::new(window, slide)?;
         Ok(Self { posts, window, slide, top, end: None, panic_every: None, checkpoints: false })
     }
 
-    /// The same with another end.
+    /// Sets the time limit.
     #[must_use]
     pub fn ending(self, end: Option<End>) -> Self {
         Self { end, ..self }
     }
 
-    /// The window.
+    /// Returns the sliding window.
     ///
     /// # Errors
-    /// It can't be cut into slides.
+    /// Fails if the slide does not divide the window.
     pub(crate) fn window(&self) -> Result<WindowSpec, WindowError> {
         WindowSpec::new(self.window, self.slide)
     }
@@ -122,10 +122,10 @@ impl Settings {
 
 /// Reads the demo's settings from a component's context.
 pub trait SettingsContext {
-    /// The demo's.
+    /// Returns the demo's settings.
     ///
     /// # Errors
-    /// There are none, or other ones.
+    /// Fails if they are missing or invalid.
     fn settings(&self) -> Result<Settings, ContextError>;
 }
 
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spout_that_is_started_anew_ends_with_the_others() {
+    fn a_restarted_spout_ends_with_the_others() {
         let at = Timestamp::from_millis;
         let end = End::new(Duration::from_secs(10), at(0));
         let comes = |opened| (0..30_000).step_by(100).find(|now| end.has_come(at(opened), at(*now)));

@@ -13,11 +13,11 @@ use super::rows::{Ranked, Trending};
 pub struct Trend {
     /// The end of the window; [`Timestamp::MAX`] stands for the whole input.
     pub end: Timestamp,
-    /// Hashtags and in how many posts they were, most frequent first.
+    /// Hashtags with their number of posts, most frequent first.
     pub ranked: Vec<(String, u64)>,
 }
 
-/// A trend as a text.
+/// The serialized form of a trend.
 #[derive(Serialize, Deserialize)]
 struct Written {
     end_us: i64,
@@ -25,7 +25,7 @@ struct Written {
 }
 
 impl Trend {
-    /// The trend that a row carries.
+    /// Converts a row to a trend.
     pub(crate) fn of(row: Trending) -> Self {
         let mut ranked: Vec<_> = row.counts.into_iter().map(|(tag, count)| (tag, count.cast_unsigned())).collect();
         ranked.sort_by(|one, other| other.1.cmp(&one.1).then_with(|| one.0.cmp(&other.0)));
@@ -43,7 +43,7 @@ impl Trend {
     }
 }
 
-/// Keeps the newest trend where it can be seen.
+/// Publishes the newest trend.
 #[derive(Default)]
 pub struct Show {
     window: Text,
@@ -53,7 +53,7 @@ pub struct Show {
 }
 
 impl Show {
-    /// The name.
+    /// The component's name.
     pub const NAME: &str = "show";
     const WINDOW: &str = "window";
     const OVERALL: &str = "overall";
@@ -66,7 +66,7 @@ impl Show {
         if is_overall { &self.overall } else { &self.window }
     }
 
-    /// What it shows of the newest window, and of the whole input once that has ended.
+    /// Reads the published trends: the newest window's, and the whole input's once that has ended.
     pub fn shown(texts: &BTreeMap<String, String>) -> (Option<Trend>, Option<Trend>) {
         let trend = |name| texts.get(name).and_then(|text| Trend::read(text));
         (trend(Self::WINDOW), trend(Self::OVERALL))

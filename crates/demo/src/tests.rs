@@ -61,13 +61,13 @@ fn run_input(input: &str, shape: Shape, panic_every: Option<NonZeroU64>) -> (Vec
     let runner = Runner::new(topology.build().unwrap()).without_signals();
     let outcome = runner.run_for(Duration::from_secs(60)).run().unwrap();
     let trends: Vec<Trend> = found.lock().unwrap().clone();
-    // Where they are shown, the last of them is.
+    // The published trends are the last ones.
     let (window, overall) = Show::shown(&outcome.last.component(Show::NAME).unwrap().user.texts);
     assert_eq!((window.as_ref(), overall.as_ref()), (trends.iter().rev().nth(1), trends.last()));
     (trends, outcome)
 }
 
-/// Keeps all that trended.
+/// Collects all trends.
 struct Collect(Arc<Mutex<Vec<Trend>>>);
 
 impl Bolt for Collect {
@@ -92,7 +92,7 @@ fn counted<'a>(posts: impl IntoIterator<Item = &'a (i64, &'a str)>) -> Vec<(Stri
     top(counts)
 }
 
-/// Every window that counts something and ends no later than the last post's first, and the whole input.
+/// Computes the trend of each non-empty window up to the last post's first window, and of the whole input.
 fn naive(posts: Written<'_>) -> Vec<Trend> {
     let (first, last) = (posts[0].0, posts[posts.len() - 1].0);
     let windows = (first..=last).filter_map(|end| {
@@ -103,7 +103,7 @@ fn naive(posts: Written<'_>) -> Vec<Trend> {
 }
 
 #[test]
-fn every_window_is_as_a_naive_computation_has_it() {
+fn every_window_matches_a_naive_computation() {
     let texts = ["#a", "#A #b", "no tag", "#b #c #d", "#a#b", "#e", "#ü", "#Ü #a #a"];
     let gaps = [0, 0, 1, 1, 3, 20, 59, 60, 61, 400];
     let mut posts = Vec::new();
@@ -130,7 +130,7 @@ fn windows_are_right_however_far_posts_run_ahead_of_the_watermark() {
 }
 
 #[test]
-fn at_most_once_finds_the_same_and_tracks_nothing() {
+fn at_most_once_gives_the_same_results_and_tracks_nothing() {
     let posts = [(10, "#a"), (11, "#b"), (11, "#b"), (90, "#c")];
     let (trends, outcome) = run(&posts, 2, Delivery::AtMostOnce);
     assert_eq!(trends, naive(&posts));
@@ -284,7 +284,7 @@ fn an_input_without_posts_has_no_windows() {
 }
 
 #[test]
-fn the_time_from_a_post_s_emission_to_its_merging_is_among_the_figures() {
+fn metrics_include_the_latency_from_emission_to_merge() {
     let posts = Posts::MadeUp { seed: 1, rate: None };
     let second = Duration::from_secs(1);
     let (key, value) = Settings::new(posts, second, second, TOP).unwrap().entry();

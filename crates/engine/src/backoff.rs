@@ -2,12 +2,13 @@
 
 const MS: u64 = 1_000_000;
 
-/// Decides how long a panicked task waits: not at all the first time, then from [`FIRST_NS`](Self::FIRST_NS), doubling up
-/// to [`MAX_NS`](Self::MAX_NS). A run of [`CALM_NS`](Self::CALM_NS) without a panic makes the next one a first again.
+/// Decides how long a task waits after a panic. The first restart is immediate. Later delays start at
+/// [`FIRST_NS`](Self::FIRST_NS) and double up to [`MAX_NS`](Self::MAX_NS). Running for [`CALM_NS`](Self::CALM_NS)
+/// without a panic resets the delay.
 #[derive(Clone, Debug, Default)]
 pub struct RestartPolicy {
     delay_ns: u64,
-    /// When the task has run calmly for long enough; `None` before the first panic.
+    /// The time at which the delay resets, or `None` before the first panic.
     calm_at_ns: Option<u64>,
 }
 
@@ -16,10 +17,10 @@ impl RestartPolicy {
     pub const FIRST_NS: u64 = 10 * MS;
     /// The longest delay: 1 s.
     pub const MAX_NS: u64 = 1_000 * MS;
-    /// How long a task runs, from its restart, until its panics are forgotten: 10 s.
+    /// The time after a restart at which earlier panics are forgotten: 10 s.
     pub const CALM_NS: u64 = 10_000 * MS;
 
-    /// The task panicked now: the nanoseconds to wait before it is started again.
+    /// Records a panic, and returns the nanoseconds to wait before the restart.
     pub fn after_panic(&mut self, now_ns: u64) -> u64 {
         self.delay_ns = match self.calm_at_ns {
             Some(calm_at) if now_ns < calm_at => (self.delay_ns * 2).clamp(Self::FIRST_NS, Self::MAX_NS),
@@ -34,7 +35,7 @@ impl RestartPolicy {
 mod tests {
     use super::*;
 
-    /// Panics at once after each restart, `n` times; the delays in ms, and the time of the last panic.
+    /// Panics right after each of `n` restarts. Returns the delays in ms and the time of the last panic.
     fn crash_loop(policy: &mut RestartPolicy, mut now: u64, n: usize) -> (Vec<u64>, u64) {
         let mut delays = Vec::new();
         for _ in 0..n {
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_calm_run_counted_from_the_restart_forgets_the_panics() {
+    fn a_calm_period_after_a_restart_resets_the_delay() {
         let mut policy = RestartPolicy::default();
         let (_, restarted) = crash_loop(&mut policy, 5 * MS, 6);
         assert_eq!(policy.after_panic(restarted + RestartPolicy::CALM_NS), 0);
@@ -60,14 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn a_run_a_nanosecond_too_short_does_not() {
+    fn a_calm_period_one_nanosecond_too_short_does_not_reset_the_delay() {
         let mut policy = RestartPolicy::default();
         let (_, restarted) = crash_loop(&mut policy, 5 * MS, 6);
         assert_eq!(policy.after_panic(restarted + RestartPolicy::CALM_NS - 1), 320 * MS);
     }
 
     #[test]
-    fn the_end_of_time_is_no_overflow() {
+    fn the_maximum_time_does_not_overflow() {
         let mut policy = RestartPolicy::default();
         assert_eq!(policy.after_panic(u64::MAX), 0);
         policy.after_panic(u64::MAX - 1);

@@ -9,20 +9,21 @@ use squall_types::EdgeId;
 /// 2⁶⁴ divided by the golden ratio, odd: the counter visits every 64-bit number before it repeats.
 const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// Makes edge ids: no two alike within one generator, none of them [`EdgeId::ZERO`].
+/// Generates edge ids. One generator never repeats an id or returns [`EdgeId::ZERO`].
 #[derive(Clone, Debug)]
 pub struct EdgeIds {
     state: u64,
 }
 
 impl EdgeIds {
-    /// A generator for one task's life. `key` should be random; generators of neighbouring keys are unrelated all the same.
+    /// Creates a generator for one incarnation of a task. `key` should be random, but adjacent keys also give unrelated
+    /// ids.
     pub fn new(key: u64) -> Self {
-        // Mixed first: keys that lie a multiple of `GOLDEN` apart would else give the same ids, shifted.
+        // Without mixing, keys that differ by a multiple of `GOLDEN` would give shifted copies of one sequence.
         Self { state: mix(key) }
     }
 
-    /// The next edge.
+    /// Returns the next edge id.
     #[inline]
     #[expect(
         clippy::should_implement_trait,
@@ -47,15 +48,16 @@ const fn mix(mut bits: u64) -> u64 {
     bits ^ bits >> 31
 }
 
-/// The edges of a row's `copies` copies: together they XOR to `edge`, so the row's own record need not be touched.
+/// Splits a row's edge into `copies` edges that XOR to `edge`, so that the row's own ack record stays valid.
 ///
-/// A single copy keeps the edge itself. With no copies nothing carries the edge on, and the caller acks it at once.
+/// A single copy keeps the edge itself. With no copies, the caller must ack the edge at once.
 #[inline]
 pub fn split(edge: EdgeId, ids: &mut EdgeIds, copies: usize) -> Split<'_> {
     Split { rest: edge, ids, left: copies }
 }
 
-/// The iterator that [`split`] returns. To be run to its end, else the XOR doesn't add up and the root times out.
+/// The iterator that [`split`] returns. It must be exhausted, or the edges do not XOR to the original and the root
+/// times out.
 #[derive(Debug)]
 #[must_use = "the copies' edges add up only if each goes with its copy"]
 pub struct Split<'a> {
@@ -93,8 +95,8 @@ mod tests {
 
     const KEYS: u64 = 16;
 
-    /// Whether some of the generators with keys `first..first + KEYS` make edges that cancel: walks all subsets in Gray-code
-    /// order, so that each differs from the one before by one generator.
+    /// Returns `true` if the edges of any subset of the generators with keys `first..first + KEYS` cancel. Subsets are
+    /// visited in Gray-code order, so each differs from the last by one generator.
     fn some_cancel(first: u64, step: usize, nth: impl Fn(u64, usize) -> u64) -> bool {
         let edges: Vec<u64> = (0..KEYS).map(|i| nth(first + i, step)).collect();
         let mut sum = 0;
@@ -164,7 +166,7 @@ mod tests {
             let edges: Vec<EdgeId> = split(edge, &mut ids, copies).collect();
             prop_assert_eq!(edges.len(), copies);
             prop_assert_eq!(edges.iter().fold(EdgeId::ZERO, |sum, &e| sum ^ e), edge);
-            // No proper prefix adds up to nothing: none of the copies alone completes a root.
+            // No proper prefix XORs to zero, so no single copy completes the root.
             let mut sum = edge;
             for (i, &e) in edges.iter().enumerate() {
                 sum ^= e;
@@ -180,7 +182,7 @@ mod tests {
         }
 
         #[test]
-        fn one_generator_makes_no_id_twice(key: u64) {
+        fn a_generator_never_repeats_an_id(key: u64) {
             let mut ids = EdgeIds::new(key);
             let mut seen: Vec<u64> = (0..2_000).map(|_| ids.next().to_bits()).collect();
             seen.sort_unstable();

@@ -11,34 +11,34 @@ use squall_types::cluster::{
     AssignmentVersion, Change, ClusterId, ExecutorId, Placement, Refusal, SlotId, SlotIncarnation, Step, TopologyName,
 };
 
-/// Who a slot is.
+/// The identity of a slot's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Its cluster.
     pub cluster: ClusterId,
-    /// What it runs a part of.
+    /// Its topology.
     pub topology: TopologyName,
-    /// Its place.
+    /// Its slot.
     pub slot: SlotId,
-    /// Its life.
+    /// Its incarnation.
     pub incarnation: SlotIncarnation,
 }
 
-/// What a slot knows of those that send to it.
+/// A slot's knowledge of the peers that may send to it.
 #[derive(Clone, Debug)]
 pub struct Fence {
     own: Identity,
     placement: Placement,
-    /// The latest lives of other slots. Those that no assignment names any more are remembered too.
+    /// The latest incarnation of each peer, including peers that are no longer in the assignment.
     latest: BTreeMap<SlotId, SlotIncarnation>,
-    /// What slots had before the change whose end the placement is: the last that they have sent may still be on its way.
+    /// Each slot's executors before the last completed migration, whose final rows may still be in flight.
     former: BTreeMap<SlotId, BTreeSet<ExecutorId>>,
-    /// The last change has been carried out, and no other has begun.
+    /// The last migration has completed, and no other has begun.
     carried_out: bool,
 }
 
 impl Fence {
-    /// Of a slot that was told this placement.
+    /// Creates the fence of slot `own`, with its initial placement.
     pub fn new(own: Identity, placement: Placement) -> Self {
         let none = Placement::new(placement.version, BTreeMap::new());
         let (latest, former) = (BTreeMap::new(), BTreeMap::new());
@@ -57,12 +57,12 @@ impl Fence {
         &self.placement
     }
 
-    /// Whether the last change has been carried out, and no other has begun.
+    /// Returns `true` if the last migration has completed, and no other has begun.
     pub fn has_carried_out(&self) -> bool {
         self.carried_out
     }
 
-    /// Takes a placement. An older one teaches nothing. Says whether this one is what holds now.
+    /// Applies a placement, unless it is older than the current one. Returns `true` if it is now current.
     pub fn learn(&mut self, placement: Placement) -> bool {
         if placement.version < self.placement.version {
             return false;
@@ -79,14 +79,14 @@ impl Fence {
                 self.former.clear();
                 self.carried_out = false;
             }
-            // Work is elsewhere because whoever had it was lost: what that one had before is none of its business any more.
+            // This is a failover, so the lost slot may no longer send for its former executors.
             (_, None) if self.placement.version > before.version => self.former.clear(),
             (_, None) => {}
         }
         true
     }
 
-    /// A life of a slot was seen.
+    /// Records that an incarnation of a slot was seen.
     pub fn see(&mut self, slot: &SlotId, incarnation: SlotIncarnation) {
         match self.latest.get_mut(slot) {
             Some(latest) => *latest = incarnation.max(*latest),
@@ -94,21 +94,21 @@ impl Fence {
         }
     }
 
-    /// Nothing leads here from a slot. If it has no work any more, what it had left to send is lost with its connection, and it may have been
-    /// given up since: it isn't let in for that again.
+    /// Records that a slot has no connection to this one. If it has no executors left, its unsent rows are lost and may
+    /// have been failed, so it is not admitted again for them.
     pub fn parts_from(&mut self, slot: &SlotId) {
         self.former.remove(slot);
     }
 
-    /// The latest life of a slot that was seen.
+    /// Returns the latest known incarnation of a slot.
     pub fn latest(&self, slot: &SlotId) -> Option<SlotIncarnation> {
         self.latest.get(slot).copied()
     }
 
-    /// Somebody says who it is, and whom it means. If it may go on, its life counts as seen.
+    /// Checks a peer's hello, and records its incarnation if it is accepted.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason for rejecting the peer.
     pub fn greet(&mut self, from: &Identity, to: &SlotId, version: AssignmentVersion) -> Result<(), Refusal> {
         if from.cluster != self.own.cluster {
             return Err(Refusal::OtherCluster);
@@ -119,16 +119,17 @@ impl Fence {
         if *to != self.own.slot {
             return Err(Refusal::OtherSlot { here: self.own.slot.clone() });
         }
-        // A slot that owns nothing has nothing to say, not even acks.
+        // A slot without executors may send nothing, not even acks.
         self.admit(&from.slot, from.incarnation, version, [])?;
         self.see(&from.slot, from.incarnation);
         Ok(())
     }
 
-    /// A slot sends for these tasks; it knew this assignment when it said hello. Also to be asked again when something was learnt.
+    /// Checks that a peer may send for these tasks, given the assignment version in its hello. Call it again whenever
+    /// the fence has learnt something.
     ///
     /// # Errors
-    /// Why it may not.
+    /// Returns the reason for rejecting the peer.
     pub fn admit(
         &self,
         from: &SlotId,
@@ -145,7 +146,7 @@ impl Fence {
         let known = self.placement.version;
         let former = self.former.get(from);
         let had = |task| former.is_some_and(|all| all.iter().any(|it| it.first <= task && task <= it.last));
-        // While a change is under way what comes and what has left counts too: the one gets ready, the other finishes what it was sent.
+        // During a migration both sides count: new executors are preparing, and old ones are finishing their input.
         let peer = self.placement.slots.get(from);
         let has_work =
             peer.is_some_and(|peer| !peer.executors.is_empty() || self.placement.others(from).next().is_some());

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use squall_types::KeyGroup;
 use squall_types::topology::groups_dealt;
 
-/// How one component's key groups are dealt to its tasks: contiguous ranges whose sizes differ by at most one.
+/// Assigns one component's key groups to its tasks, in contiguous ranges whose sizes differ by at most one.
 ///
-/// The group of a key depends on the number of groups alone, so when the number of tasks changes, whole groups move. Cloning is cheap.
+/// The group of a key depends on the number of groups alone, so when the number of tasks changes, whole groups move.
+/// Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct KeyGroups {
     owners: Arc<[u16]>,
@@ -16,7 +17,8 @@ pub struct KeyGroups {
 }
 
 impl KeyGroups {
-    /// Deals `groups` groups to `tasks` tasks, both at least 1 (0 counts as 1). With fewer groups than tasks, some tasks own none.
+    /// Assigns `groups` groups to `tasks` tasks. A count of 0 is treated as 1. With fewer groups than tasks, some tasks
+    /// own none.
     pub fn new(groups: u16, tasks: u16) -> Self {
         let (groups, tasks) = (groups.max(1), tasks.max(1));
         let owners = (0..tasks).flat_map(|task| groups_dealt(groups, tasks, task).map(move |_| task)).collect();
@@ -42,10 +44,11 @@ impl KeyGroups {
         KeyGroup::new(scale(hash >> 32, self.owners.len() as u64) as u16)
     }
 
-    /// The key's other choice for a partial key grouping, drawn from the hash's lower half.
+    /// Returns a key's second group for partial-key grouping, from the lower half of its hash.
     ///
-    /// It lies 3/8 to 5/8 of the circle of groups away from the first: with three tasks or more the two always belong to different tasks,
-    /// with two tasks they do for 7 keys in 8 (two independent draws: for every other key). Of fewer than two groups it is the first.
+    /// It is 3/8 to 5/8 of the way around the ring of groups from the first. The two then belong to different tasks if
+    /// there are at least three, and for 7 keys in 8 if there are two; independent draws would give 1 in 2. With a
+    /// single group, both are the same.
     #[inline]
     pub fn second_group_of(&self, hash: u64) -> KeyGroup {
         let groups = self.owners.len() as u64;
@@ -61,7 +64,7 @@ impl KeyGroups {
         self.owners.get(group.index()).copied().unwrap_or(self.tasks - 1)
     }
 
-    /// The groups that a task owns. None for a task that does not exist.
+    /// Returns the groups that a task owns. The range is empty for an unknown task.
     pub fn groups_of(&self, task: u16) -> Range<u16> {
         if task < self.tasks { groups_dealt(self.groups(), self.tasks, task) } else { self.groups()..self.groups() }
     }
@@ -73,9 +76,10 @@ fn scale(bits: u64, n: u64) -> u64 {
     (bits * n) >> 32
 }
 
-/// One sender's side of a partial key grouping: each key has two groups, and a row goes to the one whose task was sent less.
+/// The sender's side of a partial-key grouping. Each key has two groups, and a row goes to the one whose task has been
+/// sent less.
 ///
-/// What counts is what this sender has sent; senders do not tell each other, and need not.
+/// Each sender counts only its own rows, so senders need no coordination.
 #[derive(Clone, Debug)]
 pub struct PartialKey {
     groups: KeyGroups,
@@ -89,7 +93,7 @@ impl PartialKey {
         Self { groups, sent }
     }
 
-    /// The group for a row whose key has this hash; counts the row as sent. Equal tasks: the key's first group.
+    /// Picks the group for a key's hash, and counts the row as sent. A tie goes to the key's first group.
     #[inline]
     pub fn pick(&mut self, hash: u64) -> KeyGroup {
         let (first, second) = (self.groups.group_of(hash), self.groups.second_group_of(hash));
@@ -99,7 +103,7 @@ impl PartialKey {
         group
     }
 
-    /// The groups, and who owns them.
+    /// Returns the assignment of groups to tasks.
     pub fn groups(&self) -> &KeyGroups {
         &self.groups
     }

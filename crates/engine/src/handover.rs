@@ -11,26 +11,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::TaskId;
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
-/// A way into a lane, by which tuples come.
+/// A route by which tuples reach a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Route {
     /// From the lanes of the same slot.
     Own,
-    /// A channel from another slot, by a number that is given once.
+    /// A channel from another slot. Its number is never reused.
     Channel(u64),
 }
 
-/// Who hands a task over.
+/// The slot process from which a task migrates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Giver {
     /// The slot that the task leaves.
     pub slot: SlotId,
-    /// Which of its lives; none: the first that is heard of.
+    /// The slot's incarnation, or `None` for the first one that becomes known.
     pub incarnation: Option<SlotIncarnation>,
 }
 
 impl Giver {
-    /// Whether it lives no more. `now` is its slot's latest life that is known; none: the slot is in no placement any more.
+    /// Returns `true` if the process is gone. `now` holds the slot's latest known incarnation, or is `None` if the slot
+    /// has left the placement.
     pub fn is_lost(&mut self, now: Option<Option<SlotIncarnation>>) -> bool {
         match (now, self.incarnation) {
             (None, _) => true,
@@ -49,18 +50,19 @@ struct Leaving {
     tasks: BTreeSet<TaskId>,
 }
 
-/// What is left to do of a change, in one slot. Lanes are known by numbers.
+/// The remaining steps of a migration in one slot. Lanes are identified by number.
 #[derive(Clone, Debug, Default)]
 pub struct Handover {
-    /// Lanes that tuples may still come to by old routes.
+    /// Lanes that may still receive tuples over old routes.
     ending: BTreeMap<u16, Leaving>,
-    /// Tasks that their lanes were told to let go.
+    /// Tasks whose lanes have been told to release them.
     releasing: BTreeSet<TaskId>,
     waiting: BTreeMap<TaskId, Option<Giver>>,
 }
 
 impl Handover {
-    /// A lane lets tasks go, once these routes into it have ended. Says whether there are none: it can do so at once.
+    /// Records that a lane must release `tasks` once `routes` have ended. Returns `true` if there are no routes, so
+    /// that it can do so at once.
     pub fn leaves(&mut self, lane: u16, tasks: BTreeSet<TaskId>, routes: BTreeSet<Route>) -> bool {
         if routes.is_empty() {
             self.releasing.extend(tasks);
@@ -70,12 +72,12 @@ impl Handover {
         false
     }
 
-    /// A task waits for what it is handed. Nobody hands it over: it is opened at once, so [`lost`](Self::lost) says.
+    /// Records that a task waits for its state. Without a source slot, [`lost`](Self::lost) returns it at once.
     pub fn waits(&mut self, task: TaskId, giver: Option<Giver>) {
         self.waiting.insert(task, giver);
     }
 
-    /// All that came to a lane by a route has been done. The tasks that the lane is to let go now.
+    /// Records that a lane has processed everything from a route. Returns the tasks that it must now release.
     pub fn ended(&mut self, lane: u16, route: Route) -> Option<BTreeSet<TaskId>> {
         let leaving = self.ending.get_mut(&lane)?;
         leaving.routes.remove(&route);
@@ -87,34 +89,34 @@ impl Handover {
         Some(tasks)
     }
 
-    /// A lane has let a task go.
+    /// Records that a lane has released a task.
     pub fn released(&mut self, task: TaskId) {
         self.releasing.remove(&task);
     }
 
-    /// All of a task's state has come. Says whether it waited: it is to be opened.
+    /// Records that all of a task's state has arrived. Returns `true` if the task was waiting, and must now be opened.
     pub fn handed(&mut self, task: TaskId) -> bool {
         self.waiting.remove(&task).is_some()
     }
 
-    /// Whether a task waits.
+    /// Returns `true` if a task is waiting for its state.
     pub fn is_waiting(&self, task: TaskId) -> bool {
         self.waiting.contains_key(&task)
     }
 
-    /// The tasks that wait for what can't come any more, as their givers are gone, or live another life: they are to be opened as they are.
-    /// `life` tells a slot's latest life that is known; none: the slot is in no placement any more.
+    /// Returns the waiting tasks whose source slot is gone or has restarted. They must be opened with the state that
+    /// they have. `life` returns a slot's latest known incarnation, or `None` if the slot has left the placement.
     pub fn lost(&mut self, life: impl Fn(&SlotId) -> Option<Option<SlotIncarnation>>) -> BTreeSet<TaskId> {
         let is_lost = |giver: &mut Option<Giver>| giver.as_mut().is_none_or(|giver| giver.is_lost(life(&giver.slot)));
         self.waiting.extract_if(.., |_, giver| is_lost(giver)).map(|(task, _)| task).collect()
     }
 
-    /// Whether all tasks that leave have been let go.
+    /// Returns `true` if all outgoing tasks have been released.
     pub fn has_let_go(&self) -> bool {
         self.ending.is_empty() && self.releasing.is_empty()
     }
 
-    /// Whether nothing is left to do.
+    /// Returns `true` if no step remains.
     pub fn is_done(&self) -> bool {
         self.has_let_go() && self.waiting.is_empty()
     }
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_lets_go_at_the_last_end_whichever_that_is() {
+    fn a_lane_releases_when_its_last_route_ends() {
         let routes = [Route::Own, Route::Channel(3), Route::Channel(4)];
         for last in routes {
             let mut handover = Handover::default();
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_that_nothing_leads_to_lets_go_at_once() {
+    fn a_lane_without_routes_releases_at_once() {
         let mut handover = Handover::default();
         assert!(handover.leaves(1, [task(5)].into(), BTreeSet::new()));
         handover.waits(task(6), giver(1, Some(7)));
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_waits_for_its_giver_and_no_longer_than_that_lives() {
+    fn a_task_waits_only_while_its_source_slot_lives() {
         let mut handover = Handover::default();
         for (number, of) in [(1, giver(1, Some(7))), (2, giver(2, None)), (3, giver(3, Some(1))), (4, None)] {
             handover.waits(task(number), of);
@@ -189,9 +191,9 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever the order, each lane lets go exactly when its last route has ended.
+        /// In any order, each lane releases its tasks exactly when its last route has ended.
         #[test]
-        fn lanes_let_go_when_all_routes_have_ended(
+        fn lanes_release_when_all_routes_have_ended(
             lanes in prop::collection::vec(prop::collection::btree_set(0..6u64, 0..5), 1..4),
             order in prop::collection::vec((0..4usize, 0..6u64), 0..40),
         ) {

@@ -31,9 +31,9 @@ const fn seed(tag: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The hash of the key that the fields at `positions` make up, in that order.
+/// Hashes the key that consists of the fields at `positions`, in that order.
 ///
-/// A position past the row's end counts as null: a short row has a place, and always the same one.
+/// A position past the row's end counts as null, so a short row still has a stable hash.
 #[inline(always)]
 pub fn key_hash(values: &[Value], positions: &[u16]) -> u64 {
     match positions {

@@ -11,19 +11,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
-/// How long the first word of a loss waits for the others, at the most: 50 ms.
+/// The longest time for which the first notice of a loss waits for the others: 50 ms.
 pub const GRACE_NS: u64 = 50_000_000;
 
-/// A slot's word that it has left another one.
+/// A slot's notice that it has stopped sending to a lost slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word {
-    /// Who has left.
+    /// The sender of the notice.
     pub from: SlotId,
-    /// Who is lost.
+    /// The lost slot.
     pub lost: SlotId,
-    /// In which life.
+    /// The lost slot's incarnation.
     pub incarnation: SlotIncarnation,
-    /// The components whose tasks there were sent to.
+    /// The components in the lost slot to which the sender sent.
     pub components: BTreeSet<usize>,
 }
 
@@ -34,16 +34,17 @@ struct Loss {
     components: BTreeSet<usize>,
 }
 
-/// The losses that not all have spoken of yet.
+/// The losses for which notices are still expected.
 #[derive(Clone, Debug, Default)]
 pub struct Losses {
     open: BTreeMap<(SlotId, SlotIncarnation), Loss>,
 }
 
 impl Losses {
-    /// A word has come. Gives the components whose tasks have lost something: roots that reach one of them are to be given up, now.
+    /// Records a notice. If it is the last, returns the affected components; roots that can reach them must be failed
+    /// now.
     ///
-    /// `expected` are the slots that send to the lost one and can still say so.
+    /// `expected` holds the live slots that send to the lost one.
     pub fn word(&mut self, word: Word, expected: &BTreeSet<SlotId>, now_ns: u64) -> Option<BTreeSet<usize>> {
         let key = (word.lost, word.incarnation);
         let loss = self.open.entry(key.clone()).or_insert_with(|| Loss { since_ns: now_ns, ..Loss::default() });
@@ -52,7 +53,7 @@ impl Losses {
         if expected.is_subset(&loss.said) { self.open.remove(&key).map(|loss| loss.components) } else { None }
     }
 
-    /// Time has passed: the components of losses that have waited long enough.
+    /// Returns the components of the losses whose grace period has ended.
     pub fn due(&mut self, now_ns: u64) -> Option<BTreeSet<usize>> {
         let is_due = |loss: &Loss| now_ns.saturating_sub(loss.since_ns) >= GRACE_NS;
         let due = self.open.extract_if(.., |_, loss| is_due(loss));
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_are_given_up_at_the_last_word() {
+    fn roots_fail_at_the_last_notice() {
         let (mut losses, expected) = (Losses::default(), slots(&[1, 2, 3]));
         assert_eq!(losses.word(word(1, 9, &[4]), &expected, 0), None);
         assert_eq!(losses.word(word(1, 9, &[4]), &expected, 1), None, "one slot is not two");
@@ -99,13 +100,13 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_nobody_shares_is_not_waited_for_long() {
+    fn a_missing_notice_is_awaited_only_for_the_grace_period() {
         let (mut losses, expected) = (Losses::default(), slots(&[1, 2]));
         assert_eq!(losses.word(word(1, 9, &[4]), &expected, 10), None);
         assert_eq!(losses.next_deadline(), Some(10 + GRACE_NS));
         assert_eq!(losses.due(9 + GRACE_NS), None);
         assert_eq!(losses.due(10 + GRACE_NS), Some([4].into()));
-        // The other one's, late, is a loss of its own: something may have been sent in between.
+        // A late notice counts as a new loss, because rows may have been sent in between.
         assert_eq!(losses.word(word(2, 9, &[4]), &expected, 11 + GRACE_NS), None);
         assert_eq!(losses.due(11 + 2 * GRACE_NS), Some([4].into()));
     }
@@ -118,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn losses_of_two_slots_are_two() {
+    fn losses_of_two_slots_are_independent() {
         let (mut losses, expected) = (Losses::default(), slots(&[1, 2]));
         assert_eq!(losses.word(word(1, 8, &[4]), &expected, 0), None);
         assert_eq!(losses.word(word(2, 9, &[5]), &expected, 0), None);
@@ -127,9 +128,9 @@ mod tests {
     }
 
     proptest! {
-        /// No word is forgotten: what it speaks of is given up no earlier than it comes, and within the grace.
+        /// Every notice takes effect after it arrives, and within the grace period.
         #[test]
-        fn every_word_is_heeded_within_the_grace(
+        fn every_notice_takes_effect_within_the_grace_period(
             words in prop::collection::vec((0..30u64, 1..5u16, 8..10u16, 0..4usize), 0..30),
             expected in prop::collection::btree_set(1..5u16, 0..4),
         ) {

@@ -112,28 +112,28 @@ impl Watermarks {
     }
 }
 
-/// Which barriers a receiver may pass on: those that have come from every sender.
+/// Aligns checkpoint barriers: a receiver forwards one once it has come from every sender.
 ///
-/// Each sender's barriers ascend, and so do those passed on. Senders over edges that close a cycle are not counted: their barriers would
-/// wait for themselves.
+/// Each sender's barriers ascend, and so do the forwarded ones. Senders over edges that close a cycle are not counted,
+/// because they would wait for themselves.
 #[derive(Clone, Debug)]
 pub struct Barriers {
     /// The highest barrier of each sender.
     senders: Box<[Option<u64>]>,
-    /// Barriers that some senders, but not all, have sent: by how many.
+    /// For each incomplete barrier, the number of senders that have sent it.
     waiting: BTreeMap<u64, usize>,
 }
 
 impl Barriers {
-    /// For so many senders, counted from 0.
+    /// Creates the alignment for a receiver whose senders are numbered from 0.
     pub fn new(senders: usize) -> Self {
         Self { senders: vec![None; senders].into(), waiting: BTreeMap::new() }
     }
 
-    /// A sender has sent a barrier. Says whether it has now come from all, and is to be passed on.
+    /// Records a sender's barrier. Returns `true` if it has now come from all senders, and must be forwarded.
     ///
-    /// One that doesn't ascend is ignored, and so is one of a sender that is not counted. Lower barriers that still wait when one is
-    /// passed on are given up: somebody has left them out.
+    /// A barrier that does not ascend or has an unknown sender is ignored. Forwarding a barrier discards lower
+    /// incomplete ones, which some sender has skipped.
     pub fn arrive(&mut self, sender: usize, barrier: u64) -> bool {
         let Some(highest) = self.senders.get_mut(sender) else { return false };
         if *highest >= Some(barrier) {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_watermark_until_every_sender_has_spoken() {
+    fn there_is_no_watermark_until_every_sender_has_sent_one() {
         let mut marks = Watermarks::new(3);
         assert_eq!(marks.advance(0, at(50)), None);
         assert_eq!(marks.advance(1, at(10)), None);
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_that_has_ended_holds_nobody_up() {
+    fn a_finished_sender_does_not_hold_the_watermark() {
         let mut marks = Watermarks::new(2);
         marks.advance(0, at(10));
         assert_eq!(marks.advance(1, FINISHED), Some(at(10)));
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sender_that_begins_anew_holds_the_watermark_until_it_has_caught_up() {
+    fn a_restarted_sender_holds_the_watermark_until_it_has_caught_up() {
         let mut marks = Watermarks::new(2);
         marks.advance(0, at(10));
         marks.advance(1, at(20));
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_time_is_a_watermark_too() {
+    fn the_minimum_timestamp_is_a_valid_watermark() {
         let mut marks = Watermarks::new(1);
         assert_eq!(marks.advance(0, at(i64::MIN)), Some(at(i64::MIN)));
         assert_eq!(marks.advance(0, at(i64::MIN)), None);
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_barrier_that_comes_again_or_from_nobody_counted_is_ignored() {
+    fn a_repeated_barrier_or_an_unknown_sender_is_ignored() {
         let mut barriers = Barriers::new(2);
         assert!(!barriers.arrive(0, 5));
         assert!(!barriers.arrive(0, 5), "one sender is not two");
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_barrier_that_a_sender_left_out_is_given_up_for_a_later_one() {
+    fn a_skipped_barrier_is_discarded_for_a_later_one() {
         let mut barriers = Barriers::new(2);
         assert!(!barriers.arrive(0, 1));
         assert!(!barriers.arrive(0, 3));
@@ -351,7 +351,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn barriers_that_nobody_leaves_out_are_passed_on_in_order_when_the_last_sends_them(
+        fn complete_barriers_are_forwarded_in_order(
             senders in 1..5usize,
             steps in prop::collection::vec(0..5usize, 0..60),
         ) {

@@ -11,7 +11,7 @@ use squall_types::topology::Checked;
 
 use crate::plan::local_edges;
 
-/// What leaves each slot in a change, and what comes to it.
+/// The executors that leave and enter each slot in a migration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Moves {
     leaving: BTreeMap<SlotId, BTreeSet<ExecutorId>>,
@@ -22,7 +22,7 @@ pub struct Moves {
 }
 
 impl Moves {
-    /// Those of the change that a placement is in; none, if it is in none.
+    /// Computes the moves of a placement's migration. They are empty if there is none.
     pub fn of(topology: &Checked, placement: &Placement) -> Self {
         let Some(step) = placement.step() else { return Self::default() };
         let other = placement.other_side();
@@ -52,23 +52,23 @@ impl Moves {
         }
     }
 
-    /// What leaves a slot.
+    /// Returns the executors that leave a slot.
     pub fn leaving(&self, slot: &SlotId) -> BTreeSet<ExecutorId> {
         self.leaving.get(slot).cloned().unwrap_or_default()
     }
 
-    /// What comes to a slot.
+    /// Returns the executors that enter a slot.
     pub fn arriving(&self, slot: &SlotId) -> BTreeSet<ExecutorId> {
         self.arriving.get(slot).cloned().unwrap_or_default()
     }
 
-    /// What leaves, by slot.
+    /// Iterates over the tasks that leave each slot.
     pub fn all_leaving(&self) -> impl Iterator<Item = (&SlotId, BTreeSet<TaskId>)> {
         let tasks = |executors: &BTreeSet<ExecutorId>| executors.iter().flat_map(|it| it.tasks()).collect();
         self.leaving.iter().map(move |(slot, executors)| (slot, tasks(executors)))
     }
 
-    /// Whether anything leaves a slot.
+    /// Returns `true` if any executor leaves a slot.
     pub fn gives(&self, slot: &SlotId) -> bool {
         self.leaving.contains_key(slot)
     }
@@ -88,24 +88,24 @@ impl Moves {
         self.arriving.iter().find(|(_, executors)| has(executors, task)).map(|(slot, _)| slot)
     }
 
-    /// Whether a task leaves one slot for another.
+    /// Returns `true` if any task moves from `from` to `to`.
     pub fn hands(&self, from: &SlotId, to: &SlotId) -> bool {
         let tasks = self.leaving.get(from).into_iter().flatten().flat_map(|executor| executor.tasks());
         tasks.into_iter().any(|task| self.new_owner(task) == Some(to))
     }
 
-    /// Whether a component's rows stay in their slot before the change, and after it.
+    /// Returns `true` if a component's input edge is local both before and after the migration.
     pub fn stays_local(&self, component: usize) -> bool {
         self.local.get(component).copied().unwrap_or(false)
     }
 
-    /// Whether a component's rows stay in their slot after the change.
+    /// Returns `true` if a component's input edge is local after the migration.
     pub fn is_local_after(&self, component: usize) -> bool {
         self.local_after.get(component).copied().unwrap_or(false)
     }
 
-    /// By component: whether it takes rows by an edge whose ends are both made anew, so that lanes of before send to those of before alone, and
-    /// new ones to new ones. Empty: there is no change.
+    /// For each component, whether both ends of one of its input edges are rebuilt. Old lanes then send only to old
+    /// lanes, and new to new. Empty if there is no migration.
     pub fn parted(&self) -> &[bool] {
         &self.parted
     }
@@ -121,19 +121,19 @@ fn has(executors: &BTreeSet<ExecutorId>, task: TaskId) -> bool {
     executors.iter().any(|executor| executor.first <= task && task <= executor.last)
 }
 
-/// By component: whether its rows stay in the slot that they are made in, with numbers of executors as the placement has them.
+/// For each component, whether its input edge is local under the placement's parallelism.
 pub fn locals(topology: &Checked, placement: &Placement) -> Vec<bool> {
     local_edges(&topology.with_parallelism(&placement.parallelism), Some(placement))
 }
 
-/// By component: whether its lanes are made anew, as they hold an edge that becomes local, or ceases to be.
+/// For each component, whether its lanes are rebuilt because one of their edges changes between local and remote.
 fn remade(topology: &Checked, was: &[bool], is: &[bool]) -> Vec<bool> {
     let mut anew = vec![false; was.len()];
     let parent = |component: usize| topology.source(component, 0).component;
     for component in (0..was.len()).filter(|it| was[*it] != is[*it]) {
         (anew[component], anew[parent(component)]) = (true, true);
     }
-    // A lane may hold more than two of them.
+    // A lane can hold more than two components, so this repeats until nothing changes.
     loop {
         let before = anew.clone();
         for component in (0..was.len()).filter(|it| was[*it] || is[*it]) {

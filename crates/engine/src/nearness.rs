@@ -3,7 +3,7 @@
 use squall_types::cluster::{Placement, SlotId};
 use squall_types::topology::Grouping;
 
-/// How far a slot is from another. Less is nearer.
+/// The distance between two slots, from nearest to farthest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Nearness {
     /// The same slot.
@@ -17,7 +17,7 @@ pub enum Nearness {
 }
 
 impl Nearness {
-    /// How far `to` is from `from`. Workers without a zone are in no zone together.
+    /// Returns the distance from `from` to `to`. Workers without a zone never share one.
     pub fn between(placement: &Placement, from: &SlotId, to: &SlotId) -> Self {
         let zone = |slot| placement.slots.get(slot).map(|peer| &*peer.zone).filter(|zone| !zone.is_empty());
         match (zone(from), zone(to)) {
@@ -29,14 +29,14 @@ impl Nearness {
     }
 }
 
-/// Whether two slots are in zones that differ. Who is in no zone is far from nobody.
+/// Returns `true` if both slots have a zone, and the zones differ.
 pub fn are_zones_apart(placement: &Placement, from: &SlotId, to: &SlotId) -> bool {
     let zone = |slot| placement.slots.get(slot).map(|peer| &*peer.zone).filter(|zone| !zone.is_empty());
     matches!((zone(from), zone(to)), (Some(here), Some(there)) if here != there)
 }
 
-/// The tasks that an open edge deals to, as places among the consumer's tasks: of those that can be reached (`Some`, with how far they are)
-/// all; on a local edge those in the slot; for local-or-shuffle the nearest. None, if none of these can be reached.
+/// Returns the positions of the tasks among which an edge balances its rows. `tasks` holds the distance of each
+/// reachable one. A local edge uses those in the slot, local-or-shuffle the nearest, and any other all of them.
 pub fn dealt_to(grouping: &Grouping, local: bool, tasks: &[Option<Nearness>]) -> Vec<u16> {
     let farthest = match grouping {
         _ if local => Some(Nearness::Slot),

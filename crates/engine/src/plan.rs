@@ -13,14 +13,14 @@ use squall_types::TaskId;
 use squall_types::cluster::{ExecutorId, Placement};
 use squall_types::topology::{Checked, Component, Execution, Grouping, Kind};
 
-/// What drives a lane.
+/// The place where a lane runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// Shares this core with other lanes.
     Core(usize),
     /// Has a thread of its own.
     Thread,
-    /// Awaits on this core.
+    /// Runs async calls on this core.
     Async(usize),
 }
 
@@ -38,7 +38,7 @@ pub struct LaneNode {
 /// A lane: the head, and the bolts chained behind it, parents first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lane {
-    /// What drives it.
+    /// The place where it runs.
     pub place: Place,
     /// The head first.
     pub nodes: Vec<LaneNode>,
@@ -52,13 +52,13 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Deals all of a topology's executors to this many cores.
+    /// Assigns all of a topology's executors to `cores` cores.
     pub fn new(topology: &Checked, cores: usize) -> Self {
         Self::of(topology, cores, all_executors(topology), &local_edges(topology, None))
     }
 
-    /// Deals these executors of a topology to this many cores; others are elsewhere. `local` says of each component whether its rows
-    /// stay in the slot that they are made in: only then may it be chained.
+    /// Assigns one slot's `executors` to `cores` cores. `local` tells for each component whether its input edge is
+    /// local, which chaining requires.
     pub fn for_slot(topology: &Checked, cores: usize, executors: &BTreeSet<ExecutorId>, local: &[bool]) -> Self {
         let here = |component: usize| {
             let all = 0..topology.component(component).parallelism;
@@ -80,12 +80,12 @@ impl Plan {
         &self.lanes
     }
 
-    /// Whether a bolt is handed its batches within its only input's lane.
+    /// Returns `true` if a bolt runs in the lane of its only input.
     pub fn is_chained(&self, component: usize) -> bool {
         self.chained[component]
     }
 
-    /// Where each task runs: lane, node, and place among the node's tasks.
+    /// Returns each task's lane, node, and position in that node.
     pub fn places(&self) -> BTreeMap<TaskId, (usize, usize, usize)> {
         let mut places = BTreeMap::new();
         for (lane, each) in self.lanes.iter().enumerate() {
@@ -104,16 +104,16 @@ fn all_executors(topology: &Checked) -> Vec<Vec<u32>> {
 struct Dealing<'a> {
     topology: &'a Checked,
     cores: usize,
-    /// By component: its executors that are dealt.
+    /// For each component, its executors in this slot.
     here: Vec<Vec<u32>>,
-    /// By component: whether its rows stay in the slot.
+    /// For each component, whether its input edge is local.
     local: &'a [bool],
     next_core: usize,
     /// By component: the core of its first executor.
     first_core: Vec<usize>,
     chained: Vec<bool>,
     lanes: Vec<Lane>,
-    /// Where a component's tasks of a core are: lane and node.
+    /// The lane and node of each component on each core.
     on_core: BTreeMap<(usize, usize), (usize, usize)>,
 }
 
@@ -188,8 +188,8 @@ impl<'a> Dealing<'a> {
     }
 }
 
-/// By component: whether its rows stay in the slot that they are made in, as the topology allows it and the placement, if there is one,
-/// has the executors of both ends together in each slot.
+/// Returns for each component whether its input edge is local. The topology must allow it, and any placement must keep
+/// the executors of both ends together in every slot.
 pub fn local_edges(topology: &Checked, placement: Option<&Placement>) -> Vec<bool> {
     let together = |component: usize, parent: usize| {
         let places = |component: usize, executor: u32| {
@@ -205,9 +205,10 @@ pub fn local_edges(topology: &Checked, placement: Option<&Placement>) -> Vec<boo
 }
 
 impl Dealing<'_> {
-    /// The component and stream that a bolt is chained behind, if it is.
+    /// Returns the component and stream to which a bolt is chained, if any.
     ///
-    /// Equal executors sit on the same cores. A shuffle must cover the cores evenly too, else a line of heavy bolts would sink to one core.
+    /// Executors with the same index share a core. A shuffle must also cover the cores evenly, or a line of heavy bolts
+    /// would all run on one.
     fn chain_parent(&self, component: usize) -> Option<(usize, usize)> {
         let source = self.topology.local_parent(component).filter(|_| self.local[component])?;
         let executors = &self.here[component];

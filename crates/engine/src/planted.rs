@@ -4,22 +4,22 @@
 
 use std::cell::Cell;
 
-/// A bug.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// A slot's earlier life is let in though a later one has been.
+    /// A slot's earlier incarnation is admitted after a later one.
     StaleLifeLetIn,
-    /// A ledger counts acks of roots of an earlier life of its spout.
+    /// A ledger counts acks for roots of an earlier incarnation of its spout.
     EarlierAckCounted,
-    /// A mark comes before the rows that it closes.
+    /// A mark overtakes the rows before it.
     MarkOvertakes,
-    /// Rows for a task that is nowhere are dropped, where they should wait.
+    /// Rows for an unplaced task are dropped instead of held.
     HeldRowsDropped,
     /// Roots that were lost with a slot are left to their timeout.
     LostRootsLeft,
-    /// Who comes again on another line finds what it had taken of its receiver's room still taken.
+    /// A sender that reconnects does not get back the inbox capacity that it had used.
     CreditLost,
-    /// A lane hands over what its tasks hold before the last mark of the routes that lead there is in.
+    /// A lane transfers its tasks' state before all its old routes have ended.
     HandedEarly,
 }
 
@@ -27,12 +27,12 @@ thread_local! {
     static HERE: Cell<Option<Planted>> = const { Cell::new(None) };
 }
 
-/// Plants a bug in this thread, or pulls it out.
+/// Injects a bug on this thread, or removes it with `None`.
 pub fn plant(bug: Option<Planted>) {
     HERE.set(bug);
 }
 
-/// Whether this bug is planted.
+/// Returns `true` if this bug is injected.
 pub fn has(bug: Planted) -> bool {
     HERE.get() == Some(bug)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use squall_types::topology::Checked;
 
-/// Of each component: those that rows can come to that were made from its own.
+/// For each component, the components that its rows and their descendants can reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reach {
     direct: Vec<BTreeSet<usize>>,
@@ -12,7 +12,7 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// Of a topology.
+    /// Computes the reachability of a topology.
     pub fn new(topology: &Checked) -> Self {
         let components = topology.components();
         let takers = |component: usize| {
@@ -24,12 +24,12 @@ impl Reach {
         Self { direct, all }
     }
 
-    /// Whether `to` takes a stream of `from`.
+    /// Returns `true` if `to` subscribes to a stream of `from`.
     pub fn feeds(&self, from: usize, to: usize) -> bool {
         self.direct[from].contains(&to)
     }
 
-    /// Whether rows made from those of `from` can come to `to`, itself included.
+    /// Returns `true` if `to` is `from` or is downstream of it.
     pub fn reaches(&self, from: usize, to: usize) -> bool {
         from == to || self.all[from].contains(&to)
     }
@@ -53,9 +53,9 @@ mod tests {
 
     use super::*;
 
-    /// Two spouts; the second one's rows go round in a cycle; the first one's come to the last alone.
+    /// There are two spouts. The second one's rows enter a cycle, and the first one's reach only the last bolt.
     #[test]
-    fn rows_come_along_streams_also_round_a_cycle_and_never_back() {
+    fn reachability_follows_streams_and_cycles_but_never_goes_upstream() {
         let ids = ["s", "t", "a", "b", "end"];
         let inputs: [&[usize]; 5] = [&[], &[], &[1, 3], &[2], &[0, 3]];
         let mut topology = Topology::new("t");

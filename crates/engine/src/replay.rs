@@ -61,21 +61,21 @@ fn nanos(duration: Duration) -> u64 {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplayId(u64);
 
-/// What becomes of a row that failed.
+/// The decision about a failed row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<Row> {
-    /// [`due`](ReplayQueue::due) hands it out again.
+    /// [`due`](ReplayQueue::due) will return it again.
     Retry {
-        /// When, in nanoseconds.
+        /// The time of the retry, in nanoseconds.
         due_ns: u64,
     },
-    /// It has failed too often and is no longer kept: it is for the dead letters.
+    /// The row has failed too often, and becomes a dead letter.
     GiveUp {
         /// The row.
         row: Row,
-        /// How often it failed.
+        /// The number of failures.
         failures: u32,
-        /// Why, the last time.
+        /// The kind of the last failure.
         last: FailureKind,
     },
 }
@@ -85,14 +85,14 @@ struct Kept<Row> {
     row: Row,
     failures: u32,
     solo_losses: u32,
-    /// When it is to be emitted again; `None` while it is out.
+    /// The time of the next attempt, or `None` while the row is in flight.
     due_ns: Option<u64>,
 }
 
 /// The rows that have been emitted and not yet acked.
 ///
-/// A row is out (emitted, unsettled) or waits to be emitted again, so it is never out twice. What comes in for a row that
-/// isn't kept is ignored, and so is a failure of one that waits already.
+/// A row is either in flight or waiting for a retry, so it is never in flight twice. An ack or failure of an unknown
+/// row is ignored, and so is a failure of a waiting one.
 #[derive(Debug)]
 pub struct ReplayQueue<Row> {
     policy: ReplayPolicy,
@@ -127,7 +127,7 @@ impl<Row> ReplayQueue<Row> {
         id
     }
 
-    /// The row is processed: it is kept no longer, and handed back. `None` if it wasn't kept.
+    /// Removes an acked row and returns it, or `None` if it is unknown.
     pub fn acked(&mut self, id: ReplayId) -> Option<Row> {
         let kept = self.rows.remove(&id)?;
         self.isolation.settle(id);
@@ -137,7 +137,8 @@ impl<Row> ReplayQueue<Row> {
         Some(kept.row)
     }
 
-    /// The row failed: what becomes of it. `None` if it isn't out. `random` is uniform over all of `u64`.
+    /// Records a failure, and decides whether to retry. Returns `None` if the row is not in flight. `random` must be
+    /// uniform over `u64`.
     pub fn failed(&mut self, id: ReplayId, kind: FailureKind, now_ns: u64, random: u64) -> Option<Verdict<Row>> {
         let kept = self.rows.get_mut(&id).filter(|kept| kept.due_ns.is_none())?;
         kept.failures = kept.failures.saturating_add(1);
@@ -182,7 +183,7 @@ impl<Row> ReplayQueue<Row> {
         self.rows.len() - self.waiting()
     }
 
-    /// The row to emit again now, longest due first. It counts as out from here.
+    /// Returns the row that has been due for longest, and marks it as in flight.
     pub fn due(&mut self, now_ns: u64) -> Option<(ReplayId, &Row)> {
         let id = if self.is_isolating() {
             self.isolation.take_due(self.in_flight(), now_ns)?
@@ -195,7 +196,7 @@ impl<Row> ReplayQueue<Row> {
         Some((id, &kept.row))
     }
 
-    /// Has all rows that wait handed out now, and those that fail from now on after a second at most, whatever the policy says: the end is near.
+    /// Prepares for shutdown: waiting rows become due now, and later failures within a second, whatever the policy.
     pub fn hurry(&mut self, now_ns: u64) {
         self.longest_ns = HURRIED_NS;
         self.isolation.hurry();
@@ -209,7 +210,7 @@ impl<Row> ReplayQueue<Row> {
         }
     }
 
-    /// Lets go of all rows, out or waiting, in the order in which they were kept: each with how often it has failed.
+    /// Removes all rows, and returns them in their original order with their number of failures.
     pub fn release_all(&mut self) -> Vec<(Row, u32)> {
         self.waiting.clear();
         self.isolation.end();
@@ -218,7 +219,7 @@ impl<Row> ReplayQueue<Row> {
         rows.into_iter().map(|(_, kept)| (kept.row, kept.failures)).collect()
     }
 
-    /// When [`due`](Self::due) has a row next, in nanoseconds.
+    /// Returns the time at which [`due`](Self::due) next has a row, in nanoseconds.
     pub fn next_due(&self) -> Option<u64> {
         if self.is_isolating() {
             return self.isolation.next_due(self.in_flight());
@@ -226,7 +227,7 @@ impl<Row> ReplayQueue<Row> {
         self.waiting.first().map(|&(due_ns, _)| due_ns)
     }
 
-    /// Rows kept, out or waiting.
+    /// Returns the number of rows that are in flight or waiting.
     pub fn outstanding(&self) -> usize {
         self.rows.len()
     }

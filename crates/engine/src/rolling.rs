@@ -64,7 +64,7 @@ impl WindowSpec {
         }
     }
 
-    /// The slot of an instant. Slot k holds the instants after (k − 1) · slide, up to and with k · slide.
+    /// Returns the slot of a time. Slot k covers the times after (k − 1) · slide, up to and including k · slide.
     fn slot(&self, at: Timestamp) -> i64 {
         let (slot, rest) = (at.micros().div_euclid(self.slide_us), at.micros().rem_euclid(self.slide_us));
         // At a slide of 1 µs every instant is its own slot, so this can't overflow.
@@ -99,7 +99,7 @@ impl WindowSpec {
 pub struct Rolling {
     /// Slot and count, ascending by slot, counts above 0.
     slots: VecDeque<(i64, u64)>,
-    /// The last slot that has passed out of the window for good.
+    /// The last slot that has expired.
     passed: Option<i64>,
     /// Whether `advance_to` has been called. If so, only expired slots are evicted.
     advanced: bool,
@@ -125,7 +125,7 @@ impl Rolling {
     }
 
     fn count(&mut self, slot: i64, n: u64) {
-        // From the back: rows come nearly in order.
+        // Searches from the back, because rows arrive nearly in order.
         let place = self.slots.iter().rposition(|&(other, _)| other <= slot);
         match place {
             Some(place) if self.slots[place].0 == slot => {

@@ -5,14 +5,14 @@ const RUN_NS: u32 = 100_000;
 /// Rows in one run, at most.
 const RUN_ROWS: u32 = 256;
 
-/// What a sender knows of a receiver.
+/// A sender's view of a receiver's load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Load {
-    /// Rows that wait for the receiver, those included that the sender holds unsent.
+    /// The rows queued for the receiver, including those that the sender has not sent yet.
     pub queued_rows: u32,
-    /// What a row costs the receiver, in nanoseconds; 0 while that is unknown.
+    /// The receiver's cost per row in nanoseconds, or 0 if unknown.
     pub row_cost_ns: u32,
-    /// Whether the receiver's inbox takes nothing more now.
+    /// Whether the receiver's inbox is full.
     pub full: bool,
 }
 
@@ -26,7 +26,8 @@ impl Load {
         (RUN_NS / self.row_cost()).clamp(1, RUN_ROWS)
     }
 
-    /// Less is better: first those with room, then by the nanoseconds until a row sent now would be begun.
+    /// Returns a sort key, where lower is better: first whether the inbox is full, then the expected wait in
+    /// nanoseconds.
     fn rank(self) -> (bool, u64) {
         (self.full, u64::from(self.queued_rows) * u64::from(self.row_cost()))
     }
@@ -37,15 +38,16 @@ impl Load {
 pub struct Run {
     /// The receiver's index.
     pub target: usize,
-    /// How many rows; 0 only if none were wanted.
+    /// The number of rows, which is 0 only if none were requested.
     pub rows: u32,
 }
 
-/// One sender's side of a shuffle grouping.
+/// The sender's side of a shuffle grouping.
 ///
-/// A run ends after 100 µs of the receiver's measured work or 256 rows, whichever is less: slow rows are dealt one by one, fast ones by
-/// the batch. The next run goes to the receiver with the least expected wait; equals take turns. A full receiver is passed over while
-/// another has room; when all are full, the one that will have room first is chosen, and the sender waits for that one.
+/// A run ends after 100 µs of the receiver's measured work or 256 rows, whichever is less, so slow rows are distributed
+/// singly and fast ones in batches. The next run goes to the receiver with the least expected wait, and ties take
+/// turns. A full receiver is skipped while another has space. If all are full, the sender waits for the one that will
+/// have space first.
 #[derive(Clone, Debug)]
 pub struct Dealer {
     target: usize,
@@ -54,20 +56,21 @@ pub struct Dealer {
 }
 
 impl Dealer {
-    /// A dealer among so many receivers (0 counts as 1), whose first run goes to receiver 0 if all are equal.
+    /// Creates a balancer for `targets` receivers, treating 0 as 1. With equal loads, the first run goes to receiver 0.
     pub fn new(targets: usize) -> Self {
         Self::starting_at(targets, 0)
     }
 
-    /// A dealer whose first run goes to receiver `first` (modulo their number) if all are equal, so that senders don't start in step.
+    /// Creates a balancer that starts at receiver `first` modulo their number, so that senders do not all start with
+    /// the same one.
     pub fn starting_at(targets: usize, first: usize) -> Self {
         let targets = targets.max(1);
         Self { target: (first % targets + targets - 1) % targets, left: 0, targets }
     }
 
-    /// Says where up to `wanted` rows go: what is left of the run, or the beginning of a new one.
+    /// Assigns up to `wanted` rows to the current run, or to a new one.
     ///
-    /// `load` is asked once for each receiver when a run begins, and not at all while one goes on.
+    /// `load` is called once per receiver when a run begins, and not during a run.
     #[inline]
     pub fn take_run(&mut self, wanted: u32, load: impl Fn(usize) -> Load) -> Run {
         if self.left == 0 {
@@ -87,7 +90,7 @@ impl Dealer {
     fn begin_run(&mut self, load: impl Fn(usize) -> Load) {
         let first = if self.target + 1 < self.targets { self.target + 1 } else { 0 };
         let (mut best, mut best_load) = (first, load(first));
-        // From the one after the last, and only a better one replaces the best: so equals take turns.
+        // Starting after the last target, and replacing the best only with a better one, makes ties take turns.
         for target in (first + 1..self.targets).chain(0..first) {
             let load = load(target);
             if load.rank() < best_load.rank() {

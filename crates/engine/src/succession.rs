@@ -13,29 +13,29 @@ use squall_types::cluster::{SlotId, SlotIncarnation};
 
 use crate::handover::Giver;
 
-/// What lanes of a slot are still to be told of one change. Lanes are known by numbers.
+/// The notifications that a slot still owes its lanes in one migration. Lanes are identified by number.
 #[derive(Clone, Debug, Default)]
 pub struct Succession {
     /// The tasks that leave each slot.
     leave: BTreeMap<SlotId, BTreeSet<TaskId>>,
-    /// Which life of each slot they leave.
+    /// The incarnation of each source slot.
     givers: BTreeMap<SlotId, Giver>,
-    /// What each lane that takes their rows has to be told, by the slot that they leave.
+    /// For each receiving lane, the tasks of which it must still be notified, by source slot.
     owed: BTreeMap<u16, BTreeMap<SlotId, BTreeSet<TaskId>>>,
-    /// Tasks of this slot that have been let go, and tasks that leave a life that is over.
+    /// Tasks that this slot has released, and tasks whose source process has died.
     over: BTreeSet<TaskId>,
-    /// What lanes have been told.
+    /// The notifications already made.
     told: BTreeSet<(u16, TaskId)>,
 }
 
 impl Succession {
-    /// Tasks leave a slot, which lives this life (none: the first that is heard of).
+    /// Records that tasks leave a slot with this incarnation, or with the first that becomes known if it is `None`.
     pub fn leaves(&mut self, slot: &SlotId, life: Option<SlotIncarnation>, tasks: BTreeSet<TaskId>) {
         self.givers.entry(slot.clone()).or_insert_with(|| Giver { slot: slot.clone(), incarnation: life });
         self.leave.entry(slot.clone()).or_default().extend(tasks);
     }
 
-    /// A lane takes rows of some of the tasks. To be said again when more tasks leave.
+    /// Records which migrating tasks send to a lane. Call it again when more tasks leave.
     pub fn takes(&mut self, lane: u16, of: impl Fn(TaskId) -> bool) {
         let told = &self.told;
         let owed = |task: &TaskId| of(*task) && !told.contains(&(lane, *task));
@@ -44,13 +44,13 @@ impl Succession {
         self.owed.insert(lane, owed.filter(|(_, tasks)| !tasks.is_empty()).collect());
     }
 
-    /// This slot has let a task go: its lanes have all that it sent.
+    /// Records that this slot has released a task, so its lanes have all the task's rows.
     pub fn released(&mut self, task: TaskId) {
         self.over.insert(task);
     }
 
-    /// What lanes are to be told now. `ended` says whether a slot has told a lane that nothing follows of what leaves it; `life` tells a slot's
-    /// latest life that is known, none: the slot is in no placement any more.
+    /// Returns the notifications that are due. `ended` tells whether a source slot has ended its channel to a lane.
+    /// `life` returns a slot's latest known incarnation, or `None` if the slot has left the placement.
     pub fn due(
         &mut self,
         ended: impl Fn(u16, &SlotId) -> bool,
@@ -74,7 +74,7 @@ impl Succession {
         due
     }
 
-    /// The change is over: all that lanes have not been told yet.
+    /// Returns all remaining notifications, at the end of the migration.
     pub fn rest(&mut self) -> Vec<(u16, TaskId)> {
         let owed = std::mem::take(&mut self.owed).into_iter();
         owed.flat_map(|(lane, owed)| owed.into_values().flatten().map(move |task| (lane, task))).collect()
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_is_told_once_the_old_slot_has_said_so_to_it_and_no_other() {
+    fn a_lane_is_notified_only_when_the_old_slot_ends_its_own_channel() {
         let mut succession = succession();
         assert!(succession.due(|_, _| false, as_it_was).is_empty());
         let said = |lane: u16, from: &SlotId| lane == 8 && *from == slot(1);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_this_slot_has_let_go_is_told_to_all_its_lanes_task_by_task() {
+    fn a_local_release_notifies_all_lanes_for_each_task() {
         let mut succession = succession();
         succession.released(TaskId::new(2));
         assert_eq!(told(&succession.due(|_, _| false, as_it_was)), [(7, 2), (8, 2)]);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_to_leave_while_others_do_is_owed_too() {
+    fn tasks_that_start_leaving_later_are_notified_too() {
         let mut succession = succession();
         let said = |_: u16, from: &SlotId| *from == slot(1);
         assert_eq!(told(&succession.due(said, as_it_was)).len(), 4);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_more_comes_of_a_life_that_is_over() {
+    fn a_dead_incarnation_ends_all_its_tasks() {
         let lives = |one: Option<u64>, two: Option<Option<u64>>| {
             move |of: &SlotId| {
                 if *of == slot(1) {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever ends in whatever order, a lane is told of a task when the first of it does, and once.
+        /// In any order of events, a lane is notified of a task once, at the first event that ends it.
         #[test]
         fn each_lane_is_told_of_each_task_once(steps in prop::collection::vec((0..3u16, 7..9u16, 1..4u16), 0..40)) {
             let (mut succession, mut told) = (succession(), BTreeSet::new());

@@ -10,19 +10,19 @@ use crate::checkpoint::Participant;
 use crate::health::Health;
 use crate::token::Notify;
 
-/// What lanes do.
+/// The phase of a slot's lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Phase {
-    /// Components get ready; nothing flows.
+    /// Components are being prepared, and no rows flow.
     Preparing,
     /// Spouts pause.
     Inactive,
-    /// Everything flows.
+    /// Spouts emit, and rows flow.
     Active,
     /// Spouts have ended; what is in flight finishes.
     Draining,
-    /// Lanes end.
+    /// Lanes are stopping.
     Stopping,
 }
 
@@ -41,28 +41,28 @@ impl Phase {
 /// The slot's phase, and the pressure of its cycles.
 pub struct Control {
     phase: AtomicU8,
-    /// Rows queued on edges that close a cycle, and how many of them hold the spouts.
+    /// The rows queued on edges that close a cycle, and the limit at which they pause the spouts.
     feedback_rows: AtomicI64,
     holding: AtomicBool,
     feedback_limit: i64,
     /// Spout lanes that may still emit.
     spout_lanes: AtomicUsize,
-    /// Spouts are to be closed, and stay so until they are called back.
+    /// Spouts must close, and stay closed until they are reopened.
     closes: AtomicBool,
-    /// Ticks rest, so that nothing changes what tasks keep by key.
+    /// Ticks are suspended, so that keyed state does not change.
     frozen: AtomicBool,
     /// Spout lanes that aren't closed.
     open_lanes: AtomicUsize,
     ended: tokio::sync::Notify,
     stopping: tokio::sync::Notify,
     lanes: Mutex<Vec<Arc<dyn Notify>>>,
-    /// Tasks to kill, and how many: lanes look at the number before they take the lock.
+    /// Tasks to kill, and their number, which lanes check before taking the lock.
     kills: Mutex<Vec<TaskId>>,
     kill_count: AtomicUsize,
-    /// Spouts whose roots were lost with a slot, loss by loss, and how many losses: looked at likewise.
+    /// For each loss of a slot, the spouts whose roots were lost. Lanes check the count before taking the lock.
     losses: Mutex<Vec<Arc<[ComponentId]>>>,
     loss_count: AtomicUsize,
-    /// By what others tell this process from earlier owners of its work.
+    /// The token by which other systems distinguish this process from earlier owners of its work.
     pub fencing: Fencing,
     /// Problems to report to the worker.
     pub health: Health,
@@ -73,7 +73,7 @@ pub struct Control {
 }
 
 impl Control {
-    /// A slot that prepares.
+    /// Creates the state of a slot that is preparing.
     pub fn new(feedback_limit: usize) -> Self {
         Self {
             phase: AtomicU8::new(Phase::Preparing as u8),
@@ -115,7 +115,7 @@ impl Control {
         self.spout_lanes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// A lane's spouts will never emit again.
+    /// Records that a lane's spouts will never emit again.
     pub fn spout_lane_ended(&self) {
         self.spout_lanes.fetch_sub(1, Ordering::AcqRel);
         self.ended.notify_waiters();
@@ -132,7 +132,7 @@ impl Control {
         }
     }
 
-    /// Has spouts closed once their trees have finished, or opened anew.
+    /// Requests that spouts close once their trees have finished, or that they reopen.
     pub fn close_spouts(&self, close: bool) {
         if self.closes.swap(close, Ordering::AcqRel) != close {
             self.wake_all();
@@ -145,12 +145,12 @@ impl Control {
         self.closes.load(Ordering::Acquire)
     }
 
-    /// A lane's spouts are open.
+    /// Records that a lane's spouts are open.
     pub fn spout_lane_opened(&self) {
         self.open_lanes.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// A lane's spouts are closed.
+    /// Records that a lane's spouts are closed.
     pub fn spout_lane_closed(&self) {
         self.open_lanes.fetch_sub(1, Ordering::AcqRel);
         self.ended.notify_waiters();
@@ -167,17 +167,17 @@ impl Control {
         }
     }
 
-    /// Has ticks rest, or come again.
+    /// Suspends or resumes ticks.
     pub fn freeze(&self, freeze: bool) {
         self.frozen.store(freeze, Ordering::Release);
     }
 
-    /// Whether ticks rest.
+    /// Returns `true` if ticks are suspended.
     pub fn is_frozen(&self) -> bool {
         self.frozen.load(Ordering::Acquire) || self.participant.as_ref().is_some_and(Participant::is_frozen)
     }
 
-    /// Has a lane woken when something changes.
+    /// Registers a lane to be woken on every change.
     pub fn enlist(&self, lane: Arc<dyn Notify>) {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner).push(lane);
     }
@@ -187,7 +187,7 @@ impl Control {
         Phase::from_bits(self.phase.load(Ordering::Acquire))
     }
 
-    /// Changes the phase and wakes all lanes. Draining and stopping are not gone back on.
+    /// Changes the phase and wakes all lanes. A slot never returns from draining or stopping.
     pub fn set_phase(&self, phase: Phase) {
         let keep = |now: u8| (now < Phase::Draining as u8 || phase as u8 > now).then_some(phase as u8);
         if self.phase.fetch_update(Ordering::AcqRel, Ordering::Acquire, keep).is_ok() {
@@ -198,7 +198,7 @@ impl Control {
         }
     }
 
-    /// Returns once lanes are to end.
+    /// Waits until the lanes must stop.
     pub async fn stopping(&self) {
         loop {
             let notified = self.stopping.notified();
@@ -215,7 +215,7 @@ impl Control {
         lanes.iter().for_each(|lane| lane.notify());
     }
 
-    /// Has a task's lane stop it between two rows and start it anew, as if it had panicked.
+    /// Makes a task's lane restart it between two rows, as if it had panicked.
     pub fn kill(&self, task: TaskId) {
         if let Some(participant) = &self.participant {
             return participant.fail(format!("task {task} was killed"));
@@ -227,7 +227,7 @@ impl Control {
         self.wake_all();
     }
 
-    /// The tasks to kill that a lane owns.
+    /// Takes the kill requests for the tasks that a lane owns.
     #[inline]
     pub fn take_kills(&self, owns: impl Fn(TaskId) -> bool) -> Vec<TaskId> {
         if self.kill_count.load(Ordering::Acquire) == 0 {
@@ -239,7 +239,7 @@ impl Control {
         taken
     }
 
-    /// Has the ledgers of these spouts give up all roots that they have opened so far.
+    /// Makes these spouts fail all their pending roots as lost.
     pub fn lose(&self, spouts: Arc<[ComponentId]>) {
         let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
         losses.push(spouts);
@@ -248,7 +248,7 @@ impl Control {
         self.wake_all();
     }
 
-    /// The losses that a lane hasn't seen, of which it has seen so many.
+    /// Returns the losses after the first `seen`.
     #[inline]
     pub fn losses_since(&self, seen: usize) -> Vec<Arc<[ComponentId]>> {
         if self.loss_count.load(Ordering::Acquire) == seen {
@@ -257,12 +257,12 @@ impl Control {
         self.losses.lock().unwrap_or_else(PoisonError::into_inner)[seen..].to_vec()
     }
 
-    /// Rows were put on (or, negative, taken off) an edge that closes a cycle.
+    /// Records rows that were added to an edge that closes a cycle, or removed if `rows` is negative.
     pub fn add_feedback(&self, rows: i64) {
         let mut now = self.feedback_rows.fetch_add(rows, Ordering::SeqCst) + rows;
         if now > self.feedback_limit {
             self.holding.store(true, Ordering::SeqCst);
-            // Whoever took the rows off in between has found nothing held: it falls to us to let go.
+            // A lane that drained the rows meanwhile saw no pause to end, so this call must end it.
             now = self.feedback_rows.load(Ordering::SeqCst);
         }
         if now <= self.feedback_limit / 2 && self.holding.swap(false, Ordering::SeqCst) {
@@ -270,7 +270,7 @@ impl Control {
         }
     }
 
-    /// Whether cycles are so full that spouts wait.
+    /// Returns `true` if spouts must wait because cycles are too full.
     pub fn holds_spouts(&self) -> bool {
         self.holding.load(Ordering::Acquire)
     }

@@ -18,7 +18,7 @@ thread_local! {
 pub struct Panic {
     message: String,
     place: Option<String>,
-    /// Written down when it is asked for: naming its places takes tens of milliseconds.
+    /// Formatted on demand, because resolving its symbols takes tens of milliseconds.
     backtrace: Option<Arc<Backtrace>>,
 }
 
@@ -35,7 +35,7 @@ impl fmt::Display for Panic {
 impl std::error::Error for Panic {}
 
 impl Panic {
-    /// Where it happened, if `RUST_BACKTRACE` asks for it.
+    /// Returns the backtrace, if `RUST_BACKTRACE` enabled it.
     pub fn backtrace(&self) -> Option<String> {
         self.backtrace.as_ref().map(ToString::to_string)
     }
@@ -46,7 +46,8 @@ fn message(payload: &(dyn Any + Send)) -> String {
     text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".to_owned())
 }
 
-/// Makes panics on guarded threads be kept instead of printed. Others go to the hook that was there before.
+/// Installs a hook that records panics on guarded threads instead of printing them. Other panics go to the previous
+/// hook.
 pub fn install() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -69,7 +70,7 @@ pub fn guard() -> Guard {
     Guard { before: GUARDED.replace(true) }
 }
 
-/// Ends with the code whose panics are caught.
+/// Marks a thread as guarded until it is dropped.
 pub struct Guard {
     before: bool,
 }
@@ -87,7 +88,7 @@ pub fn take(payload: &(dyn Any + Send)) -> Panic {
     kept.or_else(carried).unwrap_or_else(|| Panic { message: message(payload), place: None, backtrace: None })
 }
 
-/// [`take`], as what user code returns.
+/// Like [`take`], but returns the error type of user code.
 pub fn take_failure(payload: &(dyn Any + Send)) -> Failure {
     Failure::from(take(payload))
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use squall_engine::ledger::Outcome;
 use squall_types::{Schema, TaskId, Value};
 
-/// Sees every row that is emitted and every root that settles, on the thread where it happens.
+/// Observes every emitted row and every settled root, on the thread where that happens.
 ///
-/// Rows that a failed call had withdrawn aren't seen. Times are nanoseconds of the slot's clock.
+/// It does not see the discarded rows of a failed call. Times are nanoseconds on the slot's clock.
 pub trait Tap: Debug + Send + Sync {
     /// A task has emitted a row, which is about to be routed.
     fn emitted(&self, task: TaskId, schema: &Arc<Schema>, values: &[Value], at_ns: u64);

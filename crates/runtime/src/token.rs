@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use squall_types::{Anchor, EdgeId, RootId};
 
-/// Something that can be woken to look at what came back.
+/// A lane that can be woken when tokens return.
 pub trait Notify: Send + Sync {
-    /// Wakes it.
+    /// Wakes the lane.
     fn notify(&self);
 }
 
@@ -19,7 +19,7 @@ impl<T: crate::inbox::Message + Send> Notify for crate::inbox::Inbox<T> {
     }
 }
 
-/// A token that came back.
+/// A token that was acked, failed or dropped.
 pub(crate) struct Returned {
     pub anchors: Vec<Anchor>,
     pub acked: bool,
@@ -29,28 +29,28 @@ pub(crate) struct Returned {
     pub taken_ns: u64,
 }
 
-/// What tokens have said.
+/// The updates from a lane's tokens.
 #[derive(Default)]
 pub(crate) struct TokenUpdates {
     /// Tokens that came back, in order.
     pub returned: Vec<Returned>,
-    /// Roots that get their whole timeout again. A set, so that tokens that say so often don't fill it.
+    /// Roots whose timeout restarts. It is a set, so that frequent extensions do not grow it.
     pub extended: HashSet<RootId>,
 }
 
-/// Where a lane's tokens come back to.
+/// Collects the updates from a lane's tokens.
 pub struct Returns {
     updates: Mutex<TokenUpdates>,
     lane: Arc<dyn Notify>,
 }
 
 impl Returns {
-    /// Tokens come back to this lane.
+    /// Creates the collector for a lane.
     pub fn new(lane: Arc<dyn Notify>) -> Self {
         Self { updates: Mutex::default(), lane }
     }
 
-    /// All that tokens have said since it was last taken.
+    /// Takes the updates since the last call.
     pub(crate) fn take(&self) -> TokenUpdates {
         std::mem::take(&mut self.updates.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -107,7 +107,7 @@ impl Token {
     /// Fails the tuple and its roots.
     pub fn fail(self) {}
 
-    /// Adds an edge below the token for each of its roots, drawn by `draw`, and hands them to `each`.
+    /// Creates an edge with `draw` below the token for each of its roots, and passes the new anchors to `each`.
     pub(crate) fn branch(&self, mut draw: impl FnMut() -> EdgeId, mut each: impl FnMut(Anchor)) {
         for (root, sum) in &self.anchors {
             let edge = draw();

@@ -2,7 +2,7 @@
 
 use crate::{EdgeId, KeyGroup, RootId, TaskId, Timestamp, Value};
 
-/// What acking needs of a row: the root it belongs to and its own edge.
+/// The data that acking needs for a row: its root and its own edge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Anchor {
     /// The root, or [`RootId::NONE`] for a row that isn't tracked.
@@ -16,7 +16,7 @@ impl Anchor {
     pub const NONE: Self = Self { root: RootId::NONE, edge: EdgeId::ZERO };
 }
 
-/// Where a row goes and comes from, within the two lanes that a batch joins.
+/// A row's sending and receiving task, within the two lanes that a batch connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The receiving task, as an index into the receiving lane's tasks.
@@ -28,11 +28,12 @@ pub struct Route {
 }
 
 impl Route {
-    /// What holds for every row of a batch without routes.
+    /// The route of every row in a batch that has no routes.
     pub const FIRST: Self = Self { task: 0, group: KeyGroup::NONE, source: 0 };
 }
 
-/// A statement about all that came before it on its stream. Marks close a batch and keep their place between the rows.
+/// A control message that applies to all earlier rows of its stream. A mark ends a batch, so it stays in order with the
+/// rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// No row with an earlier event time follows. [`Timestamp::MAX`] ends the input.
@@ -45,9 +46,10 @@ pub enum Mark {
     Rewind(Timestamp),
     /// The barrier of the checkpoint with this number. The checkpoint includes exactly the rows before it.
     Barrier(u64),
-    /// Nothing follows by the way of this number, which the slot has given it. It stays within the slot.
+    /// No more rows follow on the route with this slot-assigned number. This mark never leaves the slot.
     Ended(u64),
-    /// All that this task's place of before a change has sent is here. It stays within the slot.
+    /// Everything that this task sent from its location before a migration has arrived. This mark never leaves the
+    /// slot.
     Left(TaskId),
 }
 
@@ -114,45 +116,46 @@ impl Behind {
     }
 }
 
-/// Rows of one stream on their way from one lane to another.
+/// Rows of one stream, sent from one lane to another.
 ///
-/// Columns are parallel: row `i` has `values[i * width..][..width]`, and `anchors[i]` and `routes[i]` where these are not
+/// Columns are parallel: row `i` has `values[i * width..][..width]`, and `anchors[i]` and `routes[i]` where these are
+/// not
 /// empty. Empty `anchors`: no row is tracked. Empty `routes`: every row has [`Route::FIRST`].
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// Which of the receiving component's inputs this is.
+    /// The index of the receiving component's input.
     pub input: u16,
-    /// The sending lane, as the receiver numbers the senders of this input; marks are counted by it.
+    /// The sending lane's index among this input's senders. Marks are tracked per sender.
     pub sender: u16,
-    /// Values a row.
+    /// The number of values in each row.
     pub width: u16,
     /// Number of rows (a row may have no values).
     pub rows: u32,
     /// All rows' values.
     pub values: Vec<Value>,
-    /// A root and an edge a row, or empty.
+    /// One anchor per row, or empty.
     pub anchors: Vec<Anchor>,
     /// Anchors of rows that have more than one, by ascending row.
     pub more_anchors: Vec<(u32, Anchor)>,
     /// The rows that were behind their split's watermark, in ascending order.
     pub behind: Vec<(u32, Behind)>,
-    /// A route a row, or empty.
+    /// One route per row, or empty.
     pub routes: Vec<Route>,
-    /// Bytes that the values hold outside themselves.
+    /// The heap memory of the values, in bytes.
     pub heap_bytes: usize,
-    /// When the batch was handed over, in nanoseconds of the process's clock.
+    /// The time at which the batch was sent, in nanoseconds of the process's clock.
     pub sent_ns: u64,
     /// The mark that follows the last row.
     pub mark: Option<Mark>,
 }
 
 impl Batch {
-    /// Whether there is neither a row nor a mark in it.
+    /// Returns `true` if the batch has no rows and no mark.
     pub fn is_empty(&self) -> bool {
         self.rows == 0 && self.mark.is_none()
     }
 
-    /// What the batch holds in memory, in bytes.
+    /// Returns the batch's memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.heap_bytes
             + self.values.len() * size_of::<Value>()
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_has_its_values_its_anchor_and_its_route() {
+    fn row_accessors_return_values_anchor_and_route() {
         let batch = full();
         assert_eq!(batch.row(1), [Value::Int(2), Value::Int(3)]);
         assert_eq!(batch.anchor(1), anchor(2));
@@ -228,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_a_batch_without_columns_are_untracked_and_for_the_first_task() {
+    fn rows_without_anchors_or_routes_are_untracked_and_go_to_the_first_task() {
         let batch = Batch { rows: 2, ..Batch::default() };
         assert_eq!(batch.row(1), []);
         assert_eq!((batch.anchor(1), batch.route(1)), (Anchor::NONE, Route::FIRST));
@@ -236,20 +239,20 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_alone_is_something_to_send() {
+    fn a_batch_with_only_a_mark_is_not_empty() {
         assert!(Batch::default().is_empty());
         assert!(!Batch { rows: 1, ..Batch::default() }.is_empty());
         assert!(!Batch { mark: Some(Mark::Watermark(Timestamp::MAX)), ..Batch::default() }.is_empty());
     }
 
     #[test]
-    fn all_columns_weigh_and_what_values_hold_outside_too() {
+    fn size_includes_all_columns_and_heap_memory() {
         let columns = 6 * size_of::<Value>() + 3 * size_of::<Anchor>() + 3 * size_of::<Route>();
         assert_eq!(full().bytes(), 100 + columns + size_of::<(u32, Anchor)>());
     }
 
     #[test]
-    fn a_batch_that_was_emptied_keeps_its_buffers() {
+    fn clear_keeps_the_buffers() {
         let mut batch = full();
         let buffers = (batch.values.as_ptr(), batch.anchors.as_ptr(), batch.routes.as_ptr());
         batch.clear();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serializer};
 
-/// Units and their nanoseconds, those that are written first, coarse before fine.
+/// Units and their lengths in nanoseconds. Those used for formatting come first, from the largest to the smallest.
 const UNITS: [(&str, u128); 7] = [
     ("s", 1_000_000_000),
     ("ms", 1_000_000),
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_coarsest_unit_that_loses_nothing_is_written() {
+    fn formatting_uses_the_largest_exact_unit() {
         let known = [
             (Duration::ZERO, "0s"),
             (Duration::from_secs(30), "30s"),
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_duration_is_refused() {
+    fn malformed_text_is_rejected() {
         for text in ["", "s", "30", "-1s", "+1s", "30sec", "30S", "s30", "1M", "1m30", "1m-30s"] {
             assert_eq!(parse(text), Err(NotADuration::Malformed(text.to_owned())));
         }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_duration_is_read_in_each_unit_and_one_more_is_too_long() {
+    fn each_unit_parses_up_to_the_maximum_duration() {
         let most = Duration::MAX.as_nanos();
         for (unit, size) in UNITS {
             let whole = most / size;
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn zeros_in_front_change_nothing() {
+    fn leading_zeros_are_ignored() {
         assert_eq!(parse("007s"), Ok(Duration::from_secs(7)));
         assert_eq!(parse("0h"), Ok(Duration::ZERO));
     }
@@ -225,13 +225,13 @@ mod tests {
         }
 
         #[test]
-        fn every_duration_survives_being_written_and_read(seconds: u64, nanos in 0u32..1_000_000_000) {
+        fn durations_round_trip_through_text(seconds: u64, nanos in 0u32..1_000_000_000) {
             let duration = Duration::new(seconds, nanos);
             prop_assert_eq!(parse(&format(duration)), Ok(duration));
         }
 
         #[test]
-        fn no_text_panics_the_reader(text in "[0-9]{0,45}\\PC{0,3}") {
+        fn parsing_never_panics(text in "[0-9]{0,45}\\PC{0,3}") {
             let _ = parse(&text);
         }
     }

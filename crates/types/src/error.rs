@@ -1,4 +1,4 @@
-//! Error codes: every error that an operator sees carries one, and each has a page in `docs/errors/`.
+//! Error codes. Every error that an operator sees has one, which `docs/errors/` explains.
 
 use std::fmt;
 use std::str::FromStr;
@@ -35,7 +35,7 @@ impl fmt::Display for Code {
     }
 }
 
-/// The text is not an error code.
+/// An error parsing an error code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid error code {0:?}; expected a code such as SQ1001")]
 pub struct NotACode(String);
@@ -69,12 +69,12 @@ impl<'de> Deserialize<'de> for Code {
     }
 }
 
-/// Whether the same thing may work when tried again.
+/// Whether a failed operation may succeed if it is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// It won't; something has to be changed first.
+    /// A retry will fail too, unless something is changed first.
     No,
-    /// It may, after a pause.
+    /// A retry may succeed after a pause.
     Later,
 }
 
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_code_is_refused_with_the_text() {
+    fn a_parse_error_quotes_the_invalid_text() {
         for text in ["", "S", "SQ", "1001", "SQ7", "SQ01001", "SQ+100", "SQ 100", "XX1001", "SQ99999", "é1001"] {
             let error = text.parse::<Code>().unwrap_err();
             assert!(error.to_string().starts_with(&format!("invalid error code {text:?}")), "{error}");
@@ -105,19 +105,19 @@ mod tests {
     }
 
     #[test]
-    fn a_code_is_text_in_json_both_ways() {
+    fn codes_are_strings_in_json() {
         assert_eq!(serde_json::to_string(&codes::ILLEGAL_NAME).unwrap(), "\"SQ1001\"");
         assert_eq!(serde_json::from_str::<Code>("\"sq1001\"").unwrap(), codes::ILLEGAL_NAME);
         assert!(serde_json::from_str::<Code>("\"1001\"").is_err());
     }
 
     #[test]
-    fn the_named_codes_rise_so_none_is_taken_twice() {
+    fn named_codes_are_sorted_and_unique() {
         assert!(Code::all().windows(2).all(|pair| pair[0] < pair[1]));
     }
 
     #[test]
-    fn the_highest_code_is_read_and_the_next_is_none() {
+    fn parsing_rejects_numbers_above_the_maximum() {
         assert_eq!("SQ65535".parse(), Ok(Code(65_535)));
         assert_eq!(
             "SQ65536".parse::<Code>().unwrap_err().to_string(),
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_code_is_read_from_no_other_text_than_its_own(text in "[Ss][Qq]0?[0-9]{1,6}") {
+        fn each_code_has_one_spelling(text in "[Ss][Qq]0?[0-9]{1,6}") {
             if let Ok(code) = text.parse::<Code>() {
                 prop_assert_eq!(code.to_string(), text.to_uppercase());
             } else {
@@ -136,14 +136,14 @@ mod tests {
         }
 
         #[test]
-        fn every_number_survives_being_written_and_read(number: u16) {
+        fn every_number_round_trips_through_text(number: u16) {
             let code = Code(number);
             prop_assert_eq!(code.to_string().parse(), Ok(code));
             prop_assert_eq!(code.number(), number);
         }
 
         #[test]
-        fn no_text_panics_the_reader(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ = text.parse::<Code>();
         }
     }

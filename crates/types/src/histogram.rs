@@ -11,17 +11,17 @@ pub struct Spread {
     counts: BTreeMap<u16, u64>,
 }
 
-/// Sizes between a power of two and the next.
+/// The number of buckets between two consecutive powers of two.
 const STEPS: u64 = 8;
 
-/// The size that a value has.
+/// Returns the index of the bucket that contains `value`.
 fn size_of(value: u64) -> u16 {
     let Some(power) = value.checked_ilog2().filter(|power| *power >= STEPS.ilog2()) else { return value as u16 };
     let shift = power - STEPS.ilog2();
     (u64::from(shift + 1) * STEPS + (value >> shift) - STEPS) as u16
 }
 
-/// A value in the middle of those that have this size.
+/// Returns the middle value of a bucket.
 fn middle_of(size: u16) -> u64 {
     let size = u64::from(size);
     if size < 2 * STEPS {
@@ -33,15 +33,15 @@ fn middle_of(size: u16) -> u64 {
 }
 
 impl Spread {
-    /// Sizes that there are.
+    /// The number of buckets.
     pub const SIZES: u16 = 496;
 
-    /// Adds a value so many times.
+    /// Records `value` `count` times.
     pub fn add(&mut self, value: u64, count: u64) {
         self.put(size_of(value), count);
     }
 
-    /// Adds so many values of a size, as [`sizes`](Self::sizes) gives them. A size that there is none of is the largest.
+    /// Adds `count` to a bucket, indexed as in [`sizes`](Self::sizes). An index out of range selects the last bucket.
     pub fn put(&mut self, size: u16, count: u64) {
         if count > 0 {
             let known = self.counts.entry(size.min(Self::SIZES - 1)).or_default();
@@ -49,7 +49,7 @@ impl Spread {
         }
     }
 
-    /// Sizes and how many there are of each, ascending.
+    /// Iterates over bucket indices and their counts, in ascending order.
     pub fn sizes(&self) -> impl Iterator<Item = (u16, u64)> {
         self.counts.iter().map(|(size, count)| (*size, *count))
     }
@@ -59,12 +59,13 @@ impl Spread {
         self.sizes().map(|(size, count)| (middle_of(size), count))
     }
 
-    /// Adds another one's values.
+    /// Adds the values of `other`.
     pub fn merge(&mut self, other: &Self) {
         other.sizes().for_each(|(size, count)| self.put(size, count));
     }
 
-    /// What has come since an earlier one; all of it if that isn't an earlier one of the same.
+    /// Returns the values recorded since `earlier`, or all values if `earlier` is not an earlier state of this
+    /// histogram.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Self {
         let had = |size| earlier.counts.get(&size).copied().unwrap_or(0);
@@ -75,12 +76,12 @@ impl Spread {
         Self { counts: left.filter(|(_, count)| *count > 0).collect() }
     }
 
-    /// How many values there are.
+    /// Returns the number of values.
     pub fn count(&self) -> u64 {
         self.counts.values().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The value that this share of all are at most, about; none if there are none.
+    /// Returns the approximate quantile for `share`, from 0 to 1, or `None` if the histogram is empty.
     pub fn quantile(&self, share: f64) -> Option<u64> {
         let wanted = (self.count() as f64 * share.clamp(0.0, 1.0)).ceil().max(1.0) as u64;
         let mut seen = 0_u64;
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn small_values_are_exact_and_the_largest_has_the_last_size() {
+    fn small_values_are_exact_and_the_maximum_is_in_the_last_bucket() {
         for value in 0..16 {
             assert_eq!(middle_of(size_of(value)), value);
         }
@@ -121,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn a_size_that_there_is_none_of_is_the_largest() {
+    fn an_index_out_of_range_selects_the_last_bucket() {
         let mut spread = Spread::default();
         spread.put(u16::MAX, 3);
         assert_eq!(spread.sizes().collect::<Vec<_>>(), [(Spread::SIZES - 1, 3)]);
     }
 
     #[test]
-    fn more_values_than_can_be_counted_are_as_many_as_can() {
+    fn counts_saturate() {
         let mut spread = Spread::default();
         spread.add(1, u64::MAX);
         spread.add(1, 1);
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn each_size_has_a_value_of_its_own_in_its_middle() {
+    fn each_bucket_contains_its_middle_value() {
         for size in 0..Spread::SIZES {
             assert_eq!(size_of(middle_of(size)), size);
         }
@@ -148,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sizes_ascend_and_a_value_is_known_within_seven_percent(one: u64, other: u64) {
+        fn buckets_ascend_and_are_accurate_to_seven_percent(one: u64, other: u64) {
             prop_assert_eq!(one <= other, size_of(one) <= size_of(other) && (one <= other));
             let about = middle_of(size_of(one)) as f64;
             prop_assert!((about - one as f64).abs() <= one as f64 * 0.07, "{} for {}", about, one);
@@ -163,7 +164,7 @@ mod tests {
         }
 
         #[test]
-        fn what_is_added_up_says_the_same_as_one_and_what_came_since_is_left(a: Vec<u64>, b: Vec<u64>) {
+        fn merge_adds_and_since_subtracts(a: Vec<u64>, b: Vec<u64>) {
             let (first, second) = (of(&a), of(&b));
             let mut sum = first.clone();
             sum.merge(&second);
@@ -171,9 +172,9 @@ mod tests {
             prop_assert_eq!(sum.since(&first), second);
         }
 
-        /// What processes send, a round at a time, is what they counted, and its quantiles lie where those of its parts do.
+        /// Merging the deltas that processes report gives the total, whose quantiles lie between those of its parts.
         #[test]
-        fn rounds_that_are_sent_and_added_up_are_what_was_counted(
+        fn merged_deltas_equal_the_total(
             rounds in prop::collection::vec(prop::collection::vec((any::<u64>(), 0_u64..1_000), 0..8), 1..6),
             share in -0.5..1.5_f64,
         ) {
@@ -195,7 +196,7 @@ mod tests {
         }
 
         #[test]
-        fn a_greater_share_is_no_smaller_value(values: Vec<u64>, one in 0.0..=1.0_f64, other in 0.0..=1.0_f64) {
+        fn quantiles_are_monotonic(values: Vec<u64>, one in 0.0..=1.0_f64, other in 0.0..=1.0_f64) {
             let spread = of(&values);
             let about = |value: Option<&u64>| value.map(|value| middle_of(size_of(*value)));
             prop_assert!(spread.quantile(one.min(other)) <= spread.quantile(one.max(other)));
@@ -204,7 +205,7 @@ mod tests {
         }
 
         #[test]
-        fn all_is_new_since_what_is_no_earlier_one(a in prop::collection::vec(0_u64..99, 1..9)) {
+        fn since_an_unrelated_histogram_returns_all_values(a in prop::collection::vec(0_u64..99, 1..9)) {
             let mut later = of(&a);
             later.add(1_000, 1);
             prop_assert_eq!(of(&a).since(&later), of(&a));

@@ -94,87 +94,88 @@ impl fmt::Display for TaskId {
     }
 }
 
-/// Which life of a spout task made a root: a new one at each start, also after a panic. 12 bits, wrapping.
+/// Counts the starts of a spout task, including restarts after a panic. It has 12 bits and wraps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Incarnation(u16);
 
 impl Incarnation {
     const MASK: u16 = (1 << 12) - 1;
 
-    /// The incarnation with this number, modulo 4,096.
+    /// Creates an incarnation from `number` modulo 4,096.
     pub const fn new(number: u16) -> Self {
         Self(number & Self::MASK)
     }
 
-    /// The number.
+    /// Returns the number.
     pub const fn get(self) -> u16 {
         self.0
     }
 
-    /// The one after this.
+    /// Returns the next incarnation.
     #[must_use]
     pub const fn next(self) -> Self {
         Self::new(self.0.wrapping_add(1))
     }
 }
 
-/// A root's place among its spout task's roots: dense, 36 bits, wrapping (57 minutes at 20 M roots/s), so compared modulo.
+/// A root's consecutive number within its spout task. It has 36 bits and wraps, after 57 minutes at 20 M roots/s, so
+/// comparisons are modular.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Sequence(u64);
 
 impl Sequence {
     const MASK: u64 = (1 << 36) - 1;
 
-    /// The sequence number, modulo 2³⁶.
+    /// Creates a sequence number from `number` modulo 2³⁶.
     pub const fn new(number: u64) -> Self {
         Self(number & Self::MASK)
     }
 
-    /// The number.
+    /// Returns the number.
     pub const fn get(self) -> u64 {
         self.0
     }
 
-    /// The one `n` places later.
+    /// Returns the sequence number `n` places later.
     #[must_use]
     pub const fn plus(self, n: u64) -> Self {
         Self::new(self.0.wrapping_add(n))
     }
 
-    /// How many places this one lies after `earlier`, modulo 2³⁶: a huge number if it lies before.
+    /// Returns the distance from `earlier` modulo 2³⁶, which is huge if `earlier` is in fact later.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.wrapping_sub(earlier.0) & Self::MASK
     }
 }
 
-/// A spout tuple that is tracked: 16 bits of spout task, 12 of its incarnation, 36 of sequence.
+/// Identifies a tracked spout tuple: 16 bits of task, 12 of incarnation and 36 of sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 #[repr(transparent)]
 pub struct RootId(u64);
 
 impl RootId {
-    /// What an untracked row carries: no task has number 0.
+    /// The root of an untracked row. No task has the number 0.
     pub const NONE: Self = Self(0);
 
-    /// Puts a root id together.
+    /// Creates a root id from its parts.
     #[inline]
     pub const fn new(task: TaskId, incarnation: Incarnation, sequence: Sequence) -> Self {
         Self((task.0 as u64) << 48 | (incarnation.0 as u64) << 36 | sequence.0)
     }
 
-    /// The id as it travels.
+    /// Returns the wire representation.
     #[inline]
     pub const fn to_bits(self) -> u64 {
         self.0
     }
 
-    /// The id from how it travels. Any bits are an id; whether it names a pending root is for the ledger to say.
+    /// Creates an id from its wire representation. Any bits are valid; the ledger decides whether the root is pending.
     #[inline]
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// Whether this row is tracked.
+    /// Returns `true` if the row is tracked.
     #[inline]
     pub const fn is_some(self) -> bool {
         self.0 != 0
@@ -186,13 +187,13 @@ impl RootId {
         TaskId((self.0 >> 48) as u16)
     }
 
-    /// The life of that spout task.
+    /// Returns the spout task's incarnation.
     #[inline]
     pub const fn incarnation(self) -> Incarnation {
         Incarnation((self.0 >> 36) as u16 & Incarnation::MASK)
     }
 
-    /// The place among that life's roots.
+    /// Returns the root's number within that incarnation.
     #[inline]
     pub const fn sequence(self) -> Sequence {
         Sequence(self.0 & Sequence::MASK)
@@ -214,19 +215,19 @@ impl EdgeId {
     /// No edge, and the sum of a complete tree.
     pub const ZERO: Self = Self(0);
 
-    /// The edge with these bits.
+    /// Creates an edge id from its bits.
     #[inline]
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// The bits.
+    /// Returns the bits.
     #[inline]
     pub const fn to_bits(self) -> u64 {
         self.0
     }
 
-    /// Whether nothing is left.
+    /// Returns `true` if all edges have cancelled out.
     #[inline]
     pub const fn is_zero(self) -> bool {
         self.0 == 0

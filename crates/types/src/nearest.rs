@@ -1,6 +1,6 @@
 //! Suggests the closest match for a mistyped name.
 
-/// Longer names than this aren't compared: the time grows with the product of the lengths.
+/// Longer names are not compared, because the time grows with the product of the lengths.
 const LONGEST: usize = 256;
 
 /// Returns the candidate closest to `name`, ignoring case, if at most a third of it differs. The first wins a tie.
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn distances_are_the_known_ones() {
+    fn distances_match_known_values() {
         let known = [
             ("", "", 0),
             ("", "abc", 3),
@@ -56,19 +56,19 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_of_several_wins_and_of_equals_the_first() {
+    fn the_nearest_candidate_wins_and_the_first_wins_a_tie() {
         assert_eq!(nearest("sentense", ["words", "sentences", "sentence"]), Some("sentence"));
         assert_eq!(nearest("bolt-0", ["bolt-1", "bolt-2"]), Some("bolt-1"));
     }
 
     #[test]
-    fn case_is_no_difference() {
+    fn case_is_ignored() {
         assert_eq!(nearest("SENTENCES", ["words", "sentences"]), Some("sentences"));
         assert_eq!(nearest("A", ["b", "a"]), Some("a"));
     }
 
     #[test]
-    fn what_is_too_far_is_not_offered() {
+    fn distant_candidates_are_not_suggested() {
         assert_eq!(nearest("a", ["b", "c"]), None);
         assert_eq!(nearest("split", ["count"]), None);
         assert_eq!(nearest("", ["ab"]), None);
@@ -83,14 +83,14 @@ mod tests {
     }
 
     #[test]
-    fn names_of_absurd_length_are_left_out() {
+    fn very_long_names_are_ignored() {
         let long = "a".repeat(LONGEST + 1);
         assert_eq!(nearest(&long, [long.as_str()]), None);
         assert_eq!(nearest("a", [long.as_str()]), None);
     }
 
     #[test]
-    fn letters_count_not_bytes() {
+    fn distance_counts_characters_not_bytes() {
         assert_eq!(apart("é", "e"), 1);
         assert_eq!(nearest("größe", ["grösse", "große"]), Some("große"));
         assert_eq!(nearest("ÉTÉ", ["été"]), Some("été"));
@@ -123,7 +123,7 @@ mod tests {
         }
 
         #[test]
-        fn one_slip_in_a_name_is_always_found(name in "[a-z]{3,12}", at in 0usize..12, other in "[a-z]") {
+        fn a_single_typo_is_always_found(name in "[a-z]{3,12}", at in 0usize..12, other in "[a-z]") {
             let at = at % name.len();
             let slipped = format!("{}{}{}", &name[..at], other, &name[at + 1..]);
             prop_assert_eq!(nearest(&slipped, [name.as_str()]), Some(name.as_str()));

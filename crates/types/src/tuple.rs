@@ -13,7 +13,7 @@ pub struct Schema {
     component: ComponentId,
     stream: StreamId,
     fields: Fields,
-    /// The address of the last field list that was found to be this one, so that typed rows are checked once.
+    /// The address of the last field list that matched, so that typed rows are checked only once.
     verified: AtomicUsize,
 }
 
@@ -41,7 +41,7 @@ impl Schema {
     /// Returns `true` if `fields` are this stream's fields in the same order. The last match is cached by address.
     #[inline]
     pub fn matches(&self, fields: &'static [&'static str]) -> bool {
-        // The address alone doesn't tell a list from the list's beginning.
+        // A list and its prefix have the same address, so the length is compared too.
         let verified = self.verified.load(Relaxed) == fields.as_ptr() as usize && fields.len() == self.fields.len();
         verified || self.verify(fields)
     }
@@ -73,7 +73,7 @@ pub struct Tuple<'a> {
     verified: Verified,
 }
 
-/// The list of fields that a stream's rows were last read by, by its address.
+/// The address of the field list that last matched a stream.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Verified(usize);
@@ -137,7 +137,7 @@ impl<'a> Tuple<'a> {
     #[doc(hidden)]
     #[inline(always)]
     pub fn verified<const N: usize>(&self, fields: &'static [&'static str; N]) -> Option<&'a [Value; N]> {
-        // As many values as fields: so the address tells the list from its beginning here too.
+        // The conversion checks the length, which distinguishes a list from its prefix.
         if self.verified.0 == fields.as_ptr() as usize { self.values.try_into().ok() } else { None }
     }
 

@@ -7,11 +7,11 @@ use squall_proto::v1;
 /// Identifies one incarnation of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Incarnation {
-    /// Which topology it runs.
+    /// The topology's name.
     pub topology: String,
-    /// Where.
+    /// The worker's name.
     pub worker: String,
-    /// Which of the worker's slots.
+    /// The slot's number on the worker.
     pub number: u32,
     incarnation: u64,
 }
@@ -19,43 +19,44 @@ pub struct Incarnation {
 /// A slot's two most recent reports.
 #[derive(Clone, Debug)]
 pub struct Reports {
-    /// The last.
+    /// The latest report.
     pub now: v1::SlotStats,
-    /// The one before; none yet for a slot that has said one thing since it is watched.
+    /// The previous report, if two have been received.
     before: Option<v1::SlotStats>,
 }
 
 impl Reports {
-    /// What it had said before; nothing at the start of its process, if nothing has been heard before.
+    /// Returns the previous report, or empty counters for the start of the process if there is none.
     pub fn before(&self) -> v1::SlotStats {
         self.before.clone().unwrap_or_default()
     }
 
-    /// The seconds between.
+    /// Returns the seconds between the two reports.
     pub fn seconds(&self) -> f64 {
         let before = self.before.as_ref().map_or(0, |before| before.at_ns);
         (self.now.at_ns.saturating_sub(before)).max(1) as f64 / 1e9
     }
 }
 
-/// All slots that are heard.
+/// The reports of all slots.
 #[derive(Clone, Debug, Default)]
 pub struct History {
     slots: BTreeMap<Incarnation, Reports>,
-    /// Those that have fallen silent, and for how many looks they have been: most are heard again, by the next leader or daemon.
+    /// Slots that have stopped reporting, with the number of polls since. Most return under the next leader or daemon.
     silent: BTreeMap<Incarnation, (Reports, u32)>,
-    /// Some were heard before: who is new and old already was silent, or its leader new. What it did in all its life isn't of now.
+    /// Reports have been received before. An old process that appears later was silent or has a new leader, so its
+    /// totals are not recent activity.
     began: bool,
 }
 
-/// A process that runs for less than this, in nanoseconds, has done all that it has counted just now.
+/// If a process is younger than this, in nanoseconds, its totals count as recent activity.
 const YOUNG_NS: u64 = 3_000_000_000;
 
-/// For how many looks a slot that is silent is remembered.
+/// The number of polls for which a silent slot is remembered.
 const REMEMBERED: u32 = 600;
 
 impl History {
-    /// What slots say now. Those that say nothing have no figures, and when they are heard again, those of the time between.
+    /// Records the current reports. A silent slot has no metrics; when it returns, they cover the whole gap.
     pub fn take(&mut self, slots: Vec<v1::SlotStats>) {
         let mut known = std::mem::take(&mut self.slots);
         for now in slots {
@@ -63,7 +64,7 @@ impl History {
             let (topology, incarnation) = (now.topology.clone(), now.incarnation);
             let id = Incarnation { topology, worker: slot.worker, number: slot.number, incarnation };
             let reports = match known.remove(&id).or_else(|| self.silent.remove(&id).map(|(reports, _)| reports)) {
-                // Masters tell it again until it has said something new.
+                // The masters repeat a slot's report until it sends a new one.
                 Some(reports) if reports.now.at_ns >= now.at_ns => reports,
                 Some(reports) => Reports { now, before: Some(reports.now) },
                 None if self.began && now.at_ns > YOUNG_NS => Reports { before: Some(now.clone()), now },
@@ -79,12 +80,12 @@ impl History {
         self.began |= !self.slots.is_empty();
     }
 
-    /// Whether every slot has spoken twice, so that all figures are of now.
+    /// Returns `true` if every slot has reported twice, so that all rates are current.
     pub fn is_complete(&self) -> bool {
         self.slots.values().all(|reports| reports.before.is_some())
     }
 
-    /// What each slot has said, by topology.
+    /// Iterates over the slots' reports, ordered by topology.
     pub fn slots(&self) -> impl Iterator<Item = (&Incarnation, &Reports)> {
         self.slots.iter()
     }
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_of_the_time_between_what_a_slot_said_last_and_before_that() {
+    fn rates_cover_the_time_between_the_last_two_reports() {
         let mut history = History::default();
         history.take(vec![reports(0, 1, 4_000_000_000), reports(1, 1, 9_000_000_000)]);
         assert_eq!((seconds(&history), history.is_complete()), (vec![4.0, 9.0], false));
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_is_heard_again_has_the_figures_of_its_silence() {
+    fn a_returning_slots_rates_cover_the_gap() {
         let mut history = History::default();
         history.take(vec![reports(0, 1, 90_000_000_000)]);
         history.take(Vec::new());
@@ -125,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_slot_did_in_all_its_life_is_not_taken_for_what_it_does_now() {
+    fn lifetime_totals_are_not_shown_as_current_rates() {
         let mut history = History::default();
         history.take(vec![reports(0, 1, 90_000_000_000)]);
         (0..REMEMBERED).for_each(|_| history.take(Vec::new()));
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_was_started_anew_begins_at_nothing_and_one_that_is_gone_is_forgotten() {
+    fn a_restarted_process_starts_at_zero_and_a_removed_one_is_forgotten() {
         let mut history = History::default();
         history.take(vec![reports(0, 1, 90_000_000_000), reports(1, 1, 1)]);
         history.take(vec![reports(0, 2, 500_000_000)]);

@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_what_all_slots_have_done_in_between_each_by_its_own_clock() {
+    fn rates_sum_all_slots_each_by_its_own_clock() {
         let mut history = History::default();
         const S: u64 = 1_000_000_000;
         history.take(vec![slot(0, S, vec![component("b", 100, 0)]), slot(1, 7 * S, vec![component("b", 50, 0)])]);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn components_stand_in_the_order_of_what_flows_wherever_they_are() {
+    fn components_are_ordered_by_data_flow_across_slots() {
         let taking = |id: &str, from: &[&str]| {
             let input = |&from: &&str| v1::InputStats { from: from.to_owned(), ..v1::InputStats::default() };
             v1::ComponentStats { inputs: from.iter().map(input).collect(), ..component(id, 1, 0) }

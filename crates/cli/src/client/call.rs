@@ -21,19 +21,21 @@ use super::ids::request_id;
 use super::settings::Settings;
 use crate::error::{CliError, Fault};
 
-/// How long masters that can't be connected to, or have no cluster, are tried: a cluster that isn't there needn't be waited for.
+/// How long to retry masters that refuse connections or have no cluster. It is short, so that a missing cluster is
+/// reported quickly.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// How long a master has to be connected to before the next is tried beside it.
+/// The time that one connection attempt gets before the next master is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(300);
 
-/// What one master may take of a call's time at least, where there are others: one that waits for a leader in vain leaves them the rest.
+/// The minimum time for one attempt when there are several masters. A master that waits in vain for a leader leaves the
+/// rest to the others.
 const SHARE: Duration = Duration::from_secs(3);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Calls masters.
+/// A client of the masters.
 pub struct Client {
     addresses: Vec<HostPort>,
     connector: Connector,
@@ -43,9 +45,9 @@ pub struct Client {
     link: Option<(HostPort, Channel)>,
 }
 
-/// An answer that a master without a leader gives too.
+/// A response that a master can also give without a leader.
 pub trait MayBeStale {
-    /// Whether it is such a one.
+    /// Returns `true` if the master answered from its local state.
     fn is_stale(&self) -> bool;
 }
 
@@ -83,10 +85,10 @@ enum Attempt<T> {
 }
 
 impl Client {
-    /// A client that calls as the settings say.
+    /// Creates a client.
     ///
     /// # Errors
-    /// If certificates can't be read.
+    /// Fails if certificates can't be read.
     pub fn new(settings: &Settings) -> Result<Self, CliError> {
         Ok(Self {
             addresses: settings.connect.clone(),
@@ -98,23 +100,23 @@ impl Client {
         })
     }
 
-    /// Gives up the connection, as one that broke: the next call makes another, to the next master.
+    /// Drops the connection, so that the next call connects to the next master.
     pub fn forget(&mut self) {
         self.turn(None);
     }
 
-    /// What a change carries. One for all attempts.
+    /// Creates the metadata of a change, which all its attempts share.
     ///
     /// # Errors
-    /// If the system has no randomness.
+    /// Fails if the system has no randomness.
     pub fn mutation() -> Result<Option<v1::Mutation>, CliError> {
         Ok(Some(v1::Mutation { request_id: request_id()?.to_string(), expected_revision: None }))
     }
 
-    /// Asks for something: changes nothing, so nothing is unknown if no answer comes.
+    /// Sends a read-only request, whose timeout leaves no outcome in doubt.
     ///
     /// # Errors
-    /// If a master refuses, or none answers.
+    /// Fails if a master refuses, or none answers.
     pub async fn ask<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         call: impl Fn(Link) -> F,
@@ -122,10 +124,11 @@ impl Client {
         self.call("nothing was changed", &Deadline::short(), call).await
     }
 
-    /// Asks for what a master that finds no leader answers from what it knows. Another may find one, so each is asked before that is believed.
+    /// Sends a request that a master without a leader answers from its local state. A stale answer is accepted only
+    /// after every master has been asked.
     ///
     /// # Errors
-    /// If a master refuses, or none answers.
+    /// Fails if a master refuses, or none answers.
     pub async fn look<T: MayBeStale, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         call: impl Fn(Link) -> F,
@@ -146,10 +149,10 @@ impl Client {
         Ok(known)
     }
 
-    /// Asks for something that is long: the time begins anew with each byte.
+    /// Downloads data. Each new byte restarts the timeout.
     ///
     /// # Errors
-    /// If a master refuses, or none answers, or bytes stay away.
+    /// Fails if a master refuses, or none answers, or bytes stay away.
     pub async fn receive<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         deadline: &Deadline,
@@ -158,10 +161,10 @@ impl Client {
         self.call("nothing was changed", deadline, call).await
     }
 
-    /// Sends something that is long: the time begins anew with each byte.
+    /// Uploads data. Each new byte restarts the timeout.
     ///
     /// # Errors
-    /// If a master refuses, or none answers, or takes no more bytes.
+    /// Fails if a master refuses, or none answers, or takes no more bytes.
     pub async fn send<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         deadline: &Deadline,
@@ -170,10 +173,10 @@ impl Client {
         self.call("run the command again to resume the upload", deadline, call).await
     }
 
-    /// Changes something. The same request, request id included, is sent with each attempt.
+    /// Sends a change. Every attempt has the same request id.
     ///
     /// # Errors
-    /// If a master refuses, or none answers: then it may have been done.
+    /// Fails if a master refuses it, or if none answers, in which case it may have been applied.
     pub async fn change<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
         &mut self,
         call: impl Fn(Link) -> F,
@@ -201,7 +204,7 @@ impl Client {
                 Some(Attempt::Answered(answer)) => return Ok(answer),
                 Some(Attempt::Ended(error)) => return Err(error),
                 Some(Attempt::Again { leader, error }) => {
-                    // What a master says tells more than that others can't be reached.
+                    // A master's own error is more informative than a failure to reach another.
                     last_error = last_error
                         .filter(|last_error| last_error.is_rejection() && !error.is_rejection())
                         .or(Some(error));
@@ -231,7 +234,7 @@ impl Client {
         }
     }
 
-    /// How long one attempt may take, of what is left.
+    /// Returns the time limit of one attempt, given the time that is left.
     fn share(&self, left: Duration) -> Duration {
         if self.addresses.len() == 1 { left } else { left.min((left / 2).max(SHARE)) }
     }
@@ -246,7 +249,7 @@ impl Client {
             Ok(connected) => connected,
             Err((address, error)) => return unreachable(address, error),
         };
-        // From here on something is there, and may have done what it was asked for.
+        // From here on, a server may have applied the request.
         *reached = true;
         match call(Link::new(channel, self.bearer.within(within))).await {
             Ok(answer) => Attempt::Answered(answer.into_inner()),
@@ -254,8 +257,8 @@ impl Client {
         }
     }
 
-    /// The connection there is, or one to whichever master is there first, beginning with the one whose turn it is: that of a host
-    /// without power doesn't say that it is gone, and the others needn't be kept waiting for it.
+    /// Returns the open connection, or connects to the first master that answers, starting with the current one.
+    /// Attempts overlap, because a host without power never refuses a connection.
     async fn connected(&mut self) -> Result<(HostPort, Channel), (HostPort, tonic::transport::Error)> {
         if let Some(link) = &self.link {
             return Ok(link.clone());
@@ -287,7 +290,7 @@ impl Client {
         }
     }
 
-    /// Turns to the leader if it is known, else to the next.
+    /// Selects the leader if it is known, and otherwise the next master.
     fn turn(&mut self, leader: Option<HostPort>) {
         self.link = None;
         match leader {
@@ -305,7 +308,7 @@ impl Client {
 
 fn unreachable<T>(address: HostPort, error: tonic::transport::Error) -> Attempt<T> {
     match TlsFault::find(&error, End::Client) {
-        // Certificates don't mend themselves.
+        // A retry cannot fix a certificate.
         Some(fault) if !matches!(fault, TlsFault::Broken(_)) => {
             Attempt::Ended(CliError::Tls { address: address.to_string(), fault: Fault(Box::new(fault)) })
         }
@@ -316,7 +319,7 @@ fn unreachable<T>(address: HostPort, error: tonic::transport::Error) -> Attempt<
 fn judge<T>(address: &HostPort, status: Status) -> Attempt<T> {
     if let Some(failure) = Failure::from_status(&status) {
         let leader = failure.leader.as_ref().and_then(|leader| leader.parse().ok());
-        // What the state doesn't allow now may be allowed later, once somebody has done something about it: that is no reason to wait.
+        // The state may allow the request later, but only after someone has changed it, so waiting is pointless.
         let refused = matches!(failure.grpc, Code::FailedPrecondition | Code::InvalidArgument);
         return match failure.retry {
             Retry::Later if !refused => {
@@ -364,7 +367,7 @@ impl Retryable {
         matches!(self, Self::Rejected { .. })
     }
 
-    /// Whether it comes from a master that is to be given a cluster first: that takes somebody who does it.
+    /// Returns `true` if the master has no cluster yet, which needs an operator.
     fn is_without_cluster(&self) -> bool {
         matches!(self, Self::Rejected { code, .. } if *code == codes::NO_CLUSTER)
     }
@@ -377,7 +380,7 @@ impl Retryable {
     }
 }
 
-/// What lies at the bottom of an error of the transport. What lies above only says that there is one.
+/// Returns the root cause of a transport error, because the outer errors are generic.
 fn innermost(error: &(dyn Error + 'static)) -> String {
     let mut inner = error;
     while let Some(source) = inner.source() {

@@ -14,15 +14,15 @@ use tonic::{Request, Status};
 /// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After what silence a master is asked whether it lives, and how long it may take to say so: one that hangs is left for another long before a
-/// call's time is over, and one that is only slow is not.
+/// The keep-alive interval and timeout. They detect a hung master well before the request's deadline, and tolerate a
+/// slow one.
 const SILENCE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// A connection that shows the token, and says how long an answer may take.
+/// A connection that adds the token and the deadline to each request.
 pub type Link = InterceptedService<Channel, Bearer>;
 
-/// Shows a token with each call, and says how long an answer may take: a master that finds no leader says so before that.
+/// Adds the token and the deadline to each request. The deadline lets a master without a leader report that in time.
 #[derive(Clone)]
 pub struct Bearer {
     token: Option<MetadataValue<Ascii>>,
@@ -30,7 +30,7 @@ pub struct Bearer {
 }
 
 impl Bearer {
-    /// This token, if there is one.
+    /// Creates an interceptor with an optional token.
     pub fn new(token: Option<&str>) -> Self {
         let value = token.and_then(|token| format!("Bearer {token}").parse().ok());
         let token = value.map(|mut value: MetadataValue<Ascii>| {
@@ -40,7 +40,7 @@ impl Bearer {
         Self { token, within: None }
     }
 
-    /// The same for an answer that may take so long.
+    /// Returns a copy with this deadline.
     pub fn within(&self, within: Option<Duration>) -> Self {
         Self { within, ..self.clone() }
     }
@@ -58,9 +58,9 @@ impl Interceptor for Bearer {
     }
 }
 
-/// Connects to one master, and finds out that it is one if TLS is spoken.
+/// Connects to one master. With TLS, this also verifies that it is a master.
 pub async fn connect(connector: &Connector, address: &HostPort) -> Result<Channel, tonic::transport::Error> {
-    // The connector below speaks TLS: to tonic it is plain.
+    // The connector handles TLS, so tonic sees plain HTTP.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .http2_keep_alive_interval(SILENCE)
         .keep_alive_timeout(PATIENCE)

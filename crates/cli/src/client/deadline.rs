@@ -12,7 +12,7 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 pub struct Deadline {
     reached: watch::Sender<Reached>,
-    /// Whether the call moves bytes.
+    /// Whether the call is a transfer.
     moves: bool,
 }
 
@@ -20,9 +20,9 @@ pub struct Deadline {
 struct Reached {
     at: Instant,
     most: u64,
-    /// How many there are; none, if that isn't known.
+    /// The size of the transfer, if known.
     whole: Option<u64>,
-    /// Whether all are sent, and what is left is up to the masters.
+    /// Whether all bytes are sent, and only replication remains.
     rests: bool,
 }
 
@@ -38,7 +38,7 @@ impl Deadline {
         Self { moves: false, ..Self::new(None) }
     }
 
-    /// So many bytes have come.
+    /// Records that the transfer has reached `offset`.
     pub fn reached(&self, offset: u64) {
         self.reached.send_modify(|reached| {
             if offset > reached.most {
@@ -48,24 +48,24 @@ impl Deadline {
         });
     }
 
-    /// An attempt has ended, and not well: whatever was sent is not with the masters.
+    /// Records a failed attempt, after which the sent bytes may not have arrived.
     pub fn broke(&self) {
         self.reached.send_modify(|reached| reached.rests = false);
     }
 
-    /// How long a master may take to answer; none, for what takes as long as its bytes.
+    /// Returns the time that a master has to answer, or `None` for a transfer.
     pub fn answered_within(&self, limit: Duration) -> Option<Duration> {
         (!self.moves).then(|| self.left(limit))
     }
 
-    /// What is left of the time, of which there is `limit` from the last byte on.
+    /// Returns the remaining time, counting `limit` from the last progress.
     pub fn left(&self, limit: Duration) -> Duration {
         let Reached { at, rests, .. } = *self.reached.borrow();
         let limit = if rests { limit.max(REPLICATION_TIMEOUT) } else { limit };
         limit.saturating_sub(at.elapsed())
     }
 
-    /// Ends when the time is over.
+    /// Waits until the deadline has passed.
     pub async fn over(&self, limit: Duration) {
         loop {
             let left = self.left(limit);
@@ -84,7 +84,7 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn time_is_given_for_each_byte_that_is_new_and_for_no_other() {
+    async fn only_new_bytes_extend_the_deadline() {
         let deadline = Deadline::new(Some(9));
         tokio::time::advance(Duration::from_secs(8)).await;
         assert_eq!(deadline.left(LIMIT), Duration::from_secs(2));
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_has_come_as_a_whole_is_copied_in_peace() {
+    async fn a_complete_upload_gets_time_for_replication() {
         let deadline = Deadline::new(Some(9));
         deadline.reached(9);
         assert_eq!(deadline.left(LIMIT), REPLICATION_TIMEOUT);

@@ -11,10 +11,10 @@ use tonic::Streaming;
 use super::session::Session;
 use crate::error::CliError;
 
-/// How long after a stream that broke the next is opened.
+/// The delay before a broken stream is reopened.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Where to begin.
+/// The first event to return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum From {
     /// At the oldest event that is kept.
@@ -23,7 +23,7 @@ pub enum From {
     Revision(u64),
 }
 
-/// Where a watcher stands: a revision, and how many of its events it has had. One revision may have several.
+/// A position in the event log: a revision, and the number of its events already returned. A revision can have several.
 pub struct Follow {
     from: From,
     had: usize,
@@ -34,12 +34,12 @@ pub struct Follow {
 }
 
 impl Follow {
-    /// Events from a place on, up to a revision if one is given.
+    /// Starts at `from`, and ends at the revision `to` if there is one.
     pub const fn new(from: From, to: Option<u64>, subjects: Vec<String>) -> Self {
         Self { from, had: 0, to, subjects, stream: None, skip: 0 }
     }
 
-    /// The next event; none, once all are there that were wanted. A stream that breaks is opened anew where it stood.
+    /// Returns the next event, or `None` at the end. A broken stream is reopened at the same position.
     pub async fn next(&mut self, session: &mut Session) -> Result<Option<v1::Event>, CliError> {
         loop {
             if self.stream.is_none() {
@@ -62,7 +62,7 @@ impl Follow {
                     return Ok(Some(event));
                 }
                 None if self.to.is_some() => return Ok(None),
-                // A master that went, or one that says no: the next call tells.
+                // The next call reveals whether the master is gone or refuses the request.
                 Some(Err(_)) | None => {
                     self.stream = None;
                     session.client.forget();

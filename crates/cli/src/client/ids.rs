@@ -6,7 +6,7 @@ use squall_types::cluster::{RequestId, UnixMillis};
 
 use crate::error::CliError;
 
-/// Now, in wall time.
+/// Returns the wall-clock time.
 pub fn now() -> UnixMillis {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     UnixMillis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -15,23 +15,23 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::deadline::Deadline;
 use crate::error::CliError;
 
-/// How much goes into a message.
+/// The size of a chunk.
 const CHUNK: usize = 512 << 10;
 
-/// A file that is to be a package.
+/// A file to upload as a package.
 #[derive(Clone, Debug)]
 pub struct Package {
     path: PathBuf,
     /// The SHA-256 of its content.
     pub id: BlobId,
-    /// How many bytes.
+    /// The size in bytes.
     pub size: u64,
     /// The platform that the file is built for, if it is a program.
     pub platform: Option<Platform>,
 }
 
 impl Package {
-    /// Reads the file once, to know what it is called.
+    /// Reads the file to compute its hash.
     pub fn of(path: &Path) -> Result<Self, CliError> {
         let unreadable = |source| CliError::File { what: "read", path: path.to_owned(), source };
         let mut file = File::open(path).map_err(unreadable)?;
@@ -51,8 +51,8 @@ impl Package {
         Ok(Self { path: path.to_owned(), id: BlobId::from_bytes(hash.finish()), size, platform })
     }
 
-    /// Its bytes from `offset` in messages, each made by `message`, after the one that comes `first`. A file that can't be read any more ends
-    /// them early: the master sees that bytes are missing.
+    /// Streams `first`, then the bytes from `offset` in chunks that `message` wraps. A read error ends the stream
+    /// early, which the master detects.
     pub fn stream<T: Send + 'static>(
         &self,
         offset: u64,
@@ -86,7 +86,7 @@ fn send<T>(
         let mut chunk = Vec::with_capacity(CHUNK);
         file.by_ref().take(CHUNK as u64).read_to_end(&mut chunk)?;
         offset += chunk.len() as u64;
-        // Nobody listens any more: the call has ended.
+        // The receiver is gone when the call has ended.
         if chunk.is_empty() || sender.blocking_send(message(chunk.into())).is_err() {
             return Ok(());
         }
@@ -94,14 +94,14 @@ fn send<T>(
     }
 }
 
-/// What a program says that its topology is, without what is true of this machine only.
+/// Runs a program to get its topology's description, and removes the machine-specific parts.
 pub fn describe(program: &Path, args: &[String]) -> Result<String, CliError> {
     // An emulator may run a foreign program, so the platform only explains a failure.
     let failed = |why: String, source| match foreign_platform(program) {
         Some(why) => CliError::NotDescribed { program: program.to_owned(), why, source: None },
         None => CliError::NotDescribed { program: program.to_owned(), why, source },
     };
-    // A name without a folder is a file here, not a command of the system's.
+    // A bare name refers to a file in this directory, not to a command on the `PATH`.
     let file = if program.components().count() == 1 { Path::new(".").join(program) } else { program.to_owned() };
     let output = Command::new(file).arg("--describe").args(args).output();
     let output = output.map_err(|error| failed("the program failed to start".to_owned(), Some(error.into())))?;
@@ -125,7 +125,7 @@ fn foreign_platform(program: &Path) -> Option<String> {
     Some(format!("it is built for {platform}, but this machine is {host}; describe it with a native build"))
 }
 
-/// What is chained depends on the cores that it was described on.
+/// Removes the `chained` flags, which depend on this machine's cores.
 pub fn forget_machine(description: &mut Value) {
     let components = description.get_mut("components").and_then(Value::as_array_mut).into_iter().flatten();
     let inputs = components.filter_map(|component| component.get_mut("inputs")?.as_array_mut()).flatten();
@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_true_of_one_machine_is_left_out() {
+    fn machine_specific_keys_are_removed() {
         let mut description = json!({"components": [
             {"id": "a", "inputs": [{"from": "s", "chained": true}, {"from": "t"}]}, {"id": "s"}, 7
         ]});
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_package_is_called_by_its_content() {
+    fn a_packages_id_is_its_hash() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x");
         std::fs::write(&path, "abc").unwrap();

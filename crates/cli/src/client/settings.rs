@@ -63,10 +63,11 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Puts flags over the environment over the file. `lookup` finds variables, `read` reads a file (none: it isn't there).
+    /// Merges the flags, the environment and the file. `lookup` reads a variable, and `read` a file, returning `None`
+    /// if it is missing.
     ///
     /// # Errors
-    /// If one of them can't be used.
+    /// Fails if a setting is invalid.
     pub fn load(
         flags: &SettingsFlags,
         lookup: impl Fn(&str) -> Option<String>,
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_has_to_be_set() {
+    fn all_settings_have_defaults() {
         let settings = load(&SettingsFlags::default(), &[], None).unwrap();
         assert_eq!(
             (settings.connect[0].to_string().as_str(), settings.timeout),
@@ -216,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_used_is_said_with_what_would_be_right() {
+    fn invalid_settings_are_reported_with_the_expected_form() {
         let none = SettingsFlags::default();
         for (variables, file, hint) in [
             (&[][..], "conect = \"a:1\"", "did you mean connect?"),

@@ -36,7 +36,7 @@ async fn put(
         let header = PutBlobHeader { id: package.id.to_string(), size: package.size, offset };
         PutBlobRequest { part: Some(Part::Header(header)) }
     };
-    // Who would go on at the end is told how much is there.
+    // An empty upload at the package's end makes the master report how much it has.
     let known = client.put(tokio_stream::once(header(package.size))).await?;
     let received = known.get_ref().received;
     let how = match received {

@@ -16,7 +16,7 @@ use crate::output::topology_state;
 
 const EVERY: Duration = Duration::from_millis(200);
 const PATIENCE: Duration = Duration::from_secs(120);
-/// What has failed before isn't held against what was submitted less than so long ago.
+/// For this long after a submission, earlier failures are ignored.
 const EARLY: Duration = Duration::from_secs(2);
 
 /// Whether to wait, and how long.
@@ -31,13 +31,13 @@ pub struct WaitArgs {
 }
 
 impl WaitArgs {
-    /// How long to wait for what may take so long by itself.
+    /// Returns the time to wait for an operation that itself takes `lasting`.
     pub fn patience(&self, lasting: Duration) -> Duration {
         self.wait_timeout.unwrap_or(PATIENCE + lasting)
     }
 }
 
-/// Looks until `look` finds nothing that is missing, so long at most. What it finds is said if the time is over: what isn't so yet, and what to do.
+/// Polls `look` until it returns no unmet condition. On a timeout, the last unmet condition becomes the error.
 pub async fn until<F: Future<Output = Result<Option<Unmet>, CliError>>>(
     patience: Duration,
     mut look: impl FnMut() -> F,
@@ -63,7 +63,7 @@ pub struct Unmet {
     pub achievable: bool,
 }
 
-/// Until all executors of a topology are placed and run, and it is in this state, if one is wanted.
+/// Waits until all of a topology's executors are placed and running, and it has the wanted state, if any.
 pub async fn placed(
     session: &mut Session,
     args: &WaitArgs,
@@ -81,7 +81,7 @@ pub async fn placed(
     .await
 }
 
-/// Until the version from before runs again, and the one that it had been upgraded to is gone.
+/// Waits until the previous version runs again and the new one is gone.
 pub async fn returned(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
     lacks_nothing(session, args, name, |topology| {
         let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
@@ -95,7 +95,7 @@ pub async fn returned(session: &mut Session, args: &WaitArgs, name: &str) -> Res
     .await
 }
 
-/// Until nothing is missing of a topology, if that is wanted.
+/// With `--wait`, waits until a topology has no unmet condition.
 async fn lacks_nothing(
     session: &mut Session,
     args: &WaitArgs,
@@ -141,7 +141,7 @@ fn not_placed(name: &str, summary: Option<&v1::TopologySummary>, state: Option<v
     Some(Unmet { what, next: format!("run `squall why {name}` to see what blocks placement"), achievable: true })
 }
 
-/// Until a topology runs this version, if one is wanted, all its executors are where they are to be, and nothing is on its way any more.
+/// Waits until a topology runs `version`, if one is given, with all executors in place and no migration in progress.
 pub async fn settled(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     lacks_nothing(session, args, name, |topology| {
         not_upgraded(name, topology, version).or_else(|| not_settled(name, topology)).or_else(|| not_up(name, topology))
@@ -159,9 +159,9 @@ fn not_settled(name: &str, topology: &v1::Topology) -> Option<Unmet> {
     Some(Unmet { what, next: format!("run `squall describe {name}` to see progress"), achievable: true })
 }
 
-/// A process that doesn't run yet, or doesn't stay up. A topology without a program has none that could.
+/// Describes a process that has not started or keeps failing. A topology without a program has no processes.
 fn not_up(name: &str, topology: &v1::Topology) -> Option<Unmet> {
-    /// From so many failures in a row on it is no chance.
+    /// This many consecutive failures count as a crash loop.
     const LOOP: u32 = 3;
     let is_down = |slot: &&v1::SlotStatus| slot.state() != v1::SlotState::Running;
     let down = || topology.slots.iter().filter(is_down).filter(|_| !topology.package.is_empty());
@@ -173,7 +173,7 @@ fn not_up(name: &str, topology: &v1::Topology) -> Option<Unmet> {
     Some(Unmet { what, next, achievable: worst.failures < LOOP })
 }
 
-/// Until a topology runs this version, which was started beside the one before.
+/// Waits until an upgrade has switched to `version`.
 pub async fn upgraded(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     lacks_nothing(session, args, name, |topology| not_upgraded(name, topology, version)).await
 }
@@ -191,7 +191,7 @@ fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unm
             let what = format!("the upgrade of {name} to version {version} is being rolled back");
             Some(Unmet { what, next: format!("run `squall describe {name}` to see the reason"), achievable: true })
         }
-        // It is switched to only once its processes run.
+        // The switch happens only once the new processes run.
         _ if is >= version => not_placed(name, summary, None),
         Some(beside) if beside.version == version => {
             let what = format!("{name} still runs version {is}: {}", stage(beside, is));
@@ -214,7 +214,7 @@ fn not_upgraded(name: &str, topology: &v1::Topology, version: u64) -> Option<Unm
     }
 }
 
-/// How far an upgrade has come, in words.
+/// Describes the stage of an upgrade.
 pub fn stage(beside: &v1::Beside, runs: u64) -> String {
     use v1::beside::Stage;
     let version = beside.version;

@@ -126,7 +126,7 @@ async fn get(id: &str, file: &Path, session: &mut Session) -> Result<ExitCode, C
     session.show(&Moved { id: blob.id.clone(), size })
 }
 
-/// What has come of a package, and its hash.
+/// A partial download and its running hash.
 struct Download {
     file: PartialFile,
     hash: Sha256,
@@ -152,7 +152,7 @@ impl Download {
     }
 }
 
-/// Gets what is missing of a package. What this machine's disk says is no answer of the master's.
+/// Downloads the rest of a package. Local disk errors are kept apart from the master's errors.
 async fn fetch(
     link: Link,
     id: &str,
@@ -172,7 +172,7 @@ async fn fetch(
     if download.borrow().is(id) {
         return Ok(Ok(()));
     }
-    // Cut short, or not what it should be: another master may do better.
+    // The download is short or corrupt, and another master may have a good copy.
     let emptied = download.borrow_mut().start_over();
     if emptied.is_err() {
         Ok(emptied)

@@ -76,7 +76,7 @@ pub enum IssueCommand {
     },
 }
 
-/// What a daemon's certificate says besides its name.
+/// Options of a daemon's certificate.
 #[derive(clap::Args)]
 pub struct DaemonCert {
     /// Host name or IP address of the daemon; repeat for each one in use

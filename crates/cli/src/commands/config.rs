@@ -118,7 +118,8 @@ pub fn run(command: &ConfigCommand, output: Output) -> Result<ExitCode, CliError
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what would hurt, or what isn't so on this machine: the file may be for another.
+/// Prints warnings about risky settings and about problems on this machine. They are not errors, because the file may
+/// be for another machine.
 fn warn<C: Certified>(config: &C) {
     for warning in config.warnings() {
         eprintln!("warning: {warning}");

@@ -13,7 +13,7 @@ use crate::client::{Output, Session};
 use crate::error::CliError;
 use crate::output::{utc, write_on};
 
-/// Which events.
+/// Arguments of `squall events`.
 #[derive(clap::Args)]
 pub struct EventsArgs {
     /// Stream new events until Ctrl-C
@@ -30,7 +30,7 @@ pub struct EventsArgs {
     about: Vec<String>,
 }
 
-/// Shows events, a line each: those up to now, and with `--follow` those that come, without a gap between.
+/// Prints past events, one per line, and with `--follow` continues with new ones without a gap.
 pub async fn run(args: &EventsArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let status = status::ask(session).await?;
     eprint!("{}", views::stale(status.stale));
@@ -50,7 +50,7 @@ pub async fn run(args: &EventsArgs, session: &mut Session) -> Result<ExitCode, C
     Ok(ExitCode::SUCCESS)
 }
 
-/// Subjects as masters know them. A name alone is that of whatever is called so.
+/// Expands subjects to the masters' form. A bare name matches any kind of object.
 fn subjects(about: &[String]) -> Vec<String> {
     let of = |subject: &String| match subject.as_str() {
         name if name != "cluster" && !name.contains(' ') => {
@@ -61,7 +61,7 @@ fn subjects(about: &[String]) -> Vec<String> {
     about.iter().flat_map(of).collect()
 }
 
-/// Shows what there is up to a revision. Whether anybody still reads.
+/// Prints the events up to revision `to`. Returns `false` if stdout was closed.
 async fn past(args: &EventsArgs, about: &[String], to: u64, session: &mut Session) -> Result<bool, CliError> {
     let from = args.from.map_or(From::Oldest, From::Revision);
     // Before the first revision nothing has happened.

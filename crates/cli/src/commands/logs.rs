@@ -14,10 +14,10 @@ use crate::client::{Output, Session, now};
 use crate::error::CliError;
 use crate::output::write_on;
 
-/// How long after a stream that broke the next is opened.
+/// The delay before a broken stream is reopened.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Whose lines, and which.
+/// Arguments of `squall logs`.
 #[derive(clap::Args)]
 pub struct LogsArgs {
     /// Topology name
@@ -39,7 +39,7 @@ pub struct LogsArgs {
     tail: Option<u32>,
 }
 
-/// Shows what a topology's slots wrote, a line each, with its slot and where it stands.
+/// Prints the output of a topology's slots, with the slot and file of each line.
 pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let since = args.since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
     let mut request = v1::LogsRequest {
@@ -51,7 +51,7 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
         tail: args.tail,
         after: Vec::new(),
     };
-    // Slots that can't be read. Masters say so each time that they try.
+    // Slots whose logs are unavailable. The masters repeat that on every attempt.
     let mut missing = BTreeSet::new();
     loop {
         let call = |link| {
@@ -63,7 +63,7 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
             let some = match stream.message().await {
                 Ok(Some(some)) => some,
                 Ok(None) => return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
-                // The master went, or leads no more: another goes on where this one stood.
+                // The master has stopped or lost leadership. Another continues from the same positions.
                 Err(status) if args.follow && may_go_on(&status) => break,
                 Err(status) => return Err(broken(&status)),
             };
@@ -81,7 +81,7 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
     }
 }
 
-/// That a slot can't be read, or can again, if that is new.
+/// Returns a notice if a slot's logs have become unavailable or available again.
 fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<String> {
     let slot = named(some);
     match some.notice.as_str() {
@@ -90,7 +90,7 @@ fn news(missing: &mut BTreeSet<String>, some: &v1::LogsResponse) -> Option<Strin
     }
 }
 
-/// Whether another master, or the same one later, may tell what comes after.
+/// Returns `true` if a retry may continue the stream.
 pub(super) fn may_go_on(status: &tonic::Status) -> bool {
     Failure::from_status(status).is_none_or(|failure| failure.retry == Retry::Later)
 }
@@ -104,7 +104,7 @@ fn remember(places: &mut Vec<v1::LogPlace>, some: v1::LogsResponse) {
     }
 }
 
-/// A stream that doesn't go on: it was refused, or its master went.
+/// Converts the status that ended a stream to an error.
 pub(super) fn broken(status: &tonic::Status) -> CliError {
     match Failure::from_status(status) {
         Some(failure) => CliError::Refused(failure),
@@ -126,7 +126,7 @@ fn shown(some: &v1::LogsResponse, line: &str, output: Output) -> String {
             let slot = some.slot.as_ref().map(placement::place);
             format!("{}\n", json!({ "slot": slot, "source": source, "line": line }))
         }
-        // What a program wrote must not move a terminal's cursor, or colour what comes after.
+        // A program's output must not move the cursor or change colours.
         Output::Table | Output::Wide => {
             let line: String =
                 line.chars().map(|it| if it.is_control() && it != '\t' { '\u{fffd}' } else { it }).collect();
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn that_a_slot_is_missing_is_said_once_and_so_is_that_it_is_back() {
+    fn a_missing_slot_and_its_return_are_each_reported_once() {
         let mut missing = BTreeSet::new();
         let is_said = |notice: &str| {
             news(&mut missing, &v1::LogsResponse { notice: notice.to_owned(), ..Default::default() }).is_some()

@@ -69,7 +69,7 @@ impl View for Masters {
             let alive = if it.alive { "yes" } else { "no" };
             let mut cells =
                 vec![it.name.clone(), master_role(it.role).to_owned(), alive.to_owned(), it.address.clone()];
-            // Nothing is known of one that hasn't been heard since the leader came to lead.
+            // The lag is unknown until a master has answered the current leader.
             let lag = if it.applied > 0 { it.lag.to_string() } else { "-".to_owned() };
             cells.extend([lag, it.missing_blobs.to_string()]);
             if wide {
@@ -188,7 +188,7 @@ async fn backup(file: &Path, session: &mut Session) -> Result<ExitCode, CliError
         io::ErrorKind::AlreadyExists => CliError::Exists(file.to_owned()),
         _ => CliError::File { what: "write", path: file.to_owned(), source },
     };
-    // A backup of the whole state is for its owner's eyes: hashes of tokens are in it.
+    // Only the owner can read a backup, because it contains token hashes.
     let partial = RefCell::new(PartialFile::begin(file, true).map_err(failed)?);
     let deadline = Deadline::new(None);
     let call = |link| {
@@ -200,7 +200,8 @@ async fn backup(file: &Path, session: &mut Session) -> Result<ExitCode, CliError
     session.show(&BackedUp { file: file.display().to_string(), bytes })
 }
 
-/// Gets the state, from the beginning: what came before may be of another moment. What this machine's disk says is no answer of the master's.
+/// Downloads the state from its start, because an earlier attempt may have had another snapshot. Local disk errors are
+/// kept apart from the master's errors.
 async fn state(link: Link, partial: &RefCell<PartialFile>, deadline: &Deadline) -> Result<io::Result<()>, Status> {
     let mut chunks = ClusterClient::new(link).backup(v1::BackupRequest {}).await?.into_inner();
     let mut written = partial.borrow_mut().start_over();

@@ -206,7 +206,7 @@ fn enclosing_clone() -> Option<PathBuf> {
     program.ancestors().find_map(|folder| sdk_below(folder).filter(|_| folder.join("Cargo.toml").exists()))
 }
 
-/// The project's files.
+/// Returns the project's files.
 fn files(name: &str, sdk: &Sdk) -> [(&'static str, String); 4] {
     let [formats, connectors, sql, operators] =
         ["formats", "connectors", "sql", "operators"].map(|it| sdk.location(it));
@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_project_is_called_as_both_a_package_and_a_topology_can_be() {
+    fn a_project_name_must_suit_a_package_and_a_topology() {
         assert_eq!(project("some/where/word-count2").unwrap().name, "word-count2");
         for name in ["", "Word", "2words", "a b", "..", "/", "a.b", "ä"] {
             assert!(project(name).is_err(), "{name:?}");
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn the_program_is_the_guide_s_under_the_project_s_name() {
+    fn the_program_is_the_tutorials_with_the_projects_name() {
         let files = files("mine", &Sdk::Vendored);
         let program = &files[1].1;
         assert!(

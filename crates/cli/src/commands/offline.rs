@@ -15,7 +15,7 @@ use crate::client::{Output, on_runtime};
 use crate::error::CliError;
 use crate::output::{Table, View, show, utc};
 
-/// From what, and to where.
+/// Arguments of `squall masters restore`.
 #[derive(clap::Args)]
 pub struct RestoreArgs {
     /// Backup file written by `masters backup`
@@ -24,7 +24,7 @@ pub struct RestoreArgs {
     daemon: DaemonArgs<MasterConfig>,
 }
 
-/// On which disk.
+/// Arguments of `squall masters recover`.
 #[derive(clap::Args)]
 pub struct RecoverArgs {
     /// Perform the recovery; without this flag, only show what would change and be lost
@@ -34,7 +34,7 @@ pub struct RecoverArgs {
     daemon: DaemonArgs<MasterConfig>,
 }
 
-/// Makes the first disk of a cluster out of a backup.
+/// Creates the data directory of a cluster's first master from a backup.
 pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError> {
     let file = &args.file;
     let backup = std::fs::read(file).map_err(|source| CliError::File { what: "read", path: file.clone(), source })?;
@@ -48,7 +48,7 @@ pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError>
     })
 }
 
-/// Makes a cluster of one out of what a survivor's disk holds; or says what that would come to.
+/// Creates a single-master cluster from a survivor's data, or previews the result.
 pub fn recover(args: &RecoverArgs, output: Output) -> Result<ExitCode, CliError> {
     let config = load(&args.daemon)?;
     let origin = format!("recovery from {}", config.data_dir.display());
@@ -77,7 +77,7 @@ fn with(
     on_runtime(work(&offline))
 }
 
-/// What is left to do.
+/// Prints the remaining steps.
 fn advise(begun: &Begun) {
     if !begun.missing.is_empty() {
         eprintln!(

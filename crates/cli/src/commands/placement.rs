@@ -7,12 +7,12 @@ use squall_proto::v1;
 
 use crate::output::{Table, slot};
 
-/// An executor as Storm writes it, as `count[3 5]`.
+/// Formats an executor as Storm does: `count[3 5]`.
 pub fn named(component: &str, first: u32, last: u32) -> String {
     format!("{component}[{first} {last}]")
 }
 
-/// Executors with their places. Those that have none are named below, with why; but for those that are on their way, if some are.
+/// Renders executors with their slots. Unplaced ones follow with their reasons, except those that are migrating.
 pub fn executors(executors: &[v1::Executor], moving: bool) -> String {
     let mut table = Table::new(["EXECUTOR", "SLOT"]);
     for it in executors {
@@ -23,7 +23,7 @@ pub fn executors(executors: &[v1::Executor], moving: bool) -> String {
     table.text("no executors") + &unplaced(&missing)
 }
 
-/// The processes of a topology, and what there is to say of them.
+/// Renders a topology's processes and their states.
 pub fn processes(slots: &[v1::SlotStatus]) -> String {
     let mut table = Table::new(["SLOT", "PROCESS", "PID", "ADDRESS", "FAILED"]);
     for it in slots {
@@ -41,7 +41,7 @@ pub fn process(it: &v1::SlotStatus) -> Value {
     json!(model::SlotStatus::from(it))
 }
 
-/// Those that aren't placed, by reason, with what to do; nothing if all are.
+/// Renders unplaced executors by reason, with the suggested fix. Returns an empty string if there are none.
 pub fn unplaced(executors: &[v1::Executor]) -> String {
     let mut reasons: Vec<(v1::Concern, Vec<String>)> = Vec::new();
     for it in executors {
@@ -71,7 +71,7 @@ pub fn executor(it: &v1::Executor) -> Value {
     json!(model::Executor::from(it))
 }
 
-/// A place as JSON.
+/// Converts a slot to JSON.
 pub fn place(slot: &v1::Slot) -> Value {
     json!(model::Slot::from(slot))
 }

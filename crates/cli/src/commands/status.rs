@@ -12,7 +12,7 @@ use crate::client::Session;
 use crate::error::{CliError, Exit};
 use crate::output::{View, health};
 
-/// Whether the answer decides the exit code.
+/// Arguments of `squall status`.
 #[derive(clap::Args)]
 pub struct StatusArgs {
     /// Exit with 6 if health is amber, or 7 if it is red

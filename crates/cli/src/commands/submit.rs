@@ -82,7 +82,7 @@ pub struct TopologyArgs {
     args: Vec<String>,
 }
 
-/// A topology to be submitted.
+/// Arguments of `squall submit`.
 #[derive(clap::Args)]
 pub struct SubmitArgs {
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub struct SubmitArgs {
     wait: WaitArgs,
 }
 
-/// What would be done.
+/// Arguments of `squall plan`.
 #[derive(clap::Args)]
 pub struct PlanArgs {
     #[command(subcommand)]
@@ -174,7 +174,7 @@ impl TopologyArgs {
     }
 }
 
-/// A file with a topology's description. One that is none is found out before a package is sent.
+/// Reads a description file, and rejects an invalid one before any upload.
 fn read(path: &PathBuf) -> Result<String, CliError> {
     let text =
         std::fs::read_to_string(path).map_err(|source| CliError::File { what: "read", path: path.clone(), source })?;
@@ -197,7 +197,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     let submission = &prepared.submission;
     submission.upload(session).await?;
     let mut header = args.what.header(submission);
-    // Not before: a request is known for two minutes, and an upload may take longer.
+    // The request id is created after the upload, which may take longer than the two minutes for which an id is valid.
     header.mutation = Client::mutation()?;
     let call = |link| {
         let first = v1::SubmitRequest { part: Some(v1::submit_request::Part::Header(header.clone())) };
@@ -261,7 +261,7 @@ fn state(it: &v1::StateMove) -> Value {
     json!({ "topology": it.topology, "component": it.component, "groups": it.groups, "of": it.of, "text": it.text })
 }
 
-/// What is kept by key and changes its place, a line for each component.
+/// Renders the keyed state that would move, with one line per component.
 fn states(states: &[v1::StateMove]) -> String {
     let line = |it: &v1::StateMove| {
         let becomes = if it.text.is_empty() { "would migrate".to_owned() } else { it.text.clone() };
@@ -270,7 +270,7 @@ fn states(states: &[v1::StateMove]) -> String {
     states.iter().map(line).collect()
 }
 
-/// Shows what would be done.
+/// Prints the preview of a change.
 pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     use v1::plan_request::What;
     let mut guarantees = BTreeMap::new();

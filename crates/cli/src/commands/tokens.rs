@@ -45,7 +45,7 @@ pub enum TokensCommand {
     Bootstrap(Box<BootstrapArgs>),
 }
 
-/// For whom, and where.
+/// Arguments of `squall tokens bootstrap`.
 #[derive(clap::Args)]
 pub struct BootstrapArgs {
     /// User who owns the token
@@ -145,10 +145,10 @@ async fn revoke(id: &str, session: &mut Session) -> Result<ExitCode, CliError> {
     session.show(&Done::new(format!("token {id} is revoked"), Some(applied)))
 }
 
-/// How long it is waited for a master that runs to make the token.
+/// The time to wait for a running master to create the token.
 const MADE: Duration = Duration::from_secs(5);
 
-/// Asks for a token in a master's data directory.
+/// Requests a token through a master's data directory.
 pub fn bootstrap(args: &BootstrapArgs, output: Output) -> Result<ExitCode, CliError> {
     let config = load(&args.daemon)?;
     let random = Env::machine().random;

@@ -18,14 +18,14 @@ use crate::client::{Client, Session, now};
 use crate::error::CliError;
 use crate::output::{Table, View, ago, bytes, health, topology_state, utc};
 
-/// Which topology.
+/// Arguments that name a topology.
 #[derive(clap::Args)]
 pub struct NameArgs {
     /// Topology name
     name: String,
 }
 
-/// Which topology, and whether to wait.
+/// Arguments of `squall activate` and `squall deactivate`.
 #[derive(clap::Args)]
 pub struct ChangeArgs {
     /// Topology name
@@ -34,7 +34,7 @@ pub struct ChangeArgs {
     wait: WaitArgs,
 }
 
-/// A topology's end.
+/// Arguments of `squall kill`.
 #[derive(clap::Args)]
 pub struct KillArgs {
     /// Topology name
@@ -54,7 +54,7 @@ fn seconds(text: &str) -> Result<Duration, NotADuration> {
     text.parse().map(Duration::from_secs).or_else(|_| duration::parse(text))
 }
 
-/// A topology's new shape.
+/// Arguments of `squall rebalance`.
 #[derive(Clone, clap::Args)]
 #[command(group = clap::ArgGroup::new("what").args(["parallelism", "evenly", "max_slots"]).required(true).multiple(true))]
 pub struct RebalanceArgs {
@@ -74,7 +74,7 @@ pub struct RebalanceArgs {
     pub in_place: bool,
 }
 
-/// A topology's earlier version.
+/// Arguments of `squall rollback`.
 #[derive(Clone, clap::Args)]
 pub struct RollbackArgs {
     /// Topology and version to restore [default: the previous version]
@@ -91,7 +91,7 @@ pub struct RollbackArgs {
     reset_parallelism: bool,
 }
 
-/// A change that can be planned, and waited for.
+/// Adds `--wait` to the arguments of a change that can also be planned.
 #[derive(clap::Args)]
 pub struct Waited<T: clap::Args> {
     #[command(flatten)]
@@ -100,7 +100,7 @@ pub struct Waited<T: clap::Args> {
     wait: WaitArgs,
 }
 
-/// A name and a version; 0 for the one before the current.
+/// Parses `NAME` or `NAME@VERSION`. Version 0 means the previous one.
 fn versioned(text: &str) -> Result<(String, u64), &'static str> {
     let Some((name, version)) = text.split_once('@') else { return Ok((text.to_owned(), 0)) };
     let version = version.parse().ok().filter(|version| *version > 0);
@@ -114,7 +114,7 @@ fn count(text: &str) -> Result<(String, u32), &'static str> {
 }
 
 impl RebalanceArgs {
-    /// As it goes over the wire.
+    /// Builds the request.
     pub fn request(&self, mutation: Option<v1::Mutation>) -> v1::RebalanceRequest {
         let parallelism: HashMap<_, _> = self.parallelism.iter().cloned().collect();
         v1::RebalanceRequest {
@@ -129,7 +129,7 @@ impl RebalanceArgs {
 }
 
 impl RollbackArgs {
-    /// As it goes over the wire.
+    /// Builds the request.
     pub fn request(&self, mutation: Option<v1::Mutation>) -> v1::RollbackRequest {
         let (name, version) = self.what.clone();
         let Self { in_place, discard_state, reset_parallelism, .. } = *self;
@@ -179,7 +179,7 @@ fn summary(it: &v1::TopologySummary) -> Value {
     json!(model::TopologySummary::from(it))
 }
 
-/// All topologies.
+/// Lists all topologies.
 pub async fn list(session: &mut Session) -> Result<ExitCode, CliError> {
     let call = |link| async move { TopologiesClient::new(link).list(v1::ListTopologiesRequest {}).await };
     let answer = session.client.look(call).await?;
@@ -264,7 +264,7 @@ impl View for Described {
     }
 }
 
-/// What its owner asks of its placement, in a line; nothing if that is nothing.
+/// Renders a topology's placement constraints as one line, which is empty if there are none.
 fn placement(options: &v1::SubmitOptions) -> String {
     let mut asked = Vec::new();
     asked.extend((options.max_slots > 0).then(|| format!("at most {} slots", options.max_slots)));
@@ -278,7 +278,7 @@ fn nobody(name: &str) -> &str {
     if name.is_empty() { "an anonymous user" } else { name }
 }
 
-/// All of one topology.
+/// Runs `squall describe`.
 pub async fn describe(args: &NameArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let call = |link| {
         let request = v1::GetTopologyRequest { name: args.name.clone() };
@@ -289,7 +289,7 @@ pub async fn describe(args: &NameArgs, session: &mut Session) -> Result<ExitCode
     session.show(&Described(answer, listeners))
 }
 
-/// Lets spouts emit.
+/// Resumes a topology's spouts.
 pub async fn activate(args: &ChangeArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let request = v1::ActivateRequest { mutation: Client::mutation()?, name: args.name.clone() };
     let call = |link| {
@@ -301,7 +301,7 @@ pub async fn activate(args: &ChangeArgs, session: &mut Session) -> Result<ExitCo
     session.show(&Done::new(format!("{} is active", args.name), Some(applied)))
 }
 
-/// Stops spouts.
+/// Pauses a topology's spouts.
 pub async fn deactivate(args: &ChangeArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let request = v1::DeactivateRequest { mutation: Client::mutation()?, name: args.name.clone() };
     let call = |link| {
@@ -315,7 +315,7 @@ pub async fn deactivate(args: &ChangeArgs, session: &mut Session) -> Result<Exit
 
 struct Rebalanced {
     name: String,
-    /// Whether it was waited for.
+    /// Whether the command waited for the change.
     waited: bool,
     answer: v1::RebalanceResponse,
 }
@@ -352,7 +352,7 @@ fn beside_the_other(name: &str) -> String {
     format!("; it is starting alongside the current version; run `squall describe {name}` to see progress")
 }
 
-/// Changes a topology's shape.
+/// Runs `squall rebalance`.
 pub async fn rebalance(args: &Waited<RebalanceArgs>, session: &mut Session) -> Result<ExitCode, CliError> {
     let (request, name) = (args.what.request(Client::mutation()?), &args.what.name);
     let call = |link| {
@@ -378,7 +378,7 @@ async fn has_checkpoints(session: &mut Session, name: &str) -> Result<bool, CliE
     }
 }
 
-/// Ends a topology.
+/// Runs `squall kill`.
 pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let wait_ms = args.after.or(args.within).map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX));
     let request = v1::KillRequest { mutation: Client::mutation()?, name: args.name.clone(), wait_ms };
@@ -431,7 +431,7 @@ impl View for Versions {
     }
 }
 
-/// All versions.
+/// Lists a topology's versions.
 pub async fn versions(args: &NameArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let call = |link| {
         let request = v1::VersionsRequest { name: args.name.clone() };
@@ -441,15 +441,15 @@ pub async fn versions(args: &NameArgs, session: &mut Session) -> Result<ExitCode
     session.show(&Versions(answer))
 }
 
-/// A version that was submitted, or gone back to.
+/// The result of a submission or a rollback.
 pub struct Submitted {
-    /// What was done with it, in a word.
+    /// The action, as one word.
     pub how: &'static str,
-    /// Whether it was waited for.
+    /// Whether the command waited for the change.
     pub waited: bool,
-    /// Whether there is something to run.
+    /// Whether the topology has a program.
     pub has_program: bool,
-    /// What came of it.
+    /// The masters' response.
     pub answer: v1::SubmitResponse,
 }
 
@@ -476,7 +476,7 @@ impl View for Submitted {
     }
 }
 
-/// Goes back to an earlier version.
+/// Runs `squall rollback`.
 pub async fn rollback(args: &Waited<RollbackArgs>, session: &mut Session) -> Result<ExitCode, CliError> {
     let request = args.what.request(Client::mutation()?);
     let name = request.name.as_str();

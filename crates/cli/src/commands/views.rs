@@ -6,14 +6,14 @@ use squall_proto::v1;
 
 use crate::output::View;
 
-/// A change was made.
+/// The confirmation of a change.
 pub struct Done {
     what: String,
     applied: v1::Applied,
 }
 
 impl Done {
-    /// What was done, and where it stands in the log.
+    /// Creates a confirmation from the change's description and revision.
     pub fn new(what: impl Into<String>, applied: Option<v1::Applied>) -> Self {
         Self { what: what.into(), applied: applied.unwrap_or_default() }
     }
@@ -30,7 +30,7 @@ impl View for Done {
     }
 }
 
-/// A concern as JSON.
+/// Converts a health issue to JSON.
 pub fn concern(concern: &v1::Concern) -> Value {
     json!(model::Concern::from(concern))
 }
@@ -61,7 +61,7 @@ pub fn warn(warnings: &[String]) {
 const STALE: &str =
     "stale: the masters have no quorum, so this data may be out of date; run `squall status` for recovery steps\n";
 
-/// A line that says that an answer may be old.
+/// Returns the notice for a stale response, or an empty string.
 pub fn stale(stale: bool) -> &'static str {
     if stale { STALE } else { "" }
 }

@@ -15,7 +15,7 @@ use crate::output::{Table, View, slot};
 /// The most candidate slots, and the most unsuitable workers, that are shown without `-o wide`.
 const SHOWN: usize = 10;
 
-/// What is asked about.
+/// Arguments of `squall why`.
 #[derive(clap::Args)]
 pub struct WhyArgs {
     /// Topology, component or executor: `word-count`, `word-count/count` or `'word-count/count[3 5]'`. For an executor,

@@ -14,14 +14,14 @@ use crate::client::{Client, Session};
 use crate::error::CliError;
 use crate::output::{Table, View, silence, utc, worker_state};
 
-/// Which worker.
+/// Arguments that name a worker.
 #[derive(clap::Args)]
 pub struct WorkerArgs {
     /// Worker name
     worker: String,
 }
 
-/// Which worker, and whether to wait until it is empty.
+/// Arguments of `squall drain`.
 #[derive(clap::Args)]
 pub struct DrainArgs {
     /// Worker name
@@ -48,7 +48,7 @@ impl View for Workers {
                 it.executors.to_string(),
                 format!("{}/{}%", used.cpu_percent, all.cpu_percent),
                 format!("{}/{} MiB", used.memory_mib, all.memory_mib),
-                // Not heard, or nobody who would know was asked.
+                // The state is unknown if the worker has not reported, or the answer did not come from the leader.
                 if it.state() == v1::WorkerState::Unspecified { "-".to_owned() } else { silence(it.silent_ms) },
             ];
             if wide {
@@ -75,7 +75,7 @@ async fn ask(session: &mut Session) -> Result<v1::WorkersResponse, CliError> {
     session.client.look(call).await
 }
 
-/// All workers.
+/// Lists all workers.
 pub async fn list(session: &mut Session) -> Result<ExitCode, CliError> {
     let answer = ask(session).await?;
     session.show(&Workers(answer))
@@ -100,7 +100,7 @@ async fn empty(session: &mut Session, args: &DrainArgs) -> Result<(), CliError> 
     let cell = tokio::sync::Mutex::new(session);
     until(args.wait.patience(Duration::ZERO), || async {
         let workers = ask(&mut **cell.lock().await).await?.workers;
-        // A slot is used until what it had has been handed over.
+        // A slot stays in use until it has transferred its state.
         let worker = workers.iter().find(|worker| worker.name == args.worker);
         let (left, slots) = worker.map_or((0, 0), |worker| (worker.executors, worker.slots_used));
         let stopping = worker.map_or(&[][..], stopping_on);
@@ -115,7 +115,7 @@ async fn empty(session: &mut Session, args: &DrainArgs) -> Result<(), CliError> 
     .await
 }
 
-/// Gives it work again.
+/// Makes a worker schedulable again.
 pub async fn undrain(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let request = v1::UndrainRequest { mutation: Client::mutation()?, worker: args.worker.clone() };
     let call = |link| {
@@ -126,7 +126,7 @@ pub async fn undrain(args: &WorkerArgs, session: &mut Session) -> Result<ExitCod
     session.show(&Done::new(format!("{} is schedulable again", args.worker), Some(applied)))
 }
 
-/// Forgets it.
+/// Removes a worker from the cluster.
 pub async fn forget(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let request = v1::ForgetWorkerRequest { mutation: Client::mutation()?, worker: args.worker.clone() };
     let call = |link| {

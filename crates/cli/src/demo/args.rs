@@ -73,7 +73,7 @@ pub struct Args {
     pub workers: Option<u16>,
 }
 
-/// Posts a second; `None` as fast as they are taken.
+/// Posts per second, or `None` for no limit.
 #[derive(Clone, Copy)]
 struct Rate(Option<f64>);
 
@@ -104,10 +104,10 @@ impl Args {
         self.live.then(|| self.live_url.as_deref().unwrap_or(PUBLIC_URL))
     }
 
-    /// What the components are told.
+    /// Returns the components' settings.
     ///
     /// # Errors
-    /// The window can't be cut into slides, or the input's place is none.
+    /// Fails if the slide does not divide the window, or the input path is invalid.
     pub fn settings(&self) -> Result<Settings, DemoError> {
         let posts = match (self.path(), self.live_url()) {
             (Some(path), _) => Posts::Read { path: path.clone(), speed: self.speed },
@@ -126,14 +126,14 @@ impl Args {
         self.end_after.map(|after| End::new(after, now))
     }
 
-    /// How large the topology is, and what it promises.
+    /// Returns the topology's size and delivery guarantee.
     pub fn shape(&self) -> Shape {
         let cores = || std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         let delivery = if self.at_most_once { Delivery::AtMostOnce } else { Delivery::AtLeastOnce };
         Shape { parallelism: self.parallelism.unwrap_or_else(cores), delivery }
     }
 
-    /// What runs, in a line.
+    /// Returns a one-line description of the run.
     pub fn title(&self) -> String {
         let posts = match self.path() {
             Some(path) if path.as_os_str() == "-" => "posts from standard input".to_owned(),

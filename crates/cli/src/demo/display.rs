@@ -12,7 +12,7 @@ use crate::output::{Grouped, Micros};
 
 /// How often the display is refreshed.
 pub const REFRESH: Duration = Duration::from_secs(1);
-/// The longest bar, in columns, and the shortest that is worth its place.
+/// The range of useful lengths for the longest bar, in columns.
 const BARS: RangeInclusive<usize> = 8..=32;
 
 /// A terminal's size.
@@ -23,7 +23,7 @@ struct Size {
 }
 
 impl Size {
-    /// Of what isn't a terminal.
+    /// The size of output that is not a terminal.
     const UNBOUNDED: Self = Self { columns: usize::MAX, lines: usize::MAX };
 
     fn now() -> Self {
@@ -32,18 +32,18 @@ impl Size {
     }
 }
 
-/// Writes what is found.
+/// Writes the demo's results.
 pub struct Display<W> {
     out: W,
     title: String,
-    /// How large the terminal is now, if it is one.
+    /// Returns the terminal's current size. `None` if the output is not a terminal.
     terminal: Option<fn() -> Size>,
     /// Lines that the next refresh overwrites.
     drawn: usize,
     before: Metrics,
-    /// Notes that the user has been told.
+    /// The number of notes already shown.
     told: usize,
-    /// What the user is to be told with the next refresh.
+    /// Notices to show with the next refresh.
     news: Vec<String>,
 }
 
@@ -56,18 +56,18 @@ impl<W: Write + IsTerminal> Display<W> {
 }
 
 impl<W: Write> Display<W> {
-    /// Says what runs.
+    /// Prints the title.
     pub fn start(&mut self) -> io::Result<()> {
         writeln!(self.out, "{}", self.title)?;
         self.out.flush()
     }
 
-    /// Tells the user something, with the next refresh.
+    /// Queues a notice for the next refresh.
     pub fn note(&mut self, news: String) {
         self.news.push(news);
     }
 
-    /// Shows what there is now. How many posts there are a second is told, or else counted since the last refresh.
+    /// Shows the current results. Without `rate`, the rate is computed since the last refresh.
     pub fn refresh(&mut self, progress: &Progress<'_>, rate: Option<u64>) -> io::Result<()> {
         let metrics = Metrics::of(progress.snapshot);
         let rate = rate.unwrap_or_else(|| metrics.rate_since(&self.before));
@@ -108,19 +108,19 @@ impl<W: Write> Display<W> {
         self.news.clear();
     }
 
-    /// Goes back to where the last refresh began, and clears from there on.
+    /// Erases the last refresh.
     fn erase(&mut self) -> io::Result<()> {
         match std::mem::take(&mut self.drawn) {
             0 => Ok(()),
-            // Notes go to stderr, so what is cleared must be so before.
+            // Notes go to stderr, so the erase must be flushed first.
             lines => write!(self.out, "\x1b[{lines}A\x1b[J").and_then(|()| self.out.flush()),
         }
     }
 
     fn draw(&mut self, found: &Results, metrics: &Metrics, rate: u64, draining: bool, size: Size) -> io::Result<()> {
         let lines = live(found, metrics, rate, draining, size);
-        // Without line wrap a line is a line, should the terminal have become narrower since it was asked. What is too long would
-        // overwrite the last column, so lines are cut before.
+        // Turning off line wrap keeps the line count right if the terminal has become narrower. Excess text would
+        // overwrite the last column, so lines are cut first.
         write!(self.out, "\x1b[?7l")?;
         for line in &lines {
             writeln!(self.out, "{}", cut(line, size.columns))?;
@@ -139,7 +139,7 @@ fn live(found: &Results, now: &Metrics, rate: u64, draining: bool, size: Size) -
     };
     let mut metrics = fold(&format!("{} posts/s    {}", Grouped(rate), latency(now)), size.columns);
     metrics.extend(fold(&counts(now), size.columns));
-    // An empty line above, what ends it below, and the cursor on a line of its own.
+    // Leaves room for an empty line, the metrics and the cursor's line.
     lines.truncate(size.lines.saturating_sub(metrics.len() + 3));
     lines.push(String::new());
     lines.extend(metrics);
@@ -151,7 +151,7 @@ fn live(found: &Results, now: &Metrics, rate: u64, draining: bool, size: Size) -
     lines
 }
 
-/// A text of words in as many lines as it takes, so that no figure is cut where it is narrow.
+/// Wraps text at spaces, so that a narrow terminal cuts no number.
 fn fold(text: &str, columns: usize) -> Vec<String> {
     if columns_at_most(text) <= columns {
         return vec![text.to_owned()];
@@ -226,7 +226,7 @@ fn delivery(outcome: &Outcome, has_checkpoints: bool) -> String {
     format!("{outcome} ({rolled_back} rolled back{replayed})")
 }
 
-/// The end, but for the books.
+/// Returns the final output, without the delivery statistics.
 fn summary(found: &Results, metrics: &Metrics, columns: usize) -> Vec<String> {
     let mut lines = Vec::new();
     if let Some(window) = &found.window {
@@ -244,7 +244,7 @@ fn summary(found: &Results, metrics: &Metrics, columns: usize) -> Vec<String> {
     lines
 }
 
-/// The ranks, as wide as they may be: the bars give way to the hashtags.
+/// Renders a ranking within `columns`. The bars shrink before the hashtags do.
 fn trend(title: &str, trend: &Trend, columns: usize) -> Vec<String> {
     const RANK_AND_COUNT: usize = 3 + 2 + 11 + 2;
     let most = trend.ranked.first().map_or(1, |(_, count)| *count).max(1);
@@ -256,14 +256,14 @@ fn trend(title: &str, trend: &Trend, columns: usize) -> Vec<String> {
             return format!("{rank}#{tag}");
         }
         let bar = "█".repeat((u128::from(*count) * room as u128 / u128::from(most)) as usize);
-        // The tag comes last: how wide it is on a terminal can't be known in every script.
+        // The tag comes last, because its display width is unknown for some scripts.
         format!("{rank}{bar:<room$}  #{tag}")
     });
     let none = trend.ranked.is_empty().then(|| "no hashtags".to_owned());
     [String::new(), title.to_owned()].into_iter().chain(rows).chain(none).collect()
 }
 
-/// How wide a text may be on a terminal: letters of some scripts take two columns.
+/// Returns an upper bound of the display width. Letters of some scripts take two columns.
 fn columns_at_most(text: &str) -> usize {
     text.chars().map(columns_of).sum()
 }
@@ -288,7 +288,7 @@ mod tests {
         Results { window: Some(window), ..Results::default() }
     }
 
-    /// What a terminal of this size shows after so many characters: no more than the sequences that the display writes.
+    /// A minimal terminal emulator, which knows only the sequences that the display writes.
     struct Screen {
         lines: Vec<String>,
     }
@@ -308,7 +308,7 @@ mod tests {
                 match letter {
                     '\n' => screen.lines.push(String::new()),
                     letter if line.chars().count() < columns => line.push(letter),
-                    // Without line wrap what is too long overwrites the last column.
+                    // Without line wrap, excess text overwrites the last column.
                     letter => {
                         line.pop();
                         line.push(letter);
@@ -336,7 +336,7 @@ mod tests {
         Size { columns: 40, lines: 12 }
     }
 
-    /// What `show` shows of these.
+    /// Returns a snapshot in which `show` publishes these tags.
     fn snapshot(tags: &[(&str, u64)]) -> Snapshot {
         let window = serde_json::json!({"end_us": 60_000_000, "ranked": tags}).to_string();
         let user = UserSnapshot { texts: [("window".to_owned(), window)].into(), ..UserSnapshot::default() };
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refresh_on_a_terminal_takes_the_place_of_the_one_before_and_the_end_of_the_last() {
+    fn each_refresh_and_the_summary_replace_the_previous_output() {
         let (title, before) = ("the title".to_owned(), Metrics::default());
         let mut display =
             Display { out: Vec::new(), title, terminal: Some(small), drawn: 0, before, told: 0, news: Vec::new() };
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn where_it_is_narrow_figures_take_more_lines_and_hashtags_are_cut() {
+    fn a_narrow_terminal_wraps_metrics_and_cuts_hashtags() {
         let metrics = Metrics { pending: 1_264, acked: 159_912, failed: 7, ..Metrics::default() };
         let trending = found(ranked(&[("southernsunset_and_more_of_it", 1_000)]));
         for columns in [24, 30, 40] {
@@ -432,7 +432,7 @@ mod tests {
     }
 
     #[test]
-    fn where_it_is_narrow_bars_give_way_to_the_hashtags() {
+    fn a_narrow_terminal_shrinks_bars_before_hashtags() {
         let trending = ranked(&[("actonclimate", 1_000), ("東京", 500)]);
         let at = |columns| trend("t", &trending, columns)[2..].to_vec();
         assert_eq!(at(40), ["  1        1,000  #actonclimate", "  2          500  #東京"]);

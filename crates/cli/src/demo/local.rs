@@ -29,7 +29,7 @@ pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
         if shown.is_ok() {
             shown = display.refresh(progress, None);
         }
-        // Nobody sees what would be shown.
+        // Stdout is closed.
         if shown.is_err() && !progress.draining {
             stopper.stop();
         }
@@ -39,7 +39,7 @@ pub fn run(args: &Args) -> Result<ExitCode, DemoError> {
     }
     let outcome = runner.run()?;
     match shown.and_then(|()| display.end(&outcome, args.has_checkpoints())) {
-        // Who read the output has seen enough.
+        // The reader has closed stdout.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,
     }

@@ -15,7 +15,7 @@ use squall_demo::{is_piped, live_options};
 use crate::client::{self, SettingsFlags};
 use crate::error::{CliError, DemoError};
 
-/// Runs the demo to its end: on a cluster, unless that isn't wanted, or can't read the posts and wasn't asked for.
+/// Runs the demo. It uses a cluster unless `--local` is given, or the input is a pipe and no cluster was requested.
 pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     // The source would retry without limit, and show an empty ranking meanwhile.
     if let Some(url) = args.live_url().filter(|_| !args.describe) {
@@ -39,7 +39,7 @@ pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
     cluster::run(args, called)
 }
 
-/// Whether a worker's daemon has started this process, to run the demo's topology.
+/// Returns `true` if a worker started this process as a slot.
 pub fn is_slot() -> bool {
     std::env::var_os(squall_proto::slot::VARIABLE).is_some()
 }

@@ -27,16 +27,16 @@ pub enum DemoError {
     /// The firehose cannot be reached, for this reason.
     #[error("cannot read Bluesky's firehose")]
     Live(#[source] io::Error),
-    /// The window can't be cut into slides.
+    /// The slide does not divide the window.
     #[error(transparent)]
     Window(#[from] WindowError),
-    /// The topology is wrong.
+    /// The topology is invalid.
     #[error(transparent)]
     Topology(#[from] Invalid),
     /// The topology doesn't start.
     #[error(transparent)]
     Run(#[from] RunError),
-    /// What was found can't be shown.
+    /// The results cannot be written.
     #[error("cannot write to standard output")]
     Output(#[source] io::Error),
 }

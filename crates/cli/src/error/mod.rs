@@ -99,9 +99,9 @@ pub enum CliError {
     /// The TLS handshake failed.
     #[error("{address}: {fault}")]
     Tls {
-        /// Which master.
+        /// The master's address.
         address: String,
-        /// What is wrong.
+        /// The TLS error.
         #[source]
         fault: Fault,
     },
@@ -130,7 +130,7 @@ pub enum CliError {
     /// A program doesn't describe its topology.
     #[error("cannot get a topology description from {}: {why}", program.display())]
     NotDescribed {
-        /// Which program.
+        /// The program's path.
         program: PathBuf,
         /// The reason.
         why: String,
@@ -208,7 +208,7 @@ pub enum CliError {
     },
 }
 
-/// So many packages have something.
+/// Displays the number of matching packages.
 struct Several(usize);
 
 impl std::fmt::Display for Several {
@@ -220,7 +220,7 @@ impl std::fmt::Display for Several {
     }
 }
 
-/// A fault of TLS, boxed for its size, that isn't said twice.
+/// A TLS error, boxed because of its size, whose message is not repeated as its cause.
 #[derive(Debug)]
 pub struct Fault(pub Box<TlsFault>);
 

@@ -29,7 +29,7 @@ pub enum SettingsError {
     Unknown {
         /// The file's path.
         path: PathBuf,
-        /// As it was written.
+        /// The key, as written.
         key: String,
         /// The closest known key.
         nearest: Option<&'static str>,
@@ -53,7 +53,7 @@ pub enum SettingsError {
     /// The timeout is invalid.
     #[error("invalid duration in `timeout`")]
     Timeout(#[source] NotADuration),
-    /// A certificate without a key, or the other way round, or both without an authority.
+    /// Only one of the certificate and its key is set, or both are set without a CA.
     #[error("a client certificate requires ca, cert and key together")]
     PartialFile,
     /// The output format is unknown.

@@ -5,7 +5,7 @@ pub use squall_api::names::{master_role, topology_state, utc};
 use squall_proto::v1;
 use squall_types::cluster::UnixMillis;
 
-/// A health, in a word.
+/// Returns the name of a health value.
 pub fn health(health: i32) -> &'static str {
     match v1::Health::try_from(health) {
         Ok(v1::Health::Green) => "green",
@@ -15,7 +15,7 @@ pub fn health(health: i32) -> &'static str {
     }
 }
 
-/// A worker's state and what an operator wants of it, in a word or two.
+/// Describes a worker's state, and whether it is draining.
 pub fn worker_state(worker: &v1::Worker) -> String {
     let state = worker_liveness(worker.state);
     let draining = v1::WorkerAdmin::try_from(worker.admin) == Ok(v1::WorkerAdmin::Draining);
@@ -23,7 +23,7 @@ pub fn worker_state(worker: &v1::Worker) -> String {
     format!("{state}{}{quarantined}", if draining { ", draining" } else { "" })
 }
 
-/// A token's role, in a word.
+/// Returns the name of a role.
 pub fn role(role: i32) -> &'static str {
     match v1::TokenRole::try_from(role) {
         Ok(v1::TokenRole::Read) => "read",
@@ -33,12 +33,12 @@ pub fn role(role: i32) -> &'static str {
     }
 }
 
-/// A place, as `node-1/2`; `-` for none.
+/// Formats a slot as `node-1/2`, or `-` for none.
 pub fn slot(slot: Option<&v1::Slot>) -> String {
     slot.map_or_else(|| "-".to_owned(), |slot| format!("{}/{}", slot.worker, slot.number))
 }
 
-/// How long ago that was; `-` for never.
+/// Formats the time since `at`, or `-` for never.
 pub fn ago(at: u64, now: UnixMillis) -> String {
     if at == 0 {
         return "-".to_owned();
@@ -55,7 +55,7 @@ fn lasting(seconds: u64) -> String {
     }
 }
 
-/// How long something has been silent: the first minute to a tenth of a second.
+/// Formats the time since a heartbeat, with tenths of a second in the first minute.
 pub fn silence(millis: u64) -> String {
     match millis {
         0..60_000 => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
@@ -63,7 +63,7 @@ pub fn silence(millis: u64) -> String {
     }
 }
 
-/// A number of bytes for people: three digits and a unit.
+/// Formats a size with three digits and a unit.
 pub fn size(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_master_says_is_unknown_and_no_panic() {
+    fn values_from_a_newer_master_are_shown_as_unknown() {
         for word in [health(99), topology_state(99), master_role(-1), role(99)] {
             assert_eq!(word, "unknown");
         }

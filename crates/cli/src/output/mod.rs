@@ -42,10 +42,10 @@ pub trait View {
     }
 }
 
-/// Writes an answer to stdout.
+/// Writes a result to stdout.
 ///
 /// # Errors
-/// If stdout doesn't take it.
+/// Fails on a write error.
 pub fn show(view: &impl View, output: Output) -> Result<(), CliError> {
     let text = match output {
         Output::Table => view.text(false),
@@ -63,10 +63,10 @@ pub fn write_stderr(text: &str) {
     let _ = io::stderr().lock().write_all(escape_bidi(text).as_bytes());
 }
 
-/// Writes to stdout. Who reads it may have seen enough: that is no error.
+/// Writes text to stdout. A closed pipe is not an error.
 ///
 /// # Errors
-/// If stdout doesn't take it.
+/// Fails on any other write error.
 pub fn write(text: &str) -> Result<(), CliError> {
     write_on(text).map(drop)
 }
@@ -74,15 +74,15 @@ pub fn write(text: &str) -> Result<(), CliError> {
 /// Writes bytes to stdout unchanged.
 ///
 /// # Errors
-/// If stdout doesn't take them.
+/// Fails on a write error.
 pub fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
     put(bytes).map(drop)
 }
 
-/// Writes one piece of what has no end. Whether anybody still reads.
+/// Writes part of an endless output. Returns `false` if the reader has closed stdout.
 ///
 /// # Errors
-/// If stdout doesn't take it.
+/// Fails on any other write error.
 pub fn write_on(text: &str) -> Result<bool, CliError> {
     put(escape_bidi(text).as_bytes())
 }

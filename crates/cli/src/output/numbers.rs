@@ -19,7 +19,7 @@ impl fmt::Display for Grouped {
     }
 }
 
-/// Microseconds, as a person reads them.
+/// Displays microseconds in a suitable unit.
 pub struct Micros(pub u64);
 
 impl fmt::Display for Micros {
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_shown_as_a_person_reads_them() {
+    fn numbers_are_grouped_and_scaled() {
         assert_eq!([0, 999, 1_000, 1_234_567].map(|n| Grouped(n).to_string()), ["0", "999", "1,000", "1,234,567"]);
         assert_eq!(format!("{:>6}|", Grouped(1_000)), " 1,000|");
         assert_eq!(

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_stand_under_their_heads_and_lines_end_where_their_text_does() {
+    fn columns_are_aligned_without_trailing_spaces() {
         let mut table = Table::new(["NAME", "N"]);
         assert_eq!(table.text("none"), "none\n");
         table.row(["long-name".to_owned(), String::new()]);

@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory as _};
 
 use crate::commands::Cli;
 
-/// The files under some of the repository's folders whose names end so.
+/// Returns the files with this extension under the given folders of the repository.
 fn files(folders: &[&str], ending: &str) -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut folders: Vec<PathBuf> = folders.iter().map(|folder| root.join(folder)).collect();
@@ -32,7 +32,7 @@ fn advised<'s>(root: &Command, source: &'s str) -> Vec<&'s str> {
     lines.filter(|line| line.split(' ').nth(1).is_some_and(|command| root.find_subcommand(command).is_some())).collect()
 }
 
-/// The command lines of `squall` in a page: those that begin a line of a block, and those in the midst of text.
+/// Returns a page's `squall` command lines, from shell blocks and inline code.
 fn shown(page: &str) -> Vec<&str> {
     let mut lines = Vec::new();
     for (at, part) in page.split("```").enumerate() {
@@ -46,7 +46,7 @@ fn shown(page: &str) -> Vec<&str> {
     lines
 }
 
-/// The command or flag of a command line that there isn't.
+/// Returns the first unknown command or flag of a command line.
 fn unknown<'l>(root: &Command, line: &'l str) -> Option<&'l str> {
     let mut command = root;
     let mut words = line.split_whitespace().skip(1).map(|word| word.trim_matches(['[', ']', '(', ')', ',', ';']));
@@ -70,7 +70,7 @@ fn unknown<'l>(root: &Command, line: &'l str) -> Option<&'l str> {
     None
 }
 
-/// The commands and flags in files' command lines that there aren't.
+/// Lists the unknown commands and flags in the files.
 fn wrong(files: &[PathBuf], lines: impl for<'t> Fn(&Command, &'t str) -> Vec<&'t str>) -> String {
     let mut root = Cli::command();
     root.build();
@@ -85,22 +85,22 @@ fn wrong(files: &[PathBuf], lines: impl for<'t> Fn(&Command, &'t str) -> Vec<&'t
 }
 
 #[test]
-fn the_pages_show_no_command_and_no_flag_that_there_isnt() {
+fn the_docs_show_only_existing_commands_and_flags() {
     let mut pages = files(&["docs", "deploy"], "md");
     pages.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md"));
     assert_eq!(wrong(&pages, |_, page| shown(page)), "");
 }
 
 #[test]
-fn no_next_step_names_a_flag_that_there_isnt() {
+fn next_steps_name_only_existing_flags() {
     let mut sources = files(&["crates"], "rs");
-    // Tests name some that there aren't, as those of this file do.
+    // Tests name unknown flags on purpose.
     sources.retain(|path| !path.iter().any(|part| part == "tests"));
     assert_eq!(wrong(&sources, advised), "");
 }
 
 #[test]
-fn what_there_isnt_is_found() {
+fn unknown_commands_and_flags_are_found() {
     let mut root = Cli::command();
     root.build();
     let found = |line| unknown(&root, line);

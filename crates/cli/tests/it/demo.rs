@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// Lines 3 to 6 are no posts, and 7 is blank.
+/// Lines 3 to 6 are not posts, and line 7 is blank.
 const POSTS: &[u8] = b"\
 {\"created_at\": \"2014-08-14T16:50:00Z\", \"text\": \"#ActOnClimate now\"}
 {\"created_at\": \"2014-08-14T16:50:01Z\", \"text\": \"again: #actonclimate! #ActOnClimate https://x.org/#no\"}
@@ -38,7 +38,7 @@ fn file(dir: &TempDir, content: &[u8]) -> PathBuf {
     path
 }
 
-/// The output without what is another in each run: the name of the file, latencies, and how long it took.
+/// Returns the output without the file name, latencies and duration, which vary between runs.
 fn stable(stdout: &str, path: &Path) -> String {
     let mut stable = String::new();
     for line in stdout.replace(&path.display().to_string(), "FILE").lines() {
@@ -56,7 +56,7 @@ fn piped_golden() -> String {
 }
 
 #[test]
-fn a_file_is_counted_to_its_end_and_the_books_balance() {
+fn a_file_is_counted_completely_and_the_totals_balance() {
     let dir = TempDir::new().unwrap();
     let path = file(&dir, POSTS);
     let (code, stdout, stderr) = ran(demo().arg(&path));
@@ -79,7 +79,7 @@ fn a_file_can_be_given_by_name_or_as_an_option_or_piped_in() {
 }
 
 #[test]
-fn an_input_that_can_t_be_read_is_an_error_before_anything_starts() {
+fn an_unreadable_input_is_an_error_before_anything_starts() {
     let dir = TempDir::new().unwrap();
     let missing = dir.path().join("missing.jsonl");
     let (code, stdout, stderr) = ran(demo().arg(&missing));
@@ -94,7 +94,7 @@ fn an_input_that_can_t_be_read_is_an_error_before_anything_starts() {
 }
 
 #[test]
-fn a_window_that_can_t_be_cut_is_an_error_with_a_code() {
+fn an_invalid_window_is_an_error_with_a_code() {
     let (code, stdout, stderr) = ran(demo().args(["--for", "1ms", "--window", "10s", "--slide", "3s"]));
     assert!(stderr.starts_with("error[SQ2311]: "), "{stderr}");
     assert_eq!((code, stdout.as_str()), (Some(2), ""));
@@ -159,7 +159,7 @@ fn a_damaged_archive_is_a_read_error_locally_and_on_a_cluster() {
 }
 
 #[test]
-fn made_up_posts_end_after_their_time_with_a_line_a_second() {
+fn generated_posts_end_on_time_with_one_line_per_second() {
     let began = Instant::now();
     let (code, stdout, stderr) = ran(demo().args(["--for", "2500ms", "--rate", "1000"]));
     let refreshes = stdout.lines().filter(|line| line.contains(" posts/s, emit to merge ")).count() as u64;
@@ -191,7 +191,7 @@ fn a_replay_at_a_speed_takes_the_posts_time_divided_by_it_and_counts_the_same() 
     }
 }
 
-/// The demo at work: posts have been merged. With what it has said so far.
+/// Starts the demo, and waits until it has merged posts. Also returns its output so far.
 fn at_work(command: &mut Command) -> (Child, BufReader<ChildStdout>, String) {
     let mut child = command.args(["--rate", "1000"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut stdout = BufReader::new(child.stdout.take().unwrap());
@@ -208,7 +208,7 @@ fn signal(child: &Child, signal: &str) {
 }
 
 #[test]
-fn ctrl_c_drains_and_the_books_come_last() {
+fn ctrl_c_drains_and_prints_the_totals_last() {
     let here = || (demo(), &[][..]);
     let on_a_cluster = || (on_its_cluster(), &["started a demo cluster", "dashboard: http://", "uploading"][..]);
     for (signalled, (mut command, said_first)) in [("INT", here()), ("TERM", here()), ("INT", on_a_cluster())] {
@@ -229,9 +229,9 @@ fn ctrl_c_drains_and_the_books_come_last() {
 }
 
 #[test]
-fn whoever_asks_a_cluster_s_demo_twice_to_end_has_the_books_at_once() {
+fn a_second_stop_request_prints_the_totals_at_once() {
     let (mut child, mut stdout, mut said) = at_work(&mut on_its_cluster());
-    // Two that come before it has heard the first are one.
+    // Two signals that arrive before the first is handled count as one.
     while child.try_wait().unwrap().is_none() {
         signal(&child, "INT");
         std::thread::sleep(Duration::from_millis(100));
@@ -243,7 +243,7 @@ fn whoever_asks_a_cluster_s_demo_twice_to_end_has_the_books_at_once() {
 }
 
 #[test]
-fn what_went_wrong_is_said_before_the_books() {
+fn errors_are_printed_before_the_totals() {
     // On one terminal both streams are one.
     let script = "exec \"$0\" demo --local \"$1\" --parallelism 1 --panic-every 4 2>&1";
     let dir = TempDir::new().unwrap();
@@ -276,7 +276,7 @@ fn an_input_that_never_ends_is_ended_when_its_time_is_up() {
     drop(stdin);
 }
 
-/// The demo on a cluster that it starts: no setting leads to another.
+/// Returns a demo command without settings that name a cluster, so that it starts its own.
 fn on_its_cluster() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_squall"));
     command.env_clear().env("HOME", "/nowhere").arg("demo").stdin(Stdio::null());
@@ -284,7 +284,7 @@ fn on_its_cluster() -> Command {
 }
 
 #[test]
-fn on_a_cluster_of_its_own_a_file_is_counted_alike_and_nothing_is_left() {
+fn a_temporary_cluster_gives_the_same_counts_and_leaves_nothing_behind() {
     let dir = TempDir::new().unwrap();
     let path = file(&dir, POSTS);
     let temp = TempDir::new_in("/tmp").unwrap();
@@ -302,7 +302,7 @@ fn on_a_cluster_of_its_own_a_file_is_counted_alike_and_nothing_is_left() {
 }
 
 #[test]
-fn what_is_piped_in_is_counted_in_this_process_unless_a_cluster_is_asked_for() {
+fn piped_input_runs_locally_unless_a_cluster_is_requested() {
     let dir = TempDir::new().unwrap();
     let path = file(&dir, POSTS);
     let golden = piped_golden().replace("posts from FILE", "posts from standard input");

@@ -37,7 +37,7 @@ fn every_configuration_is_read_by_the_daemon_that_it_is_for() {
 }
 
 #[test]
-fn a_configuration_that_is_wrong_is_not_read() {
+fn an_invalid_configuration_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("node.toml");
     std::fs::write(&path, "[worker.slots]\ncuont = 3\n").unwrap();
@@ -48,7 +48,7 @@ fn a_configuration_that_is_wrong_is_not_read() {
 }
 
 #[test]
-fn units_start_commands_that_there_are_with_flags_that_they_take() {
+fn units_use_existing_commands_and_flags() {
     let mut units = Vec::new();
     files(&deploy(), "service", &mut units);
     assert_eq!(units.len(), 3);
@@ -60,7 +60,7 @@ fn units_start_commands_that_there_are_with_flags_that_they_take() {
         assert!(file.starts_with("/etc/squall/"), "{file}");
         let output = squall(&[verb, "--config", file]);
         let said = String::from_utf8(output.stderr).unwrap();
-        // The verb and its flag are known: what is missing is the file.
+        // The command and its flag are valid; only the file is missing.
         assert!(said.contains(file) && said.contains("cannot read"), "{said}");
         assert!(unit.contains("\nExecReload=/bin/kill -HUP $MAINPID\n"), "{}", path.display());
         let slots_outlive = unit.contains("\nKillMode=process\n");
@@ -69,7 +69,7 @@ fn units_start_commands_that_there_are_with_flags_that_they_take() {
 }
 
 #[test]
-fn wherever_a_worker_runs_its_slots_run_as_somebody_else() {
+fn every_deployment_runs_slots_as_another_user() {
     let says = |path: &str, text: &str| std::fs::read_to_string(deploy().join(path)).unwrap().matches(text).count();
     assert_eq!(says("systemd/squall-worker.service", "\nEnvironment=SQUALL_SLOTS_RUN_AS=squall-slots\n"), 1);
     (1..=3).for_each(|node| {
@@ -77,14 +77,14 @@ fn wherever_a_worker_runs_its_slots_run_as_somebody_else() {
     });
     assert_eq!(says("docker/compose.yaml", "SQUALL_SLOTS_RUN_AS: squall-slots"), 3);
     assert_eq!(says("helm/squall/values.yaml", "\n  slotsRunAs: squall-slots\n"), 1);
-    // Only root can have another user's processes started.
+    // Only root can start processes as another user.
     for unit in ["squall-worker", "squall-node"] {
         assert_eq!(says(&format!("systemd/{unit}.service"), "\nUser="), 0);
     }
 }
 
 #[test]
-fn the_example_s_certificates_are_made_for_each_daemon_of_it() {
+fn the_example_issues_a_certificate_for_each_daemon() {
     let dir = tempfile::tempdir().unwrap();
     let output = Command::new(deploy().join("three-by-three/certs.sh"))
         .arg(dir.path().join("certs"))
@@ -138,7 +138,7 @@ fn kept(line: &str, folder: &Path) -> Command {
 }
 
 #[test]
-fn in_the_image_a_worker_that_is_killed_is_started_again_and_one_that_ends_is_not() {
+fn the_image_restarts_a_killed_worker_but_not_one_that_exits() {
     let dir = tempfile::tempdir().unwrap();
     let killed_once = "if [ -e once ]; then exit 7; fi; touch once; kill -KILL $$";
     let output = kept(killed_once, dir.path()).output().unwrap();
@@ -148,7 +148,7 @@ fn in_the_image_a_worker_that_is_killed_is_started_again_and_one_that_ends_is_no
 }
 
 #[test]
-fn in_the_image_a_worker_is_told_to_stop_and_has_the_time_that_it_takes() {
+fn the_image_forwards_a_stop_and_waits_for_the_worker() {
     let dir = tempfile::tempdir().unwrap();
     let leaves = "trap 'echo leaving; sleep 0.2; echo left; exit 0' TERM; echo up; while :; do sleep 0.02; done";
     let mut keep = kept(leaves, dir.path()).stdout(Stdio::piped()).spawn().unwrap();

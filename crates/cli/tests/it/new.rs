@@ -110,7 +110,7 @@ fn cargo_fmt(project: &Path) {
 }
 
 #[test]
-fn nothing_that_is_there_is_touched_and_a_wrong_name_or_place_is_refused() {
+fn existing_files_are_kept_and_an_invalid_name_or_path_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("there")).unwrap();
     let (code, _, stderr) = squall(dir.path(), &["new", "there"]);

@@ -15,7 +15,7 @@ const OPENINGS: [&str; 12] = [
     "Weekend plans:",
 ];
 
-/// The most frequent first.
+/// Hashtags, most frequent first.
 const KNOWN: [&str; 32] = [
     "Music",
     "News",
@@ -66,22 +66,22 @@ const SECOND: [&str; 48] = [
     "Puzzle", "Riddle", "Question",
 ];
 
-/// A new tag begins to trend this often, in seconds, and is done after twice that.
+/// A new tag starts to trend at this interval, in seconds, and trends for two intervals.
 const BURST_SECONDS: f64 = 10.0;
-/// The share of all tags that one has at its height.
+/// A trending tag's share of all tags at its peak.
 const BURST_SHARE: f64 = 0.15;
 
-/// Makes posts. The same seed and the same times make the same posts.
+/// Generates posts. The same seed and times give the same posts.
 pub struct Generator {
     seed: u64,
     random: Random,
     tags: Vec<String>,
-    /// How likely a tag or one before it is, rising to 1.
+    /// The cumulative probabilities of the tags.
     likely: Vec<f64>,
 }
 
 impl Generator {
-    /// A generator for this seed; one for each `stream`, of which all have the same trends but different posts.
+    /// Creates a generator. Streams with the same seed have the same trends, but different posts.
     pub fn new(seed: u64, stream: u64) -> Self {
         let composed = FIRST.iter().flat_map(|first| SECOND.iter().map(move |second| format!("{first}{second}")));
         let mut composed: Vec<String> = composed.collect();
@@ -110,7 +110,7 @@ impl Generator {
         self.random = Random(state);
     }
 
-    /// Writes the next post, which is of so many seconds after the start, over what is in `text`.
+    /// Replaces `text` with the next post, for the time `seconds` after the start.
     pub fn write(&mut self, seconds: f64, text: &mut String) {
         text.clear();
         text.push_str(OPENINGS[self.random.below(OPENINGS.len())]);
@@ -142,7 +142,7 @@ impl Generator {
         self.likely.partition_point(|likely| *likely < share).min(self.tags.len() - 1)
     }
 
-    /// The tag that a burst is about: none that is frequent anyway.
+    /// Returns the tag of a burst, which is never one of the frequent tags.
     fn bursting(&self, burst: f64) -> usize {
         KNOWN.len() + Random(self.seed ^ burst.to_bits()).below(self.tags.len() - KNOWN.len())
     }
@@ -163,7 +163,7 @@ impl Random {
         ((u128::from(self.next()) * limit as u128) >> 64) as usize
     }
 
-    /// From 0 to under 1.
+    /// Returns a uniform number in `0..1`.
     fn share(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
@@ -194,14 +194,14 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_makes_the_same_posts_and_another_others() {
+    fn posts_depend_only_on_the_seed() {
         assert_eq!(posts(7, 0, 0.0, 1_000), posts(7, 0, 0.0, 1_000));
         assert_ne!(posts(7, 0, 0.0, 1_000), posts(8, 0, 0.0, 1_000));
         assert_ne!(posts(7, 0, 0.0, 1_000), posts(7, 1, 0.0, 1_000));
     }
 
     #[test]
-    fn tags_are_as_frequent_as_zipfs_law_has_it() {
+    fn tag_frequencies_follow_zipfs_law() {
         let counts = counts(&posts(1, 0, 0.0, 100_000));
         let of = |tag: &str| counts.get(tag).copied().unwrap_or_default() as f64;
         assert!((1.8..2.2).contains(&(of("music") / of("news"))), "{} {}", of("music"), of("news"));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_lifts_a_rare_tag_to_the_top_in_all_streams_and_goes_again() {
+    fn a_burst_briefly_lifts_a_rare_tag_to_the_top_in_all_streams() {
         let burst = Generator::new(1, 0).bursting(3.0);
         let tag = Generator::new(1, 0).tags[burst].to_lowercase();
         let share = |stream, from| {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn every_tag_that_is_made_up_is_a_hashtag() {
+    fn every_generated_tag_is_a_hashtag() {
         for tag in Generator::new(1, 0).tags {
             assert_eq!(hashtags(&format!("x #{tag} y")).len(), 1, "{tag}");
         }

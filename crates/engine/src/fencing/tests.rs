@@ -21,7 +21,7 @@ fn task(number: u16) -> TaskId {
     TaskId::new(number)
 }
 
-/// Slots by number, each with its tasks (an executor each) and the life that is known of.
+/// Builds a placement from slot numbers, each with its tasks (one per executor) and its known incarnation.
 fn placement(number: u64, slots: &[(u16, &[u16], Option<u64>)]) -> Placement {
     let peer = |(number, tasks, incarnation): &(u16, &[u16], Option<u64>)| {
         let executors = tasks.iter().map(|each| ExecutorId { first: task(*each), last: task(*each) }).collect();
@@ -40,13 +40,13 @@ fn identity(number: u16, incarnation: u64) -> Identity {
     }
 }
 
-/// Slot 0, told that slot 1 (in its third life) runs tasks 1 and 2, and slot 2 task 3.
+/// Returns the fence of slot 0. Slot 1, in incarnation 3, runs tasks 1 and 2, and slot 2 runs task 3.
 fn fence() -> Fence {
     Fence::new(identity(0, 1), placement(5, &[(0, &[9], Some(1)), (1, &[1, 2], Some(3)), (2, &[3], None)]))
 }
 
 #[test]
-fn whoever_means_somebody_else_is_told_so() {
+fn a_hello_for_another_receiver_is_refused() {
     let mut fence = fence();
     let other_cluster = Identity { cluster: ClusterId::new(8).unwrap(), ..identity(1, 3) };
     assert_eq!(fence.greet(&other_cluster, &slot(0), version(5)), Err(Refusal::OtherCluster));
@@ -57,17 +57,17 @@ fn whoever_means_somebody_else_is_told_so() {
 }
 
 #[test]
-fn an_earlier_life_is_refused_once_a_later_one_was_seen() {
+fn an_earlier_incarnation_is_refused_once_a_later_one_was_seen() {
     let mut fence = fence();
     assert_eq!(fence.greet(&identity(1, 2), &slot(0), version(5)), Err(Refusal::Stale { seen: life(3) }));
-    // Restarted by its daemon, without a master that could have said so.
+    // Its daemon has restarted it while no master could report that.
     assert_eq!(fence.greet(&identity(1, 4), &slot(0), version(5)), Ok(()));
     assert_eq!(fence.admit(&slot(1), life(3), version(5), [task(1)]), Err(Refusal::Stale { seen: life(4) }));
     assert_eq!(fence.admit(&slot(1), life(4), version(5), [task(1)]), Ok(()));
 }
 
 #[test]
-fn who_doesnt_run_what_it_sends_for_is_refused() {
+fn a_peer_that_does_not_own_the_tasks_is_refused() {
     let mut fence = fence();
     assert_eq!(fence.admit(&slot(1), life(3), version(5), [task(1), task(2)]), Ok(()));
     let not_owner = Err(Refusal::NotOwner { version: version(5) });
@@ -77,7 +77,7 @@ fn who_doesnt_run_what_it_sends_for_is_refused() {
 }
 
 #[test]
-fn who_knows_more_is_asked_to_come_again() {
+fn a_peer_with_a_newer_assignment_is_told_to_retry() {
     let mut fence = fence();
     let not_yet = Err(Refusal::NotYet { version: version(5) });
     assert_eq!(fence.greet(&identity(8, 1), &slot(0), version(6)), not_yet);
@@ -88,9 +88,9 @@ fn who_knows_more_is_asked_to_come_again() {
 }
 
 #[test]
-fn slots_that_a_change_doesnt_touch_stream_on_across_versions() {
+fn slots_unaffected_by_a_change_keep_streaming_across_versions() {
     let mut fence = fence();
-    // Slot 2 is gone; what it ran is elsewhere. Slot 1 doesn't know of it yet.
+    // Slot 2 is gone and its task has moved. Slot 1 does not know that yet.
     fence.learn(placement(6, &[(0, &[9], None), (1, &[1, 2], Some(3)), (3, &[3], None)]));
     assert_eq!(fence.admit(&slot(1), life(3), version(5), [task(1), task(2)]), Ok(()));
     assert_eq!(fence.admit(&slot(2), life(1), version(5), [task(3)]), Err(Refusal::NotOwner { version: version(6) }));
@@ -98,7 +98,7 @@ fn slots_that_a_change_doesnt_touch_stream_on_across_versions() {
 }
 
 #[test]
-fn who_has_left_sends_its_last_and_isnt_let_in_again_once_its_connection_is_lost() {
+fn a_former_owner_is_admitted_only_until_its_connection_is_lost() {
     let mut fence = fence();
     let others = [(slot(1), [ExecutorId { first: task(1), last: task(1) }].into())].into();
     let switch = Change { step: Step::Switch, others, parallelism: Vec::new() };
@@ -113,7 +113,7 @@ fn who_has_left_sends_its_last_and_isnt_let_in_again_once_its_connection_is_lost
 }
 
 #[test]
-fn an_older_placement_teaches_nothing() {
+fn an_older_placement_is_ignored() {
     let mut fence = fence();
     assert!(!fence.learn(placement(4, &[(2, &[1, 2, 3], Some(9))])));
     assert_eq!(fence.admit(&slot(1), life(3), version(5), [task(1)]), Ok(()));
@@ -121,11 +121,11 @@ fn an_older_placement_teaches_nothing() {
 }
 
 #[test]
-fn the_same_version_with_later_lives_is_learnt() {
+fn later_incarnations_in_the_same_version_are_recorded() {
     let mut fence = fence();
     assert!(fence.learn(placement(5, &[(0, &[9], Some(1)), (1, &[1, 2], Some(4)), (2, &[3], Some(1))])));
     assert_eq!(fence.admit(&slot(1), life(3), version(5), [task(1)]), Err(Refusal::Stale { seen: life(4) }));
-    // Old news of the same version doesn't bring an old life back.
+    // An outdated copy of the same version does not restore an old incarnation.
     assert!(fence.learn(placement(5, &[(1, &[1, 2], Some(2))])));
     assert_eq!(fence.latest(&slot(1)), Some(life(4)));
 }
@@ -148,9 +148,9 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 proptest! {
-    /// Whatever is heard in whatever order: one slot at the most is let in for a task, and a life that was followed never is again.
+    /// For any order of events, at most one slot is admitted for a task, and a superseded incarnation never is.
     #[test]
-    fn one_slot_may_send_for_a_task_and_only_in_its_latest_life(events in events()) {
+    fn only_the_latest_incarnation_of_one_slot_may_send_for_a_task(events in events()) {
         let mut fence = Fence::new(identity(0, 1), placement(1, &[(1, &[1, 2, 3, 4], None)]));
         let mut seen = BTreeMap::<u16, u64>::new();
         for event in events {
@@ -192,7 +192,7 @@ proptest! {
 }
 
 #[test]
-fn while_a_change_is_under_way_both_who_had_the_work_and_who_gets_it_are_let_in() {
+fn old_and_new_owners_are_both_admitted_during_a_migration() {
     for step in [Step::Prepare, Step::Switch] {
         let four = ExecutorId { first: task(4), last: task(4) };
         let change = Change { step, others: [(slot(1), [four].into())].into(), parallelism: Vec::new() };
@@ -203,7 +203,7 @@ fn while_a_change_is_under_way_both_who_had_the_work_and_who_gets_it_are_let_in(
         }
         assert!(fence.admit(&slot(1), life(1), version(2), [task(1)]).is_err(), "but for that alone");
     }
-    // What had left may still be on its way when the change is over, until the next begins.
+    // Rows from old owners may still be in flight after the migration, until the next one begins.
     let four = ExecutorId { first: task(4), last: task(4) };
     let change = Change { step: Step::Switch, others: [(slot(1), [four].into())].into(), parallelism: Vec::new() };
     let after = |number| placement(number, &[(0, &[1], None), (2, &[4], None)]);
@@ -217,7 +217,7 @@ fn while_a_change_is_under_way_both_who_had_the_work_and_who_gets_it_are_let_in(
 }
 
 #[test]
-fn whoever_is_lost_after_a_change_is_refused_although_it_had_the_work_before_it() {
+fn a_slot_lost_after_a_migration_is_refused_for_its_former_tasks() {
     let four = ExecutorId { first: task(4), last: task(4) };
     let others = [(slot(1), [four].into()), (slot(2), [].into())].into();
     let change = Change { step: Step::Switch, others, parallelism: Vec::new() };
@@ -225,7 +225,7 @@ fn whoever_is_lost_after_a_change_is_refused_although_it_had_the_work_before_it(
     let finished = placement(3, &[(0, &[1], None), (1, &[3], None), (2, &[4], None)]);
     let mut fence = Fence::new(identity(0, 1), Placement { change: Some(change), ..switched });
     fence.learn(finished.clone());
-    // The same once more, as when an address has become known.
+    // The same placement again, as when an address becomes known.
     fence.learn(finished);
     assert_eq!(fence.admit(&slot(1), life(1), version(3), [task(4)]), Ok(()));
     fence.learn(placement(4, &[(0, &[1, 3], None), (2, &[4], None)]));

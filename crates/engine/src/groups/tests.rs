@@ -32,7 +32,7 @@ fn a_key_has_the_same_group_and_task_on_every_machine_and_release() {
 }
 
 #[test]
-fn seven_tasks_share_1024_groups_like_this() {
+fn seven_tasks_get_the_expected_ranges_of_1024_groups() {
     let groups = KeyGroups::new(1_024, 7);
     let ranges: Vec<_> = (0..7).map(|task| groups.groups_of(task)).collect();
     assert_eq!(ranges, [0..146, 146..292, 292..438, 438..585, 585..731, 731..877, 877..1_024]);
@@ -62,7 +62,7 @@ fn keys_spread_evenly_over_groups_that_are_no_power_of_two() {
 }
 
 #[test]
-fn a_change_of_tasks_moves_no_more_than_the_groups_that_change_hands() {
+fn changing_the_task_count_moves_only_reassigned_groups() {
     let moved = |from, to| {
         let (before, after) = (KeyGroups::new(1_200, from), KeyGroups::new(1_200, to));
         let groups = (0..1_200).map(KeyGroup::new);
@@ -89,14 +89,14 @@ fn no_groups_or_no_tasks_count_as_one() {
 }
 
 #[test]
-fn what_does_not_exist_has_an_answer_that_harms_nobody() {
+fn unknown_groups_and_tasks_have_safe_results() {
     let groups = KeyGroups::new(8, 3);
     assert!(groups.groups_of(3).is_empty());
     assert_eq!(groups.task_of(KeyGroup::NONE), 2);
 }
 
 #[test]
-fn two_tasks_are_both_open_to_seven_keys_in_eight() {
+fn seven_keys_in_eight_can_use_both_of_two_tasks() {
     let groups = KeyGroups::new(1_024, 2);
     let split = (0..20_000)
         .map(|key| value_hash(&Value::Int(key)))

@@ -135,7 +135,7 @@ fn hashes_of_small_ints_fill_the_upper_and_the_lower_bits_evenly() {
     }
 }
 
-/// What a value holds, comparable, apart from how it is stored.
+/// A value's content, independent of its representation.
 #[derive(Clone, Debug, PartialEq)]
 enum Content {
     Null,
@@ -150,7 +150,7 @@ enum Content {
 }
 
 impl Content {
-    /// Builds the value anew; `odd` picks another of the forms that mean the same.
+    /// Builds the value. `odd` selects a different but equivalent representation.
     fn build(&self, odd: bool) -> Value {
         match self {
             Self::Null => Value::Null,

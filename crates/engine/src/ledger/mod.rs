@@ -39,28 +39,28 @@ pub use settled::{FailureKind, LedgerStats, Outcome, Settled};
 
 /// How far a root may fall behind before its sequence number is needed again.
 const MAX_AGE: u64 = (1 << 36) - (1 << 33);
-/// The age is looked at once in so many roots; less than the room that [`MAX_AGE`] leaves.
+/// Ages are checked once per this many roots, which is less than the margin that [`MAX_AGE`] leaves.
 const AGE_CHECK_MASK: u64 = (1 << 32) - 1;
 /// A sequence less than this many places ahead of another is taken to lie after it.
 const HALF: u64 = 1 << 35;
 
-/// What a ledger is made for.
+/// The settings of a ledger.
 #[derive(Clone, Copy, Debug)]
 pub struct LedgerConfig {
     /// The spout task.
     pub task: TaskId,
-    /// That task's life.
+    /// The task's incarnation.
     pub incarnation: Incarnation,
-    /// How long a root may stay pending, in nanoseconds; `u64::MAX`: for ever.
+    /// The time for which a root may stay pending, in nanoseconds. `u64::MAX` means no limit.
     pub timeout_ns: u64,
-    /// How many roots the spout may have pending. The ledger tells the room left; it refuses nothing.
+    /// The limit on pending roots. The ledger reports the remaining capacity, but does not enforce it.
     pub max_pending: usize,
 }
 
 /// The ledger of one spout task.
 ///
-/// `Id` is what the spout knows a root by; it is handed back when the root settles. A type without a default goes in as an
-/// `Option`. Times are nanoseconds of one clock that doesn't run backwards.
+/// `Id` is the spout's identifier for a root, which is returned when the root settles. Wrap a type without a default in
+/// an `Option`. Times are nanoseconds on one monotonic clock.
 #[derive(Debug)]
 pub struct Ledger<Id> {
     config: LedgerConfig,
@@ -68,7 +68,7 @@ pub struct Ledger<Id> {
     stragglers: Stragglers<Id>,
     /// The latest time seen by `open`, so that ring order stays deadline order whatever the clock does.
     now_ns: u64,
-    /// All but `opened`, which follows from the others and what is pending.
+    /// All counters except `opened`, which is derived from the others and the pending roots.
     stats: LedgerStats,
 }
 
@@ -86,10 +86,10 @@ impl<Id: Default> Ledger<Id> {
 
     /// Opens a root with its first edge, or the XOR of several. It is pending until it settles or is withdrawn.
     ///
-    /// A row that goes nowhere is opened all the same and its edge acked at once: then it completes at once.
+    /// A row without receivers is opened too. Its edge is then acked at once, which completes it.
     #[inline]
     pub fn open(&mut self, id: Id, edge: EdgeId, now_ns: u64) -> RootId {
-        // One short of the end of time, which marks vacant slots.
+        // `u64::MAX` is reserved to mark vacant slots.
         self.now_ns = self.now_ns.max(now_ns).min(u64::MAX - 1);
         let sequence = self.ring.push(Entry { xor: edge, emitted_ns: self.now_ns, id });
         if sequence.get() & AGE_CHECK_MASK == 0 {
@@ -129,7 +129,7 @@ impl<Id: Default> Ledger<Id> {
         }
     }
 
-    /// Gives a root its whole timeout again, from now.
+    /// Restarts a root's timeout.
     pub fn extend(&mut self, root: RootId, now_ns: u64) {
         let Some(sequence) = self.own(root) else { return };
         self.now_ns = self.now_ns.max(now_ns).min(u64::MAX - 1);
@@ -155,12 +155,12 @@ impl<Id: Default> Ledger<Id> {
         self.relieve();
     }
 
-    /// When [`expire`](Self::expire) has something to do next; `None` while nothing can time out.
+    /// Returns the next time at which to call [`expire`](Self::expire), or `None` if no root can time out.
     pub fn next_deadline(&self) -> Option<u64> {
         [self.oldest_deadline(), self.stragglers.next_deadline()].into_iter().flatten().min()
     }
 
-    /// Gives up every pending root: what they led to may have been lost. Stragglers first, else in the order of opening.
+    /// Fails all pending roots as lost: first those in the side table, then the others in order of opening.
     pub fn lose_all(&mut self, on: &mut impl FnMut(Settled<Id>)) {
         for sequence in self.stragglers.older_than(self.next_sequence(), 0) {
             if let Some(entry) = self.stragglers.take(sequence) {
@@ -173,8 +173,9 @@ impl<Id: Default> Ledger<Id> {
         self.relieve();
     }
 
-    /// Forgets the roots opened at or after `first`, a former [`next_sequence`](Self::next_sequence), whose rows were taken
-    /// back before they went anywhere; how many. They don't settle, and their sequence numbers are given out again.
+    /// Withdraws the roots from `first` on, which must be an earlier [`next_sequence`](Self::next_sequence), and
+    /// returns their number. Their rows must not have been sent. They never settle, and their sequence numbers are
+    /// reused.
     pub fn withdraw_from(&mut self, first: Sequence) -> usize {
         let next = self.next_sequence();
         if first.since(next) < HALF {
@@ -186,13 +187,13 @@ impl<Id: Default> Ledger<Id> {
         gone
     }
 
-    /// The spout task starts anew: gives up every pending root, and goes on with the next incarnation. Its roots are numbered on: another life
-    /// that began with the same incarnation elsewhere is as far from them as before.
+    /// Fails all pending roots as lost, and starts the task's next incarnation. Sequence numbers continue, which keeps
+    /// their distance from those of another process with the same incarnation.
     pub fn restart(&mut self, on: &mut impl FnMut(Settled<Id>)) {
         self.lose_all(on);
         self.config.incarnation = self.config.incarnation.next();
         let first = self.next_sequence();
-        // Else it could count for none.
+        // The injected bug also restarts the numbering, so that an old ack can match a new root.
         #[cfg(feature = "planted")]
         let first =
             if crate::planted::has(crate::planted::Planted::EarlierAckCounted) { Sequence::default() } else { first };
@@ -205,7 +206,7 @@ impl<Id: Default> Ledger<Id> {
         self.ring.next_sequence()
     }
 
-    /// The life of the task whose roots are taken.
+    /// Returns the incarnation whose roots the ledger accepts.
     pub fn incarnation(&self) -> Incarnation {
         self.config.incarnation
     }
@@ -216,24 +217,25 @@ impl<Id: Default> Ledger<Id> {
         self.ring.pending() + self.stragglers.len()
     }
 
-    /// How many more roots may be opened within the limit.
+    /// Returns the number of roots that may still be opened within the limit.
     #[inline]
     pub fn room(&self) -> usize {
         self.config.max_pending.saturating_sub(self.pending())
     }
 
-    /// When the oldest pending root was opened, in nanoseconds. Walks the side table: for reports, not for every row.
+    /// Returns the time at which the oldest pending root was opened. It scans the side table, so do not call it for
+    /// every row.
     pub fn oldest_pending_ns(&self) -> Option<u64> {
         let in_ring = self.ring.oldest().map(|(_, entry)| entry.emitted_ns);
         [in_ring, self.stragglers.oldest_ns()].into_iter().flatten().min()
     }
 
-    /// The counts.
+    /// Returns the counters.
     pub fn stats(&self) -> LedgerStats {
         LedgerStats { opened: self.stats.settled() + self.pending() as u64, ..self.stats }
     }
 
-    /// The sequence of a root that this ledger gave out in this life.
+    /// Returns a root's sequence number if it belongs to this task and incarnation.
     #[inline]
     fn own(&mut self, root: RootId) -> Option<Sequence> {
         let sequence = root.sequence();
@@ -302,7 +304,7 @@ impl<Id: Default> Ledger<Id> {
         }
     }
 
-    /// Moves the oldest roots to the side table until the ring has a fair length.
+    /// Moves the oldest roots to the side table until the ring is within its length limit.
     #[cold]
     #[inline(never)]
     fn evict(&mut self) {
@@ -314,7 +316,7 @@ impl<Id: Default> Ledger<Id> {
         }
     }
 
-    /// Makes the stragglers due whose sequence numbers come up again before long.
+    /// Expires the roots in the side table whose sequence numbers will soon be reused.
     #[cold]
     #[inline(never)]
     fn retire_aged(&mut self) {

@@ -2,33 +2,33 @@
 
 use squall_types::{EdgeId, Sequence};
 
-/// The ring may be this many times as long as it has pending roots …
+/// The ring may be this many times as long as its number of pending roots, plus `SLACK`.
 pub(super) const SLACK_FACTOR: usize = 4;
-/// … and this much longer. Small in unit tests, so that short cases make stragglers and grow the ring too.
+/// The ring's additional allowed length. It is small in unit tests, so that short cases also use the side table.
 pub(super) const SLACK: usize = if cfg!(test) { 8 } else { 1_024 };
 
 const FIRST_SLOTS: usize = if cfg!(test) { 4 } else { 64 };
 
-/// Marks a slot whose root has left. No clock shows it: nanoseconds last 584 years.
+/// Marks a vacant slot. No real time has this value, which is 584 years in nanoseconds.
 const VACANT: u64 = u64::MAX;
 
 /// A pending root: 16 bytes and the id.
 #[derive(Debug)]
 pub(super) struct Entry<Id> {
-    /// The XOR of all edges made and not yet acked, as far as is known.
+    /// The XOR of all edges that are known to be created and not acked.
     pub xor: EdgeId,
     pub emitted_ns: u64,
     pub id: Id,
 }
 
-/// What an ack record did.
+/// The effect of an ack record.
 #[derive(Debug)]
 pub(super) enum Hit<Id> {
-    /// The root isn't here.
+    /// The root is not in the ring.
     Miss,
-    /// It is, and waits for more.
+    /// The root is still pending.
     Incomplete,
-    /// This was its last; it has left.
+    /// The root is complete, and was removed.
     Complete(Entry<Id>),
 }
 
@@ -38,13 +38,13 @@ impl<Id: Default> Entry<Id> {
     }
 }
 
-/// Invariants: the oldest slot is never vacant; `pending` is the number of slots that aren't; slots outside
-/// `oldest..next` are vacant; their number is zero or a power of two.
+/// Invariants: the oldest slot is never vacant, `pending` counts the occupied slots, slots outside `oldest..next` are
+/// vacant, and the number of slots is zero or a power of two.
 #[derive(Debug)]
 pub(super) struct Ring<Id> {
-    /// The root numbered `n` is in slot `n` modulo their number.
+    /// Root `n` is at index `n` modulo the length.
     slots: Vec<Entry<Id>>,
-    /// Counted without wrapping; a sequence is the low bits.
+    /// This count does not wrap. Its low bits are the sequence number.
     oldest: u64,
     next: u64,
     pending: usize,
@@ -65,13 +65,14 @@ impl<Id: Default> Ring<Id> {
         self.pending
     }
 
-    /// Vacant slots between pending roots included.
+    /// Returns the length, including vacant slots between pending roots.
     #[inline]
     pub fn len(&self) -> usize {
         (self.next - self.oldest) as usize
     }
 
-    /// Whether it is too long for what it holds, so that its oldest roots should go elsewhere. A push never makes it so.
+    /// Returns `true` if the ring is too long for its pending roots, so that the oldest should be evicted. A push never
+    /// causes this.
     #[inline]
     pub fn is_swollen(&self) -> bool {
         self.len() > SLACK_FACTOR * self.pending + SLACK
@@ -115,7 +116,7 @@ impl<Id: Default> Ring<Id> {
         (self.len() > 0).then(|| (sequence, self.vacate(self.oldest)))
     }
 
-    /// Takes the last `count` sequence numbers back, whether their roots are still here or not; how many were pending.
+    /// Takes back the last `count` sequence numbers, and returns how many of their roots were pending.
     pub fn truncate(&mut self, count: u64) -> usize {
         let (before, first) = (self.pending, self.next.saturating_sub(count));
         for number in first.max(self.oldest)..self.next {
@@ -145,7 +146,7 @@ impl<Id: Default> Ring<Id> {
         (offset < self.next - self.oldest).then(|| self.oldest + offset)
     }
 
-    /// Empties a slot that holds a root, and lets go of the vacant slots that nothing older holds back any more.
+    /// Removes a root, and advances past any vacant slots at the old end.
     #[inline]
     fn vacate(&mut self, number: u64) -> Entry<Id> {
         let slot = self.slot(number);
@@ -162,7 +163,7 @@ impl<Id: Default> Ring<Id> {
         entry
     }
 
-    /// Doubles the slots. The ring is full, so each entry's place is among the old slots or as far into the new ones.
+    /// Doubles the ring. It is full, so each entry either stays or moves by the old length.
     #[cold]
     #[inline(never)]
     fn grow(&mut self) {

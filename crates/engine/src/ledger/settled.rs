@@ -16,7 +16,7 @@ pub struct Settled<Id> {
 pub enum Outcome {
     /// Every tuple of its tree was acked.
     Acked,
-    /// It wasn't processed to its end; the spout may emit it again.
+    /// The tree was not fully processed. The spout may emit the row again.
     Failed(FailureKind),
 }
 
@@ -42,9 +42,9 @@ pub struct LedgerStats {
     pub acked: u64,
     /// Roots that a bolt failed.
     pub failed: u64,
-    /// Roots whose time was up.
+    /// Roots that timed out.
     pub timed_out: u64,
-    /// Roots given up because something was lost.
+    /// Roots that failed because a task, slot or connection was lost.
     pub lost: u64,
     /// Records ignored because their root had settled already, or was never opened.
     pub late: u64,
@@ -55,7 +55,7 @@ pub struct LedgerStats {
 }
 
 impl LedgerStats {
-    /// Roots that have settled, one way or another.
+    /// Returns the number of roots that have settled with any outcome.
     pub fn settled(&self) -> u64 {
         self.acked + self.failed + self.timed_out + self.lost
     }

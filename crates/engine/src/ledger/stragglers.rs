@@ -12,7 +12,7 @@ use super::ring::{Entry, Hit};
 /// A deadline that never comes.
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// Deadlines of roots that have left may stay up to this much over one a root.
+/// The heap may hold this many stale deadlines, plus one per root.
 const STALE_DEADLINES: usize = 64;
 
 #[derive(Debug)]
@@ -21,8 +21,8 @@ struct Straggler<Id> {
     deadline_ns: u64,
 }
 
-/// Invariant: every root with a deadline has it in the heap, and the heap's top belongs to such a root; what else is in the
-/// heap is stale, and no more than the roots again and a constant.
+/// Invariant: every root's deadline is in the heap, and the top belongs to a pending root. Other entries are stale, and
+/// number at most the roots plus a constant.
 #[derive(Debug)]
 pub(super) struct Stragglers<Id> {
     roots: HashMap<u64, Straggler<Id>, FixedState>,
@@ -59,7 +59,7 @@ impl<Id> Stragglers<Id> {
         Some(straggler.entry)
     }
 
-    /// Gives a root another deadline; whether it is here.
+    /// Changes a root's deadline. Returns `false` if the root is not in this table.
     pub fn reschedule(&mut self, sequence: Sequence, deadline_ns: u64) -> bool {
         let Some(straggler) = self.roots.get_mut(&sequence.get()) else { return false };
         if straggler.deadline_ns != deadline_ns {
@@ -91,7 +91,7 @@ impl<Id> Stragglers<Id> {
         found
     }
 
-    /// Forgets the roots opened at most `distance` places before `next`; how many.
+    /// Removes the roots opened at most `distance` places before `next`, and returns their number.
     pub fn forget_newer(&mut self, next: Sequence, distance: u64) -> usize {
         let before = self.len();
         self.roots.retain(|&sequence, _| next.since(Sequence::new(sequence)) > distance);

@@ -19,7 +19,7 @@ fn edge(bits: u64) -> EdgeId {
     EdgeId::from_bits(bits)
 }
 
-/// What one call settled, as (id, outcome).
+/// Returns the id and outcome of each root that a call settled.
 fn settled(call: impl FnOnce(&mut dyn FnMut(Settled<u64>))) -> Vec<(u64, Outcome)> {
     let mut all = Vec::new();
     call(&mut |settled| all.push((settled.id, settled.outcome)));
@@ -50,7 +50,7 @@ fn pass(ledger: &mut Ledger<u64>, n: u64, now_ns: u64) {
     }
 }
 
-/// Holds one root while so many others pass that it goes to the side table.
+/// Holds one root while enough others pass to move it to the side table.
 fn straggler(ledger: &mut Ledger<u64>, id: u64, now_ns: u64) -> RootId {
     let root = ledger.open(id, edge(77), now_ns);
     let before = ledger.stragglers.len();
@@ -148,7 +148,7 @@ fn timeouts_fire_at_their_time_and_in_order() {
 }
 
 #[test]
-fn a_root_that_is_acked_before_anyone_looks_at_the_clock_is_acked() {
+fn an_ack_before_the_expiry_check_wins() {
     let mut ledger = ledger();
     let root = ledger.open(1, edge(1), 0);
     assert_eq!(ack(&mut ledger, root, 1), [(1, Outcome::Acked)]);
@@ -181,7 +181,7 @@ fn an_extended_root_completes_like_any_other() {
 }
 
 #[test]
-fn extending_without_end_keeps_the_deadlines_few() {
+fn repeated_extension_keeps_the_heap_small() {
     let mut ledger = ledger();
     let roots = [ledger.open(1, edge(1), 0), ledger.open(2, edge(1), 0)];
     for now in 1..100_000 {
@@ -241,11 +241,11 @@ fn holding_every_tenth_root_for_long_costs_the_ring_nothing_either() {
 }
 
 #[test]
-fn a_whole_window_is_held_and_let_go_at_once() {
+fn a_whole_window_of_roots_can_be_held_and_released() {
     let mut ledger = ledger();
     let roots: Vec<RootId> = (0..1_000).map(|id| ledger.open(id, edge(id + 1), id / 100)).collect();
     assert_eq!((ledger.ring.len(), ledger.stragglers.len()), (1_000, 0), "nothing moves while all are pending");
-    // Let go from the newest, so that the oldest hold the ring.
+    // Releasing from the newest makes the oldest keep the ring long.
     for (id, &root) in roots.iter().enumerate().rev() {
         assert_eq!(ack(&mut ledger, root, id as u64 + 1), [(id as u64, Outcome::Acked)]);
         assert!(ledger.ring.len() <= SLACK_FACTOR * ledger.ring.pending() + SLACK);
@@ -254,7 +254,7 @@ fn a_whole_window_is_held_and_let_go_at_once() {
 }
 
 #[test]
-fn room_counts_stragglers_too_and_never_goes_below_nothing() {
+fn capacity_counts_stragglers_and_is_never_negative() {
     let mut ledger = Ledger::new(LedgerConfig { max_pending: 2, ..config() });
     assert_eq!(ledger.room(), 2);
     straggler(&mut ledger, 1, 0);
@@ -265,7 +265,7 @@ fn room_counts_stragglers_too_and_never_goes_below_nothing() {
 }
 
 #[test]
-fn the_oldest_pending_root_is_found_in_the_ring_and_beside_it() {
+fn the_oldest_pending_root_is_found_in_the_ring_and_the_side_table() {
     let mut ledger = ledger();
     assert_eq!(ledger.oldest_pending_ns(), None);
     let held = straggler(&mut ledger, 1, 10);
@@ -324,7 +324,7 @@ fn withdrawing_from_the_next_or_a_later_root_does_nothing() {
 }
 
 #[test]
-fn a_restart_fails_the_old_lifes_roots_and_knows_them_no_more() {
+fn a_restart_fails_the_old_incarnations_roots_and_ignores_their_acks() {
     let mut ledger = ledger();
     let held = straggler(&mut ledger, 1, 0);
     let old = ledger.open(2, edge(5), 0);
@@ -337,7 +337,7 @@ fn a_restart_fails_the_old_lifes_roots_and_knows_them_no_more() {
 }
 
 #[test]
-fn sequences_wrap_without_a_seam() {
+fn sequence_numbers_wrap_correctly() {
     let mut ledger: Ledger<u64> = Ledger::starting_at(config(), Sequence::new((1 << 36) - 2));
     let roots: Vec<RootId> = (1..=4).map(|id| ledger.open(id, edge(id), 0)).collect();
     assert_eq!(roots[3].sequence(), Sequence::new(1));
@@ -363,7 +363,7 @@ fn a_root_held_until_its_number_comes_up_again_times_out() {
 }
 
 #[test]
-fn ids_without_a_default_go_in_as_options_and_come_back_whole() {
+fn ids_without_a_default_work_as_options() {
     #[derive(Debug, PartialEq)]
     struct Offset(Box<u64>);
     let mut ledger: Ledger<Option<Offset>> = Ledger::new(config());

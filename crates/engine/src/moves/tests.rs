@@ -60,7 +60,7 @@ fn keyed() -> Grouping {
 }
 
 #[test]
-fn an_executor_that_goes_to_another_slot_leaves_and_comes_and_no_other() {
+fn only_the_executor_that_changes_slots_moves() {
     let topology = line(&[2, 2], &[keyed()]);
     let was: Sides<'_> = &[(0, &[(1, 2), (5, 6)]), (1, &[(3, 4), (7, 8)])];
     let is: Sides<'_> = &[(0, &[(1, 2)]), (1, &[(3, 4), (7, 8)]), (2, &[(5, 6)])];
@@ -80,7 +80,7 @@ fn an_executor_that_goes_to_another_slot_leaves_and_comes_and_no_other() {
 }
 
 #[test]
-fn executors_with_other_tasks_are_others_wherever_they_are() {
+fn an_executor_whose_tasks_change_is_replaced_even_in_the_same_slot() {
     let topology = line(&[1, 2], &[keyed()]);
     let was: Sides<'_> = &[(0, &[(1, 4), (5, 6), (7, 8)])];
     let is: Sides<'_> = &[(0, &[(1, 4), (5, 5), (6, 6)]), (1, &[(7, 7), (8, 8)])];
@@ -91,7 +91,7 @@ fn executors_with_other_tasks_are_others_wherever_they_are() {
 }
 
 #[test]
-fn where_an_edge_ceases_to_be_local_both_ends_and_what_is_chained_to_them_are_made_anew() {
+fn an_edge_that_becomes_remote_rebuilds_both_ends_and_their_chains() {
     let local = Grouping::LocalOrShuffle;
     let topology = line(&[2, 2, 2, 2], &[local.clone(), local, keyed()]);
     let was: Sides<'_> = &[(0, &[(1, 2), (5, 6), (9, 10), (13, 14)]), (1, &[(3, 4), (7, 8), (11, 12), (15, 16)])];
@@ -105,7 +105,7 @@ fn where_an_edge_ceases_to_be_local_both_ends_and_what_is_chained_to_them_are_ma
 }
 
 #[test]
-fn who_stays_and_sends_to_both_ends_of_such_an_edge_sends_to_the_new_ones() {
+fn a_sender_that_stays_uses_the_rebuilt_ends() {
     let topology = line(&[2, 2, 2], &[keyed(), Grouping::Shuffle]);
     let was: Sides<'_> = &[(0, &[(1, 2), (5, 6), (9, 10)]), (1, &[(3, 4), (7, 8), (11, 12)])];
     let is: Sides<'_> = &[(0, &[(1, 2), (5, 6), (11, 12)]), (1, &[(3, 4), (7, 8), (9, 10)])];

@@ -174,7 +174,7 @@ fn an_edge_is_local_only_if_executors_are_together_everywhere() {
     assert_eq!(local(&last_elsewhere), [false, true, false]);
     let crossed = |component, executor: u32| Some((component as u16 + executor as u16) % 2);
     assert_eq!(local(&crossed), [false, false, false]);
-    // Where both ends have no place, nothing is apart.
+    // If both ends are unplaced, they are not separated.
     assert_eq!(local(&|_, executor| (executor == 0).then_some(0)), [false, true, true]);
     assert!(!plan_of(&topology, &placement(&topology, crossed), 0, 1).is_chained(1));
 }

@@ -65,7 +65,7 @@ fn absurd_durations_and_counts_saturate() {
 }
 
 #[test]
-fn a_row_is_given_up_at_its_last_failure_with_the_count_and_the_cause() {
+fn a_row_is_abandoned_at_its_last_failure_with_the_count_and_the_cause() {
     let mut queue = ReplayQueue::new(policy(3, 0.0));
     let id = queue.keep("poison");
     for kind in [Failed, Lost] {
@@ -89,7 +89,7 @@ fn no_retries_means_the_first_failure_is_the_last() {
 }
 
 #[test]
-fn the_longest_due_comes_first_and_of_equals_the_one_kept_first() {
+fn the_earliest_due_row_comes_first_and_ties_keep_their_order() {
     let mut queue = ReplayQueue::new(policy(9, 0.0));
     let ids: Vec<ReplayId> = (0..4).map(|row| queue.keep(row)).collect();
     for (row, now) in [(3, 5), (1, 9), (0, 9), (2, 0)] {
@@ -111,7 +111,7 @@ fn a_waiting_row_that_fails_again_waits_as_before() {
 }
 
 #[test]
-fn in_a_hurry_rows_that_wait_are_due_and_those_that_fail_later_are_within_a_second() {
+fn hurry_makes_waiting_rows_due_and_caps_later_delays_at_a_second() {
     let hour = Duration::from_secs(3_600);
     let mut queue = ReplayQueue::new(ReplayPolicy { base: hour, max: hour, ..policy(9, 0.0) });
     let [waits, out] = ["waits", "out"].map(|row| queue.keep(row));
@@ -150,7 +150,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A row in the model: out, or waiting since a failure.
+/// A row in the model, which is in flight or waiting after a failure.
 #[derive(Debug, Default)]
 struct Modelled {
     failures: u32,
@@ -159,7 +159,7 @@ struct Modelled {
 
 proptest! {
     #[test]
-    fn no_row_is_lost_or_out_twice_and_the_books_balance(
+    fn no_row_is_lost_or_in_flight_twice_and_the_counts_balance(
         ops in prop::collection::vec(op(), 1..300),
         max_failures in 1u32..5,
         jitter in 0.0..1.0,

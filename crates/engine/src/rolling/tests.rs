@@ -35,7 +35,7 @@ fn a_window_has_at_most_4096_slides() {
 }
 
 #[test]
-fn a_window_leaves_out_its_beginning_and_takes_in_its_end() {
+fn a_window_excludes_its_start_and_includes_its_end() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     for micros in [10, 11, 20, 40, 41] {
         assert!(rolling.add(at(micros), 1, &spec));
@@ -60,7 +60,7 @@ fn the_next_window_that_counts_something_is_found_over_any_gap() {
 }
 
 #[test]
-fn a_window_that_is_over_isnt_found_again_by_who_is_handed_the_count() {
+fn an_expired_window_is_not_found_again_after_a_transfer() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     rolling.add(at(11), 1, &spec);
     rolling.advance_to(at(30), &spec);
@@ -70,7 +70,7 @@ fn a_window_that_is_over_isnt_found_again_by_who_is_handed_the_count() {
 }
 
 #[test]
-fn rows_ahead_of_the_watermark_push_nothing_out() {
+fn rows_ahead_of_the_watermark_evict_nothing() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     rolling.add(at(10), 5, &spec);
     rolling.add(at(1_000_000), 1, &spec);
@@ -81,7 +81,7 @@ fn rows_ahead_of_the_watermark_push_nothing_out() {
 }
 
 #[test]
-fn of_a_key_that_is_advanced_nothing_is_let_go_of_before_it_has_passed() {
+fn an_advanced_key_evicts_only_expired_slots() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     for slot in 1..=300 {
         rolling.advance_to(Timestamp::MIN, &spec);
@@ -116,7 +116,7 @@ fn a_key_can_be_dropped_once_its_last_row_has_passed() {
 }
 
 #[test]
-fn advancing_gives_the_room_back_and_changes_no_total() {
+fn advancing_frees_memory_and_changes_no_total() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     (1..=5).for_each(|slot| assert!(rolling.add(at(10 * slot), 1, &spec)));
     rolling.advance_to(at(50), &spec);
@@ -134,14 +134,14 @@ fn a_key_that_nobody_advances_keeps_two_windows_of_slots() {
 }
 
 #[test]
-fn counting_nothing_takes_no_room() {
+fn adding_zero_uses_no_memory() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     assert!(rolling.add(at(10), 0, &spec));
     assert_eq!(rolling, Rolling::default());
 }
 
 #[test]
-fn the_ends_of_time_and_of_numbers_are_met_without_overflow() {
+fn extreme_times_and_counts_do_not_overflow() {
     for spec in [spec(1, 1), spec(4_096, 1), spec(30, 10)] {
         for end in [Timestamp::MIN, Timestamp::MAX] {
             let mut rolling = Rolling::default();
@@ -165,7 +165,7 @@ fn ties_rank_by_key_and_a_key_has_one_place() {
 }
 
 #[test]
-fn the_best_none_are_none() {
+fn a_top_zero_is_empty() {
     let mut top = TopK::new(0);
     top.offer(&1, 1);
     assert!(top.ranked().is_empty());
@@ -181,7 +181,7 @@ proptest! {
         advanced in prop::option::of(-20..0i64),
     ) {
         let spec = spec((slots * slide) as u64, slide as u64);
-        // Within two windows, so that nothing is pushed out for room.
+        // The rows span at most two windows, so that none is evicted.
         let span = slots * slide;
         let rows: Vec<_> = rows.into_iter().map(|(raw, n): (i64, u64)| (raw.rem_euclid(2 * span) - span + 1, n)).collect();
         let now = now * slide;

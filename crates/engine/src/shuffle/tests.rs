@@ -14,7 +14,7 @@ fn full(queued_rows: u32, row_cost_ns: u32) -> Load {
     Load { full: true, ..load(queued_rows, row_cost_ns) }
 }
 
-/// Where a new run goes, with these loads.
+/// Returns the target of a new run, given these loads.
 fn choice(loads: &[Load]) -> usize {
     Dealer::new(loads.len()).take_run(1, |target| loads[target]).target
 }
@@ -117,14 +117,14 @@ fn no_receivers_count_as_one() {
 struct Simulation {
     dealer: Dealer,
     receivers: Vec<Receiver>,
-    /// Rows dealt to a receiver that was full: the sender waits with them.
+    /// Rows assigned to a full receiver, for which the sender waits.
     held: Option<Run>,
 }
 
 struct Receiver {
     cost_ns: u64,
     queued: u32,
-    /// Nanoseconds of work it could have done and has not.
+    /// The receiver's unused working time, in nanoseconds.
     credit_ns: u64,
     done: u64,
 }
@@ -138,7 +138,7 @@ impl Simulation {
         Self { dealer: Dealer::new(costs.len()), receivers, held: None }
     }
 
-    /// Deals up to `rows`, until the sender must wait for room.
+    /// Sends up to `rows` rows, until the sender must wait.
     fn send(&mut self, mut rows: u32) {
         while rows > 0 || self.held.is_some() {
             let run = self.held.take().unwrap_or_else(|| {

@@ -22,7 +22,7 @@ pub fn advance(by: std::time::Duration) {
     crate::slot::advance(by);
 }
 
-/// Outputs that lead nowhere: the tap sees what is emitted.
+/// Returns outputs without receivers, whose rows only the tap sees.
 fn outputs(info: &TaskInfo, tasks: Arc<[TaskId]>, seed: u64, tap: Arc<dyn Tap>) -> Outputs {
     let stream = |stream: &squall_types::topology::StreamDecl| {
         let schema = Schema::new(info.component.clone(), stream.id.clone(), stream.fields.clone());

@@ -12,14 +12,14 @@ use crate::output::{AckOut, AckRoutes, Emits, NO_HEAD, Origin, Outputs};
 use crate::tap::Tap;
 use crate::token::Notify;
 
-/// What a call of `next` did. Its rows are with the tap, in the same order as the ids.
+/// The result of a call of `next`. The tap has its rows, in the same order as the ids.
 #[derive(Debug)]
 pub struct Called<Id> {
     /// One for each row emitted; `None` for an untracked one.
     pub ids: Vec<Option<Id>>,
-    /// The watermark that it gave.
+    /// The watermark that the call set.
     pub watermark: Option<Timestamp>,
-    /// What it returned.
+    /// The call's return value.
     pub next: Next,
 }
 
@@ -41,7 +41,7 @@ impl Notify for Nobody {
 }
 
 impl<S: Spout> SpoutDriver<S> {
-    /// A task that isn't open yet.
+    /// Creates a task that is not open yet.
     pub fn new(spout: S, info: TaskInfo, clock: Clock, tap: Arc<dyn Tap>) -> Self {
         let outputs = super::outputs(&info, [info.task].into(), 0, tap);
         let waker = SpoutWaker::new(Arc::new(Nobody));
@@ -51,7 +51,7 @@ impl<S: Spout> SpoutDriver<S> {
     /// Opens and activates the spout.
     ///
     /// # Errors
-    /// What its `open` said.
+    /// Returns the error of its `open`.
     pub fn open(&mut self) -> Result {
         let (clock, metrics, waker) = (&self.clock, &self.metrics, &self.waker);
         self.spout.open(&mut SpoutContext { info: &self.info, clock, metrics, waker })?;
@@ -59,11 +59,11 @@ impl<S: Spout> SpoutDriver<S> {
         Ok(())
     }
 
-    /// Calls the spout once, with room for so many rows.
+    /// Calls the spout once, with capacity for `room` rows.
     ///
     /// # Errors
-    /// What its `next` said, or that a row doesn't fit its stream: then the tap may have seen the rows before it, which count
-    /// for nothing.
+    /// Fails if `next` fails or a row does not fit its stream. The tap may then have seen earlier rows, which must be
+    /// ignored.
     pub fn next(&mut self, room: usize) -> Result<Called<S::Id>, Failure> {
         let (mut ids, mut emits, mut mark) = (Vec::new(), Emits::default(), None);
         let sink = Sink::Thread(&mut ids, &mut emits);
@@ -104,17 +104,17 @@ impl<S: Spout> SpoutDriver<S> {
         self.spout.deactivate();
     }
 
-    /// Lets the spout go on.
+    /// Resumes the spout.
     pub fn activate(&mut self) {
         self.spout.activate();
     }
 
-    /// Ends the spout in an orderly way.
+    /// Closes the spout gracefully.
     pub fn close(&mut self) {
         self.spout.close();
     }
 
-    /// Whether the spout's waker has been called since this was last asked.
+    /// Returns `true` if the spout's waker was called since the last check.
     pub fn take_call(&mut self) -> bool {
         self.waker.take_call()
     }

@@ -26,31 +26,32 @@ use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
 use crate::{Membership, Monitor, Options, Slot, Traffic};
 
-/// How often the daemon hears from the slot.
+/// The interval between heartbeats to the daemon.
 const BEAT: Duration = Duration::from_millis(500);
-/// Beats between two of what components have counted.
+/// The number of heartbeats per metrics report.
 const STATS: u32 = 2;
 /// How long a process waits for its first orders.
 const FORGOTTEN: Duration = Duration::from_secs(60);
-/// How long what is in flight may take when the process is asked to end by a signal.
+/// The time that rows in flight get to finish after a signal.
 const DRAIN: Duration = Duration::from_secs(10);
-/// How long the last words may take.
+/// The time allowed for the final messages to the daemon.
 const LAST_WORDS: Duration = Duration::from_millis(500);
 
-/// After how long without its folder a slot ends. A daemon takes a folder away only when its slot is gone.
+/// A slot exits once its folder has been missing for this long. A daemon removes a folder only after its slot has
+/// exited.
 const HOMELESS: Duration = Duration::from_secs(5);
 
 /// The time without a daemon after which the masters may have moved a topology with checkpoints.
 const STRANDED: Duration = Duration::from_secs(5);
 
-/// All that the process's first thread sees to.
+/// The state of the process's main thread.
 pub(super) struct Control<'a> {
     build: &'a Build<'a>,
     attached: mpsc::Receiver<Attached>,
     daemon: Option<Attached>,
     /// The last time at which a daemon was attached.
     attached_at: Instant,
-    /// Whether the daemon that is attached has said hello.
+    /// Whether the attached daemon has sent its hello.
     greeted: bool,
     /// The protocol level of the daemon that last said hello.
     daemon_level: u32,
@@ -59,27 +60,27 @@ pub(super) struct Control<'a> {
     orders: Option<Orders>,
     address: String,
     port: Option<Port>,
-    /// By what the topology's slots are known.
+    /// The certificates of the topology's slots.
     known: Known,
-    /// When the daemon said last that it hears a master, or the topology began.
+    /// The last time at which the daemon reported contact with a master, or the topology's start.
     heard: Instant,
     began: Instant,
     controller: SlotController,
-    /// Where the daemon finds this slot, and since when that has been gone.
+    /// The socket at which the daemon finds this slot, and the time since which it has been missing.
     socket: PathBuf,
     homeless: Option<Instant>,
-    /// What has been counted, once the topology has started.
+    /// The topology's metrics, once it has started.
     monitor: Option<Monitor>,
     live: LiveSlot,
     beaten: u32,
     logs: Logs,
     beats: Interval,
     terminate: Signal,
-    /// Both are for people at terminals, of which a slot has none.
+    /// Two terminal signals, which are ignored because a slot has no terminal.
     ignored: [Signal; 2],
 }
 
-/// What happened.
+/// An input of the event loop.
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Event {
     Attached(Attached),
@@ -175,7 +176,8 @@ impl<'a> Control<'a> {
             Event::Said(Some(Down::Orders(orders))) => self.obey(orders).await?,
             Event::Said(Some(Down::MastersHeard(_))) => self.heard = Instant::now(),
             Event::Said(Some(Down::Stop(stop))) => return Ok(self.stop(Duration::from_millis(stop.drain_ms))),
-            // It is gone, or speaks of what this build doesn't know: it will be back, or say the rest again.
+            // The daemon is gone, or sent a message that this build does not know. It will reconnect or resend the
+            // rest.
             Event::Said(None) => {
                 (self.daemon, self.attached_at) = (None, Instant::now());
                 self.relay.disconnect();
@@ -219,7 +221,7 @@ impl<'a> Control<'a> {
         Ok(None)
     }
 
-    /// Ends the process if a bolt's call in it doesn't return, where the topology says so.
+    /// Fails if a call has exceeded the topology's `stuck_after`, which ends the process.
     fn look_at_calls(&self) -> Result<(), HostError> {
         let limit = self.orders.as_ref().and_then(|orders| orders.topology.stuck_after);
         let (Some(limit), Some(slot)) = (limit, self.controller.slot()) else { return Ok(()) };
@@ -229,7 +231,8 @@ impl<'a> Control<'a> {
         }
     }
 
-    /// Whether the topology stops for want of a master. What is in flight isn't waited for: others may do its work already.
+    /// Returns `true` if the topology must stop because no master is reachable. It does not drain, because other slots
+    /// may already have its work.
     fn is_isolated(&self) -> bool {
         let limit = self.orders.as_ref().and_then(|orders| orders.topology.isolated);
         let isolated = self.controller.runs() && limit.is_some_and(|limit| self.heard.elapsed() > limit);
@@ -257,7 +260,8 @@ impl<'a> Control<'a> {
         stranded
     }
 
-    /// Whether the folder has been taken away: no daemon will ever find this slot again, so nothing else would end it.
+    /// Returns `true` if the slot's folder was removed. No daemon can find the slot again, so nothing else would stop
+    /// it.
     fn is_homeless(&mut self) -> bool {
         if self.socket.exists() {
             self.homeless = None;
@@ -281,7 +285,7 @@ impl<'a> Control<'a> {
         self.say(Up::Hello(internal::SlotHello { level: slot::LEVEL, pid: std::process::id(), identity, certificate }));
     }
 
-    /// The first orders begin the topology; later ones change what may change while it runs.
+    /// Applies the daemon's orders. The first start the topology, and later ones update it.
     async fn obey(&mut self, orders: internal::Orders) -> Result<(), HostError> {
         let orders = Orders::try_from(orders).map_err(HostError::Misfit)?;
         (self.logs.bytes, self.logs.files) = (orders.log_bytes, orders.log_files);
@@ -325,7 +329,8 @@ impl<'a> Control<'a> {
             transport: Arc::new(port.transport()),
         };
         let port = self.port.insert(port);
-        // Whether it is to be active is known from the latest orders once it runs: spouts of one that isn't are never asked.
+        // It starts inactive, and applies the latest orders once it runs, so the spouts of an inactive topology are
+        // never polled.
         let options = Options { active: false, ..Options::default() };
         if orders.topology.checkpoints.is_some() {
             let internal::SlotIdentity { topology_version, package, shape, .. } = &orders.identity;
@@ -341,7 +346,7 @@ impl<'a> Control<'a> {
         Ok(())
     }
 
-    /// Ends the topology. None: that takes a while.
+    /// Stops the topology. Returns `None` if that takes time.
     fn stop(&mut self, drain: Duration) -> Option<Ended> {
         let ended = self.controller.stop(drain);
         if ended.is_none() {
@@ -364,7 +369,7 @@ impl<'a> Control<'a> {
         self.say(Up::Beat(internal::Beat { address: self.address.clone(), ..beat }));
     }
 
-    /// A daemon that takes nothing is as good as gone; nobody waits for it.
+    /// Sends a message without waiting. A daemon that reads nothing is treated as gone.
     fn say(&mut self, kind: Up) {
         if let Some(daemon) = self.daemon.as_ref().filter(|_| self.greeted) {
             let _ = daemon.up.try_send(internal::FromSlot { kind: Some(kind) });
@@ -381,7 +386,7 @@ impl<'a> Control<'a> {
         }
     }
 
-    /// Lets what was said last arrive.
+    /// Waits briefly for the final messages to arrive.
     async fn last_words(&mut self) {
         if let Some(Attached { up, mut down }) = self.daemon.take() {
             drop(up);

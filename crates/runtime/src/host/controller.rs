@@ -19,10 +19,10 @@ use crate::{Applied, DeliveryStats, Misread, Monitor, Slot, StartError};
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// What is wanted of a process.
+/// The desired state of a slot process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Where the topology's executors are.
+    /// The placement of the topology's executors.
     pub placement: Placement,
     /// Whether spouts may emit.
     pub active: bool,
@@ -35,9 +35,9 @@ pub struct Wanted {
 pub enum Part {
     /// Spouts stop, and are closed once their trees have finished.
     Close(Revision),
-    /// All rests, and may be copied.
+    /// The topology is paused, and its state may be copied.
     Keep(Revision),
-    /// Copies what slots of the version before keep, each at its address.
+    /// Copies the keyed state from the old version's slots at these addresses.
     Take(Revision, Vec<(SlotId, String)>),
     /// The topology is killed: spouts have stopped, and their trees finish.
     Rest(Revision),
@@ -52,32 +52,32 @@ impl Part {
     }
 }
 
-/// What the process does.
+/// The state of the controller.
 enum State {
-    /// It waits to be told what to run.
+    /// It waits for its first orders.
     Waiting,
-    /// It was started in the middle of an upgrade in which the version that it is of rests: it begins when that one goes on.
+    /// It started during an upgrade that has paused its version, and begins only if that version resumes.
     Held,
-    /// Components are prepared.
+    /// Components are being prepared.
     Starting { work: Work<Result<Slot, StartError>>, placement: Placement },
-    /// The topology runs, and takes a newer placement.
+    /// The topology runs, and is applying a newer placement.
     Applying { work: Work<(Box<Slot>, Result<Applied, StartError>)>, placement: Placement },
-    /// The topology runs. Its spouts here are watched, if there are any, until they are done.
+    /// The topology runs. Any spouts in this slot are watched until they are done.
     Running { slot: Box<Slot>, spouts: Spouts, placement: Placement, done: AssignmentVersion },
-    /// What is in flight finishes.
+    /// The slot is draining.
     Stopping(Work<DeliveryStats>),
     /// The topology has checkpoints. The process stays in this state until it ends.
     Generations(Box<Generations>),
 }
 
-/// What is known of the spouts in this slot.
+/// The state of the spouts in this slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spouts {
-    /// There are none.
+    /// The slot has none.
     Elsewhere,
     /// They emit.
     Emit,
-    /// They are done, and what they emitted is too.
+    /// They are done, and all their rows are processed.
     Done,
 }
 
@@ -87,21 +87,21 @@ impl Spouts {
     }
 }
 
-/// What the process does in an upgrade of its topology.
+/// The process's progress in an upgrade.
 #[derive(Default)]
 struct Upgrade {
     /// The part that has been begun.
     part: Option<Part>,
-    /// What is under way of it.
+    /// The work in progress for that part.
     work: Option<Work<Result<(), Misread>>>,
-    /// The newest step of which the part has been done.
+    /// The newest completed step.
     upgraded: Revision,
-    /// Why what the version before keeps can't be read.
+    /// The reason why the old version's state cannot be read, or empty.
     misread: String,
 }
 
 impl Upgrade {
-    /// What is under way of a part is done, or can't be.
+    /// Records the result of the current part's work.
     fn done(&mut self, result: Result<(), Misread>) {
         self.work = None;
         match (result, &self.part) {
@@ -114,7 +114,7 @@ impl Upgrade {
         }
     }
 
-    /// Begins the part that there is now. One that there is no more is over: what was closed is opened anew.
+    /// Begins the current part. If there is none, the upgrade is over, and closed spouts reopen.
     fn begin(&mut self, slot: &Slot, part: Option<&Part>) {
         if self.part.as_ref() == part {
             return;
@@ -143,7 +143,7 @@ impl Upgrade {
             Some(Part::Take(step, givers)) if givers.iter().all(|(_, address)| !address.is_empty()) => {
                 self.work = Some(Box::pin(slot.inherit(*step, givers.clone())));
             }
-            // Those that aren't known yet come with other orders.
+            // Later orders bring the addresses that are not known yet.
             Some(Part::Take(..)) => {}
             None if closed => slot.reopen(),
             None => {}
@@ -151,7 +151,7 @@ impl Upgrade {
     }
 }
 
-/// Something has happened to the topology: for [`SlotController::take`].
+/// An event for [`SlotController::take`].
 pub struct Happened(Event);
 
 enum Event {
@@ -164,29 +164,29 @@ enum Event {
     Generations(generations::Event),
 }
 
-/// What it has come to.
+/// A change that the controller reports to its caller.
 pub enum Turn {
-    /// The topology runs here.
+    /// The topology has started.
     Runs {
-        /// What lets others in.
+        /// The acceptor for peer connections.
         acceptor: Option<Arc<dyn Acceptor>>,
-        /// What it counts.
+        /// The topology's metrics.
         monitor: Monitor,
     },
-    /// All is over.
+    /// The topology has ended.
     Ended(Ended),
 }
 
-/// What a process does with its topology.
+/// Controls the topology of one slot process.
 pub struct SlotController {
     wanted: Option<Wanted>,
     state: State,
-    /// The newest assignment whose step has been taken.
+    /// The newest assignment whose migration step is complete.
     done: AssignmentVersion,
     upgrade: Upgrade,
-    /// How much has been handed over here, as it was last known.
+    /// The last known progress of state transfers.
     handed: u64,
-    /// Asked to end while something else was under way.
+    /// The drain time of a stop request that arrived during other work.
     stop: Option<Duration>,
     /// Whether the spouts may emit. Unset until the topology runs.
     active: Option<bool>,
@@ -195,7 +195,7 @@ pub struct SlotController {
 }
 
 impl Default for SlotController {
-    /// It waits to be told what to run.
+    /// Creates a controller that waits for its first orders.
     fn default() -> Self {
         let (done, upgrade) = (AssignmentVersion::ZERO, Upgrade::default());
         let health = Health::default();
@@ -204,17 +204,17 @@ impl Default for SlotController {
 }
 
 impl SlotController {
-    /// Whether it was never told what to run.
+    /// Returns `true` before the first orders.
     pub const fn waits(&self) -> bool {
         matches!(self.state, State::Waiting)
     }
 
-    /// Whether the topology runs, and nobody has asked for its end.
+    /// Returns `true` if the topology runs and no stop was requested.
     pub const fn runs(&self) -> bool {
         matches!(self.state, State::Running { .. } | State::Applying { .. } | State::Generations(_)) && !self.ends()
     }
 
-    /// Whether it ends, or is to.
+    /// Returns `true` if the topology is stopping, or a stop was requested.
     pub const fn ends(&self) -> bool {
         match &self.state {
             State::Generations(generations) => generations.is_stopping(),
@@ -222,7 +222,7 @@ impl SlotController {
         }
     }
 
-    /// The slot, while it runs and takes no other placement.
+    /// Returns the slot, unless it is starting, stopping or applying a placement.
     pub const fn slot(&self) -> Option<&Slot> {
         match &self.state {
             State::Running { slot, .. } => Some(slot),
@@ -231,7 +231,7 @@ impl SlotController {
         }
     }
 
-    /// The placement by which it runs.
+    /// Returns the current placement.
     pub const fn placement(&self) -> Option<&Placement> {
         match &self.state {
             State::Running { placement, .. } => Some(placement),
@@ -239,7 +239,7 @@ impl SlotController {
         }
     }
 
-    /// This is wanted from now on. Returns whether the topology is to begin now, for which it has to be told how: [`begin`](Self::begin).
+    /// Sets the desired state. Returns `true` if the caller must now start the topology with [`begin`](Self::begin).
     pub fn want(&mut self, wanted: Wanted) -> bool {
         let rests = matches!(wanted.part, Some(Part::Close(_) | Part::Keep(_)));
         let begins = matches!(self.state, State::Waiting | State::Held) && !rests;
@@ -251,7 +251,7 @@ impl SlotController {
         begins
     }
 
-    /// The topology begins, by this placement, once its components are prepared.
+    /// Starts the topology with this placement. `work` prepares its components.
     pub fn begin(&mut self, placement: Placement, work: impl Future<Output = Result<Slot, StartError>> + 'static) {
         self.state = State::Starting { work: Box::pin(work), placement };
     }
@@ -273,7 +273,7 @@ impl SlotController {
         }
     }
 
-    /// Returns when something has happened that is to be [taken](Self::take). May be dropped, and called again.
+    /// Waits for the next event to pass to [`take`](Self::take). Cancel safe.
     pub async fn next(&mut self) -> Happened {
         let Self { state, upgrade, .. } = self;
         Happened(tokio::select! {
@@ -283,10 +283,10 @@ impl SlotController {
         })
     }
 
-    /// Takes what has happened.
+    /// Handles an event.
     ///
     /// # Errors
-    /// The topology can't be started, or not go on as it is to.
+    /// Fails if the topology cannot start or apply a placement.
     pub fn take(&mut self, happened: Happened) -> Result<Option<Turn>, StartError> {
         match happened.0 {
             Event::Started(started) => return Ok(Some(self.started(started?))),
@@ -315,7 +315,7 @@ impl SlotController {
         Ok(None)
     }
 
-    /// Brings a running topology to what is wanted.
+    /// Moves a running topology towards the desired state.
     fn follow(&mut self) {
         let Some(wanted) = &self.wanted else { return };
         if matches!(self.state, State::Running { .. } | State::Generations(_)) {
@@ -346,7 +346,7 @@ impl SlotController {
         }
         match self.stop.take() {
             Some(drain) => _ = self.stop(drain),
-            // What was learnt of others while components were prepared.
+            // Applies the orders that arrived while components were being prepared.
             None => self.follow(),
         }
         Turn::Runs { acceptor, monitor }
@@ -354,7 +354,7 @@ impl SlotController {
 
     fn applied(&mut self, slot: Box<Slot>, applied: Applied) -> Option<Ended> {
         if let State::Applying { placement, .. } = &self.state {
-            // Spouts may have come, or gone.
+            // The new placement may have added or removed spouts.
             let (placement, spouts) = (placement.clone(), Spouts::of(&slot));
             self.state = State::Running { slot, spouts, placement, done: self.done };
         }
@@ -369,7 +369,7 @@ impl SlotController {
         None
     }
 
-    /// Ends the topology; what is in flight may take so long. None: that takes a while.
+    /// Stops the topology, and gives rows in flight `drain` to finish. Returns `None` if that takes time.
     pub fn stop(&mut self, drain: Duration) -> Option<Ended> {
         match std::mem::replace(&mut self.state, State::Waiting) {
             State::Waiting | State::Held => return Some(Ended::Whole),
@@ -391,7 +391,7 @@ impl SlotController {
         None
     }
 
-    /// What there is to say of it, but for its address. Nothing while it waits.
+    /// Returns the current heartbeat, without the address, or `None` before the first orders.
     pub fn says(&mut self) -> Option<internal::Beat> {
         let phase = match &self.state {
             State::Waiting => return None,
@@ -409,7 +409,7 @@ impl SlotController {
         Some(self.said(phase, text))
     }
 
-    /// The same, with other words.
+    /// Returns a heartbeat with the given phase and text.
     pub fn said(&mut self, phase: internal::Phase, text: &str) -> internal::Beat {
         let mut unreached = Vec::new();
         if let State::Running { slot, .. } = &self.state {
@@ -446,7 +446,7 @@ impl SlotController {
     }
 }
 
-/// Waits for what the topology comes to next.
+/// Waits for the current state's next event.
 async fn at_work(state: &mut State) -> Event {
     match state {
         State::Starting { work, .. } => Event::Started(work.await.map(Box::new)),
@@ -468,7 +468,7 @@ async fn at_work(state: &mut State) -> Event {
     }
 }
 
-/// Components of executors that come may take their time to be prepared; others hear the slot meanwhile.
+/// Applies a placement in the background, because new components may be slow to prepare and heartbeats must continue.
 fn apply(mut slot: Box<Slot>, placement: Placement) -> State {
     let wanted = placement.clone();
     let work = async move {

@@ -8,42 +8,42 @@ use squall_types::{Code, ComponentId, TaskId, codes};
 use super::Misfit;
 use crate::StartError;
 
-/// Why a process can't be a slot.
+/// An error that ends a slot process.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// Its folder, or the system, refuses what it needs.
+    /// An operation on the slot's folder or the system failed.
     #[error("cannot set up the {what} of the slot in {}", folder.display())]
     Folder {
-        /// Which folder.
+        /// The slot's folder.
         folder: PathBuf,
-        /// What was needed.
+        /// The failed operation.
         what: &'static str,
-        /// What the system said.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// Another process is this slot.
+    /// Another process has locked the slot's folder.
     #[error("another slot process has locked {}", folder.display())]
     Taken {
-        /// Which folder.
+        /// The slot's folder.
         folder: PathBuf,
     },
-    /// Nobody has said what to run.
+    /// No orders arrived in time.
     #[error("the slot received no commands from its worker")]
     Forgotten,
-    /// It can't listen.
+    /// The slot cannot listen for peers.
     #[error("cannot listen for connections from other slots")]
     Port(#[source] std::io::Error),
-    /// Its certificate is no use.
+    /// The slot's certificate is invalid.
     #[error("the slot's TLS certificate is unusable")]
     Certificate(#[source] rustls::Error),
     /// A bolt's call doesn't return.
     #[error("a call of {component} (tasks {}) has not returned for {:.1} s", listed(tasks), held.as_secs_f64())]
     Stuck {
-        /// Which bolt.
+        /// The bolt.
         component: ComponentId,
-        /// Its tasks that take turns in that call's lane.
+        /// The bolt's tasks in the lane of that call.
         tasks: Vec<TaskId>,
-        /// How long it was under way.
+        /// The time for which the call has run.
         held: Duration,
     },
     /// The worker started the slot without one of the topology's attachments.
@@ -55,7 +55,7 @@ pub enum HostError {
     /// The topology has checkpoints, which the worker does not support.
     #[error("the worker is too old to run a topology with checkpoints; upgrade the worker")]
     NoCheckpoints,
-    /// The topology isn't this program's.
+    /// The topology does not match this program.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
     /// The topology doesn't start.
@@ -81,7 +81,7 @@ impl HostError {
         }
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::Folder { .. } => {
@@ -103,7 +103,7 @@ impl HostError {
         }
     }
 
-    /// All of it in a line, for the daemon.
+    /// Formats the error and its causes as one line, for the daemon.
     pub(super) fn line(&self) -> String {
         let mut text = format!("{}: {self}", self.code());
         let mut source = std::error::Error::source(self);

@@ -8,28 +8,28 @@ use std::time::{Duration, Instant};
 
 use squall_proto::slot;
 
-/// What has grown by less than a file's share of 1/8,192 is written down only so often.
+/// Growth by less than 1/8,192 of a file's size limit is indexed at most this often.
 const SELDOM: Duration = Duration::from_secs(10);
 const SHARES: u64 = 8_192;
-/// So many moments are kept of a file, by time; then by growth alone.
+/// After this many index entries, only growth adds more.
 const MOST: u32 = 16_384;
 
-/// Has a descriptor of the process be a file from now on.
+/// Redirects one of the process's descriptors to a file.
 type Take = fn(&File) -> rustix::io::Result<()>;
 
 /// The two files of a slot.
 #[derive(Debug)]
 pub(super) struct Logs {
     folder: PathBuf,
-    /// How large each may become.
+    /// The size limit of each file.
     pub bytes: u64,
-    /// How many earlier ones are kept of each.
+    /// The number of rotated files to keep for each.
     pub files: u32,
     out: Moments,
     err: Moments,
 }
 
-/// What was written down of a file last.
+/// The last entry in a file's index.
 #[derive(Debug, Default)]
 struct Moments {
     length: u64,
@@ -42,7 +42,7 @@ impl Logs {
         Self { folder: folder.to_owned(), bytes: 0, files: 0, out: Moments::default(), err: Moments::default() }
     }
 
-    /// Begins new files in place of those that have become too large, and writes down how long they are at this wall time.
+    /// Rotates the files that are too large, and indexes their lengths at the wall-clock time `now_ms`.
     pub(super) fn look(&mut self, now_ms: u64) {
         let (bytes, files) = (self.bytes, self.files);
         let out: Take = |file| rustix::stdio::dup2_stdout(file);
@@ -51,7 +51,7 @@ impl Logs {
         for (name, moments, take) in looks {
             let path = self.folder.join(name);
             let Ok(length) = std::fs::metadata(&path).map(|it| it.len()) else { continue };
-            // A disk that is full keeps no moments; lines are found by the ones before.
+            // On a full disk the entry is skipped, and lines are found by earlier entries.
             let _ = moments.note(&path, length, now_ms, bytes / SHARES);
             if bytes > 0 && length > bytes {
                 *moments = Moments::default();
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_kept_of_what_grows_and_seldom_of_what_grows_little() {
+    fn the_index_records_growth_and_rarely_records_small_growth() {
         let dir = tempfile::tempdir().unwrap();
         let (path, mut moments) = (dir.path().join("log"), Moments::default());
         for (now, length) in [(1, 0), (2, 5), (3, 6), (4, 5 + 10), (5, 5 + 10)] {

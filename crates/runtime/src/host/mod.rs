@@ -34,30 +34,30 @@ pub use live::LiveSlot;
 use crate::Program;
 use control::Control;
 
-/// Makes the program of a topology as it is to run. Its description came from the same program, perhaps with other settings.
+/// Builds the program for a topology's description, which came from the same binary, possibly with other settings.
 pub type Build<'a> = dyn Fn(Topology) -> Result<Program, Misfit> + 'a;
 
-/// A topology that is to run doesn't fit the program.
+/// The submitted topology does not match the program.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Misfit(
-    /// What doesn't fit.
+    /// A description of the difference.
     pub String,
 );
 
 /// How a slot's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It was asked to, and nothing of it is left.
+    /// It stopped on request, and all its components have ended.
     Whole,
-    /// It was asked to, and components are still at work: their threads can't be ended.
+    /// It stopped on request, but some components are still running on threads that cannot be interrupted.
     Hung,
 }
 
-/// Runs this process as a slot until it is asked to end.
+/// Runs this process as a slot until it is asked to stop.
 ///
 /// # Errors
-/// The folder can't be used, or the topology can't be started.
+/// Fails if the folder cannot be used or the topology cannot start.
 pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
     let unusable = |what| move |source| HostError::Folder { folder: folder.to_owned(), what, source };
     let _lock = Lock::take(folder)?;
@@ -84,7 +84,8 @@ impl Lock {
         let file = std::fs::File::options().create(true).truncate(false).write(true).open(path).map_err(unusable)?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
-                // For a daemon that finds the folder taken, and nobody at its socket. A slot can do without where the disk is full.
+                // The pid helps a daemon that finds the folder locked and no listener at the socket. On a full disk,
+                // the slot runs without it.
                 let pid = std::process::id().to_string();
                 match file.set_len(0).and_then(|()| (&file).write_all(pid.as_bytes())) {
                     Err(error) if !matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {

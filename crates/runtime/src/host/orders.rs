@@ -9,7 +9,7 @@ use squall_types::topology::Topology;
 use super::Misfit;
 use super::controller::{Part, Wanted};
 
-/// What a slot has to run, read and checked as far as it can be without the program.
+/// A slot's orders, parsed and validated as far as is possible without the program.
 #[derive(Clone, Debug)]
 pub(super) struct Orders {
     pub identity: internal::SlotIdentity,
@@ -24,14 +24,14 @@ pub(super) struct Orders {
     pub advertised_host: String,
     pub log_bytes: u64,
     pub log_files: u32,
-    /// Its certificate and the key, if it is to speak TLS.
+    /// The slot's certificate and key, if it uses TLS.
     pub credential: Option<internal::Credential>,
-    /// By what the topology's slots are known.
+    /// The certificate fingerprints of the topology's slots.
     pub certificates: BTreeMap<SlotId, Fingerprint>,
 }
 
 impl Part {
-    /// Reads it. One that isn't known is none: nothing is done then.
+    /// Parses an upgrade part. An unknown kind gives `None`, so that the slot does nothing.
     fn read(part: internal::UpgradePart) -> Result<Option<Self>, Misfit> {
         let misfit = |error: &dyn std::fmt::Display| Misfit(format!("invalid slot in the worker's command: {error}"));
         let step = Revision::new(part.step);

@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, Runtime};
 use crate::transport::grpc::{self, GrpcTransport, Security, Settings};
 use crate::transport::{Acceptor, Ask, Channel, Giving, Hello, Inbound, Session, Welcome};
 
-/// Where a slot meets others. What is under way on it ends with it.
+/// The slot's server for its peers. Dropping it aborts the calls in progress.
 pub(super) struct Port {
     /// User code runs elsewhere: a slow `execute` must not make this slot look dead to its peers.
     runtime: Option<Runtime>,
@@ -22,7 +22,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// Listens at this `address:port`, or at a port of the system's choice if that one is taken: others are told which it is.
+    /// Listens at `address:port`, or at any free port if that one is taken. Peers learn the actual port.
     pub(super) async fn open(listen: &str, security: Security) -> io::Result<Self> {
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).div_ceil(4);
         let mut builder = tokio::runtime::Builder::new_multi_thread();
@@ -46,27 +46,27 @@ impl Port {
         Ok(Self { runtime: Some(runtime), acceptor, security, number })
     }
 
-    /// Its number.
+    /// Returns the port number.
     pub(super) const fn number(&self) -> u16 {
         self.number
     }
 
-    /// Reaches other slots' ports.
+    /// Returns a transport for connecting to other slots.
     pub(super) fn transport(&self) -> GrpcTransport {
         let handle = self.runtime.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone());
         GrpcTransport::new(Settings::DEFAULT, self.security.clone(), handle)
     }
 
-    /// Lets others in from now on.
+    /// Starts accepting peers.
     pub(super) fn set_acceptor(&self, acceptor: Arc<dyn Acceptor>) {
-        // A slot is made once in a process's life.
+        // A process sets its acceptor only once.
         let _ = self.acceptor.0.set(acceptor);
     }
 }
 
 impl Drop for Port {
     fn drop(&mut self) {
-        // Nobody waits for what is under way.
+        // Calls in progress are not awaited.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
 }
@@ -81,13 +81,13 @@ async fn bind(listen: &str) -> io::Result<TcpListener> {
     }
 }
 
-/// Lets nobody in before the topology runs.
+/// Refuses all peers until the topology runs.
 #[derive(Default)]
 struct LateAcceptor(OnceLock<Arc<dyn Acceptor>>);
 
 impl LateAcceptor {
     fn acceptor(&self) -> Result<&Arc<dyn Acceptor>, Refusal> {
-        // They ask again.
+        // Peers retry after this refusal.
         self.0.get().ok_or(Refusal::NoSuchLane)
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_that_is_taken_is_no_reason_not_to_listen_and_says_what_it_answers() {
+    async fn a_slot_listens_on_another_port_if_its_own_is_taken() {
         let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = taken.local_addr().unwrap();
         let port = Port::open(&address.to_string(), Security::Plain).await.unwrap();

@@ -21,12 +21,12 @@ pub(super) struct Attached {
     pub up: mpsc::Sender<FromSlot>,
 }
 
-/// Messages up that wait for a slow daemon.
+/// The number of messages that can be queued for a slow daemon.
 const UP: usize = 64;
 
-/// Listens at this path, and passes on who attaches.
+/// Listens at `path`, and returns the daemons that attach.
 pub(super) fn listen(path: &Path, live: LiveSlot) -> io::Result<mpsc::Receiver<Attached>> {
-    // What an earlier process left: the lock says that it is gone.
+    // Removes the socket of an earlier process, which has exited because this one holds the lock.
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -36,7 +36,7 @@ pub(super) fn listen(path: &Path, live: LiveSlot) -> io::Result<mpsc::Receiver<A
     // Orders repeat what the masters sent to the worker, so they have the same limit.
     let service = SlotServer::new(Service { attached }).max_decoding_message_size(squall_proto::MAX_RESPONSE_BYTES);
     let server = tonic::transport::Server::builder().add_service(service).add_service(SlotLiveServer::new(live));
-    // Ends with the process: the socket is the last thing that a slot lets go of.
+    // The task ends with the process, so the socket is the last thing that a slot releases.
     tokio::spawn(async move {
         if let Err(error) = server.serve_with_incoming(incoming).await {
             tracing::error!(error = error.to_string(), "the control socket for the worker daemon failed");

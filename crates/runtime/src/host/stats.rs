@@ -8,7 +8,7 @@ use crate::api::reporter::{FATAL_METRIC, ISSUES_METRIC};
 use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, UserSnapshot};
 use crate::{Severity, Traffic};
 
-/// A slot's figures. Which slot it is, its daemon knows.
+/// Converts a slot's metrics. The daemon adds the slot's identity.
 pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Traffic) -> v1::SlotStats {
     let here = snapshot.components.iter().zip(statuses).filter(|(component, _)| !component.tasks.is_empty());
     let components = here.map(|(it, status)| component(it, status, snapshot.at_ns)).collect();
@@ -16,10 +16,10 @@ pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Tra
     fitting(v1::SlotStats { at_ns: snapshot.at_ns, components, slots_lost, refused, ..v1::SlotStats::default() })
 }
 
-/// A larger message would end the stream that the slot is heard by.
+/// A larger message would end the slot's stream to its daemon.
 const LARGEST: usize = 1 << 20;
 
-/// As much of it as fits into a message: without the user's own if it must be, and at the worst nothing but the time.
+/// Shrinks the metrics to fit in a message, by dropping the user-defined ones, or at worst everything but the time.
 pub(super) fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     if stats.encoded_len() > LARGEST {
         for component in &mut stats.components {
@@ -99,7 +99,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
     }
 }
 
-/// The beginning of what an error says: the rest is in the slot's log.
+/// Truncates an error message. The slot's log has the rest.
 fn short(error: &str) -> String {
     const LONGEST: usize = 1 << 10;
     error[..error.floor_char_boundary(LONGEST)].to_owned()
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_for_a_message_goes_without_the_user_s_own_or_not_at_all() {
+    fn oversized_stats_drop_user_metrics_and_then_everything() {
         let kept = |components, text| {
             let fitting = fitting(stats(components, text));
             assert!(fitting.encoded_len() <= LARGEST && fitting.at_ns == 7);

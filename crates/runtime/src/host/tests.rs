@@ -6,7 +6,7 @@ use squall_proto::internal::{
 };
 
 #[test]
-fn the_hellos_are_the_bytes_that_they_were() {
+fn the_hello_encodings_are_stable() {
     let daemon = ToSlot { kind: Some(to_slot::Kind::Hello(DaemonHello { level: 1 })) };
     assert_eq!(daemon.encode_to_vec(), [0x0a, 2, 0x08, 1]);
     let fresh = FromSlot { kind: Some(from_slot::Kind::Hello(SlotHello { level: 1, pid: 7, ..SlotHello::default() })) };
@@ -38,14 +38,14 @@ fn the_hellos_are_the_bytes_that_they_were() {
 }
 
 #[test]
-fn a_slot_that_shows_a_certificate_says_so_behind_all_that_it_said_before() {
+fn the_certificate_is_appended_to_the_older_hello_fields() {
     let hello = SlotHello { level: 2, pid: 7, identity: None, certificate: vec![9; 2].into() };
     let said = FromSlot { kind: Some(from_slot::Kind::Hello(hello)) };
     assert_eq!(said.encode_to_vec(), [0x0a, 8, 0x08, 2, 0x10, 7, 0x22, 2, 9, 9]);
 }
 
 #[test]
-fn orders_of_a_daemon_of_the_level_before_make_a_slot_in_plain_text() {
+fn orders_from_the_previous_protocol_level_start_a_slot_without_tls() {
     let topology = serde_json::to_string(&squall_types::topology::Topology::new("t")).unwrap();
     let mut orders = Vec::new();
     // cluster, epoch, worker, number, incarnation, topology.

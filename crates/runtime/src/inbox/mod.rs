@@ -19,15 +19,15 @@ use std::task::{Context, Poll, Waker};
 use squall_engine::checkpoint::Alignment;
 use tokio::time::{Instant, sleep_until};
 
-/// What an inbox carries.
+/// A message that an inbox carries.
 pub trait Message: Default {
-    /// Rows, for the bound.
+    /// Returns the number of rows, which counts towards the bound.
     fn rows(&self) -> usize;
-    /// Bytes, for the bound.
+    /// Returns the size in bytes, which counts towards the bound.
     fn bytes(&self) -> usize;
-    /// Who sends it: the receiver's input, and the sender's number there.
+    /// Returns the receiver's input and the sender's index in it.
     fn sender(&self) -> (u16, u16);
-    /// Empties it; its buffers are used again.
+    /// Empties the message, so that its buffers can be reused.
     fn recycle(&mut self);
     /// Returns `true` if the message ends with a checkpoint barrier.
     fn has_barrier(&self) -> bool {
@@ -35,7 +35,7 @@ pub trait Message: Default {
     }
 }
 
-/// What the bound needs to know of a parcel.
+/// The properties of a message that the bound depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
     rows: usize,
@@ -44,34 +44,35 @@ pub struct Size {
 }
 
 impl Size {
-    /// Of this parcel.
+    /// Returns the size of a message.
     pub fn of(message: &impl Message) -> Self {
         Self::sent_by(message, message.sender())
     }
 
-    /// Of this parcel, were it sent by another sender.
+    /// Returns the size of a message, attributed to another sender.
     pub fn sent_by(message: &impl Message, sender: (u16, u16)) -> Self {
         Self { rows: message.rows(), bytes: message.bytes(), sender }
     }
 }
 
-/// How much an inbox takes before its senders wait.
+/// The capacity of an inbox, beyond which senders wait.
 #[derive(Clone, Copy, Debug)]
 pub struct Bound {
-    /// Rows, while rows are cheap: fewer if that many take more than `work_ns`.
+    /// The maximum number of rows. It is lowered if they would take longer than `work_ns`.
     pub rows: usize,
-    /// Bytes.
+    /// The maximum number of bytes.
     pub bytes: usize,
-    /// Nanoseconds of work to keep queued at the most, but never less than one batch.
+    /// The maximum queued work in nanoseconds. One batch is always allowed.
     pub work_ns: u64,
 }
 
 impl Bound {
-    /// The least that the bound in rows shrinks to.
+    /// The lowest row limit that `work_ns` can cause.
     const MIN_ROWS: usize = 64;
-    /// Recycled parcels kept: as many as full batches fit the default bound, or a sender that runs ahead would allocate.
+    /// The number of recycled messages to keep. It covers the full batches that fit the default bound, so that a sender
+    /// that runs ahead does not allocate.
     const SPARE: usize = 20;
-    /// Bytes of recycled parcels that wait for their sender to be emptied.
+    /// The maximum bytes in recycled messages that their senders have yet to empty.
     const FULL: usize = 512 << 10;
     /// 4,096 rows, 8 MiB, 2 ms of work.
     pub const DEFAULT: Self = Self { rows: 4_096, bytes: 8 << 20, work_ns: 2_000_000 };
@@ -84,25 +85,25 @@ impl Bound {
     }
 }
 
-/// When a receiver that sleeps is woken for what it is sent.
+/// The time at which a sleeping receiver is woken for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeReceiver {
     /// At once.
     Now,
-    /// Once half of the bound is taken, or when the sender [says so](Inbox::wake_receiver), which it does at the end of its turn.
+    /// When half of the bound is used, or when the sender [wakes it](Inbox::wake_receiver) at the end of its turn.
     Later,
 }
 
-/// What an inbox does with what it is sent.
+/// How an inbox handles new messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
-    /// Takes it, if there is room.
+    /// It accepts them if there is space.
     Open,
-    /// Takes nothing; senders wait.
+    /// It accepts none, and senders wait.
     Held,
-    /// Takes nothing; senders are let go, to send elsewhere.
+    /// It accepts none, and senders must send elsewhere.
     Left,
-    /// Swallows it: the receiver has ended.
+    /// It discards them, because the receiver has ended.
     Closed,
 }
 
@@ -110,14 +111,14 @@ struct State<T> {
     queue: VecDeque<T>,
     urgent: VecDeque<T>,
     spare: Vec<T>,
-    /// Bytes that those hold which weren't emptied.
+    /// The bytes in recycled messages that have not been emptied.
     spare_bytes: usize,
     /// Rows and bytes queued or being worked on.
     rows: usize,
     bytes: usize,
-    /// Parcels queued or being worked on, by input and sender.
+    /// The messages that are queued or being processed, by input and sender.
     by_sender: Vec<Vec<u32>>,
-    /// Parcels ever put in.
+    /// The total number of messages ever added.
     pushed: u64,
     receiver: Option<Waker>,
     waiting: Vec<Waker>,
@@ -157,12 +158,12 @@ pub struct Inbox<T> {
     blocked_ns: AtomicU64,
 }
 
-/// What the coordinator sees of an inbox: whether its receiver rests, and how many parcels it was ever sent.
+/// An inbox's idle state and message count, from which the coordinator detects that nothing is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rest {
-    /// Nothing queued, nothing under way, everything sent.
+    /// Nothing is queued or in progress, and all output is sent.
     pub idle: bool,
-    /// Parcels ever put in.
+    /// The total number of messages ever added.
     pub pushed: u64,
 }
 
@@ -210,7 +211,7 @@ impl<T: Message> Inbox<T> {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// An inbox that takes nothing: its senders wait until they are [let go](Self::leave).
+    /// Creates an inbox that accepts nothing. Its senders wait until [`leave`](Self::leave) releases them.
     pub fn held() -> Self {
         let inbox = Self::new(Bound::DEFAULT);
         let mut state = inbox.lock();
@@ -220,7 +221,7 @@ impl<T: Message> Inbox<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<T>> {
-        // A panic can't happen while the lock is held: nothing of the user's runs under it.
+        // No user code runs under the lock, so it cannot be poisoned.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -237,10 +238,10 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// Puts a parcel in if there is room, and takes an empty one in exchange.
+    /// Adds a message if there is space, and returns an empty one to reuse.
     ///
     /// # Errors
-    /// There is no room: the parcel comes back.
+    /// Returns the message if the inbox is full.
     pub fn try_send(&self, message: T, wake: WakeReceiver) -> Result<T, T> {
         let state = self.lock();
         if !self.fits(&state, Size::of(&message)) {
@@ -249,10 +250,10 @@ impl<T: Message> Inbox<T> {
         Ok(self.put(state, message, wake, false))
     }
 
-    /// Puts a parcel in, whatever the bound; it is served before bounded ones. Returns an empty one in exchange.
+    /// Adds a message regardless of the bound, to be served before bounded ones. Returns an empty one to reuse.
     ///
     /// # Errors
-    /// The inbox takes nothing: the parcel comes back.
+    /// Returns the message if the inbox accepts nothing.
     pub fn push(&self, message: T, wake: WakeReceiver) -> Result<T, T> {
         let state = self.lock();
         match state.gate {
@@ -261,7 +262,7 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// Puts a parcel in behind all that is there, whatever the bound. One that takes nothing drops it.
+    /// Adds a message at the back, regardless of the bound. An inbox that accepts nothing drops it.
     pub fn append(&self, message: T) {
         let state = self.lock();
         if state.gate == Gate::Open {
@@ -269,7 +270,7 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// A sender that has sent before never gets back what it was given.
+    /// An injected bug: a sender that has sent before never regains its credit.
     #[cfg(feature = "planted")]
     pub(crate) fn lose_credit(&self, sender: (u16, u16)) {
         let mut state = self.lock();
@@ -317,7 +318,7 @@ impl<T: Message> Inbox<T> {
         spare
     }
 
-    /// Wakes the receiver if it sleeps and there is something for it: for a sender that has put in what was to wake it later.
+    /// Wakes the receiver if it sleeps and has messages. A sender calls this after deferring the wake-up.
     pub fn wake_receiver(&self) {
         let mut state = self.lock();
         if state.queue.is_empty() && state.urgent.is_empty() {
@@ -330,12 +331,12 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// Waits until there may be room for such a parcel, or senders are let go.
+    /// Waits until there may be space for a message of this size, or senders are released.
     pub async fn room_for(&self, message: Size) {
         poll_fn(|cx| self.poll_room(cx, message)).await;
     }
 
-    /// Ready when there may be room for such a parcel, or senders are let go; otherwise wakes the task then.
+    /// Polls until there may be space for a message of this size, or senders are released.
     pub fn poll_room(&self, cx: &mut Context<'_>, message: Size) -> Poll<()> {
         let mut state = self.lock();
         if state.gate == Gate::Left || self.fits(&state, message) {
@@ -347,26 +348,26 @@ impl<T: Message> Inbox<T> {
         Poll::Pending
     }
 
-    /// Whether there is room for such a parcel now, and a receiver to take it.
+    /// Returns `true` if the inbox is open and has space for a message of this size.
     pub fn has_room_for(&self, message: Size) -> bool {
         let state = self.lock();
         state.gate == Gate::Open && self.fits(&state, message)
     }
 
-    /// Whether there is a receiver, and it takes what there is room for.
+    /// Returns `true` if the inbox accepts messages when it has space.
     pub fn is_open(&self) -> bool {
         self.lock().gate == Gate::Open
     }
 
-    /// Gives back the credit of a parcel that is done, with its buffers.
+    /// Returns the credit and the buffers of a processed message.
     pub fn done(&self, rows: usize, bytes: usize, mut message: T) {
         let sender = message.sender();
         message.recycle();
         self.give_back(rows, bytes, sender, message);
     }
 
-    /// Does the same for a parcel that was only read. It is its sender who empties it: what rows own is then freed, or its owners counted, by
-    /// the core that did the opposite before.
+    /// Like `done`, for a message that was only read. Its sender empties it, so that payloads are freed on the core
+    /// that allocated them.
     pub fn have_read(&self, rows: usize, bytes: usize, mut message: T) {
         let sender = message.sender();
         if bytes > Bound::FULL / 4 || self.lock().spare_bytes + bytes > Bound::FULL {
@@ -393,14 +394,14 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// The next parcel, if there is one.
+    /// Takes the next message, if there is one.
     pub fn take(&self) -> Option<T> {
         let mut state = self.lock();
         state.urgent.pop_front().or_else(|| state.queue.pop_front())
     }
 
-    /// Waits until there is a parcel, someone calls [`notify`](Self::notify), or the deadline passes. `resting` says that the
-    /// receiver has nothing under way.
+    /// Waits for a message, a call of [`notify`](Self::notify), or the deadline. `resting` means that the receiver has
+    /// no work in progress.
     pub async fn wait(&self, deadline: Option<Instant>, resting: bool) {
         let ready = poll_fn(|cx| self.poll_ready(cx, resting));
         match deadline {
@@ -413,7 +414,7 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// Ready when there is a parcel or a notification; otherwise wakes the task then.
+    /// Polls for a message or a notification.
     pub fn poll_ready(&self, cx: &mut Context<'_>, resting: bool) -> Poll<()> {
         let mut state = self.lock();
         if std::mem::take(&mut state.notified) || !state.queue.is_empty() || !state.urgent.is_empty() {
@@ -431,7 +432,7 @@ impl<T: Message> Inbox<T> {
         Poll::Pending
     }
 
-    /// Wakes the receiver without a parcel.
+    /// Wakes the receiver without a message.
     pub fn notify(&self) {
         let mut state = self.lock();
         state.notified = true;
@@ -442,12 +443,13 @@ impl<T: Message> Inbox<T> {
         }
     }
 
-    /// Lets every sender pass and drops what it sends: the receiver is gone.
+    /// Unblocks all senders and discards their messages, because the receiver is gone.
     pub fn close(&self) {
         self.end(Gate::Closed);
     }
 
-    /// Takes nothing any more, and lets those go that wait for room, to send elsewhere. Returns how many queued rows are dropped.
+    /// Stops accepting messages, and releases waiting senders to send elsewhere. Returns the number of queued rows that
+    /// are dropped.
     pub fn leave(&self) -> usize {
         self.end(Gate::Left)
     }
@@ -468,12 +470,12 @@ impl<T: Message> Inbox<T> {
         dropped
     }
 
-    /// Whether senders were let go.
+    /// Returns `true` if the senders were released.
     pub fn is_left(&self) -> bool {
         self.lock().gate == Gate::Left
     }
 
-    /// Whether the receiver rests.
+    /// Returns the receiver's idle state.
     pub fn rest(&self) -> Rest {
         let state = self.lock();
         Rest {
@@ -488,17 +490,17 @@ impl<T: Message> Inbox<T> {
         self.queued_rows.load(Relaxed)
     }
 
-    /// The bound in rows, as it is now.
+    /// Returns the current row limit.
     pub fn bound_rows(&self) -> u32 {
         u32::try_from(self.bound.rows_at(self.row_cost_ns.load(Relaxed))).unwrap_or(u32::MAX)
     }
 
-    /// What a row costs the receiver, in nanoseconds; 0 while unknown.
+    /// Returns the receiver's cost per row in nanoseconds, or 0 if unknown.
     pub fn row_cost_ns(&self) -> u32 {
         self.row_cost_ns.load(Relaxed)
     }
 
-    /// Says what a row costs.
+    /// Sets the receiver's cost per row.
     pub fn set_row_cost_ns(&self, ns: u32) {
         self.row_cost_ns.store(ns, Relaxed);
     }

@@ -43,7 +43,7 @@ fn done(inbox: &Inbox<Rows>) -> (u16, u16) {
 }
 
 #[test]
-fn a_sender_with_nothing_here_passes_a_full_inbox_once() {
+fn a_sender_with_nothing_queued_passes_a_full_inbox_once() {
     let (inbox, busy) = (inbox(), (0, 0));
     while inbox.try_send(of(busy, 50), WakeReceiver::Now).is_ok() {}
     for rare in [(0, 1), (1, 0), (7, 3)] {
@@ -58,7 +58,7 @@ fn a_sender_with_nothing_here_passes_a_full_inbox_once() {
 }
 
 #[test]
-fn what_is_being_worked_on_holds_its_credit_until_it_is_done() {
+fn a_message_holds_its_credit_until_it_is_processed() {
     let inbox = inbox();
     assert!(inbox.try_send(of((0, 0), 100), WakeReceiver::Now).is_ok());
     let message = inbox.take().unwrap();
@@ -68,14 +68,14 @@ fn what_is_being_worked_on_holds_its_credit_until_it_is_done() {
 }
 
 #[test]
-fn a_parcel_over_the_bound_passes_alone() {
+fn an_oversized_message_passes_alone() {
     let inbox = inbox();
     assert!(inbox.try_send(of((0, 0), 5_000), WakeReceiver::Now).is_ok());
     assert!(inbox.try_send(of((0, 0), 1), WakeReceiver::Now).is_err());
 }
 
 #[test]
-fn an_inbox_that_is_held_or_left_gives_back_what_it_is_sent() {
+fn a_held_or_left_inbox_returns_the_message() {
     let inbox = Inbox::<Rows>::held();
     let (waker, message) = (Waker::noop(), of((0, 0), 1));
     let mut waiting = Box::pin(inbox.room_for(Size::of(&message)));
@@ -89,7 +89,7 @@ fn an_inbox_that_is_held_or_left_gives_back_what_it_is_sent() {
 }
 
 #[test]
-fn a_receiver_that_is_woken_later_is_when_half_of_the_bound_is_taken_or_its_sender_says_so() {
+fn a_deferred_wake_up_happens_at_half_the_bound_or_on_request() {
     let calls = Arc::new(Calls::default());
     let waker = Waker::from(calls.clone());
     let sleeping = || {
@@ -111,7 +111,7 @@ fn a_receiver_that_is_woken_later_is_when_half_of_the_bound_is_taken_or_its_send
 }
 
 #[test]
-fn what_was_queued_in_an_inbox_that_is_left_is_counted() {
+fn leave_counts_the_dropped_rows() {
     let inbox = inbox();
     for rows in [1, 50, 7] {
         assert!(inbox.try_send(of((0, 0), rows), WakeReceiver::Now).is_ok());
@@ -163,7 +163,7 @@ fn as_many_buffers_come_back_as_full_batches_fit_the_bound() {
     }
 }
 
-/// A parcel that holds something until it is emptied.
+/// A message that holds a reference until it is emptied.
 #[derive(Debug, Default)]
 struct Load(Option<Arc<()>>, usize);
 
@@ -183,7 +183,7 @@ impl Message for Load {
 }
 
 #[test]
-fn what_was_only_read_is_emptied_when_its_sender_takes_it_and_much_of_it_at_once() {
+fn a_read_message_is_emptied_by_its_sender_unless_too_much_is_held() {
     let inbox = Inbox::new(Bound::DEFAULT);
     let held = Arc::new(());
     let pass = |bytes| {

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_what_was_set_last_cut_between_letters_and_shown_once_it_was_set() {
+    fn a_text_keeps_its_last_value_truncated_at_a_character_boundary() {
         let metrics = UserMetrics::default();
         let text = metrics.text("found");
         assert!(metrics.snapshot().texts.is_empty());

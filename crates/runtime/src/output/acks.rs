@@ -6,12 +6,12 @@ use squall_types::{Anchor, EdgeId, Incarnation, RootId, Sequence, TaskId};
 
 use crate::inbox::{Inbox, Message, WakeReceiver};
 
-/// What a lane tells a spout lane's ledgers: edges that are done, roots that failed, and roots that take longer.
+/// A lane's message to a spout lane's ledgers: acked edges, failed roots and extended roots.
 #[derive(Clone, Debug, Default)]
 pub struct AckBatch {
     /// A root and the XOR of edges that are done or new.
     pub acked: Vec<(RootId, EdgeId)>,
-    /// Roots that will not be done, with what the error said where it is known. That isn't sent to other slots.
+    /// Failed roots, with the error message if it is known. The message is not sent to other slots.
     pub failed: Vec<(RootId, Option<Arc<str>>)>,
     /// Roots whose timeout restarts, and demand and stall markers.
     pub extended: Vec<RootId>,
@@ -26,7 +26,7 @@ impl Message for AckBatch {
         size_of_val(&*self.acked) + size_of_val(&*self.failed) + size_of_val(&*self.extended)
     }
 
-    /// All the same: ack lanes have no bound.
+    /// All ack batches share one sender, because ack inboxes have no bound.
     fn sender(&self) -> (u16, u16) {
         (0, 0)
     }
@@ -66,11 +66,12 @@ impl AckBatch {
     }
 }
 
-/// Where each spout task's ledger is: an index into the ack lanes, by task number.
+/// The ack lane that holds each spout task's ledger, by task number.
 #[derive(Clone)]
 pub struct AckRoutes {
     lane_of: Arc<[u16]>,
-    /// Where a second ledger of a task is, while a spout moves: the old one waits for its last roots. Each knows its own by their incarnation.
+    /// The second ledger of each migrating spout task. The old ledger waits for its last roots, and each recognises its
+    /// own by their incarnation.
     also: Arc<[(u16, u16)]>,
     lanes: Arc<[Arc<Inbox<AckBatch>>]>,
 }
@@ -101,7 +102,7 @@ pub struct AckOut {
     routes: AckRoutes,
     pending: Vec<AckBatch>,
     since_ns: u64,
-    /// A ledger's lane may sleep although something was sent.
+    /// A ledger's lane has been sent records, but not woken yet.
     unwoken: bool,
     /// Records that name no spout task of this topology.
     foreign: u64,
@@ -111,7 +112,7 @@ impl AckOut {
     /// Records that make a batch full.
     const FULL: usize = 1_024;
 
-    /// Nothing gathered.
+    /// Creates an empty buffer.
     pub fn new(routes: AckRoutes) -> Self {
         let pending = routes.lanes.iter().map(|_| AckBatch::default()).collect();
         Self { routes, pending, since_ns: u64::MAX, unwoken: false, foreign: 0 }
@@ -126,7 +127,7 @@ impl AckOut {
         self.pending.get_mut(usize::from(lane))
     }
 
-    /// Edges are done. Neighbours of one root are merged before their ledger is looked for.
+    /// Acks edges. Consecutive edges of one root are merged before the ledger is looked up.
     pub fn ack_all(&mut self, anchors: &[Anchor]) {
         let mut run = Anchor::NONE;
         for anchor in anchors {
@@ -140,7 +141,7 @@ impl AckOut {
         self.ack(run);
     }
 
-    /// An edge is done. Neighbours of one root are merged.
+    /// Acks an edge. Consecutive edges of one root are merged.
     #[inline]
     pub fn ack(&mut self, anchor: Anchor) {
         if !anchor.root.is_some() {
@@ -154,7 +155,7 @@ impl AckOut {
         }
     }
 
-    /// Tells the second ledgers of a root's task.
+    /// Applies `tell` to the batches for the second ledgers of a root's task.
     #[cold]
     fn each_other(&mut self, root: RootId, tell: impl Fn(&mut AckBatch)) {
         let task = root.task().get();
@@ -162,7 +163,7 @@ impl AckOut {
         lanes.for_each(|lane| tell(&mut self.pending[lane]));
     }
 
-    /// A root failed, and this is what the error said.
+    /// Fails a root, with the error message if it is known.
     #[cold]
     pub fn fail(&mut self, root: RootId, error: Option<Arc<str>>) {
         self.each_other(root, |batch| batch.failed.push((root, error.clone())));
@@ -173,7 +174,7 @@ impl AckOut {
         }
     }
 
-    /// A root gets its whole timeout again.
+    /// Restarts a root's timeout.
     #[cold]
     pub fn extend(&mut self, root: RootId) {
         self.each_other(root, |batch| batch.extended.push(root));
@@ -189,7 +190,7 @@ impl AckOut {
         self.extend(AckBatch::demand_marker(spout));
     }
 
-    /// Ledgers are elsewhere from now on: what is gathered goes where it was to go, or, where nobody is left, there.
+    /// Switches to new routes. Buffered records go to their old ledger, or to the new one if the old is gone.
     #[cold]
     pub fn reroute(&mut self, routes: AckRoutes) {
         let fresh = routes.lanes.iter().map(|_| AckBatch::default()).collect();
@@ -202,8 +203,8 @@ impl AckOut {
             if batch.is_empty() {
                 continue;
             }
-            // Whoever it was gathered for has opened these roots. Only where that ledger is gone it is somebody else's, but never what two
-            // were told: an edge that is acked twice isn't acked.
+            // The old ledger opened these roots, so it gets the records if it still exists. Records that went to two
+            // ledgers are never redirected, because acking an edge twice cancels the ack.
             let Err(batch) = inbox.push(batch, WakeReceiver::Now) else { continue };
             let twice = |root: &RootId| before.also.iter().any(|(task, _)| *task == root.task().get());
             let once = batch.acked.into_iter().filter(|(root, _)| !twice(root));
@@ -212,19 +213,19 @@ impl AckOut {
             once.for_each(|(root, error)| self.fail(root, error));
             batch.extended.into_iter().filter(|root| !twice(root)).for_each(|root| self.extend(root));
         }
-        // They have waited.
+        // The records have already waited, so the next flush sends them.
         self.since_ns = 0;
     }
 
-    /// Says that records may have come in at this time; their age counts from the first such call after a flush.
+    /// Notes that records may have been added at `now_ns`. Their age counts from the first call after a flush.
     pub fn touch(&mut self, now_ns: u64) {
         if self.since_ns == u64::MAX && self.pending.iter().any(|batch| !batch.is_empty()) {
             self.since_ns = now_ns;
         }
     }
 
-    /// Sends what is full, or everything if the first record is older than `max_age_ns` or there is no such limit. Ledgers' lanes that
-    /// sleep are woken now or later.
+    /// Sends the full batches. Sends all if the oldest record exceeds `max_age_ns`, or that is `None`. `wake` selects
+    /// when the ledgers' lanes are woken.
     pub fn flush(&mut self, now_ns: u64, max_age_ns: Option<u64>, wake: WakeReceiver) {
         let old = |age| self.since_ns != u64::MAX && now_ns.saturating_sub(self.since_ns) >= age;
         let everything = max_age_ns.is_none_or(old);
@@ -232,7 +233,8 @@ impl AckOut {
             if batch.acked.len() >= Self::FULL || everything && !batch.is_empty() {
                 // Rows in flight bound the records, so their lane has no bound of its own.
                 let full = std::mem::take(batch);
-                // One that is left keeps nothing back: the ledger is elsewhere, as the lane is about to learn.
+                // An inbox that was left returns the batch. Its ledger has moved, and this lane is about to get the new
+                // route.
                 *batch = inbox.push(full, wake).unwrap_or_else(|full| full);
                 self.unwoken |= wake == WakeReceiver::Later;
             }

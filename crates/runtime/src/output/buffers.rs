@@ -4,12 +4,13 @@ use squall_types::{Anchor, Route, Value};
 
 use super::target::Target;
 
-/// The values of a buffer, on their way out from front to back. What isn't taken is dropped with this.
+/// Moves a buffer's values out from front to back. Values that are not taken are dropped with it.
 ///
-/// Safe code moves a [`Value`] through `Option<Value>` or `mem::take`, and the compiler then copies it in pieces that overlap, which
-/// stalls on each value: 7.7 of 54 ns a word in the word count bench, 51 % of the time spent routing. Here a row is one plain copy.
+/// Safe code moves a [`Value`] through `Option<Value>` or `mem::take`, which the compiler copies in overlapping pieces.
+/// That stalls on each value, and cost 7.7 of 54 ns per word in the word count benchmark, or 51% of the routing time.
+/// Here a row is one plain copy.
 pub struct Moving<'a> {
-    /// Its length is 0 while values are on their way: they belong to this.
+    /// Its length is 0 during the move, because this struct owns the values.
     from: &'a mut Vec<Value>,
     /// Values `at..end` of the buffer are still there.
     at: usize,
@@ -21,7 +22,8 @@ impl<'a> Moving<'a> {
     #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
     pub fn new(from: &'a mut Vec<Value>) -> Self {
         let end = from.len();
-        // SAFETY: 0 is within the capacity, and nothing needs to be initialised for it. If this is leaked, the values are.
+        // SAFETY: a length of 0 is within the capacity and needs no initialised values. Leaking this struct only leaks
+        // the values.
         unsafe { from.set_len(0) };
         Self { from, at: 0, end }
     }
@@ -31,7 +33,7 @@ impl<'a> Moving<'a> {
     #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
     pub fn peek(&self, count: usize) -> &[Value] {
         let count = count.min(self.end - self.at);
-        // SAFETY: values `at..end` are initialised and belong to this, which is borrowed as long as the slice.
+        // SAFETY: values `at..end` are initialised and owned by `self`, which is borrowed for as long as the slice.
         unsafe { std::slice::from_raw_parts(self.from.as_ptr().add(self.at), count) }
     }
 
@@ -41,8 +43,9 @@ impl<'a> Moving<'a> {
     pub fn move_to(&mut self, to: &mut Vec<Value>, count: usize) {
         let count = count.min(self.end - self.at);
         to.reserve(count);
-        // SAFETY: values `at..at + count` are initialised and belong to this; `to` has room for them behind its own, and is another
-        // buffer, as both are borrowed mutably. They belong to `to` from here on: `at` moves past them before anything can unwind.
+        // SAFETY: values `at..at + count` are initialised and owned by `self`. `to` has capacity for them, and is a
+        // different buffer, because both are borrowed mutably. Ownership passes to `to`, because `at` moves past them
+        // before anything can unwind.
         unsafe {
             let source = self.from.as_ptr().add(self.at);
             std::ptr::copy_nonoverlapping(source, to.as_mut_ptr().add(to.len()), count);
@@ -56,26 +59,26 @@ impl Drop for Moving<'_> {
     #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
     fn drop(&mut self) {
         let left = self.end - self.at;
-        // SAFETY: values `at..end` are initialised and belong to this alone; nobody sees them after this.
+        // SAFETY: values `at..end` are initialised and owned only by `self`, and are not used afterwards.
         unsafe { std::ptr::slice_from_raw_parts_mut(self.from.as_mut_ptr().add(self.at), left).drop_in_place() };
     }
 }
 
-/// Empties a buffer of values that together hold `heap_bytes` outside themselves. If that is none, there is nothing to drop, and they are
-/// not looked at one by one: 23 of 772 instructions a word in the word count bench.
+/// Clears a buffer whose values have `heap_bytes` of heap memory. If that is 0, nothing needs dropping, which saves 23
+/// of 772 instructions per word in the word count benchmark.
 #[allow(unsafe_code, reason = "a bench pays for it")]
 pub fn empty(values: &mut Vec<Value>, heap_bytes: usize) {
     if heap_bytes > 0 {
         values.clear();
     } else {
-        // SAFETY: 0 is within the capacity, and nothing needs to be initialised for it. A value that isn't dropped is leaked, no more;
-        // and those that hold nothing outside themselves have nothing to leak.
+        // SAFETY: a length of 0 is within the capacity and needs no initialised values. Skipping a drop can only leak,
+        // and these values own no heap memory.
         unsafe { values.set_len(0) };
     }
 }
 
-/// Makes room for so many more. Buffers of a power of two, as they grow by pushing: those of any size that a run happens to need are
-/// harder to use again for the allocator (20 of 180 MB with 1,000 executors in a line).
+/// Reserves space for `more` items, rounded up to a power of two as pushing would. The allocator reuses arbitrary sizes
+/// less well, which cost 20 of 180 MB with 1,000 executors in a line.
 fn make_room<T>(column: &mut Vec<T>, more: usize) {
     let (held, wanted) = (column.len(), column.len() + more);
     if wanted > column.capacity() {
@@ -83,21 +86,21 @@ fn make_room<T>(column: &mut Vec<T>, more: usize) {
     }
 }
 
-/// Where a row goes: to one of several targets, and on which route from there.
+/// A row's destination: a target, and the route within it.
 #[derive(Clone, Copy, Debug)]
 pub struct Chosen {
     pub target: u16,
     pub route: Route,
 }
 
-/// Moves rows to the targets that were chosen for them, with their routes, and with their anchors if there are any. All of `values` are
-/// gone afterwards; they are `width` a row, and one if it is `SINGLE`.
+/// Moves rows to their chosen targets, with their routes and any anchors, and leaves `values` empty. Each row has
+/// `width` values, or one if `SINGLE` is set.
 ///
-/// Rows are counted first, so that each batch makes room once: a look for room at each of three columns is a third of what moving a
-/// row costs (65 or 40 instructions a word in the word count bench).
+/// Rows are counted first, so that each batch reserves space once. Checking capacity in three columns for each row is a
+/// third of the cost of moving it (65 instead of 40 instructions per word in the word count benchmark).
 ///
 /// # Panics
-/// A chosen target doesn't exist, or there aren't as many values or anchors as rows.
+/// Panics if a chosen target does not exist, or the numbers of values or anchors do not match the rows.
 #[allow(unsafe_code, reason = "a bench pays for it")]
 pub fn deal<const SINGLE: bool, const TRACKED: bool>(
     values: &mut Vec<Value>,
@@ -120,12 +123,13 @@ pub fn deal<const SINGLE: bool, const TRACKED: bool>(
         }
         batch.rows += *dealt;
     }
-    // SAFETY: 0 is within the capacity, and nothing needs to be initialised for it. All values belong to the loop below.
+    // SAFETY: a length of 0 is within the capacity and needs no initialised values. The loop below takes ownership of
+    // all values.
     unsafe { values.set_len(0) };
     for (row, to) in chosen.iter().enumerate() {
-        // SAFETY: `chosen` is as it was when its rows were counted, so the target exists, and each of its columns has room for as many
-        // rows as come here. Row `row` has `width` initialised values, which nobody else sees from here on, and which lie in another
-        // buffer than the batch's, as both are borrowed mutably. Nothing in the loop unwinds.
+        // SAFETY: `chosen` has not changed since its rows were counted, so the target exists, and each of its columns
+        // has capacity for its rows. Row `row` has `width` initialised values, which are not used afterwards. They are
+        // in a different buffer from the batch's, because both are borrowed mutably. Nothing in the loop unwinds.
         unsafe {
             let batch = &mut targets.get_unchecked_mut(usize::from(to.target)).batch;
             let at = batch.values.len();
@@ -199,7 +203,7 @@ mod tests {
         (0..count).map(|_| Target::new(Arc::new(Inbox::new(Bound::DEFAULT)), 0, 0, 0, None)).collect()
     }
 
-    /// Rows of `width` values, which tell their row, with anchors that do too.
+    /// Returns rows of `width` values whose values and anchors identify their row.
     fn rows(count: usize, width: usize) -> (Vec<Value>, Vec<Anchor>) {
         let values = (0..count * width).map(|at| Value::Bytes(at.to_le_bytes().into())).collect();
         let anchor = |row| Anchor { root: RootId::from_bits(row), edge: EdgeId::ZERO };
@@ -224,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn rows_are_dealt_as_pushing_them_one_by_one_would(
+        fn bulk_moves_match_pushing_rows_one_by_one(
             chosen in proptest::collection::vec((0_u16..5, any::<u16>()), 0..60),
             (width, tracked, runs) in (0_usize..4, any::<bool>(), 1_usize..4),
         ) {

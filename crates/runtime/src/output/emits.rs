@@ -17,23 +17,23 @@ pub struct Emits {
 struct Emit {
     stream: StreamHandle,
     fields: Option<&'static [&'static str]>,
-    /// The receiver that was named.
+    /// The receiver of a direct emit.
     to: Option<TaskId>,
-    /// Its values begin here.
+    /// The index of the row's first value.
     at: usize,
 }
 
-/// A row taken out of [`Emits`], with all that was said of it.
+/// A row taken from [`Emits`], with its stream and receiver.
 pub struct Emitted {
     pub stream: StreamHandle,
     /// The fields of the type that it was emitted as.
     pub fields: Option<&'static [&'static str]>,
-    /// The receiver that was named.
+    /// The receiver of a direct emit.
     pub to: Option<TaskId>,
     pub values: Box<[Value]>,
 }
 
-/// A kept row's values. What its type was is checked by [`Emits::emit`].
+/// A buffered row's values. [`Emits::emit`] checks the fields of its original type.
 struct Kept<'a>(&'a mut [Value]);
 
 impl IntoRow for Kept<'_> {
@@ -47,24 +47,24 @@ impl IntoRow for Kept<'_> {
 }
 
 impl Emits {
-    /// Keeps a row, and the receiver that was named for it.
+    /// Buffers a row, with the receiver of a direct emit.
     pub fn push<R: IntoRow>(&mut self, stream: StreamHandle, to: Option<TaskId>, row: R) {
         let at = self.values.len();
         row.write(&mut RowWriter::new(&mut self.values, &mut self.heap_bytes));
         self.rows.push(Emit { stream, fields: R::fields(), to, at });
     }
 
-    /// Bytes that the kept rows hold.
+    /// Returns the heap memory of the buffered rows.
     pub fn heap_bytes(&self) -> usize {
         self.heap_bytes
     }
 
-    /// How many rows are kept.
+    /// Returns the number of buffered rows.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Emits the row at `index`, which is then gone. What is wrong with it, the outputs remember.
+    /// Emits the row at `index`, consuming its values. `outputs` records any error.
     pub fn emit(&mut self, index: usize, outputs: &mut Outputs, origin: &mut Origin<'_>) {
         let Emit { stream, fields, to, at } = self.rows[index];
         let end = self.rows.get(index + 1).map_or(self.values.len(), |next| next.at);
@@ -73,7 +73,7 @@ impl Emits {
         }
     }
 
-    /// Which stream the row at `index` goes to.
+    /// Returns the stream of the row at `index`.
     pub fn stream(&self, index: usize) -> StreamHandle {
         self.rows[index].stream
     }

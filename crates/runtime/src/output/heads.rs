@@ -20,7 +20,7 @@ pub struct Heads {
     pub anchors: Vec<Anchor>,
     /// Further anchors, by head.
     pub more: Vec<(u32, Anchor)>,
-    /// Heads that failed, with what the error said.
+    /// Failed heads, with their error messages.
     failed: Vec<(u32, Option<Arc<str>>)>,
 }
 
@@ -31,7 +31,7 @@ impl Heads {
         self.anchors.get(head as usize).copied().unwrap_or(Anchor::NONE)
     }
 
-    /// XORs what a call made into the head's anchor.
+    /// XORs the edges that a call created into the head's anchor.
     #[inline]
     pub fn add_sum(&mut self, head: u32, sum: EdgeId) {
         if let Some(anchor) = self.anchors.get_mut(head as usize) {
@@ -39,7 +39,7 @@ impl Heads {
         }
     }
 
-    /// The head's further roots, with empty sums, into `roots`.
+    /// Appends the head's additional roots to `roots`, with zero sums.
     #[cold]
     pub fn further(&self, head: u32, roots: &mut Vec<Anchor>) {
         let of_head = self.more.iter().filter(|(of, _)| *of == head);
@@ -55,7 +55,7 @@ impl Heads {
         }
     }
 
-    /// New edges below a head, one for each of its roots.
+    /// Creates a new edge below a head for each of its roots.
     pub fn branch(&mut self, head: u32, ids: &mut EdgeIds) -> Vec<Anchor> {
         let first = self.anchors.get_mut(head as usize).filter(|anchor| anchor.root.is_some());
         let more = self.more.iter_mut().filter(|(of, _)| *of == head).map(|(_, anchor)| anchor);
@@ -70,7 +70,7 @@ impl Heads {
             .collect()
     }
 
-    /// A head made within the chain, with these anchors.
+    /// Adds a head that was created within the chain, with these anchors.
     pub fn add(&mut self, anchors: &[Anchor]) -> u32 {
         let head = u32::try_from(self.anchors.len()).expect("heads fit u32");
         self.anchors.push(anchors.first().copied().unwrap_or(Anchor::NONE));
@@ -78,7 +78,7 @@ impl Heads {
         head
     }
 
-    /// Fails a head: its roots will not be done.
+    /// Marks a head as failed, which fails its roots.
     #[cold]
     pub fn fail(&mut self, head: u32, error: Option<Arc<str>>) {
         if head != NO_HEAD {
@@ -101,7 +101,7 @@ impl Heads {
         settled.settle(acks);
     }
 
-    /// The chain is done with all heads: what is left of each is acked or failed.
+    /// Acks or fails all remaining heads, once the chain has processed them.
     pub fn settle(&mut self, acks: &mut AckOut) {
         if self.failed.is_empty() && self.more.is_empty() {
             acks.ack_all(&self.anchors);

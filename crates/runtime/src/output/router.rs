@@ -1,4 +1,4 @@
-//! Routers: from a row to the receiving task, as an index into the consumer's tasks.
+//! Routers, which map a row to the index of its receiving task.
 
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::hash::key_hash;
@@ -24,20 +24,20 @@ pub trait CustomGrouping: Send {
     fn choose(&mut self, values: &[Value], chosen: &mut Vec<usize>);
 }
 
-/// How an edge finds a row's receiver.
+/// The way in which an edge selects a row's receiver.
 pub enum Router {
     /// By load, in runs.
     Shuffle(Dealer),
     /// By key group.
     Fields {
-        /// Where the key's fields stand in the row.
+        /// The positions of the key fields.
         positions: Box<[u16]>,
-        /// Which task owns which group.
+        /// The assignment of key groups to tasks.
         groups: KeyGroups,
     },
     /// By the less used of a key's two groups.
     PartialKey {
-        /// Where the key's fields stand in the row.
+        /// The positions of the key fields.
         positions: Box<[u16]>,
         /// The two choices.
         choice: PartialKey,
@@ -48,7 +48,7 @@ pub enum Router {
     Global,
     /// To the task that the emitter named.
     Direct,
-    /// As the author says.
+    /// By a user-defined grouping.
     Custom(Box<dyn CustomGrouping>),
 }
 
@@ -58,7 +58,7 @@ impl Router {
         matches!(self, Self::Fields { .. } | Self::PartialKey { .. })
     }
 
-    /// Who owns which key group, where rows carry one.
+    /// Returns the assignment of key groups, for a keyed grouping.
     pub fn groups(&self) -> Option<&KeyGroups> {
         match self {
             Self::Fields { groups, .. } => Some(groups),

@@ -16,27 +16,28 @@ use super::senders::Senders;
 use crate::inbox::Inbox;
 use crate::transport::LaneNumber;
 
-/// The way to a task.
+/// The route to a task.
 #[derive(Clone)]
 pub struct Destination {
     /// The inbox of its lane, or of the link that leads there.
     pub inbox: Arc<Inbox<Batch>>,
-    /// Its place among the tasks of its lane.
+    /// The task's index in its lane.
     pub at: u16,
-    /// Whether its lane has others.
+    /// Whether its lane has other tasks.
     pub shared: bool,
-    /// How far it is.
+    /// Its distance from this slot.
     pub nearness: Nearness,
-    /// How its lane calls its senders.
+    /// The numbering of its lane's senders.
     pub names: Names,
 }
 
-/// How a lane calls its senders, by input: as it numbers them; in another slot, where lanes are known by their own number, by that (`None`).
+/// A local lane's numbering of its senders, by input. `None` for a remote lane, which knows senders by their lane
+/// number.
 #[derive(Clone, Default)]
 pub struct Names(pub Option<Arc<[Arc<Senders>]>>);
 
 impl Names {
-    /// What a lane with these tasks is called.
+    /// Returns the sender number of a lane with these tasks.
     pub fn sender(&self, input: u16, lane: LaneNumber, tasks: &[TaskId]) -> u16 {
         match &self.0 {
             None => lane.0,
@@ -47,7 +48,8 @@ impl Names {
         }
     }
 
-    /// What it is called by its marks, if it speaks for some of its tasks only. `None`: for none of them.
+    /// Returns the sender number for a lane's marks, which cover only its tasks that are not `gone`. Returns `None` if
+    /// all are gone.
     pub fn speaker(
         &self,
         input: u16,
@@ -65,39 +67,40 @@ impl Names {
     }
 }
 
-/// Tasks that a change has moved, while what their old places have sent may still be on its way.
+/// Tasks that a migration has moved, whose rows from the old location may still be in flight.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Moving {
-    /// Which change: a later one has a higher number. Zero: there is none.
+    /// Identifies the migration. Later ones have higher numbers, and zero means none.
     pub change: AssignmentVersion,
     /// The tasks.
     pub tasks: BTreeSet<TaskId>,
 }
 
-/// The ways to all tasks of a topology.
+/// The routes to all tasks of a topology.
 #[derive(Clone)]
 pub struct RoutingTable {
     by_task: Vec<Option<Destination>>,
-    /// By component: whether its rows stay in the slot that they are made in.
+    /// For each component, whether its input edge is local.
     local: Arc<[bool]>,
-    /// By component: whether lanes of before a change go on sending there as they did, for who takes it in their stead takes it within its
-    /// lanes; and the version that prepared the change's own lanes. Empty: there is no such change.
+    /// For each component, whether old lanes keep their old routes to it during a migration, because their replacements
+    /// reach it locally. Also the version that prepared the migration's new lanes. Empty if there is no such migration.
     pub kept: (Arc<[bool]>, AssignmentVersion),
-    /// The tasks of this slot's lanes that have left them, or do: rows for these went elsewhere before a mark came, so the lane's marks are in
-    /// the name of the others.
+    /// The tasks that have left or are leaving each local lane. Their rows are already routed elsewhere, so the lane's
+    /// marks cover only its other tasks.
     pub gone: Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>,
-    /// The tasks that are on the move.
+    /// The migrating tasks.
     pub moving: Arc<Moving>,
-    /// What is for a task that isn't to be found waits for this.
+    /// Rows for a task without a route wait on this inbox.
     pub nowhere: Arc<Inbox<Batch>>,
-    /// What lanes of before a change have for those that they go on sending to, and that are lost: nobody takes it in their stead, so it fails.
+    /// Receives the rows that old lanes send over kept routes whose receiver is lost. Nothing replaces that receiver,
+    /// so the rows fail.
     pub lost: Arc<Inbox<Batch>>,
-    /// Where ledgers are.
+    /// The routes to the ledgers.
     pub acks: AckRoutes,
 }
 
 impl RoutingTable {
-    /// Ways to tasks that are numbered up to `tasks`.
+    /// Creates an empty table for tasks numbered up to `tasks`.
     pub fn new(tasks: u16, local: Arc<[bool]>, acks: AckRoutes) -> Self {
         Self {
             by_task: vec![None; usize::from(tasks) + 1],
@@ -111,42 +114,42 @@ impl RoutingTable {
         }
     }
 
-    /// The way to a task.
+    /// Sets the route to a task.
     pub fn set(&mut self, task: TaskId, way: Destination) {
         self.by_task[task.index()] = Some(way);
     }
 
-    /// The way to a task, if it is to be found.
+    /// Returns the route to a task, if it has one.
     pub fn to(&self, task: TaskId) -> Option<&Destination> {
         self.by_task.get(task.index()).and_then(Option::as_ref)
     }
 
-    /// Whether a lane that a version has prepared goes on sending to a component as it did.
+    /// Returns `true` if a lane that version `prepared` created keeps its old route to a component.
     pub fn keeps(&self, component: usize, prepared: AssignmentVersion) -> bool {
         let (kept, since) = &self.kept;
         prepared < *since && kept.get(component).copied().unwrap_or(false)
     }
 
-    /// Whether a component's rows stay in the slot that they are made in.
+    /// Returns `true` if a component's input edge is local.
     pub fn is_local(&self, component: usize) -> bool {
         self.local[component]
     }
 }
 
-/// The ways that hold now, for all lanes of a slot.
+/// The current routing table, shared by all lanes of a slot.
 pub struct SharedRoutes {
     version: AtomicU64,
     routing: Mutex<Arc<RoutingTable>>,
-    /// The versions that lanes follow.
+    /// The version that each lane follows.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
-    /// There are other ways.
+    /// Notified when a new table is published.
     routes_changed: Notify,
-    /// A lane has taken other ways, or has ended.
+    /// Notified when a lane switches tables or ends.
     followed: Notify,
 }
 
 impl SharedRoutes {
-    /// The first ways.
+    /// Shares an initial table.
     pub fn new(routing: RoutingTable) -> Self {
         Self {
             version: AtomicU64::new(0),
@@ -157,42 +160,43 @@ impl SharedRoutes {
         }
     }
 
-    /// Which ways hold now: higher is newer.
+    /// Returns the current table's version, which increases with each table.
     pub fn version(&self) -> u64 {
         self.version.load(Ordering::Acquire)
     }
 
-    /// Whether all lanes follow the ways of this version, or newer ones: they send nothing by older ones any more.
+    /// Returns `true` if all lanes follow this version or a newer one, and so send nothing over older routes.
     pub fn is_followed(&self, version: u64) -> bool {
         let mut subscribers = self.subscribers.lock().unwrap_or_else(PoisonError::into_inner);
         subscribers.retain(|subscriber| subscriber.strong_count() > 0);
         subscribers.iter().filter_map(Weak::upgrade).all(|seen| seen.load(Ordering::Acquire) >= version)
     }
 
-    /// Returns once a lane has taken other ways or has ended since this was last called.
+    /// Waits until a lane has switched tables or ended since the last call.
     pub async fn followed(&self) {
         self.followed.notified().await;
     }
 
-    /// The ways that hold now.
+    /// Returns the current table.
     pub fn now(&self) -> Arc<RoutingTable> {
         self.routing.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Has lanes take other ways, and lets those go that wait for somebody to be found. Others notice when they are woken.
+    /// Publishes a new table, and releases the lanes that wait for a missing route. Other lanes notice it when they
+    /// next wake.
     pub fn publish(&self, routing: RoutingTable) {
         let before =
             std::mem::replace(&mut *self.routing.lock().unwrap_or_else(PoisonError::into_inner), Arc::new(routing));
         self.version.fetch_add(1, Ordering::Release);
         self.routes_changed.notify_waiters();
-        // What takes all that it gets goes on to.
+        // The `lost` inbox accepts everything, and must keep doing so.
         if !Arc::ptr_eq(&before.nowhere, &before.lost) {
             before.nowhere.leave();
         }
     }
 }
 
-/// A lane's look at the signpost.
+/// A lane's subscription to the shared routes.
 pub struct RouteSubscriber {
     shared_routes: Arc<SharedRoutes>,
     seen: u64,
@@ -200,9 +204,9 @@ pub struct RouteSubscriber {
 }
 
 impl RouteSubscriber {
-    /// Of a lane that was made with the ways that hold now. Returns these too.
+    /// Subscribes a new lane, and returns the current table too.
     pub fn new(shared_routes: Arc<SharedRoutes>) -> (Self, Arc<RoutingTable>) {
-        // The version first: ways that are newer than it are taken again.
+        // The version is read first, so that a table published in between is taken again.
         let seen = shared_routes.version();
         let follows = Arc::new(AtomicU64::new(seen));
         shared_routes.subscribers.lock().unwrap_or_else(PoisonError::into_inner).push(Arc::downgrade(&follows));
@@ -210,7 +214,7 @@ impl RouteSubscriber {
         (Self { shared_routes, seen, follows }, routing)
     }
 
-    /// The ways that hold now, if they are others than before.
+    /// Returns the current table if it has changed.
     #[inline]
     pub fn newer(&mut self) -> Option<Arc<RoutingTable>> {
         let version = self.shared_routes.version.load(Ordering::Acquire);
@@ -221,13 +225,13 @@ impl RouteSubscriber {
         Some(self.shared_routes.now())
     }
 
-    /// The lane follows the ways that it took last.
+    /// Records that the lane now follows the table that it took last.
     pub fn follow(&self) {
         self.follows.store(self.seen, Ordering::Release);
         self.shared_routes.followed.notify_one();
     }
 
-    /// Returns once there are other ways than those that the lane took last.
+    /// Waits for a table newer than the one that the lane took last.
     pub fn routes_changed(&self) -> impl Future<Output = ()> + Send + use<> {
         let (shared_routes, seen) = (self.shared_routes.clone(), self.seen);
         async move {

@@ -16,7 +16,7 @@ use super::router::Router;
 use super::target::Target;
 use crate::api::RouteError;
 
-/// Routes all rows of a stream. The last edge takes the values; the ones before it copies.
+/// Routes all rows of a stream. The last edge moves the values, and earlier ones copy them.
 pub fn scatter(
     stream: &mut OutStream,
     ids: &mut EdgeIds,
@@ -39,7 +39,7 @@ pub fn scatter(
             _ => {
                 let index = others.len();
                 copy_all(stream, index, last, ids, tracked, now_ns, acks, count);
-                // What is left of each row's edge belongs to no copy.
+                // The remainder of each row's edge belongs to no copy, so it is acked.
                 stream.anchors.iter().for_each(|anchor| acks.ack(*anchor));
                 stream.more_anchors.iter().for_each(|(_, anchor)| acks.ack(*anchor));
             }
@@ -76,7 +76,7 @@ fn move_keyed(stream: &mut OutStream, edge: &mut Edge, tracked: bool, now_ns: u6
     }
 }
 
-/// Where a row goes by its key. Not a closure, as these can't be made to inline.
+/// Selects a row's destination by its key. This is a trait because a closure cannot be forced to inline.
 trait Choose {
     fn choose(&mut self, row: &[Value]) -> Chosen;
 }
@@ -123,9 +123,9 @@ impl Choose for ByChoice<'_> {
     }
 }
 
-/// Moves each row to the place that its values choose.
+/// Moves each row to the destination that its values select.
 fn move_by(stream: &mut OutStream, targets: &mut [Target], tracked: bool, choose: impl Choose) {
-    // The loop is compiled for each case, for what doesn't change within it costs a tenth of it.
+    // The loop is compiled for each case, because testing these invariants in it costs a tenth of its time.
     match (tracked, stream.schema.fields().len() == 1) {
         (false, true) => move_rows::<false, true>(stream, targets, choose),
         (false, false) => move_rows::<false, false>(stream, targets, choose),
@@ -141,7 +141,7 @@ fn move_rows<const TRACKED: bool, const SINGLE: bool>(
 ) {
     let width = if SINGLE { 1 } else { stream.schema.fields().len() };
     let rows = stream.rows as usize;
-    // Chosen for all rows before any is moved: two short loops, each of which fits the registers.
+    // All destinations are chosen before any row moves. Each of the two short loops then fits in registers.
     let OutStream { values, chosen, anchors, .. } = stream;
     chosen.clear();
     if SINGLE {
@@ -210,7 +210,7 @@ fn next_run(edge: &mut Edge, wanted: usize) -> (usize, usize) {
     }
 }
 
-/// Copies each row to all tasks that the edge chooses, each copy with an edge of its own taken out of the row's.
+/// Copies each row to all tasks that the edge selects. Each copy gets its own edge id, split from the row's.
 #[expect(clippy::too_many_arguments, reason = "one call site a case; a struct would only rename them")]
 fn copy_all(
     stream: &mut OutStream,
@@ -231,7 +231,7 @@ fn copy_all(
         let caught =
             catch_unwind(AssertUnwindSafe(|| choose(edge, edge_index, row, values, &stream.named, &mut chosen)));
         let group = caught.unwrap_or_else(|panic| {
-            // Only an author's own grouping can panic.
+            // Only a custom grouping can panic.
             let panic = crate::panics::take(&*panic).to_string();
             chosen.clear();
             let error = RouteError::Panicked { stream: stream.schema.stream().to_string(), panic };
@@ -264,7 +264,8 @@ fn copy_all(
     }
 }
 
-/// Fails all roots of a row that has no receiver, and keeps why. What is left of its edges isn't acked then: that would complete them.
+/// Fails all roots of a row that has no receiver, and records the error. Its remaining edges are not acked, because
+/// that would complete the roots.
 #[cold]
 fn fail_row(stream: &mut OutStream, row: usize, error: RouteError, acks: &mut AckOut) {
     let said: Arc<str> = format!("{}: {error}", error.code()).into();
@@ -276,7 +277,7 @@ fn fail_row(stream: &mut OutStream, row: usize, error: RouteError, acks: &mut Ac
     stream.misrouted.push((source(&stream.sources, row), error));
 }
 
-/// Takes a fresh edge out of a row's.
+/// Splits a new edge id off a row's anchor.
 fn take_edge(anchor: &mut Anchor, ids: &mut EdgeIds) -> Anchor {
     if !anchor.root.is_some() {
         return Anchor::NONE;
@@ -302,7 +303,7 @@ fn choose(
         Router::Shuffle(_) => chosen.push(next_run(edge, 1).0),
         Router::Custom(grouping) => grouping.choose(values, chosen),
         Router::Direct => {
-            // Named in the order of the rows.
+            // The named receivers are sorted by row.
             let first = named.partition_point(|(of, _, _)| (*of as usize) < row);
             let mine = named[first..].iter().take_while(|(of, _, _)| *of as usize == row);
             let here = mine.filter(|(_, at, _)| usize::from(*at) == edge_index);

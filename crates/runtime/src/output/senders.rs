@@ -14,8 +14,8 @@ struct Sender {
     tasks: Arc<[TaskId]>,
 }
 
-/// The lanes that send to one input of a lane. A number, once given, means the same lane with the same tasks for good; the lane looks here
-/// for numbers that it doesn't know yet.
+/// The lanes that send to one input of a lane. A number always means the same lane with the same tasks. The receiving
+/// lane looks up unknown numbers here.
 pub struct Senders {
     known: Mutex<Vec<Sender>>,
 }
@@ -28,12 +28,12 @@ impl Senders {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Sender>> {
-        // What is done under the lock can't panic halfway.
+        // No code under the lock can panic.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of a lane with these tasks, here or in a life of another slot; a new one, if it wasn't known. `None`: there are no more
-    /// numbers.
+    /// Returns the number of a local or remote lane with these tasks, and assigns one if it is new. Returns `None` if
+    /// no number is left.
     pub fn number(&self, slot: Option<(&SlotId, SlotIncarnation)>, lane: LaneNumber, tasks: &[TaskId]) -> Option<u16> {
         let mut known = self.lock();
         let same = |sender: &Sender| {
@@ -48,7 +48,7 @@ impl Senders {
         u16::try_from(at).ok()
     }
 
-    /// The tasks of all senders from a number on.
+    /// Returns the tasks of each sender, starting with number `first`.
     pub fn tasks_from(&self, first: usize) -> Vec<Arc<[TaskId]>> {
         self.lock().iter().skip(first).map(|sender| sender.tasks.clone()).collect()
     }

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use squall_types::Timestamp;
 
-/// Holds watermarks back until every row emitted before them is settled: a row that is emitted again must not come late.
+/// Holds watermarks back until every earlier row has settled, so that a replayed row is never late.
 ///
-/// Rows between two watermarks make an epoch. Only the last epoch has no watermark yet, and no two have none in between.
+/// The rows between two watermarks form an epoch. Every epoch but the last has a watermark, and consecutive watermarks
+/// without rows between them are merged.
 #[derive(Debug)]
 pub struct HeldMarks {
     /// The number of the first epoch that is kept.
@@ -32,13 +33,13 @@ impl HeldMarks {
         self.epochs.back_mut().expect("the last epoch is never taken")
     }
 
-    /// A row is emitted. Returns its epoch, for [`settled`](Self::settled).
+    /// Records an emitted row. Returns its epoch, for [`settled`](Self::settled).
     pub fn row(&mut self) -> u64 {
         self.last().rows += 1;
         self.first + self.epochs.len() as u64 - 1
     }
 
-    /// No row with an earlier event time follows.
+    /// Records a watermark after the rows so far.
     pub fn mark(&mut self, to: Timestamp) {
         let last = self.epochs.len() - 1;
         if self.epochs[last].rows == 0 && last > 0 {
@@ -50,7 +51,7 @@ impl HeldMarks {
         }
     }
 
-    /// A row of this epoch is acked or given up.
+    /// Records that a row of this epoch was acked or abandoned.
     pub fn settled(&mut self, epoch: u64) {
         let place = epoch.checked_sub(self.first).and_then(|place| usize::try_from(place).ok());
         if let Some(epoch) = place.and_then(|place| self.epochs.get_mut(place)) {
@@ -63,7 +64,7 @@ impl HeldMarks {
         self.epochs.front().is_some_and(|epoch| epoch.rows == 0 && epoch.mark.is_some())
     }
 
-    /// The latest watermark that no row holds back.
+    /// Takes the latest watermark that no row holds back.
     pub fn take(&mut self) -> Option<Timestamp> {
         let mut taken = None;
         while self.is_free() {
@@ -84,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_waits_for_the_rows_before_it_and_not_for_those_behind() {
+    fn a_watermark_waits_only_for_earlier_rows() {
         let mut held = HeldMarks::default();
         let before = held.row();
         held.mark(at(1));
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_row_holds_back_all_that_follow_and_then_the_latest_goes() {
+    fn an_early_row_holds_back_later_watermarks_and_only_the_latest_is_sent() {
         let mut held = HeldMarks::default();
         let early = held.row();
         held.mark(at(1));
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn watermarks_without_rows_between_take_no_room() {
+    fn consecutive_watermarks_are_merged() {
         let mut held = HeldMarks::default();
         let row = held.row();
         (1..=1_000).for_each(|second| held.mark(at(second)));
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn with_no_row_out_a_watermark_goes_at_once() {
+    fn without_pending_rows_a_watermark_is_sent_at_once() {
         let mut held = HeldMarks::default();
         held.mark(at(1));
         assert_eq!(held.take(), Some(at(1)));

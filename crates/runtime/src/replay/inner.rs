@@ -9,7 +9,7 @@ use crate::lane::Due;
 use crate::metrics::UserMetrics;
 use crate::token::Notify;
 
-/// What a spout is opened with, kept to open it anew.
+/// The context of `open`, saved for reopening the spout.
 struct SavedContext {
     info: TaskInfo,
     clock: Clock,
@@ -17,7 +17,7 @@ struct SavedContext {
     waker: SpoutWaker,
 }
 
-/// Hands calls of the wrapped spout's waker on, so that they can be told from those of the wrapper's own.
+/// Forwards calls of the inner spout's waker, so that they can be distinguished from the wrapper's own.
 struct Pass(SpoutWaker);
 
 impl Notify for Pass {
@@ -26,12 +26,12 @@ impl Notify for Pass {
     }
 }
 
-/// A spout with what makes it. One that has panicked is made and opened anew at the next call.
+/// A spout and its factory. After a panic, the next call creates and opens a new instance.
 pub struct Inner<S> {
     make: Box<dyn Fn() -> S + Send>,
     spout: S,
     context: Option<SavedContext>,
-    /// Counts the instances, so that none is told of another's rows.
+    /// Counts the instances, so that none gets callbacks for another's rows.
     instance: u64,
     panicked: bool,
     active: bool,
@@ -45,17 +45,17 @@ impl<S: Spout> Inner<S> {
         Self { make: Box::new(make), spout, context: None, instance: 0, panicked: false, active: false, due: Due::Now }
     }
 
-    /// The instance, to ask it what doesn't change it.
+    /// Returns the current instance.
     pub fn spout(&self) -> &S {
         &self.spout
     }
 
-    /// Which instance this is.
+    /// Returns the current instance's number.
     pub fn instance(&self) -> u64 {
         self.instance
     }
 
-    /// Opens it, and keeps what with.
+    /// Opens the spout, and saves the context.
     pub fn open(&mut self, context: &SpoutContext<'_>) -> Result {
         let waker = SpoutWaker::new(Arc::new(Pass(context.waker())));
         let (clock, metrics) = (*context.clock, context.metrics.clone());
@@ -68,27 +68,27 @@ impl<S: Spout> Inner<S> {
         self.spout.open(&mut SpoutContext { info, clock, metrics, waker })
     }
 
-    /// Whether it has something to do now: its time has come, or its waker has called.
+    /// Returns `true` if the spout's wait has ended or its waker was called.
     pub fn is_due(&mut self, now_ns: u64) -> bool {
         let called = self.context.as_ref().is_some_and(|context| context.waker.take_call());
         self.due.is_reached(now_ns, called)
     }
 
-    /// Whether its waker has called and it hasn't been asked since.
+    /// Returns `true` if the waker was called since the spout was last polled.
     pub fn is_called(&self) -> bool {
         self.context.as_ref().is_some_and(|context| context.waker.called.load(std::sync::atomic::Ordering::Acquire))
     }
 
-    /// Calls it, on a new instance if the last call panicked.
+    /// Calls the spout, using a new instance if the last call panicked.
     ///
     /// # Errors
-    /// It panicked, or can't be made or opened anew.
+    /// Fails if it panics, or a new instance cannot be created or opened.
     pub fn call<T>(&mut self, call: impl FnOnce(&mut S) -> T) -> Result<T> {
         caught(|| {
             if self.panicked {
                 self.renew()?;
             }
-            // Until it returns: a panic skips what follows.
+            // Cleared after the call returns, which a panic skips.
             self.panicked = true;
             let value = call(&mut self.spout);
             self.panicked = false;
@@ -108,10 +108,11 @@ impl<S: Spout> Inner<S> {
         Ok(())
     }
 
-    /// Tells the instance that made a row of its fate, if it is still there. If it panics, it goes on, as any spout does.
+    /// Passes a row's outcome to the instance that emitted it, if that still exists. As with any spout, a panic here
+    /// does not restart it.
     ///
     /// # Errors
-    /// It panicked.
+    /// Fails if it panics.
     pub fn tell(&mut self, instance: u64, tell: impl FnOnce(&mut S)) -> Result {
         if self.panicked || self.instance != instance {
             return Ok(());
@@ -122,10 +123,10 @@ impl<S: Spout> Inner<S> {
         })
     }
 
-    /// Activates or deactivates it.
+    /// Activates or deactivates the spout.
     ///
     /// # Errors
-    /// It panicked.
+    /// Fails if it panics.
     pub fn set_active(&mut self, active: bool) -> Result {
         self.active = active;
         let instance = self.instance;
@@ -133,7 +134,7 @@ impl<S: Spout> Inner<S> {
     }
 }
 
-/// Runs the user's code, with a panic as an error.
+/// Runs user code, and converts a panic to an error.
 pub fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))
 }

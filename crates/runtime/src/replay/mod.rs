@@ -46,20 +46,20 @@ pub struct Replay<S: Spout> {
     max_queued: usize,
     letters: Option<Box<dyn FnMut(DeadLetter) + Send>>,
     place: Option<Place>,
-    /// Of a callback that panicked; the next call of `next` returns it.
+    /// The error of a callback that panicked, which the next call of `next` returns.
     failure: Option<Failure>,
-    /// When `next` is called at the latest, in nanoseconds, as far as is known.
+    /// The latest known time at which `next` will be called, in nanoseconds.
     called_by_ns: u64,
     ids: Vec<Option<S::Id>>,
     emits: Emits,
     made: Vec<Made<S::Id>>,
-    /// Rows given up.
+    /// The number of abandoned rows.
     given_up: u64,
-    /// Nothing new is wanted: when the inner spout is due, should it be after all.
+    /// Set while draining. It holds the time at which the inner spout is due, in case the drain is cancelled.
     drained: Option<Due>,
 }
 
-/// What is known once the spout is open.
+/// The data that is available once the spout is open.
 struct Place {
     task: TaskId,
     tracked: bool,
@@ -72,7 +72,7 @@ struct Place {
 /// A row that isn't settled.
 struct Kept<Id> {
     stream: StreamHandle,
-    /// The receiver that was named.
+    /// The receiver of a direct emit.
     to: Option<TaskId>,
     values: Box<[Value]>,
     id: Option<Id>,
@@ -83,7 +83,7 @@ struct Kept<Id> {
 /// A row that the inner spout has just emitted.
 struct Made<Id> {
     stream: StreamHandle,
-    /// The receiver that was named.
+    /// The receiver of a direct emit.
     to: Option<TaskId>,
     values: Box<[Value]>,
     id: Option<Id>,
@@ -147,7 +147,7 @@ impl<S: Spout> Replay<S> {
         self.place.as_ref().is_some_and(|place| place.tracked)
     }
 
-    /// Emits what is due again, as far as there is room. Says whether there was anything.
+    /// Replays the due rows, up to the capacity. Returns `true` if there were any.
     fn emit_due(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, ReplayId>) -> bool {
         let mut any = false;
         while out.capacity() > 0
@@ -159,7 +159,7 @@ impl<S: Spout> Replay<S> {
         any
     }
 
-    /// Has the inner spout fill the batch.
+    /// Lets the inner spout fill the batch.
     fn call_inner(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, ReplayId>) -> Result {
         let mut mark = None;
         let (ids, emits) = (&mut self.ids, &mut self.emits);
@@ -175,7 +175,7 @@ impl<S: Spout> Replay<S> {
                 self.emits.clear();
                 self.made.clear();
                 self.inner.due = Due::Now;
-                // The lane calls again after a pause, and what is due by then goes out then.
+                // The lane calls again after a pause, and then emits the rows that are due.
                 self.called_by_ns = 0;
                 return Err(failure);
             }
@@ -194,7 +194,7 @@ impl<S: Spout> Replay<S> {
         Ok(())
     }
 
-    /// Takes the rows that were just emitted, if all of them fit their streams: a row is kept only if it can be emitted.
+    /// Checks that all newly emitted rows fit their streams, because a row is buffered only if it can be emitted.
     fn check(&mut self) -> Result {
         let streams = self.place.as_ref().map_or(&[][..], |place| &place.streams);
         for (Emitted { stream, fields, to, values }, id) in self.emits.drain().zip(self.ids.drain(..)) {
@@ -230,7 +230,7 @@ impl<S: Spout> Replay<S> {
         }
     }
 
-    /// When to be called again.
+    /// Returns the time at which to be called again.
     fn rest(&mut self, now_ns: u64) -> Next {
         let inner = match self.inner.due {
             _ if !self.accepts_rows() => None,
@@ -255,7 +255,7 @@ impl<S: Spout> Replay<S> {
         }
     }
 
-    /// A row is settled for good.
+    /// Records a row's final outcome.
     fn settle(&mut self, epoch: u64) {
         self.held.settled(epoch);
         if self.held.is_free() || (self.idle || self.inner.due == Due::Never) && self.queue.outstanding() == 0 {
@@ -290,7 +290,7 @@ impl<S: Spout> Replay<S> {
         self.remember(posted);
     }
 
-    /// A callback's failure is the next call's: `ack` and `fail` have no way to return it.
+    /// Saves a callback's error for the next call, because `ack` and `fail` cannot return one.
     fn remember(&mut self, outcome: Result) {
         if let Err(failure) = outcome {
             self.failure = Some(failure);
@@ -355,7 +355,8 @@ impl<S: Spout> Spout for Replay<S> {
             return Err(failure);
         }
         let now_ns = out.clock.now_ns();
-        // Either or: a call that fails is withdrawn whole, and what is emitted again must not be.
+        // A call either replays rows or polls the inner spout. A failed call loses all its output, which must not
+        // include replays.
         let again = self.emit_due(now_ns, out);
         if !again && self.accepts_rows() && self.inner.is_due(now_ns) {
             self.call_inner(now_ns, out)?;

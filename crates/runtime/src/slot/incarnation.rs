@@ -6,7 +6,7 @@ use squall_types::{Incarnation, Sequence, TaskId};
 use super::assemble::mix;
 use crate::transport::LaneNumber;
 
-/// How a spout task's roots are told from those of its earlier lives.
+/// The values that distinguish a spout task's roots from those of its earlier incarnations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RootIdSpace {
     /// Its first incarnation.
@@ -15,38 +15,38 @@ pub struct RootIdSpace {
     pub first: Sequence,
 }
 
-/// A slot's life.
+/// The seeds and id ranges of one slot process.
 ///
-/// A root id has 12 bits for the life of its spout task. The slot's incarnation and the assignment's version make 8 of them: a slot that is
-/// started again by its daemon, and one that a later version starts, each get others than before, for the next 255 starts. The lower 4 are
-/// for restarts within the process. A task that moves to another slot may meet bits that it had, once in 256 moves; so its numbers begin at
-/// a place among the 2³⁶ that is drawn from all of it, and roots of two lives don't meet. Nor do those of two lanes that one version has brought
-/// here: a slot that begins while executors are to move has a lane for what a task is now, and one for what it will be.
+/// A root id has 12 bits for its spout task's incarnation. The upper 8 derive from the slot's incarnation and the
+/// assignment's version, so they differ for the next 255 restarts of either kind. The lower 4 count restarts within the
+/// process. A task that moves to another slot reuses its bits once in 256 moves, so its sequence numbers also start at
+/// a hashed position among the 2³⁶, which keeps the roots of two incarnations apart. The hash includes the lane,
+/// because a slot that starts during a migration can have two lanes for one task: its current one and its future one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdSpace {
-    /// What edge ids and hash maps are seeded with.
+    /// The seed for edge ids and hash maps.
     pub seed: u64,
-    /// Incarnation, version, and a mix of these with the slot's name; none in a slot that is alone.
+    /// The incarnation, the version, and a hash of both with the slot's name. `None` in a standalone slot.
     of: Option<(u64, u64, u64)>,
 }
 
 impl IdSpace {
-    /// Of a slot that is alone.
+    /// Returns the id space of a standalone slot.
     pub fn alone(seed: u64) -> Self {
         Self { seed, of: None }
     }
 
-    /// Of a slot among others, each of which may have been given the same seed.
+    /// Returns the id space of a slot in a cluster, where all slots may have the same seed.
     pub fn among_others(seed: u64, slot: &SlotId, incarnation: SlotIncarnation, version: AssignmentVersion) -> Self {
         let worker = slot.worker.as_str().bytes().fold(u64::from(slot.number), |hash, byte| mix(hash, u64::from(byte)));
         let own = mix(mix(worker, incarnation.get()), version.get());
         Self { seed: mix(seed, own), of: Some((incarnation.get(), version.get(), own)) }
     }
 
-    /// Of a spout task in one of the slot's lanes.
+    /// Returns the id space of a spout task in one of the slot's lanes.
     pub fn of(&self, lane: LaneNumber, task: TaskId) -> RootIdSpace {
         self.of.map_or_else(RootIdSpace::default, |(incarnation, version, own)| {
-            // Odd factors: each goes round all 256 before it repeats.
+            // With odd factors, each counter takes all 256 values before it repeats.
             let start = incarnation.wrapping_mul(37).wrapping_add(version.wrapping_mul(101)) as u8;
             RootIdSpace {
                 incarnation: Incarnation::new(u16::from(start) << 4),
@@ -69,12 +69,12 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_alone_counts_from_the_beginning() {
+    fn a_standalone_slot_counts_from_zero() {
         assert_eq!(IdSpace::alone(5).of(LaneNumber(1), TaskId::new(3)), RootIdSpace::default());
     }
 
     #[test]
-    fn consecutive_starts_of_a_slot_have_other_incarnations_whoever_starts_them() {
+    fn consecutive_starts_of_a_slot_have_different_incarnations() {
         let by_daemon: BTreeSet<u16> = (0..256).map(|n| id_space("a", n, 4).incarnation.get()).collect();
         let by_masters: BTreeSet<u16> = (0..256).map(|n| id_space("a", 4, n).incarnation.get()).collect();
         assert_eq!((by_daemon.len(), by_masters.len()), (256, 256));
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn roots_are_numbered_from_another_place_wherever_the_task_is_started() {
+    fn each_start_of_a_task_has_a_different_first_sequence_number() {
         let starts: BTreeSet<u64> = ["a", "b", "c"]
             .iter()
             .flat_map(|worker| {

@@ -10,16 +10,16 @@ use squall_types::{OwnedTuple, Timestamp, Tuple};
 use super::program::{Code, CodeKind};
 use crate::api::{AsyncCollector, Bolt, BoltContext, Boxed, Collector, DynAsyncBolt, Failure, Result};
 
-/// What goes wrong with one call of `execute`. A delay comes first.
+/// A fault for one call of `execute`. Any delay comes first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fault {
     /// The call takes this much longer.
     pub delay: Option<Duration>,
-    /// The call isn't made; this happens instead.
+    /// Replaces the call.
     pub instead: Option<Instead>,
 }
 
-/// What happens instead of a call.
+/// A fault that replaces a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instead {
     /// The tuple fails.
@@ -32,8 +32,8 @@ pub enum Instead {
 pub type Injector = Arc<dyn Fn() -> Fault + Send + Sync>;
 
 impl Code {
-    /// This code with faults before each `execute`, if it is a bolt. `simulated` says that it will run under simulated time:
-    /// there a delay moves the clock, else it holds the bolt's thread. An asynchronous bolt sleeps.
+    /// Wraps a bolt's code to inject faults before each `execute`. If `simulated` is set, a delay advances the clock;
+    /// otherwise it blocks the bolt's thread. An async bolt sleeps.
     #[must_use]
     pub fn with_faults(self, injector: Injector, simulated: bool) -> Self {
         match self.0 {
@@ -48,9 +48,9 @@ impl Code {
     }
 }
 
-/// Moves a paused runtime's clock. Does nothing elsewhere than under simulated time.
+/// Advances a paused runtime's clock. It has no effect in real time.
 pub(crate) fn advance(by: Duration) {
-    // The clock moves at the first poll; what would follow only lets others run.
+    // The clock advances at the first poll. The rest of the future only yields.
     let _ = tokio::time::advance(by).now_or_never();
 }
 

@@ -19,9 +19,9 @@ use crate::transport::LaneNumber;
 /// The inbox of a lane.
 #[derive(Clone)]
 pub enum Inlet {
-    /// A bolt's.
+    /// A bolt lane's inbox.
     Batches(Arc<Inbox<Batch>>),
-    /// A spout's.
+    /// A spout lane's inbox.
     Acks(Arc<Inbox<AckBatch>>),
 }
 
@@ -35,47 +35,48 @@ impl Inlet {
     }
 }
 
-/// A lane, as the rest of its slot knows it.
+/// A lane, as seen by the rest of its slot.
 pub struct LocalLane {
-    /// Its number, for good.
+    /// Its number, which is never reused.
     pub number: LaneNumber,
-    /// What it runs.
+    /// The tasks that it runs.
     pub plan: Lane,
     /// Its inbox.
     pub inlet: Inlet,
-    /// By the head's inputs: who sends.
+    /// The senders of each of the head's inputs.
     pub senders: Arc<[Arc<Senders>]>,
-    /// By the head's inputs: whose marks count; `None` where the edge closes a cycle.
+    /// For each of the head's inputs, the senders whose marks count. `None` if the edge closes a cycle.
     pub sources: Vec<Option<WatermarkSources>>,
-    /// Where it is told of tasks that move.
+    /// Its mailbox for migration commands.
     pub mailbox: Arc<Mailbox>,
-    /// The assignment that prepared it, if one did: its tasks wait for what they are handed.
+    /// The assignment that prepared it, if any. Its tasks then wait for their state.
     pub prepared: AssignmentVersion,
-    /// All its tasks have left, or the change that made it is undone.
+    /// All its tasks have left, or the migration that created it was undone.
     ended: AtomicBool,
 }
 
-/// How lanes are made.
+/// The parameters for creating lanes.
 pub struct Making<'a> {
-    /// By component: whether its rows stay in the slot.
+    /// For each component, whether its input edge is local.
     pub local: &'a [bool],
-    /// What an inbox takes.
+    /// The capacity of each inbox.
     pub bound: Bound,
-    /// Where lanes say what there is to say of tasks that move.
+    /// The channel on which lanes report migration events.
     pub events: &'a mpsc::UnboundedSender<LaneEvent>,
-    /// The assignment that prepares them; zero: they begin at once.
+    /// The assignment that prepares the lanes, or zero if they start at once.
     pub prepared: AssignmentVersion,
-    /// Marks count by task, for who sends for which may change; else by lane, in a slot that is alone.
+    /// Whether marks are tracked by task, because tasks can move. A standalone slot tracks them by lane.
     pub by_task: bool,
 }
 
 impl LocalLane {
-    /// The assignment that brings its tasks, while others go on: the next behind the one that prepared it. Zero: they were there from the start.
+    /// Returns the assignment that moves the lane's tasks here, which follows the one that prepared it. Zero if they
+    /// were here from the start.
     pub fn comes_by(&self) -> AssignmentVersion {
         if self.prepared == AssignmentVersion::ZERO { self.prepared } else { self.prepared.next() }
     }
 
-    /// What takes batches, and of it what runs here.
+    /// Returns the node that receives the lane's batches.
     pub fn head(&self) -> &LaneNode {
         &self.plan.nodes[0]
     }
@@ -90,17 +91,17 @@ impl LocalLane {
         self.plan.nodes.iter().flat_map(|node| node.tasks.iter().copied())
     }
 
-    /// Whether it takes a task's rows, on an input that marks cross.
+    /// Returns `true` if the lane receives a task's rows on an input that carries marks.
     pub fn takes_from(&self, task: TaskId) -> bool {
         self.sources.iter().flatten().any(|sources| sources.tasks.binary_search(&task).is_ok())
     }
 
-    /// Nothing is sent there any more, and it does nothing.
+    /// Marks the lane as ended, so that nothing more is routed to it.
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
     }
 
-    /// Whether nothing is sent there any more.
+    /// Returns `true` if the lane has ended.
     pub fn has_ended(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
@@ -117,11 +118,11 @@ pub struct Lanes {
 }
 
 impl Lanes {
-    /// Makes the lanes of a plan, besides those that there are.
+    /// Adds the lanes of a plan.
     pub fn add(&mut self, topology: &Checked, plan: &Plan, making: &Making<'_>) -> Vec<Arc<LocalLane>> {
         let first = self.lanes.len();
         let number = |at: usize| LaneNumber::of(first + at);
-        // All that send here are known before the first is made: they are counted, and numbered alike by all.
+        // All local senders are listed before any lane is created, so that every lane counts and numbers them alike.
         let known = self.iter().map(|lane| (lane.number, &lane.plan));
         let all: Vec<(LaneNumber, &Lane)> =
             known.chain(plan.lanes().iter().enumerate().map(|(at, lane)| (number(at), lane))).collect();
@@ -145,12 +146,12 @@ impl Lanes {
         self.lanes.get(usize::from(number.0)).filter(|lane| !lane.has_ended())
     }
 
-    /// A lane, also one that has ended: what it sent may still be on its way.
+    /// Returns a lane even if it has ended, because its rows may still be in flight.
     pub fn ever(&self, number: LaneNumber) -> Option<&Arc<LocalLane>> {
         self.lanes.get(usize::from(number.0))
     }
 
-    /// How many there have ever been.
+    /// Returns the number of lanes ever created.
     pub fn count(&self) -> usize {
         self.lanes.len()
     }
@@ -161,7 +162,7 @@ impl Lanes {
         sources.map(|source| self.iter().filter(|lane| lane.node_of(source.component).is_some()).count()).sum()
     }
 
-    /// Where the ledgers of spouts here are.
+    /// Returns the ack inboxes of the local spout lanes, with their tasks.
     pub fn ledgers(&self) -> Vec<(Arc<Inbox<AckBatch>>, Vec<u16>)> {
         let ledger = |lane: &Arc<LocalLane>| match &lane.inlet {
             Inlet::Acks(inbox) => Some((inbox.clone(), lane.head().tasks.iter().map(|task| task.get()).collect())),
@@ -170,8 +171,8 @@ impl Lanes {
         self.iter().filter_map(ledger).collect()
     }
 
-    /// The ways to the tasks here that the slot owns, and to the ledgers that are given. Of two lanes of a task the later one counts, but for lanes of a change
-    /// that is still being prepared.
+    /// Builds the routes to the slot's own tasks and to the given ledgers. If a task has two lanes, the later one is
+    /// used, unless its migration is still being prepared.
     pub fn routing(
         &self,
         topology: &Checked,

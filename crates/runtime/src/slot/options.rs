@@ -35,17 +35,17 @@ pub struct Options {
 }
 
 impl Options {
-    /// The cores that lanes are dealt to.
+    /// Returns the number of cores that run lanes.
     pub(super) fn lane_cores(&self) -> usize {
         if self.one_thread { 1 } else { self.cores }
     }
 
-    /// What the slot does once it is prepared.
+    /// Returns the slot's phase after it is prepared.
     pub(super) fn phase(&self) -> Phase {
         if self.active { Phase::Active } else { Phase::Inactive }
     }
 
-    /// The seed, drawn if none is given.
+    /// Returns the seed, or a random one if none is set.
     pub(super) fn seed(&self) -> Result<u64, StartError> {
         self.seed.map_or_else(|| getrandom::u64().map_err(StartError::NoRandomness), Ok)
     }

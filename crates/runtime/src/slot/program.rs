@@ -21,10 +21,10 @@ use crate::source::{DynSource, Erased, Source, SourceRegistry, SourceSettings, S
 use crate::store::{MemoryStore, Store};
 use crate::tap::Tap;
 
-/// Makes a custom grouping, for each sending lane.
+/// Creates a custom grouping for each sending lane.
 pub type GroupingFactory = Arc<dyn Fn() -> Box<dyn CustomGrouping> + Send + Sync>;
 
-/// What a spout's cell is made with, whatever its id type.
+/// The parts of a spout's cell that do not depend on its id type.
 pub(crate) struct CellParts {
     pub info: TaskInfo,
     pub index: u16,
@@ -37,7 +37,7 @@ pub(crate) struct CellParts {
     pub health: Health,
     pub sources: Arc<SourceRegistry>,
     pub id_space: RootIdSpace,
-    /// For a thread of its own to hold until it ends.
+    /// A blocking spout's thread holds this until it ends.
     pub running: watch::Receiver<()>,
 }
 
@@ -68,7 +68,7 @@ impl std::fmt::Debug for Code {
 }
 
 impl Code {
-    /// A spout, made anew for each task and each start.
+    /// Creates the code of a spout. `make` is called for each task and each restart.
     pub fn spout<S: Spout>(make: impl Fn() -> S + Send + Sync + 'static) -> Self {
         let make: MakeSpout<S> = Arc::new(make);
         Self(CodeKind::Spout(
@@ -132,17 +132,17 @@ impl Code {
         matches!(self.0, CodeKind::Sink(_))
     }
 
-    /// A bolt that computes or blocks, made anew for each task and each start.
+    /// Creates the code of a synchronous or blocking bolt. `make` is called for each task and each restart.
     pub fn bolt<B: Bolt>(make: impl Fn() -> B + Send + Sync + 'static) -> Self {
         Self(CodeKind::Bolt(Arc::new(move || Box::new(make()))))
     }
 
-    /// A boxed bolt, made anew for each task and each start.
+    /// Creates the code of a boxed bolt. `make` is called for each task and each restart.
     pub fn boxed_bolt(make: impl Fn() -> Box<dyn Bolt> + Send + Sync + 'static) -> Self {
         Self(CodeKind::Bolt(Arc::new(make)))
     }
 
-    /// A bolt that awaits, made anew for each task and each start.
+    /// Creates the code of an async bolt. `make` is called for each task and each restart.
     pub fn async_bolt<B: AsyncBolt>(make: impl Fn() -> B + Send + Sync + 'static) -> Self {
         Self(CodeKind::Async(Arc::new(move || Box::new(make()) as Box<dyn DynAsyncBolt>)))
     }

@@ -16,7 +16,7 @@ use crate::metrics::{
     UserMetrics,
 };
 
-/// An inbox, whatever it carries.
+/// An inbox of any message type.
 pub trait AnyInbox: Send + Sync {
     fn rest(&self) -> Rest;
     fn queued_rows(&self) -> u32;
@@ -52,7 +52,7 @@ pub struct NodeEntry {
 }
 
 impl NodeEntry {
-    /// The rows that have come here, by input. A chained bolt has one: what it executes has come by it.
+    /// Returns the rows received on each input. A chained bolt has one input, so that is its number of executed rows.
     fn taken(&self) -> Vec<u64> {
         if self.chained {
             vec![self.metrics.tasks().iter().map(|task| task.executed).sum()]
@@ -61,7 +61,7 @@ impl NodeEntry {
         }
     }
 
-    /// How long others have waited for room in the lane's inbox, in nanoseconds: to its head.
+    /// Returns the nanoseconds that senders have waited for the lane's inbox, which count for its head only.
     fn senders_blocked_ns(&self, inbox: &dyn AnyInbox) -> u64 {
         if self.chained { 0 } else { inbox.blocked_ns() }
     }
@@ -75,13 +75,13 @@ pub struct LaneEntry {
 }
 
 impl LaneEntry {
-    /// Whether all its tasks have left, and nobody writes its figures any more.
+    /// Returns `true` if all its tasks have left, so that its metrics no longer change.
     fn is_over(&self) -> bool {
         self.lane.has_ended() && self.nodes.iter().all(|node| Arc::strong_count(&node.metrics) == 1)
     }
 }
 
-/// What lanes that are over have counted of a component.
+/// A component's totals from lanes that have ended.
 #[derive(Clone, Default)]
 struct Past {
     total: TaskMetrics,
@@ -96,7 +96,7 @@ impl Past {
         for task in node.metrics.tasks().iter() {
             self.total.add(task);
         }
-        // What was pending there is told to nobody any more.
+        // Roots that were pending there are no longer reported.
         (self.total.pending, self.total.oldest_pending_ns) = (0, None);
         let taken = node.taken();
         self.taken.resize(self.taken.len().max(taken.len()), 0);
@@ -106,7 +106,7 @@ impl Past {
     }
 }
 
-/// The lanes that there are, and what those before have counted.
+/// The live lanes, and the totals of ended ones.
 #[derive(Default)]
 struct Tables {
     lanes: Vec<Arc<LaneEntry>>,
@@ -114,12 +114,12 @@ struct Tables {
     past: Vec<Past>,
 }
 
-/// All lanes' figures. Those of lanes that are over stay in the sums.
+/// The metrics of all lanes. Ended lanes stay in the totals.
 pub struct Registry {
     topology: Arc<Checked>,
     clock: Clock,
     user: Vec<UserMetrics>,
-    /// Lanes are added, and go, while others read.
+    /// Lanes are added and removed while other threads read.
     tables: RwLock<Tables>,
 }
 
@@ -149,7 +149,7 @@ impl Registry {
         self.read_tables().lanes.clone()
     }
 
-    /// Has lanes go that are over. What they have counted stays in their components' sums.
+    /// Removes ended lanes, and keeps their counts in their components' totals.
     fn clear(&self) {
         if !self.read_tables().lanes.iter().any(|lane| lane.is_over()) {
             return;
@@ -161,7 +161,7 @@ impl Registry {
         }
     }
 
-    /// Whether every lane rests, and a number that changes with every parcel sent.
+    /// If every lane is idle, returns a number that changes with every message sent.
     pub fn rest(&self) -> Option<u64> {
         let mut pushed = 0u64;
         for lane in &self.lanes() {
@@ -181,7 +181,7 @@ impl Registry {
         nodes.map(|node| node.metrics.tasks().iter().map(|task| task.pending).sum::<u64>()).sum()
     }
 
-    /// Lets every sender pass and drops what it sends: lanes are about to end.
+    /// Unblocks all senders and discards their messages, before the lanes end.
     pub fn close(&self) {
         self.lanes().iter().for_each(|lane| lane.inbox.close());
     }
@@ -194,7 +194,7 @@ impl Registry {
         components.into_iter().map(|component| self.topology.component(component).id.clone()).collect()
     }
 
-    /// The same without spouts: one that blocks in `next` holds nothing that is in flight.
+    /// Like `running`, without spouts, because one that blocks in `next` holds no rows in flight.
     pub fn running_bolts(&self) -> Vec<ComponentId> {
         let is_bolt = |id: &ComponentId| {
             self.topology.index_of(id).is_some_and(|index| self.topology.component(index).kind == Kind::Bolt)
@@ -202,8 +202,8 @@ impl Registry {
         self.running().into_iter().filter(is_bolt).collect()
     }
 
-    /// Components that share a core and have held it for longer than this, in nanoseconds, since this was last asked: which,
-    /// and for how long.
+    /// Returns the components that have held a shared core for more than `longer_than_ns` since the last call, with the
+    /// durations.
     pub fn take_stuck(&self, longer_than_ns: u64) -> Vec<(ComponentId, u64)> {
         let now_ns = self.clock.now_ns();
         let lanes = self.lanes();
@@ -217,8 +217,8 @@ impl Registry {
             .collect()
     }
 
-    /// The component whose call under way began longest ago, its tasks in that lane, and how long ago. A spout that blocks may wait in `next` for as
-    /// long as it likes: it has a thread of its own, and isn't looked at.
+    /// Returns the component with the oldest running call, its tasks in that lane, and the call's age. Blocking spouts
+    /// are ignored, because they may wait in `next` on their own thread indefinitely.
     pub fn longest_call(&self) -> Option<(ComponentId, Vec<TaskId>, Duration)> {
         let now_ns = self.clock.now_ns();
         let lanes = self.lanes();
@@ -228,7 +228,7 @@ impl Registry {
             calls.max_by_key(|(held, _)| *held)
         };
         let (holds, awaits) = (longest(&NodeMetrics::running_since), longest(&NodeMetrics::call_since));
-        // What awaits may only wait for the core that another call holds.
+        // An async call may only be waiting for a core that another call holds.
         let held = holds.as_ref().map_or(0, |(held, _)| *held);
         let (held, node) = awaits.filter(|(awaited, _)| *awaited / 2 > held).or(holds)?;
         Some((self.topology.component(node.component).id.clone(), node.tasks.clone(), Duration::from_nanos(held)))
@@ -245,7 +245,7 @@ impl Registry {
         self.read(TaskMetrics::clone)
     }
 
-    /// The same, but for each task's own: copying their histograms is most of the work where there are many.
+    /// Like `snapshot`, without per-task metrics, whose histograms are most of the cost with many tasks.
     pub fn totals(&self) -> Snapshot {
         self.read(|_| TaskMetrics::default())
     }
@@ -278,7 +278,7 @@ impl Registry {
     fn read(&self, of_task: impl Fn(&TaskMetrics) -> TaskMetrics) -> Snapshot {
         self.clear();
         let now_ns = self.clock.now_ns();
-        // Until all is added up no lane goes from the one to the other.
+        // The lock keeps a lane from moving to the past totals while they are summed.
         let tables = self.read_tables();
         let mut components: Vec<ComponentSnapshot> = self
             .topology

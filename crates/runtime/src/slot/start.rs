@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use crate::api::{Failure, TaskInfo};
 use crate::lane::{Head, Lane};
 
-/// Where lanes report that they are ready: one message a lane.
+/// The channel on which each lane reports once that it is ready.
 pub type Prepared = mpsc::Sender<Result<(), StartError>>;
 
 /// An error that prevents a topology from starting.

@@ -14,20 +14,20 @@ use super::assemble::{Assembled, LaneFuture};
 use super::registry::Registry;
 use super::start::StartError;
 
-/// A turn of a busy lane takes 100 µs. Left at tokio's default, a lane woken from another core would wait for 31 of them.
+/// A busy lane's turn takes 100 µs. With tokio's default, a lane woken from another core would wait for 31 turns.
 const REMOTE_EVERY: u32 = 2;
-/// Likewise timers and I/O, for 61.
+/// The same for timers and I/O, which would wait for 61 turns.
 const EVENTS_EVERY: u32 = 8;
 
 /// All threads of a slot, or its tasks where it runs on the caller's thread.
 pub struct Threads {
     here: JoinSet<()>,
     threads: Vec<JoinHandle<()>>,
-    /// Where each core takes more lanes. None, where all run on the caller's thread.
+    /// The channel on which each core receives new lanes. Empty if all lanes run on the caller's thread.
     cores: Vec<mpsc::UnboundedSender<LaneFuture>>,
-    /// Threads of lanes that block, ever started.
+    /// The number of threads ever started for blocking lanes.
     blocking: usize,
-    /// Closed once all threads have let go of it.
+    /// Closed once all threads have dropped their receivers.
     running: watch::Sender<()>,
     watcher: Option<Watcher>,
 }
@@ -39,10 +39,10 @@ impl Threads {
         Self { here: JoinSet::new(), threads, cores, blocking: 0, running, watcher: None }
     }
 
-    /// Starts a thread a core. They hold `running`, as blocking spouts' threads do.
+    /// Starts one thread per core. Each holds `running`, as the threads of blocking spouts do.
     ///
     /// # Errors
-    /// The system refuses a thread.
+    /// Fails if a thread cannot be spawned.
     pub fn spawn(
         cores: usize,
         registry: &Arc<Registry>,
@@ -52,7 +52,7 @@ impl Threads {
         let watcher = Some(Watcher::start(registry.clone(), stuck_after)?);
         let mut all = Self { watcher, ..Self::here(running) };
         for core in 0..cores {
-            // Lanes are as many as the topology has at the most, so nobody floods it.
+            // The topology bounds the number of lanes, so this channel needs no bound.
             let (more, lanes) = mpsc::unbounded_channel();
             all.threads.push(drive(format!("squall-core-{core}"), lanes, all.running.subscribe())?);
             all.cores.push(more);
@@ -60,21 +60,21 @@ impl Threads {
         Ok(all)
     }
 
-    /// What threads hold while they run.
+    /// Returns the guard that a thread holds while it runs.
     pub fn running(&self) -> watch::Receiver<()> {
         self.running.subscribe()
     }
 
-    /// Drives more lanes: those that block on threads of their own.
+    /// Runs more lanes. Blocking ones get their own threads.
     ///
     /// # Errors
-    /// The system refuses a thread.
+    /// Fails if a thread cannot be spawned.
     pub fn add(&mut self, lanes: Vec<Assembled>) -> Result<(), StartError> {
         for Assembled { place, future } in lanes {
             match place {
                 _ if self.cores.is_empty() => _ = self.here.spawn(guarded(future)),
                 Place::Core(core) | Place::Async(core) => {
-                    // A core's thread ends only after this.
+                    // The send cannot fail, because a core's thread outlives this sender.
                     let _ = self.cores[core % self.cores.len()].send(future);
                 }
                 Place::Thread => {
@@ -89,7 +89,7 @@ impl Threads {
         Ok(())
     }
 
-    /// Waits for all to end, but no longer than this. Says whether they did.
+    /// Waits up to `grace` for all threads to end. Returns `true` if they did.
     pub async fn end(&mut self, grace: Duration) -> bool {
         self.cores.clear();
         let here = log_panics(&mut self.here);
@@ -106,7 +106,7 @@ impl Threads {
     }
 }
 
-/// Waits for all lanes to end, and says which panicked: user code's panics don't get here.
+/// Waits for all lanes to end, and logs any that panicked. Panics in user code are caught earlier.
 async fn log_panics(lanes: &mut JoinSet<()>) {
     while let Some(ended) = lanes.join_next().await {
         if let Err(error) = ended {
@@ -115,7 +115,7 @@ async fn log_panics(lanes: &mut JoinSet<()>) {
     }
 }
 
-/// Drives a lane with its panics kept, not printed.
+/// Runs a lane with its panics recorded instead of printed.
 async fn guarded(lane: LaneFuture) {
     let mut lane = lane;
     std::future::poll_fn(|cx| {
@@ -125,7 +125,7 @@ async fn guarded(lane: LaneFuture) {
     .await;
 }
 
-/// A thread that drives the lanes that come, until no more can come and all have ended.
+/// Spawns a thread that runs incoming lanes, until the channel is closed and all have ended.
 fn drive(
     name: String,
     mut lanes: mpsc::UnboundedReceiver<LaneFuture>,
@@ -147,7 +147,7 @@ fn drive(
     thread.map_err(StartError::NoThread)
 }
 
-/// Names components that hold their core, on a thread that they can't stop. Ends when it is dropped, after a last look.
+/// A watchdog thread that logs components that hold their core. On drop, it checks once more and ends.
 struct Watcher {
     alive: Option<std_mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -173,12 +173,12 @@ impl Watcher {
 impl Drop for Watcher {
     fn drop(&mut self) {
         self.alive = None;
-        // It runs nobody's code, so it ends at once.
+        // It runs no user code, so it ends at once.
         self.thread.take().map(JoinHandle::join);
     }
 }
 
-/// Names each component once.
+/// Logs each stuck component once.
 fn name_stuck(registry: &Registry, longer_than_ns: u64, named: &mut BTreeSet<ComponentId>) {
     for (component, ns) in registry.take_stuck(longer_than_ns) {
         if named.insert(component.clone()) {

@@ -19,21 +19,21 @@ use super::{
     Outbound, Outgoing, Sent, Session, Taking, Transport, Welcome,
 };
 
-/// Parcels under way on a channel, at the most.
+/// The maximum number of messages in flight on a channel.
 const WINDOW: usize = 2;
 
-/// Nobody listens there.
+/// The error for an address without a listener.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("cannot connect to {0}")]
 struct Nobody(String);
 
-/// A line between two addresses; it is whole as long as this is `true`.
+/// A connection between two addresses, which is intact while this is `true`.
 type Whole = watch::Sender<bool>;
 
 #[derive(Default)]
 struct State {
     acceptors: BTreeMap<String, Arc<dyn Acceptor>>,
-    /// Who dialled whom.
+    /// The connections, by caller and callee.
     lines: Vec<(String, String, Arc<Whole>)>,
     /// Pairs that can't reach each other, smaller first.
     cut: BTreeSet<(String, String)>,
@@ -47,13 +47,13 @@ pub struct Network {
 }
 
 impl Network {
-    /// Nobody listens.
+    /// Creates a network without listeners.
     pub fn new() -> Self {
         Self::default()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing under the lock panics halfway.
+        // No code under the lock can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -62,31 +62,31 @@ impl Network {
         self.lock().acceptors.insert(address.to_owned(), acceptor);
     }
 
-    /// What whoever listens at this address reaches others with.
+    /// Returns the transport of the slot at address `from`.
     pub fn transport(&self, from: &str) -> Arc<dyn Transport> {
         Arc::new(Here { network: self.clone(), address: from.to_owned() })
     }
 
-    /// Nobody listens there any more, and all its lines are lost: a process is gone.
+    /// Simulates a dead process: removes its listener and breaks all its connections.
     pub fn vanish(&self, address: &str) {
         let mut state = self.lock();
         state.acceptors.remove(address);
         state.lose_lines(|from, to| from == address || to == address);
     }
 
-    /// Two addresses can't reach each other, and what was between them is lost.
+    /// Partitions two addresses, and breaks their connections.
     pub fn cut(&self, one: &str, other: &str) {
         let mut state = self.lock();
         state.cut.insert(pair(one, other));
         state.lose_lines(|from, to| pair(from, to) == pair(one, other));
     }
 
-    /// Two addresses can reach each other again.
+    /// Ends the partition of two addresses.
     pub fn mend(&self, one: &str, other: &str) {
         self.lock().cut.remove(&pair(one, other));
     }
 
-    /// The lines that one dialled to another are lost; new ones may be dialled.
+    /// Breaks the connections from one address to another, but allows new ones.
     pub fn break_line(&self, from: &str, to: &str) {
         self.lock().lose_lines(|dialled, answered| dialled == from && answered == to);
     }
@@ -176,7 +176,7 @@ impl Transport for Here {
     }
 }
 
-/// What is given, as it comes.
+/// A stream of state from a slot of another version.
 struct Given(Giving);
 
 impl Taking for Given {
@@ -185,7 +185,7 @@ impl Taking for Given {
     }
 }
 
-/// A line that was dialled.
+/// An open connection.
 struct Line {
     network: Network,
     acceptor: Arc<dyn Acceptor>,
@@ -231,7 +231,7 @@ impl Connection for Line {
 }
 
 async fn lost(mut whole: watch::Receiver<bool>) {
-    // An error says that the line is gone with both ends.
+    // An error means that both ends of the connection are gone.
     let _ = whole.wait_for(|whole| !whole).await;
 }
 

@@ -26,51 +26,52 @@ pub use session::Session;
 use crate::AckBatch;
 use crate::wire::Unsendable;
 
-/// A lane of a slot, as others name it: unique as long as the slot's process lives.
+/// Identifies a lane within a slot's process. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LaneNumber(pub u16);
 
 impl LaneNumber {
     const MARKS: u16 = 1 << 15;
 
-    /// The lane with this index: a slot's process makes fewer lanes than there are numbers.
+    /// Converts a lane's index. A process creates fewer lanes than there are numbers.
     pub fn of(index: usize) -> Self {
         let number = u16::try_from(index).ok().filter(|number| number & Self::MARKS == 0);
         Self(number.expect("a process's threads and memory end long before its lanes are 32,768"))
     }
 
-    /// The name under which a lane sends its marks once it speaks for some of its tasks only. Its rows name all of them by their places.
+    /// Returns the number under which a lane sends marks once they cover only some of its tasks. Its rows keep the
+    /// original number, because they refer to tasks by index.
     #[must_use]
     pub const fn for_marks(self) -> Self {
         Self(self.0 | Self::MARKS)
     }
 
-    /// Whether marks come under it, and no rows.
+    /// Returns `true` if this number is used only for marks.
     pub const fn is_for_marks(self) -> bool {
         self.0 & Self::MARKS != 0
     }
 
-    /// The lane, by whichever of its names.
+    /// Returns the lane's original number.
     #[must_use]
     pub const fn lane(self) -> Self {
         Self(self.0 & !Self::MARKS)
     }
 }
 
-/// A lane that takes tuples, as its slot tells it to others.
+/// A lane that receives rows, as announced to other slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteLane {
     /// Its number.
     pub number: LaneNumber,
-    /// The component that takes what comes there, as an index into the topology's.
+    /// The index of the receiving component.
     pub component: u16,
-    /// That component's tasks there, ascending. A [`Route`](squall_types::Route) names one by its place here.
+    /// That component's tasks in the lane, in ascending order. A [`Route`](squall_types::Route) selects one by index.
     pub tasks: Vec<TaskId>,
-    /// The assignment that prepared it: until that is switched to, nothing is sent there. Zero: none did.
+    /// The assignment that prepared the lane, or zero. It receives nothing until that migration switches.
     pub prepared: AssignmentVersion,
 }
 
-/// Who dials whom.
+/// Identifies the caller and the intended receiver of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The cluster.
@@ -79,11 +80,11 @@ pub struct Hello {
     pub topology: TopologyName,
     /// The newest assignment that the dialling slot knows.
     pub version: AssignmentVersion,
-    /// Who dials.
+    /// The calling slot.
     pub from: SlotId,
-    /// Its life.
+    /// The caller's incarnation.
     pub incarnation: SlotIncarnation,
-    /// Who is dialled. Whoever else answers at that address refuses.
+    /// The intended receiver. Any other slot at that address refuses the call.
     pub to: SlotId,
     /// The generation that the caller runs, or 0 without checkpoints.
     pub generation: u64,
@@ -92,7 +93,7 @@ pub struct Hello {
 /// The answer to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// The life of the slot that answers.
+    /// The receiver's incarnation.
     pub incarnation: SlotIncarnation,
     /// The newest assignment that it knows.
     pub version: AssignmentVersion,
@@ -100,101 +101,102 @@ pub struct Welcome {
     pub lanes: Vec<RemoteLane>,
 }
 
-/// What a stream of parcels is for.
+/// The purpose of a message stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Channel {
     /// Tuples for one lane.
     Lane(LaneNumber),
-    /// Ack records for the slot's spouts, and words about lost slots.
+    /// Ack records for the slot's spouts, and notices of lost slots.
     Acks,
     /// Keyed state of tasks that move to the slot.
     State,
 }
 
-/// Says who sends the batches whose `input` and `sender` are these. Comes on a channel before the first such batch.
+/// Identifies the sender of the batches with this `input` and `sender`. It precedes the first such batch on a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
-    /// Which of the receiving component's inputs.
+    /// The index of the receiving component's input.
     pub input: u16,
     /// The sending lane: the `sender` of its batches.
     pub lane: LaneNumber,
-    /// The tasks there of the component that the input takes from, ascending: a batch's routes name them by their places here.
+    /// The sending component's tasks in that lane, in ascending order. A batch's routes refer to them by index.
     pub tasks: Vec<TaskId>,
 }
 
-/// The word of a slot that it sends another one nothing any more, as that one was lost to it. Comes on the ack channel.
+/// A slot's notice that it has stopped sending to a lost slot. It is sent on the ack channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Left {
     /// The slot that is lost.
     pub slot: SlotId,
-    /// Its life.
+    /// The lost slot's incarnation.
     pub incarnation: SlotIncarnation,
-    /// The components, as indices into the topology's, for whose tasks the sender has sent there.
+    /// The indices of the components in the lost slot to which the sender has sent.
     pub components: Vec<u16>,
 }
 
-/// Nothing of a kind follows on a channel.
+/// An end marker for one kind of traffic on a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ended {
     /// The assignment that ended it.
     pub version: AssignmentVersion,
-    /// What has ended.
+    /// The kind of traffic that has ended.
     pub what: Ending,
 }
 
-/// What ends on a channel when executors move.
+/// The kinds of traffic that end in a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// Routes of before the assignment: nothing comes by them any more. On a lane's channel.
+    /// Rows over the routes from before the assignment. Sent on a lane's channel.
     Routes,
-    /// Lanes whose executors have left the sending slot: nothing comes of them any more. On a lane's channel, and on that of acks.
+    /// Messages from lanes whose executors have left the sending slot. Sent on a lane's channel and on the ack channel.
     Lanes,
 }
 
-/// A part of what a task's old place hands to its new one. A group is the bytes of a snapshot of the engine, in as many parts as it takes.
+/// A part of the state that a task's old slot sends to its new one. A key group's snapshot is split into as many parts
+/// as needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handed {
     /// The assignment that moved the task.
     pub version: AssignmentVersion,
     /// The task.
     pub task: TaskId,
-    /// The group; none, where the part is the task's last.
+    /// The key group, which is unset in the task's last part.
     pub group: KeyGroup,
-    /// What it is a part of.
+    /// The part's position in the transfer.
     pub part: Part,
     /// The bytes.
     pub bytes: Bytes,
 }
 
-/// What follows a part of a task's state.
+/// The position of a part within a task's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// More of the group.
+    /// More parts of this group follow.
     Some,
-    /// Another group, or the task's end.
+    /// This part completes its group.
     LastOfGroup,
-    /// Nothing: all groups of the task have come, and with it nothing else does.
+    /// All groups of the task have been sent. This part has no data.
     LastOfTask,
 }
 
-/// What a slot of a new version asks a slot of the old one for: key groups of a component, for one of its tasks.
+/// A new version's request to a slot of the old one, for the key groups of one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Who asks, and whom.
+    /// The caller and the receiver.
     pub hello: Hello,
-    /// The step of the upgrade in which it is handed over.
+    /// The upgrade step of the transfer.
     pub step: Revision,
     /// The component.
     pub component: ComponentId,
-    /// Which of the component's tasks it is for, counted from 0, and how many there are.
+    /// The requesting task's zero-based index in its component, and the number of tasks.
     pub place: (u16, u16),
     /// The groups.
     pub groups: Range<u16>,
 }
 
-/// What comes of an [`Ask`].
+/// The response to an [`Ask`].
 pub trait Taking: Send {
-    /// The next part; none, once all has come.
+    /// Returns the next part, or `None` at the end.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Handed>, Lost>>;
 }
 
@@ -207,28 +209,28 @@ pub(crate) enum Copied {
     End(TaskId),
 }
 
-/// What a slot gives who asks for it, part by part.
+/// Produces the response to a request for state, part by part.
 pub struct Giving {
     copied: mpsc::UnboundedReceiver<Copied>,
-    /// Tasks whose end hasn't come.
+    /// The number of tasks that have not finished sending.
     tasks: usize,
     version: AssignmentVersion,
-    /// What is left of a group.
+    /// The unsent rest of a group.
     rest: Option<Handed>,
 }
 
 impl Giving {
-    /// Bytes of a part: others of the connection are not to wait for long.
+    /// The size of a part, which is small so that the connection's other channels do not wait long.
     const PART: usize = 64 << 10;
 
     pub(crate) fn new(copied: mpsc::UnboundedReceiver<Copied>, tasks: usize, version: AssignmentVersion) -> Self {
         Self { copied, tasks, version, rest: None }
     }
 
-    /// The next part; none, once all has come.
+    /// Returns the next part, or `None` at the end.
     ///
     /// # Errors
-    /// The slot ends, and not all has come.
+    /// Fails if the slot stops before all parts are sent.
     pub async fn next(&mut self) -> Result<Option<Handed>, Refusal> {
         if self.rest.is_none() {
             while self.tasks > 0 {
@@ -253,10 +255,10 @@ impl Giving {
     }
 }
 
-/// What a slot sends.
+/// A message to another slot.
 #[derive(Clone, Copy, Debug)]
 pub enum Outgoing<'a> {
-    /// On any channel, before what may rest on it: the placement that the sender knows by now.
+    /// The sender's newest placement. It is sent on any channel, before messages that may depend on it.
     Placement(&'a Placement),
     /// On a lane's channel.
     Introduction(&'a Introduction),
@@ -272,7 +274,7 @@ pub enum Outgoing<'a> {
     State(&'a Handed),
 }
 
-/// What a slot is sent.
+/// A message from another slot.
 #[derive(Debug)]
 pub enum Incoming {
     /// On any channel.
@@ -291,46 +293,46 @@ pub enum Incoming {
     State(Handed),
 }
 
-/// What came of a parcel that was sent.
+/// The result of sending a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sent {
-    /// As how many parcels it comes: a large batch may be taken apart.
+    /// The number of messages that the receiver gets, because a large batch may be split.
     pub parcels: u32,
-    /// Rows of the batch, by number, that were left out, as they are too much for the transport: their roots are to be failed.
+    /// The indices of rows that exceeded the transport's limits and were left out. The caller must fail their roots.
     pub left_out: Vec<(usize, Unsendable)>,
 }
 
 impl Sent {
-    /// It comes as it was.
+    /// The message was sent whole.
     pub const WHOLE: Self = Self { parcels: 1, left_out: Vec::new() };
 }
 
-/// The peer, or the way to it, is lost. What was on its way may have arrived or not.
+/// The peer or the connection is lost. Messages in flight may or may not have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the connection to the peer was lost")]
 pub struct Lost;
 
-/// Why a peer can't be dialled.
+/// An error connecting to a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
-    /// It doesn't answer.
+    /// The peer does not answer.
     #[error("the peer is not responding")]
     Unreachable(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// It answers that it won't.
+    /// The peer refuses the connection.
     #[error("the peer refused the request")]
     Refused(#[source] Refusal),
 }
 
-/// A peer that has let us in, and what it said.
+/// An accepted connection, and the peer's welcome.
 pub type Dialled = (Arc<dyn Connection>, Welcome);
 
 /// Reaches other slots.
 pub trait Transport: Send + Sync + 'static {
-    /// Dials a peer at its address. It must answer in a time that the transport bounds. `compress`: a network's bytes cost more than a core's
-    /// time on the way there, and what is sent may be compressed.
+    /// Connects to a peer, within the transport's time limit. `compress` allows compression, for links where bandwidth
+    /// costs more than CPU time.
     ///
     /// # Errors
-    /// The peer doesn't answer, or refuses.
+    /// Fails if the peer is unreachable or refuses.
     fn connect<'a>(
         &'a self,
         address: &'a str,
@@ -338,10 +340,10 @@ pub trait Transport: Send + Sync + 'static {
         compress: bool,
     ) -> BoxFuture<'a, Result<Dialled, ConnectError>>;
 
-    /// Asks a slot of another version for what it keeps by key.
+    /// Requests the keyed state of a slot of another version.
     ///
     /// # Errors
-    /// The slot doesn't answer, or refuses.
+    /// Fails if the slot is unreachable or refuses.
     fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>>;
 
     /// Opens a control session with a slot, which receives `invitation` with it.
@@ -355,61 +357,62 @@ pub trait Transport: Send + Sync + 'static {
         invitation: Bytes,
     ) -> BoxFuture<'a, Result<Session, ConnectError>>;
 
-    /// Where its connections live, if that isn't where it is called: what is sent is best made there, or each batch would wake one thread more.
+    /// Returns the runtime of the transport's connections, if it has its own. Sending from that runtime avoids waking
+    /// one more thread per batch.
     fn runtime(&self) -> Option<&Handle> {
         None
     }
 }
 
-/// A peer that has let us in. Dropping it with all its channels ends it.
+/// An accepted connection to a peer. It closes once it and all its channels are dropped.
 pub trait Connection: Send + Sync + 'static {
-    /// Says hello again, as a newer assignment is known: the peer may have other lanes by now. Channels that are open go on.
+    /// Repeats the hello after a new assignment, which may have given the peer other lanes. Open channels continue.
     ///
     /// # Errors
-    /// The peer doesn't answer, or refuses.
+    /// Fails if the peer is unreachable or refuses.
     fn greet<'a>(&'a self, hello: &'a Hello) -> BoxFuture<'a, Result<Welcome, ConnectError>>;
 
-    /// Opens a channel. A lane's channel may be opened once, the ack channel too.
+    /// Opens a channel. Each lane's channel, and the ack channel, may be opened once.
     ///
     /// # Errors
-    /// The peer doesn't answer, or refuses.
+    /// Fails if the peer is unreachable or refuses.
     fn open(&self, channel: Channel) -> BoxFuture<'_, Result<Box<dyn Outbound>, ConnectError>>;
 
-    /// Returns once the connection is lost: also when the peer says nothing any more, though nothing is sent.
+    /// Waits until the connection is lost. It detects a silent peer even while nothing is sent.
     fn lost(&self) -> BoxFuture<'_, ()>;
 }
 
-/// The sending end of a channel. Dropping it ends the channel, behind what was sent.
+/// The sending end of a channel. Dropping it ends the channel after the messages already sent.
 pub trait Outbound: Send + 'static {
-    /// Sends a parcel. Returns once flow control has taken it.
+    /// Sends a message, and returns once flow control has accepted it.
     ///
     /// # Errors
-    /// The channel is lost, or the peer has refused what came on it.
+    /// Fails if the channel is lost, or the peer has refused an earlier message.
     fn send<'a>(&'a mut self, parcel: Outgoing<'a>) -> BoxFuture<'a, Result<Sent, Lost>>;
 
-    /// What a row costs the lane there, in nanoseconds, as [`Inbound::row_cost_ns`] said last; 0 while that is unknown. Shuffles deal a busy
-    /// receiver less by it.
+    /// Returns the remote lane's cost per row in nanoseconds, as last reported by [`Inbound::row_cost_ns`], or 0 if
+    /// unknown. Shuffles use it to send less to a busy receiver.
     fn row_cost_ns(&self) -> u32;
 }
 
-/// Decides who is let in. The runtime's; transports call it.
+/// Decides which peers are admitted. The runtime implements it, and transports call it.
 pub trait Acceptor: Send + Sync + 'static {
-    /// A slot says hello, for the first time or again.
+    /// Handles a slot's first or repeated hello.
     ///
     /// # Errors
-    /// It isn't let in.
+    /// Fails if the slot is not admitted.
     fn greet(&self, hello: &Hello) -> Result<Welcome, Refusal>;
 
-    /// A slot that was let in opens a channel.
+    /// Opens a channel for an admitted slot.
     ///
     /// # Errors
-    /// It isn't let in any more, or there is no such lane.
+    /// Fails if the slot is no longer admitted, or the lane does not exist.
     fn accept(&self, from: &Hello, channel: Channel) -> Result<Box<dyn Inbound>, Refusal>;
 
-    /// A slot of another version asks for what tasks here keep by key. Who says nothing of it gives nothing.
+    /// Handles a request for keyed state from a slot of another version. The default implementation refuses it.
     ///
     /// # Errors
-    /// It isn't the time for it, or not who may ask.
+    /// Fails outside the right upgrade step, or for a caller that may not ask.
     fn give(&self, ask: &Ask) -> Result<Giving, Refusal> {
         let _ = ask;
         Err(Refusal::NoSuchLane)
@@ -432,16 +435,18 @@ pub trait Inbound: Send + 'static {
         Batch::default()
     }
 
-    /// Takes a parcel. Returns once there was room for it: until then the transport reads nothing more of this channel.
+    /// Delivers a message, and returns once there was space for it. The transport reads nothing more from this channel
+    /// meanwhile.
     ///
     /// # Errors
-    /// The parcel is refused, and the channel with it: the transport ends it.
+    /// Fails if the message is refused. The transport then ends the channel.
     fn deliver(&mut self, parcel: Incoming) -> BoxFuture<'_, Result<(), Refusal>>;
 
-    /// No more has come for now: a transport says so before it waits. Who was to be woken once for several parcels is woken then.
+    /// Called before the transport waits for more messages, so that deferred wake-ups happen now.
     fn pause(&mut self) {}
 
-    /// What a row costs the lane, in nanoseconds; 0 while that is unknown. To be told to the sender when it has changed by much.
+    /// Returns the lane's cost per row in nanoseconds, or 0 if unknown. The transport reports large changes to the
+    /// sender.
     fn row_cost_ns(&self) -> u32 {
         0
     }

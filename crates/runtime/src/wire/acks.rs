@@ -19,20 +19,20 @@ use crate::AckBatch;
 
 const HEADER: usize = 16;
 
-/// Ack records on their way into frames: as many as they need.
+/// Encodes a batch of ack records as one or more frames.
 pub struct Acks<'a> {
     batch: &'a AckBatch,
-    /// Records before this one are written, all three kinds counted through.
+    /// The number of records already written, over all three kinds.
     at: usize,
 }
 
 impl<'a> Acks<'a> {
-    /// All of a batch.
+    /// Creates an encoder for a batch.
     pub fn new(batch: &'a AckBatch) -> Self {
         Self { batch, at: 0 }
     }
 
-    /// Writes the next frame to the end of `out`; whether there was one to write.
+    /// Appends the next frame to `out`. Returns `false` if there was none left.
     pub fn next(&mut self, out: &mut BytesMut) -> bool {
         let batch = self.batch;
         let mut room = limits::RECORDS;
@@ -58,7 +58,7 @@ impl<'a> Acks<'a> {
     }
 }
 
-/// Those behind the first `skip`, as many as there is room for.
+/// Returns the items after the first `skip`, up to `room`, and updates both counts.
 fn part<'a, T>(all: &'a [T], skip: &mut usize, room: &mut usize) -> &'a [T] {
     let from = all.len().min(*skip);
     *skip -= from;
@@ -68,10 +68,10 @@ fn part<'a, T>(all: &'a [T], skip: &mut usize, room: &mut usize) -> &'a [T] {
     taken
 }
 
-/// Reads ack records into the buffers of an empty batch. What roots they speak of, and whether those are pending, is for the ledger to say.
+/// Decodes ack records into an empty batch. The ledger checks whether their roots are pending.
 ///
 /// # Errors
-/// The frame isn't one of ack records; what is in the batch then means nothing.
+/// Fails if the frame is not a valid ack frame. The batch's content is then unspecified.
 pub fn read_acks(frame: &[u8], batch: &mut AckBatch) -> Result<(), FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Acks)?;

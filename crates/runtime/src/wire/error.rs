@@ -2,46 +2,46 @@
 
 use squall_types::{Code, codes};
 
-/// Bytes from another slot are no frame.
+/// An error decoding a frame from another slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// They end too early.
+    /// The frame ends too early.
     #[error("the frame is truncated")]
     Truncated,
-    /// More of them follow than were announced.
+    /// The frame has trailing bytes.
     #[error("the frame has trailing bytes")]
     Trailing,
-    /// They are of a later format.
+    /// The frame has a newer format.
     #[error("the frame is of format {0}, and this release reads format 1")]
     Version(u8),
-    /// They are of no kind that is known, or of one that has no place here.
+    /// The frame's kind is unknown, or not allowed here.
     #[error("unexpected frame kind {0}")]
     Kind(u8),
-    /// The header says what has no meaning.
+    /// The header is invalid.
     #[error("the frame's header has unknown bits set")]
     Header,
-    /// More of something than a frame may hold.
+    /// A count exceeds its limit.
     #[error("the frame has too many {0}")]
     Over(&'static str),
-    /// A value of no type.
+    /// A value has an unknown type.
     #[error("a value in the frame is of type {0}, which doesn't exist")]
     Type(u8),
     /// Text that isn't UTF-8.
     #[error("a string in the frame is not UTF-8")]
     Text,
-    /// Lists in lists, or maps in maps, without end.
+    /// A value is nested too deeply.
     #[error("a value in the frame nests deeper than 64 levels")]
     Depth,
     /// A map's keys, or the rows of further anchors, out of order.
     #[error("the frame's {0} are not in order")]
     Order(&'static str),
-    /// An ack record says no known kind of failure.
+    /// An ack record has an unknown kind of failure.
     #[error("the frame has an unknown failure kind ({0})")]
     Failure(u8),
-    /// A name that is none.
+    /// A name is invalid.
     #[error("the frame has an invalid worker name")]
     Name,
-    /// What was compressed can't be read.
+    /// The compressed data is invalid.
     #[error("the frame can't be decompressed")]
     Packed,
 }
@@ -55,7 +55,7 @@ impl FrameError {
         }
     }
 
-    /// What to do next.
+    /// Returns a suggested fix.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Version(_) => {
@@ -66,7 +66,7 @@ impl FrameError {
     }
 }
 
-/// Why a row can't be sent to another slot.
+/// The reason why a row cannot be sent to another slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsendable {
     /// It is too large.
@@ -86,7 +86,7 @@ impl Unsendable {
         codes::TUPLE_UNSENDABLE
     }
 
-    /// What to do next.
+    /// Returns a suggested fix.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::Large => "split the value, or store it externally and emit a reference",

@@ -18,7 +18,7 @@ use super::header::{self, Kind, VERSION};
 use super::reader::Reader;
 use crate::transport::{Ended, Ending, Handed, Part};
 
-/// Writes that something has ended to the end of `out`.
+/// Appends an end marker's frame to `out`.
 pub fn write_ended(out: &mut BytesMut, ended: Ended) {
     let what = match ended.what {
         Ending::Routes => 0,
@@ -29,10 +29,10 @@ pub fn write_ended(out: &mut BytesMut, ended: Ended) {
     out.put_u64_le(ended.version.get());
 }
 
-/// Reads that something has ended.
+/// Decodes an end marker.
 ///
 /// # Errors
-/// The frame doesn't say so.
+/// Fails if the frame is malformed or of another kind.
 pub fn read_ended(frame: &[u8]) -> Result<Ended, FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Ended)?;
@@ -61,10 +61,10 @@ pub fn write_state(out: &mut BytesMut, handed: &Handed) {
     out.put_slice(&handed.bytes);
 }
 
-/// Reads a part of a task's state. Whether that task waits for it is for the receiver to say.
+/// Decodes a part of a task's state. The receiver checks whether that task is waiting for it.
 ///
 /// # Errors
-/// The frame isn't one.
+/// Fails if the frame is malformed or of another kind.
 pub fn read_state(frame: &[u8]) -> Result<Handed, FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::State)?;
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn frames_round_trip() {
         for what in [Ending::Routes, Ending::Lanes] {
             let (mut out, ended) = (BytesMut::new(), Ended { version: AssignmentVersion::new(u64::MAX), what });
             write_ended(&mut out, ended);
@@ -119,7 +119,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_read_without_harm(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
+        fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..40)) {
             let _ = read_ended(&bytes);
             let _ = read_state(&bytes);
             for kind in [7, 8] {

@@ -6,25 +6,25 @@ use super::reader::Reader;
 /// The format that is written.
 pub(super) const VERSION: u8 = 1;
 
-/// What a frame is.
+/// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A batch of rows, its mark.
+    /// A batch of rows, with its mark.
     Rows = 1,
     /// Ack records.
     Acks = 2,
-    /// Word of a lost slot.
+    /// A notice of a lost slot.
     Left = 3,
-    /// Who sends the batches that follow.
+    /// The sender of the batches that follow.
     Introduction = 4,
     /// One of the others, compressed.
     Packed = 5,
-    /// Where the topology's executors are.
+    /// The placement of the topology's executors.
     Placement = 6,
-    /// Nothing follows by the routes of before an assignment.
+    /// An end marker for the routes from before an assignment.
     Ended = 7,
-    /// Keyed state that is handed over.
+    /// Keyed state in a transfer.
     State = 8,
     /// A batch of rows, after which its sender is idle.
     Idle = 9,
@@ -32,10 +32,10 @@ pub enum Kind {
     Timed = 10,
 }
 
-/// What a frame is, by its first bytes.
+/// Returns a frame's kind, from its first bytes.
 ///
 /// # Errors
-/// They are of another format, or of no kind that is known.
+/// Fails if the format or the kind is unknown.
 pub fn kind(frame: &[u8]) -> Result<Kind, FrameError> {
     let mut reader = Reader::new(frame);
     match reader.u8()? {
@@ -57,7 +57,7 @@ pub fn kind(frame: &[u8]) -> Result<Kind, FrameError> {
     }
 }
 
-/// Reads the two bytes of a frame that can only be of this kind here.
+/// Reads a frame's header, which must have the `wanted` kind.
 pub(super) fn expect(reader: &mut Reader<'_>, wanted: Kind) -> Result<(), FrameError> {
     let first: [u8; 2] = reader.array()?;
     let found = kind(&first)?;

@@ -36,7 +36,7 @@ fn write_at(out: &mut BytesMut, value: &Value, depth: usize) -> Result<(), Unsen
     }
 }
 
-/// Rows over the limit aren't written, so the count has room in 32 bits.
+/// Oversized rows are never written, so the count fits in 32 bits.
 fn head(out: &mut BytesMut, tag: u8, count: usize) {
     out.put_u8(tag);
     out.put_u32_le(count as u32);
@@ -49,12 +49,12 @@ pub(super) fn read(reader: &mut Reader<'_>, tag: u8, heap: usize) -> Result<Valu
 }
 
 struct Nested {
-    /// How many bytes may still be set aside for items.
+    /// The bytes that may still be reserved for items.
     room: usize,
 }
 
 impl Nested {
-    /// What follows the byte of type.
+    /// Reads the payload that follows a type byte.
     fn rest(&mut self, reader: &mut Reader<'_>, tag: u8, depth: usize) -> Result<Value, FrameError> {
         if tag == LIST {
             let (mut items, count) = self.set_aside(reader, 1)?;
@@ -76,7 +76,8 @@ impl Nested {
         Ok(Value::Map(Arc::new(BTreeMap::from_iter(entries))))
     }
 
-    /// Room for as many items as are announced, if as many can follow, each of at least `least` bytes.
+    /// Reserves space for the announced items, if the rest of the frame can hold that many of at least `least` bytes
+    /// each.
     fn set_aside<T>(&mut self, reader: &mut Reader<'_>, least: usize) -> Result<(Vec<T>, usize), FrameError> {
         let count = reader.u32()? as usize;
         if count > reader.left() / least {
@@ -98,7 +99,7 @@ impl Nested {
                 to.push(self.rest(reader, tag, depth)?);
             }
             _ => {
-                // What a list shares outlives the frame.
+                // A list's items outlive the frame, so they must not point into it.
                 values::read(reader, 1, to, None)?;
             }
         }

@@ -15,10 +15,10 @@ use super::{FrameError, limits};
 const HEADER: usize = 8;
 /// Frames under this many bytes aren't worth it.
 const LEAST: usize = 128;
-/// LZ4 makes at most so many bytes out of one.
+/// LZ4's maximum compression ratio.
 const MOST_RATIO: usize = 255;
 
-/// Puts the compressed form in place of the frame that begins at `begin` of `out` and ends with it, if that is shorter.
+/// Compresses the frame from `begin` to the end of `out` in place, if that makes it shorter.
 pub fn pack(out: &mut BytesMut, begin: usize) {
     let length = out.len() - begin;
     if length < LEAST {
@@ -26,7 +26,7 @@ pub fn pack(out: &mut BytesMut, begin: usize) {
     }
     let mut packed = vec![0; HEADER + lz4_flex::block::get_maximum_output_size(length)];
     let (head, block) = packed.split_at_mut(HEADER);
-    // There is room for whatever it makes.
+    // The buffer is large enough for any output.
     let Ok(written) = lz4_flex::block::compress_into(&out[begin..], block) else { return };
     if HEADER + written >= length {
         return;
@@ -37,10 +37,10 @@ pub fn pack(out: &mut BytesMut, begin: usize) {
     out.put_slice(&packed[..HEADER + written]);
 }
 
-/// Puts what a compressed frame holds into `to`, in place of what is there.
+/// Decompresses a frame into `to`, replacing its content.
 ///
 /// # Errors
-/// The frame isn't a compressed one, or holds more than a frame may.
+/// Fails if the frame is not a valid compressed frame, or its content exceeds the size limit.
 pub fn unpack(frame: &[u8], to: &mut Vec<u8>) -> Result<(), FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Packed)?;
@@ -52,7 +52,7 @@ pub fn unpack(frame: &[u8], to: &mut Vec<u8>) -> Result<(), FrameError> {
     if length > limits::FRAME {
         return Err(FrameError::Over("bytes"));
     }
-    // Before room is made for what can't be in it.
+    // An impossible length is rejected before space is allocated for it.
     if length / MOST_RATIO > block.len() {
         return Err(FrameError::Packed);
     }

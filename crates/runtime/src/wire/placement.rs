@@ -69,7 +69,7 @@ fn write_peer(out: &mut BytesMut, slot: &SlotId, peer: &Peer) {
     let name = slot.worker.as_str();
     out.put_u16_le(slot.number);
     out.put_u8(flag(peer.incarnation.is_some(), INCARNATION) | flag(peer.address.is_some(), ADDRESS));
-    // Names are shorter than that.
+    // A name's length fits in one byte.
     out.put_u8(name.len() as u8);
     out.put_slice(name.as_bytes());
     peer.incarnation.iter().for_each(|incarnation| out.put_u64_le(incarnation.get()));
@@ -83,10 +83,10 @@ fn write_text(out: &mut BytesMut, text: &str) {
     out.put_slice(text.as_bytes());
 }
 
-/// Reads a placement. Whether it is the topology's is for the receiver to find out.
+/// Decodes a placement. The receiver checks that it fits the topology.
 ///
 /// # Errors
-/// The frame isn't one.
+/// Fails if the frame is malformed or of another kind.
 pub fn read_placement(frame: &[u8]) -> Result<Placement, FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Placement)?;

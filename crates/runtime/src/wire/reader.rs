@@ -2,7 +2,7 @@
 
 use super::FrameError;
 
-/// What is left to be read.
+/// The unread rest of a frame.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a>(&'a [u8]);
 
@@ -49,14 +49,14 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A length in 32 bits, and as many bytes.
+    /// Reads a 32-bit length, and then that many bytes.
     #[inline(always)]
     pub(super) fn sized(&mut self) -> Result<&'a [u8], FrameError> {
         let length = self.u32()?;
         self.bytes(length as usize)
     }
 
-    /// Nothing may follow.
+    /// Fails if any bytes remain.
     pub(super) fn end(self) -> Result<(), FrameError> {
         if self.0.is_empty() { Ok(()) } else { Err(FrameError::Trailing) }
     }

@@ -39,16 +39,16 @@ const MORE: usize = 20;
 const ROUTE: usize = 6;
 const BEHIND: usize = 21;
 
-/// A batch on its way into frames: as many as its rows need.
+/// Encodes a batch as one or more frames.
 pub struct Rows<'a> {
     batch: &'a Batch,
     row: usize,
-    /// Its further anchors before `row`.
+    /// The number of additional anchors before `row`.
     more: usize,
     done: bool,
 }
 
-/// What [`Rows::next`] did.
+/// The result of [`Rows::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// It wrote a frame.
@@ -57,13 +57,13 @@ pub enum Step {
     Refused {
         /// Its number within the batch.
         row: usize,
-        /// Why.
+        /// The reason.
         why: Unsendable,
     },
 }
 
 impl<'a> Rows<'a> {
-    /// All of a batch.
+    /// Creates an encoder for a batch.
     pub fn new(batch: &'a Batch) -> Self {
         Self { batch, row: 0, more: 0, done: false }
     }
@@ -87,7 +87,7 @@ impl<'a> Rows<'a> {
         }
         self.done = refused.is_none() && self.row == self.batch.rows as usize;
         if self.done && first > 0 && first == self.row && self.batch.mark.is_none() {
-            // All that was left has been refused.
+            // All remaining rows were refused.
             out.truncate(begin);
             return None;
         }
@@ -95,7 +95,7 @@ impl<'a> Rows<'a> {
         Some(Step::Frame)
     }
 
-    /// A guess at what the next frame takes, and a little more: what is written is copied only if it is too low.
+    /// Estimates the next frame's size, with a margin. The output is copied only if the estimate is too low.
     fn estimate(&self) -> usize {
         let batch = self.batch;
         let rows = (batch.rows as usize - self.row).min(limits::ROWS);
@@ -109,11 +109,11 @@ impl<'a> Rows<'a> {
         self.more += more.iter().take_while(|(row, _)| (*row as usize) < self.row).count();
     }
 
-    /// Appends rows' values until the frame is full, and tells why it stopped at a row that can't be sent.
+    /// Appends rows' values until the frame is full. If it stops at a row that cannot be sent, returns the reason.
     fn values(&mut self, out: &mut BytesMut, begin: usize) -> Option<Unsendable> {
         let batch = self.batch;
         let width = usize::from(batch.width);
-        // Where all rows together are under the limit, so is each.
+        // If the whole batch is under the limit, no single row can exceed it.
         let weigh = batch.heap_bytes > limits::ROW;
         let most = limits::ROWS.min(limits::VALUES.checked_div(width).unwrap_or(limits::ROWS));
         let mut end = (batch.rows as usize).min(self.row + most);
@@ -211,13 +211,13 @@ fn put_route(out: &mut BytesMut, route: Route) {
     out.put_slice(&bytes);
 }
 
-/// Reads a batch of rows into the buffers of an empty one. Nothing is said of `sent_ns`, which is of the sender's clock.
+/// Decodes rows into an empty batch. It does not set `sent_ns`, which belongs to the sender's clock.
 ///
-/// Tasks, sources, inputs and widths are as they came: whether they exist is for who knows the lane to say. Values may lie in the frame: it
-/// stays in memory as long as the batch has them.
+/// The caller must check tasks, sources, inputs and widths against its lane. Values may point into the frame, which
+/// then stays in memory as long as the batch holds them.
 ///
 /// # Errors
-/// The frame isn't one of rows. The batch is empty then.
+/// Fails if the frame is not a valid frame of rows. The batch is then empty.
 pub fn read_rows(frame: &Bytes, batch: &mut Batch) -> Result<(), FrameError> {
     let read = read_into(frame, batch);
     if read.is_err() {
@@ -294,7 +294,7 @@ fn mark(flags: u8, number: u64) -> Result<Option<Mark>, FrameError> {
     }
 }
 
-/// How many values there are, if nothing is over its limit.
+/// Returns the number of values, or an error if a count exceeds its limit.
 fn within(rows: usize, more: usize, width: u16) -> Result<usize, FrameError> {
     let values = rows.saturating_mul(usize::from(width));
     match () {

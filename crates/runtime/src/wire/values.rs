@@ -18,12 +18,13 @@ pub(super) const TEXT: u8 = 6;
 pub(super) const BYTES: u8 = 7;
 pub(super) const LIST: u8 = 8;
 pub(super) const MAP: u8 = 9;
-/// Text of up to 63 bytes has its length in the byte of type.
+/// Text of up to 63 bytes has its length in the type byte.
 pub(super) const SHORT: u8 = 0x80;
 const SHORTEST: u8 = SHORT;
 const LONGEST: u8 = SHORT | MAX_SHORT as u8;
 const MAX_SHORT: usize = 63;
-/// Bytes of up to so many aren't copied out of the frame: the allocation would cost more than the rest of the row.
+/// Byte strings up to this size are not copied out of the frame, because the allocation would cost more than the rest
+/// of the row.
 const PART: usize = 1 << 10;
 
 /// Writes a value at the top level of a row.
@@ -60,16 +61,16 @@ pub(super) fn write_text(out: &mut BytesMut, text: &str) {
 
 #[inline]
 fn sized(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
-    // Rows over the limit aren't written, so the length has room in 32 bits.
+    // Oversized rows are never written, so the length fits in 32 bits.
     let mut head = [tag; 5];
     head[1..].copy_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.put_slice(&head);
     out.put_slice(bytes);
 }
 
-/// Reads so many values to the end of `values`, which has room for them. Returns what they hold outside themselves.
+/// Reads a number of values into the spare capacity of `values`, and returns their heap memory.
 ///
-/// If `whole` is given, it is what the reader began with, and short bytes aren't copied out of it.
+/// If `whole` is given, it is the reader's whole input, and short byte strings point into it.
 #[inline]
 pub(super) fn read(
     reader: &mut Reader<'_>,
@@ -125,7 +126,7 @@ pub(super) fn text(bytes: &[u8]) -> Result<Str, FrameError> {
     std::str::from_utf8(bytes).map(Str::new).map_err(|_| FrameError::Text)
 }
 
-/// Reads a text within a value, by its byte of type.
+/// Reads a nested string, including its type byte.
 #[inline]
 pub(super) fn read_text(reader: &mut Reader<'_>) -> Result<Str, FrameError> {
     match reader.u8()? {

@@ -20,23 +20,23 @@ use super::reader::Reader;
 use super::rows::chunks;
 use crate::transport::{Introduction, LaneNumber, Left};
 
-/// Writes word of a lost slot to the end of `out`.
+/// Appends a notice of a lost slot to `out`.
 pub fn write_left(out: &mut BytesMut, left: &Left) {
     let name = left.slot.worker.as_str();
     out.put_slice(&[VERSION, Kind::Left as u8]);
     out.put_u16_le(left.slot.number);
     out.put_u64_le(left.incarnation.get());
-    // Topologies have fewer components, and names are shorter.
+    // The number of components and the name's length always fit.
     out.put_u16_le(left.components.len() as u16);
     out.put_u8(name.len() as u8);
     out.put_slice(name.as_bytes());
     left.components.iter().for_each(|component| out.put_u16_le(*component));
 }
 
-/// Reads word of a lost slot.
+/// Decodes a notice of a lost slot.
 ///
 /// # Errors
-/// The frame isn't one.
+/// Fails if the frame is malformed or of another kind.
 pub fn read_left(frame: &[u8]) -> Result<Left, FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Left)?;
@@ -52,16 +52,16 @@ pub fn read_left(frame: &[u8]) -> Result<Left, FrameError> {
 /// Writes an introduction to the end of `out`.
 pub fn write_introduction(out: &mut BytesMut, introduction: &Introduction) {
     out.put_slice(&[VERSION, Kind::Introduction as u8]);
-    // A topology has no more tasks than that.
+    // A topology's number of tasks fits in 16 bits.
     let tasks = introduction.tasks.len() as u16;
     [introduction.input, introduction.lane.0, tasks].into_iter().for_each(|it| out.put_u16_le(it));
     introduction.tasks.iter().for_each(|task| out.put_u16_le(task.get()));
 }
 
-/// Reads an introduction. Whether the tasks exist, and belong to who says so, is for the receiver to find out.
+/// Decodes an introduction. The receiver checks that the tasks exist and belong to the sender.
 ///
 /// # Errors
-/// The frame isn't one.
+/// Fails if the frame is malformed or of another kind.
 pub fn read_introduction(frame: &[u8]) -> Result<Introduction, FrameError> {
     let mut reader = Reader::new(frame);
     header::expect(&mut reader, Kind::Introduction)?;

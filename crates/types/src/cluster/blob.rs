@@ -5,23 +5,23 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A blob's SHA-256 (FIPS 180-4): its name and its proof in one. Written as 64 hexadecimal digits.
+/// A blob's SHA-256 (FIPS 180-4), which both identifies and verifies it. Written as 64 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BlobId([u8; 32]);
 
 impl BlobId {
-    /// The id with these bytes.
+    /// Creates an id from a hash.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// Returns the hash.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The first 12 digits: enough for people to tell blobs apart.
+    /// Returns the first 12 digits, for display.
     pub fn short(&self) -> String {
         self.to_string()[..12].to_owned()
     }
@@ -39,7 +39,7 @@ impl fmt::Debug for BlobId {
     }
 }
 
-/// The text is no blob's id.
+/// An error parsing a blob id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid blob id {0:?}; expected a SHA-256 digest of 64 hexadecimal digits")]
 pub struct NotABlobId(String);
@@ -68,12 +68,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_see_the_first_twelve_digits() {
+    fn the_short_form_has_twelve_digits() {
         assert_eq!(BlobId::from_bytes([0xab; 32]).short(), "abababababab");
     }
 
     #[test]
-    fn a_text_that_is_no_hash_is_refused_and_shown() {
+    fn a_parse_error_quotes_the_invalid_text() {
         for text in ["", "ab", &"g".repeat(64), &"a".repeat(65), &"é".repeat(32), &"+1".repeat(32)] {
             assert_eq!(text.parse::<BlobId>(), Err(NotABlobId(text.to_owned())));
         }
@@ -81,7 +81,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_is_read_back_from_its_text_in_either_case(bytes: [u8; 32]) {
+        fn ids_round_trip_in_either_case(bytes: [u8; 32]) {
             let id = BlobId::from_bytes(bytes);
             prop_assert_eq!(id.to_string().parse(), Ok(id));
             prop_assert_eq!(id.to_string().to_uppercase().parse(), Ok(id));

@@ -4,22 +4,22 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The SHA-256 of a certificate, as it goes over the wire.
+/// The SHA-256 of a certificate's encoded form.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    /// The one with these bytes.
+    /// Creates a fingerprint from a hash.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// Returns the hash.
     pub const fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The one that a message has; none, if it has none or it is of another length.
+    /// Reads a fingerprint from a message field. Returns `None` if the field is empty or has the wrong length.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_hash_is_none() {
+    fn bytes_of_the_wrong_length_are_not_a_fingerprint() {
         assert_eq!(Fingerprint::read(&[]), None);
         assert_eq!(Fingerprint::read(&[1; 31]), None);
         let read = Fingerprint::read(&[0xab; 32]).unwrap();

@@ -4,12 +4,12 @@ use std::fmt;
 
 use super::UnixMillis;
 
-/// A moment in UTC, to the millisecond, as `2026-06-01T00:00:00.123Z`.
+/// A time that displays in UTC with milliseconds, as `2026-06-01T00:00:00.123Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Utc(UnixMillis);
 
 impl UnixMillis {
-    /// This moment as people read it.
+    /// Returns a wrapper that displays this time in UTC.
     pub const fn utc(self) -> Utc {
         Utc(self)
     }
@@ -18,7 +18,7 @@ impl UnixMillis {
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (days, of_day) = (self.0.get() / 86_400_000, self.0.get() % 86_400_000);
-        // Howard Hinnant's way from days to dates, eras of 400 years from a March.
+        // Howard Hinnant's conversion from days to dates, which uses 400-year eras that start in March.
         let shifted = days + 719_468;
         let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
         let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_those_of_the_calendar() {
+    fn formats_known_dates() {
         for (at, text) in [
             (0, "1970-01-01T00:00:00.000Z"),
             (1, "1970-01-01T00:00:00.001Z"),
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_later_is_the_next_day_and_times_sort_as_their_texts() {
+    fn formatted_times_sort_chronologically() {
         let day = 86_400_000;
         let mut before = UnixMillis::new(0).utc().to_string();
         for number in 1..40_000 {

@@ -9,16 +9,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const LONGEST: usize = 128;
 
-/// The text is no name.
+/// An invalid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid {what} {text:?}: a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, \
      a digit or '_'"
 )]
 pub struct IllegalName {
-    /// What was to be named.
+    /// The kind of name, such as `topology name`.
     what: &'static str,
-    /// The text.
+    /// The rejected text.
     text: String,
 }
 
@@ -34,10 +34,10 @@ macro_rules! name {
         pub struct $name(Arc<str>);
 
         impl $name {
-            /// The name with this text.
+            /// Validates `text` and creates a name from it.
             ///
             /// # Errors
-            /// If the text is not a legal name.
+            /// Fails if the text is not a legal name.
             pub fn new(text: &str) -> Result<Self, IllegalName> {
                 if is_legal(text) {
                     Ok(Self(text.into()))
@@ -46,7 +46,7 @@ macro_rules! name {
                 }
             }
 
-            /// The text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -104,13 +104,14 @@ name! {
 }
 
 impl TopologyName {
-    /// What plans call the version of a topology that stands beside it. No topology can be called so, and nobody is told it.
+    /// Returns the internal name under which plans place a topology's second version during an upgrade. It is not a
+    /// valid topology name, and is never shown to users.
     #[must_use]
     pub fn beside(&self) -> Self {
         Self(format!("{self}@beside").into())
     }
 
-    /// Whether it is of a version that stands beside a topology.
+    /// Returns `true` if this is the internal name of a second version.
     pub fn is_beside(&self) -> bool {
         self.0.ends_with("@beside")
     }
@@ -123,14 +124,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn legal_names_are_taken_as_they_are() {
+    fn valid_names_are_accepted_unchanged() {
         for text in ["a", "_x", "7up", "word-count.v2", &"x".repeat(128)] {
             assert_eq!(TopologyName::new(text).unwrap().as_str(), text);
         }
     }
 
     #[test]
-    fn a_text_that_is_no_name_is_refused_and_shown() {
+    fn an_error_quotes_the_invalid_name() {
         for text in ["", "-a", ".a", "a b", "ä", "a/b", "a\n", &"x".repeat(129)] {
             let error = WorkerName::new(text).unwrap_err().to_string();
             assert!(error.starts_with(&format!("invalid worker name {text:?}")), "{error}");
@@ -138,14 +139,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_is_checked_too() {
+    fn deserializing_validates_the_name() {
         assert!(serde_json::from_str::<UserName>("\"ann\"").is_ok());
         assert!(serde_json::from_str::<UserName>("\"ann lee\"").is_err());
     }
 
     proptest! {
         #[test]
-        fn a_name_is_read_back_from_its_text(text in "[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}") {
+        fn names_round_trip_through_text(text in "[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}") {
             let name: MasterName = text.parse().unwrap();
             prop_assert_eq!(name.to_string(), text);
         }

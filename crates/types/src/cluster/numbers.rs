@@ -15,20 +15,20 @@ macro_rules! counter {
         pub struct $name(u64);
 
         impl $name {
-            /// Before the first.
+            /// The initial value.
             pub const ZERO: Self = Self(0);
 
-            /// The one with this number.
+            /// Wraps a number.
             pub const fn new(number: u64) -> Self {
                 Self(number)
             }
 
-            /// The number.
+            /// Returns the number.
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The one after this.
+            /// Returns the next value.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -44,27 +44,27 @@ macro_rules! counter {
 }
 
 counter! {
-    /// Where a decision stands in the replicated log: its index. The newer state is the one with the higher revision, cluster wide.
+    /// An index in the replicated log. Across the cluster, the state with the higher revision is the newer one.
     Revision
 }
 counter! {
-    /// A topology's assignments, one chain: each names its parent, the version before.
+    /// The version of a topology's assignment. Each assignment names the previous one as its parent.
     AssignmentVersion
 }
 counter! {
-    /// A topology's packages and descriptions, counted from 1: what `rollback` goes back to.
+    /// The version of a topology's package and description, counted from 1.
     TopologyVersion
 }
 counter! {
-    /// A slot's lives. Its worker's daemon keeps the counter on disk: higher is newer, also without masters.
+    /// Counts the starts of a slot's process. The worker persists it, so it increases even without masters.
     SlotIncarnation
 }
 counter! {
-    /// A worker daemon's lives: one more at each start.
+    /// Counts the starts of a worker daemon.
     WorkerIncarnation
 }
 counter! {
-    /// A cluster's lives: one more at each `restore` or `recover`. A state of an older epoch is never obeyed again.
+    /// Counts a cluster's restores and recoveries. State from an older epoch is always ignored.
     Epoch
 }
 counter! {
@@ -72,34 +72,35 @@ counter! {
     Term
 }
 counter! {
-    /// Which commands a master understands. A command is proposed only once all members understand it.
+    /// The set of commands that a master supports. A command is proposed only once all members support it.
     FeatureLevel
 }
 counter! {
-    /// Wall time as the leader stamped it: milliseconds since 1970-01-01 UTC.
+    /// A wall-clock time assigned by the leader, in milliseconds since 1970-01-01 UTC.
     UnixMillis
 }
 
 impl UnixMillis {
-    /// So much later.
+    /// Adds a duration, saturating at the maximum.
     #[must_use]
     pub fn plus(self, by: Duration) -> Self {
         Self(self.0.saturating_add(u64::try_from(by.as_millis()).unwrap_or(u64::MAX)))
     }
 
-    /// How long this is after `earlier`; zero if it isn't.
+    /// Returns the time since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// One disk's life of one master, as Raft knows it: drawn at random when an empty disk joins, never used again once the disk is lost.
+/// Identifies one data directory of a master in Raft. It is chosen at random when an empty disk joins, and is never
+/// reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RaftId(NonZeroU64);
 
 impl RaftId {
-    /// The id with this number; none for 0, which Raft has for "nobody".
+    /// Creates an id. Returns `None` for 0, which Raft reserves for "no member".
     pub const fn new(number: u64) -> Option<Self> {
         match NonZeroU64::new(number) {
             Some(number) => Some(Self(number)),
@@ -107,7 +108,7 @@ impl RaftId {
         }
     }
 
-    /// The number.
+    /// Returns the number.
     pub const fn get(self) -> u64 {
         self.0.get()
     }
@@ -119,13 +120,13 @@ impl fmt::Display for RaftId {
     }
 }
 
-/// One cluster, drawn at random when it is formed. What carries another cluster's id is refused.
+/// Identifies a cluster. It is chosen at random when the cluster forms, and messages with another id are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(NonZeroU64);
 
 impl ClusterId {
-    /// The id with this number, if it isn't 0.
+    /// Creates an id. Returns `None` for 0.
     pub const fn new(number: u64) -> Option<Self> {
         match NonZeroU64::new(number) {
             Some(number) => Some(Self(number)),
@@ -133,7 +134,7 @@ impl ClusterId {
         }
     }
 
-    /// The number.
+    /// Returns the number.
     pub const fn get(self) -> u64 {
         self.0.get()
     }
@@ -145,7 +146,7 @@ impl fmt::Display for ClusterId {
     }
 }
 
-/// The text is no cluster's id.
+/// An error parsing a cluster id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid cluster id {0:?}; expected c- followed by 16 hexadecimal digits")]
 pub struct NotAClusterId(String);
@@ -172,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_has_the_id_zero() {
+    fn zero_is_not_a_valid_id() {
         assert_eq!(RaftId::new(0), None);
         assert_eq!(ClusterId::new(0), None);
         assert_eq!(RaftId::new(7).unwrap().get(), 7);
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clusters_id_is_read_as_it_is_written() {
+    fn cluster_ids_round_trip_through_text() {
         let id = ClusterId::new(0x1f).unwrap();
         assert_eq!(id.to_string().parse(), Ok(id));
         for text in ["", "c-", "c-0000000000000000", "000000000000001f", "c-1f", "c-+00000000000001f"] {
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn time_never_runs_below_zero_nor_past_its_end() {
+    fn time_arithmetic_saturates() {
         let (early, late) = (UnixMillis::new(1_000), UnixMillis::new(3_500));
         assert_eq!(late.since(early), Duration::from_millis(2_500));
         assert_eq!(early.since(late), Duration::ZERO);

@@ -7,64 +7,65 @@ use serde::{Deserialize, Serialize};
 use super::{AssignmentVersion, ExecutorId, SlotId, SlotIncarnation};
 use crate::TaskId;
 
-/// All slots of one topology. A version's executors never change; addresses and incarnations become known, and renew.
+/// All slots of one topology. Within an assignment version, only addresses and incarnations change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
-    /// The assignment that this is.
+    /// The version of the assignment.
     pub version: AssignmentVersion,
-    /// The topology's slots, the one included that is told.
+    /// The topology's slots, including the one that receives this placement.
     pub slots: BTreeMap<SlotId, Peer>,
-    /// By component: its number of executors. Empty: as the topology says.
+    /// The number of executors of each component. If empty, the topology's own parallelism applies.
     pub parallelism: Vec<u32>,
-    /// The change that is under way.
+    /// The migration in progress, if any.
     pub change: Option<Change>,
 }
 
-/// A change of where executors are, while they run. The slots' [`executors`](Peer::executors) are those that tuples go to.
+/// A live migration of executors. Tuples are routed to the slots' [`executors`](Peer::executors).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// How far it has come.
+    /// The current step.
     pub step: Step,
-    /// The other side: what each slot will run, or has run, by [`step`](Self::step). Its slots are all named among the placement's.
+    /// Each slot's executors on the other side of the migration: future or past, depending on [`step`](Self::step). All
+    /// these slots are also in the placement.
     pub others: BTreeMap<SlotId, BTreeSet<ExecutorId>>,
-    /// By component: the number of executors on the other side. Empty: as the topology says.
+    /// The number of executors of each component on the other side. If empty, the topology's own parallelism applies.
     pub parallelism: Vec<u32>,
 }
 
-/// The steps of a change.
+/// The steps of a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Step {
-    /// What comes is started and connected, and takes no tuple yet: the other side is what will be.
+    /// New executors start and connect, but receive no tuples yet. The other side is the future placement.
     Prepare,
-    /// Tuples go to where executors are now, and what has left hands over: the other side is what was.
+    /// Tuples go to the new executors, and the old ones transfer their state. The other side is the previous placement.
     Switch,
 }
 
-/// A slot, as others of its topology know it.
+/// A slot, as seen by the other slots of its topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// What it runs.
+    /// The executors that it runs.
     pub executors: BTreeSet<ExecutorId>,
     /// Its worker's zone; empty if it has none.
     pub zone: String,
-    /// Which life of it is the latest that is known of.
+    /// Its latest known incarnation.
     pub incarnation: Option<SlotIncarnation>,
-    /// Host and port at which its process takes tuples, once that is known.
+    /// The host and port at which its process accepts tuples, once known.
     pub address: Option<String>,
 }
 
 impl Placement {
-    /// A placement that isn't changing, with executors as the topology numbers them.
+    /// Creates a placement with the topology's own parallelism and no migration.
     pub const fn new(version: AssignmentVersion, slots: BTreeMap<SlotId, Peer>) -> Self {
         Self { version, slots, parallelism: Vec::new(), change: None }
     }
 
-    /// The step that a change is at.
+    /// Returns the step of the migration in progress.
     pub fn step(&self) -> Option<Step> {
         self.change.as_ref().map(|change| change.step)
     }
 
-    /// What it is on the other side of the change that is under way; this one, if there is none.
+    /// Returns the placement on the other side of the migration, or this one if there is no migration.
     #[must_use]
     pub fn other_side(&self) -> Self {
         let Some(change) = &self.change else { return self.clone() };
@@ -75,37 +76,37 @@ impl Placement {
         other
     }
 
-    /// What a slot runs on the other side of the change that is under way.
+    /// Iterates over a slot's executors on the other side of the migration.
     pub fn others(&self, slot: &SlotId) -> impl Iterator<Item = &ExecutorId> {
         self.change.iter().filter_map(|change| change.others.get(slot)).flatten()
     }
 
-    /// Whether a slot runs all of these tasks, on either side of a change.
+    /// Returns `true` if `slot` runs each of `tasks` on at least one side of the migration.
     pub fn has(&self, slot: &SlotId, tasks: impl IntoIterator<Item = TaskId>) -> bool {
         let other = |task| self.others(slot).any(|executor| executor.first <= task && task <= executor.last);
         self.slots.get(slot).is_some_and(|peer| tasks.into_iter().all(|task| peer.runs(task) || other(task)))
     }
 
-    /// The slot that runs a task, if one does.
+    /// Returns the slot that runs `task`.
     pub fn slot_of(&self, task: TaskId) -> Option<&SlotId> {
         self.slots.iter().find(|(_, peer)| peer.runs(task)).map(|(slot, _)| slot)
     }
 
-    /// Whether a slot runs all of these tasks.
+    /// Returns `true` if `slot` runs all of `tasks`.
     pub fn owns(&self, slot: &SlotId, tasks: impl IntoIterator<Item = TaskId>) -> bool {
         self.slots.get(slot).is_some_and(|peer| tasks.into_iter().all(|task| peer.runs(task)))
     }
 }
 
 impl Peer {
-    /// Whether it runs a task.
+    /// Returns `true` if the slot runs `task`.
     pub fn runs(&self, task: TaskId) -> bool {
-        // Executors are ranges of tasks that don't overlap, so the last that begins no later is the one.
+        // Executors are disjoint task ranges, so only the last one that starts at or before the task can contain it.
         let upto = ExecutorId { first: task, last: TaskId::new(TaskId::MAX) };
         self.executors.range(..=upto).next_back().is_some_and(|executor| executor.last >= task)
     }
 
-    /// The tasks that it runs, rising.
+    /// Iterates over the slot's tasks in ascending order.
     pub fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.executors.iter().flat_map(|executor| executor.tasks())
     }
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_without_executors_runs_nothing_and_one_that_is_not_named_owns_nothing() {
+    fn empty_and_unknown_slots_own_no_tasks() {
         let slots = [(slot(0), Peer::default())].into();
         let placement = Placement::new(AssignmentVersion::new(1), slots);
         assert_eq!(placement.slot_of(TaskId::new(1)), None);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_has_another_side_and_either_counts() {
+    fn a_migration_has_two_sides() {
         let peer =
             |executors: &[ExecutorId]| Peer { executors: executors.iter().copied().collect(), ..Peer::default() };
         let slots = [(slot(0), peer(&[executor(1, 2)])), (slot(1), peer(&[]))].into();
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placement_is_read_back_from_what_is_written_of_it() {
+    fn placements_round_trip_through_json() {
         let peer = Peer {
             executors: [executor(1, 2), executor(6, 6)].into(),
             zone: "east".to_owned(),
@@ -180,9 +181,9 @@ mod tests {
         assert_eq!(postcard::from_bytes::<Placement>(&bytes).unwrap(), placement);
     }
 
-    /// Placements are kept and sent in this form: what was written is read by whoever comes later.
+    /// Placements are stored and sent in this form, so later releases must be able to read it.
     #[test]
-    fn a_change_is_written_as_it_always_was() {
+    fn the_format_of_a_migration_is_stable() {
         for (step, number) in [(Step::Prepare, 0), (Step::Switch, 1)] {
             let change =
                 Change { step, others: [(slot(3), [executor(1, 2)].into())].into(), parallelism: vec![2, 300] };
@@ -204,7 +205,7 @@ mod tests {
     }
 
     proptest! {
-        /// A slot has what it runs on one side or on the other, task by task; who isn't named has nothing.
+        /// Checked for each task. A slot that is not in the placement has no tasks.
         #[test]
         fn a_slot_has_what_it_runs_on_either_side(
             now in prop::collection::vec(0..3u16, 1..9),
@@ -230,7 +231,7 @@ mod tests {
             }
         }
 
-        /// Against a list of who runs what.
+        /// Compares with a plain list of assignments.
         #[test]
         fn each_task_is_found_where_it_was_put(
             executors in prop::collection::vec((0..3u16, 1..4u16, 0..3u16), 0..12),

@@ -4,34 +4,34 @@ use serde::{Deserialize, Serialize};
 
 use super::{AssignmentVersion, SlotId, SlotIncarnation};
 
-/// Why a slot refuses what another sends it. Counted where it happens, and told to the other.
+/// The reason for which a slot rejects a peer. The slot counts it and reports it to the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// It belongs to another cluster.
+    /// The sender belongs to another cluster.
     #[error("this slot belongs to another cluster")]
     OtherCluster,
-    /// It runs another topology.
+    /// The sender runs another topology.
     #[error("this slot runs another topology")]
     OtherTopology,
-    /// Somebody else lives at this address now.
+    /// A different slot now listens at this address.
     #[error("this is slot {here}")]
     OtherSlot {
-        /// Who lives here.
+        /// The slot at this address.
         here: SlotId,
     },
-    /// A later life of the sender has been seen.
+    /// A later incarnation of the sender has been seen.
     #[error("the sending slot has a newer incarnation: {seen}")]
     Stale {
-        /// The latest life.
+        /// The latest incarnation.
         seen: SlotIncarnation,
     },
-    /// The sender doesn't own what it sends for.
+    /// The sender does not own the tasks for which it sends.
     #[error("the sending slot does not own that executor in assignment {version}")]
     NotOwner {
         /// The newest assignment known here.
         version: AssignmentVersion,
     },
-    /// The sender knows a newer assignment, and what it says may hold there.
+    /// The sender has a newer assignment, under which its data may be valid.
     #[error("this slot is still at assignment {version}")]
     NotYet {
         /// The newest assignment known here.
@@ -40,16 +40,16 @@ pub enum Refusal {
     /// There is no such lane here, or not yet.
     #[error("this slot has no such lane")]
     NoSuchLane,
-    /// What came makes no sense here.
+    /// The data is malformed.
     #[error("malformed message")]
     Malformed,
-    /// The slot ends.
+    /// The slot is stopping.
     #[error("this slot is stopping")]
     Stopping,
 }
 
 impl Refusal {
-    /// Whether the same may be let in a moment later.
+    /// Returns `true` if a retry may succeed.
     pub fn may_pass_later(&self) -> bool {
         matches!(self, Self::NotYet { .. } | Self::NoSuchLane)
     }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_may_be_right_is_asked_to_come_again() {
+    fn only_temporary_refusals_are_retryable() {
         let version = AssignmentVersion::new(3);
         let later = [Refusal::NotYet { version }, Refusal::NoSuchLane];
         assert!(later.iter().all(Refusal::may_pass_later));

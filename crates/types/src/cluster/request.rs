@@ -35,7 +35,7 @@ impl RequestId {
         }
     }
 
-    /// The bits.
+    /// Returns the id's 128 bits.
     pub const fn to_bits(self) -> u128 {
         self.0
     }
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uuid_of_another_version_or_form_is_refused_and_shown() {
+    fn an_error_quotes_a_uuid_of_another_version_or_form() {
         let version_4 = "018f3c6e-0000-4000-8000-000000000000";
         for text in ["", version_4, "018f3c6e00007000800000000000000000000", "018f3c6e-0000-7000-c000-000000000000"] {
             assert_eq!(text.parse::<RequestId>(), Err(NotARequestId(text.to_owned())));
@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_tells_its_time_and_is_read_back_from_its_text(at in 0_u64..1 << 48, random: u128) {
+        fn ids_keep_their_time_and_round_trip_through_text(at in 0_u64..1 << 48, random: u128) {
             let id = RequestId::new(UnixMillis::new(at), random);
             prop_assert_eq!(id.made_at(), UnixMillis::new(at));
             prop_assert_eq!(id.to_string().parse(), Ok(id));
@@ -112,7 +112,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics_the_reader(text: String) {
+        fn parsing_never_panics(text: String) {
             let _ = text.parse::<RequestId>();
         }
     }

@@ -13,7 +13,7 @@ pub enum Role {
     Read,
     /// Submit, change and kill topologies; drain workers.
     Operate,
-    /// Change who is a master and who may do what.
+    /// Manage the masters and access.
     Admin,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Role {
     }
 }
 
-/// The text names no role.
+/// An error parsing a role.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid role {0:?}; expected read, operate or admin")]
 pub struct NotARole(String);
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_read_from_its_name_alone() {
+    fn only_role_names_are_parsed() {
         for role in Role::ALL {
             assert_eq!(role.to_string().parse(), Ok(role));
         }

@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use super::WorkerName;
 use crate::TaskId;
 
-/// A place on a worker that holds one process of one topology.
+/// Identifies a slot: a place on a worker for one process of one topology.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotId {
-    /// The worker whose place it is.
+    /// The slot's worker.
     pub worker: WorkerName,
-    /// Its number among the worker's places, from 0.
+    /// The slot's number on its worker, from 0.
     pub number: u16,
 }
 
@@ -32,13 +32,13 @@ pub struct ExecutorId {
 }
 
 impl ExecutorId {
-    /// The tasks that it runs, rising.
+    /// Iterates over the executor's tasks in ascending order.
     pub fn tasks(self) -> impl Iterator<Item = TaskId> {
         (self.first.get()..=self.last.get()).map(TaskId::new)
     }
 }
 
-/// As Storm writes it: `[3 5]`.
+/// Uses Storm's format: `[3 5]`.
 impl fmt::Display for ExecutorId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{} {}]", self.first, self.last)
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_and_executors_are_written_as_operators_know_them() {
+    fn slots_and_executors_have_stable_display_formats() {
         let slot = SlotId { worker: "node-1".parse().unwrap(), number: 2 };
         assert_eq!(slot.to_string(), "node-1/2");
         let executor = ExecutorId { first: TaskId::new(3), last: TaskId::new(5) };

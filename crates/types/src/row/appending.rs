@@ -2,10 +2,10 @@
 
 use crate::Value;
 
-/// Appends the value that `make` makes. Room is made first, and the value in its place then.
+/// Reserves capacity, then constructs the result of `make` in place.
 ///
-/// With `Vec::push` a value exists while the buffer may grow, so it lies in memory and is written twice; with `Vec::extend` of one item
-/// the compiler asks whether there is one, and doesn't inline: 16 of 750 instructions a word in the word count bench.
+/// With `Vec::push`, the value exists while the buffer may grow, so it is written to memory twice. `Vec::extend` with
+/// one item adds a check and is not inlined, which costs 16 of 750 instructions per word in the word count benchmark.
 #[inline(always)]
 #[allow(unsafe_code, reason = "a bench pays for it")]
 pub(super) fn append_with(values: &mut Vec<Value>, make: impl FnOnce() -> Value) {
@@ -14,8 +14,8 @@ pub(super) fn append_with(values: &mut Vec<Value>, make: impl FnOnce() -> Value)
     }
     let value = make();
     let at = values.len();
-    // SAFETY: nobody else has the buffer while it is borrowed here, `make` neither, so the room for one more that was there, or was made,
-    // is still there; `at` is its first place, and is initialised before the length includes it.
+    // SAFETY: the vector is borrowed exclusively, so `make` cannot take the capacity that was reserved above. `at`
+    // points to the first spare element, which is initialised before the length includes it.
     unsafe {
         values.as_mut_ptr().add(at).write(value);
         values.set_len(at + 1);
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_stand_in_order_however_often_the_buffer_grows() {
+    fn values_keep_their_order_as_the_buffer_grows() {
         let mut values = Vec::new();
         for number in 0..1_000 {
             append_with(&mut values, || Value::Int(number));
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_leaves_what_was_there_and_nothing_is_dropped_twice() {
+    fn a_panic_keeps_existing_values_and_drops_nothing_twice() {
         let items: Arc<[Value]> = Arc::from([Value::Null]);
         let mut values = Vec::new();
         append_with(&mut values, || Value::List(items.clone()));

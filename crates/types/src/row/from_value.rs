@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::FromValue;
 use crate::{Bytes, Map, Str, Timestamp, Value};
 
-/// `$type: "what it is called", |value| how it is read`.
+/// Takes entries of the form `$type: "name in errors", |value| conversion`.
 macro_rules! from_value {
     ($($type:ty: $name:literal, |$value:ident| $read:expr;)+) => {$(
         impl<'a> FromValue<'a> for $type {
@@ -43,13 +43,13 @@ from_value! {
     Value: "value", |value| Some(value.clone());
 }
 
-/// Rounded, but never to infinity.
+/// Rounds to `f32`. Returns `None` if a finite value would become infinite.
 fn narrow(wide: f64) -> Option<f32> {
     let number = wide as f32;
     (number.is_finite() || !wide.is_finite()).then_some(number)
 }
 
-/// `$type: "what it is called", Variant`: shares the payload.
+/// Takes entries of the form `$type: "name in errors", Variant`. The result shares the payload.
 macro_rules! shared {
     ($($type:ty: $name:literal, $variant:ident;)+) => {$(
         impl FromValue<'_> for $type {

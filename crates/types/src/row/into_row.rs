@@ -42,7 +42,7 @@ impl IntoRow for () {
     fn write(self, _: &mut RowWriter<'_>) {}
 }
 
-/// Whatever yields values.
+/// Collections of values.
 macro_rules! values {
     ($($({ const $n:ident: usize })? $type:ty: |$own:ident| $values:expr;)+) => {$(
         impl $(<const $n: usize>)? IntoRow for $type {

@@ -8,7 +8,7 @@ use super::ToValue;
 use super::appending::append_with;
 use crate::{Bytes, Map, Str, Timestamp, Value};
 
-/// `$type: |own| its value`.
+/// Takes entries of the form `$type: |own| conversion`.
 macro_rules! to_value {
     ($($type:ty: |$own:ident| $value:expr;)+) => {$(
         impl ToValue for $type {

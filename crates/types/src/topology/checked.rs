@@ -8,35 +8,35 @@ use super::{Component, Kind, Topology};
 use crate::cluster::ExecutorId;
 use crate::{ComponentId, StreamId, TaskId};
 
-/// One input: a component, by index, and which of its inputs.
+/// Identifies one input of a component.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InputRef {
-    /// The component's place among the topology's.
+    /// The component's index in the topology.
     pub component: usize,
-    /// The input's place among the component's.
+    /// The input's index in the component.
     pub input: usize,
 }
 
-/// Where an input's rows come from: a component, by index, and which of its streams.
+/// Identifies the stream that feeds an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Source {
-    /// The component's place among the topology's.
+    /// The component's index in the topology.
     pub component: usize,
-    /// The stream's place among the component's.
+    /// The stream's index in the component.
     pub stream: usize,
 }
 
-/// A valid topology. Only [`Topology::validate`] makes one. Components are named by their index in declared order.
+/// A valid topology, created by [`Topology::validate`]. Components are identified by their index in declaration order.
 ///
-/// Methods that take an index panic if there is no such component, stream or input: an index comes from this topology.
+/// Methods that take an index panic if this topology has no such component, stream or input.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Checked {
     topology: Topology,
     by_id: BTreeMap<ComponentId, usize>,
     tasks: Vec<Tasks>,
-    /// By component and input.
+    /// Indexed by component and input.
     sources: Vec<Vec<Source>>,
-    /// By component and stream.
+    /// Indexed by component and stream.
     consumers: Vec<Vec<Vec<InputRef>>>,
     closing: BTreeSet<InputRef>,
     cyclic: Vec<bool>,
@@ -70,13 +70,13 @@ impl Checked {
         &self.topology
     }
 
-    /// The topology as declared, to be changed and validated again.
+    /// Returns the declared topology, so that it can be changed and validated again.
     pub fn into_topology(self) -> Topology {
         self.topology
     }
 
-    /// The same with other numbers of executors, by component; tasks stay as they are. Those that aren't named keep theirs, and so does one
-    /// that would have none, or more than tasks.
+    /// Returns a copy with the given number of executors for each component, and the same tasks. A component keeps its
+    /// parallelism if its entry is missing, zero or above its task count.
     #[must_use]
     pub fn with_parallelism(&self, parallelism: &[u32]) -> Self {
         let mut changed = self.clone();
@@ -98,12 +98,12 @@ impl Checked {
         &self.topology.components[index]
     }
 
-    /// Where a component stands.
+    /// Returns a component's index.
     pub fn index_of(&self, id: &ComponentId) -> Option<usize> {
         self.by_id.get(id).copied()
     }
 
-    /// How many tasks all components have together.
+    /// Returns the total number of tasks.
     pub fn task_count(&self) -> u16 {
         self.tasks.last().map_or(0, |tasks| tasks.last().get())
     }
@@ -126,14 +126,14 @@ impl Checked {
         tasks.slice(dealt)
     }
 
-    /// One of a component's executors, by the name that the whole topology knows it by; numbered as for
+    /// Returns the topology-wide id of a component's executor, which is numbered as in
     /// [`tasks_of_executor`](Self::tasks_of_executor).
     pub fn executor(&self, component: usize, executor: u32) -> ExecutorId {
         let tasks = self.tasks_of_executor(component, executor);
         ExecutorId { first: tasks.first(), last: tasks.last() }
     }
 
-    /// Which of its component's executors runs a task.
+    /// Returns the number, within its component, of the executor that runs `task`.
     pub fn executor_of(&self, task: TaskId) -> Option<u32> {
         let component = self.component_of(task)?;
         let tasks = self.tasks[component];
@@ -141,27 +141,27 @@ impl Checked {
         Some(dealt_to(u32::from(tasks.count()), self.component(component).parallelism, u32::from(position)))
     }
 
-    /// Where an input's rows come from.
+    /// Returns the stream that feeds an input.
     pub fn source(&self, component: usize, input: usize) -> Source {
         self.sources[component][input]
     }
 
-    /// Who takes a stream: bolts in declared order, their inputs in declared order. None, if there is no such stream.
+    /// Returns the inputs that subscribe to a stream, in declaration order. The list is empty for an unknown stream.
     pub fn consumers(&self, component: usize, stream: &StreamId) -> &[InputRef] {
         self.component(component).stream_index(stream).map_or(&[], |stream| &self.consumers[component][stream])
     }
 
-    /// Whether an input closes a cycle. Without those that do, no row can come back to a component that it came from.
+    /// Returns `true` if an input closes a cycle. Without these inputs, the graph is acyclic.
     pub fn closes_cycle(&self, component: usize, input: usize) -> bool {
         self.closing.contains(&InputRef { component, input })
     }
 
-    /// Whether a component can be sent rows that came from its own.
+    /// Returns `true` if a component is part of a cycle.
     pub fn in_cycle(&self, component: usize) -> bool {
         self.cyclic[component]
     }
 
-    /// The components so that each comes after those that it takes rows from, inputs that close a cycle aside.
+    /// Returns the components in topological order, ignoring inputs that close a cycle.
     pub fn topological_order(&self) -> &[usize] {
         &self.order
     }

@@ -24,7 +24,7 @@ impl Input {
 }
 
 impl Grouping {
-    /// Its name, as in the description: `shuffle`, `fields`, `partial-key`…
+    /// Returns the name used in descriptions, such as `shuffle` or `partial-key`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Shuffle => "shuffle",
@@ -39,7 +39,7 @@ impl Grouping {
         }
     }
 
-    /// The fields that rows are keyed by, if they are.
+    /// Returns the key fields of a keyed grouping.
     pub fn key(&self) -> Option<&Fields> {
         match self {
             Self::Fields(key) | Self::PartialKey(key) => Some(key),
@@ -68,22 +68,22 @@ impl Component {
         }
     }
 
-    /// Where a stream stands among its streams.
+    /// Returns the index of one of the component's streams.
     pub fn stream_index(&self, stream: &StreamId) -> Option<usize> {
         self.streams.iter().position(|own| own.id == *stream)
     }
 }
 
 impl Topology {
-    /// Key groups, if the author says nothing.
+    /// The default number of key groups.
     pub const DEFAULT_KEY_GROUPS: u16 = 1_024;
-    /// The most key groups that there can be.
+    /// The maximum number of key groups.
     pub const MAX_KEY_GROUPS: u16 = 32_768;
-    /// The message timeout, if the author says nothing.
+    /// The default message timeout.
     pub const DEFAULT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
-    /// The most roots that a spout task may have pending, if the author says nothing.
+    /// The default limit on a spout task's pending roots.
     pub const DEFAULT_MAX_SPOUT_PENDING: u32 = 65_536;
-    /// The most tasks that all components may have together.
+    /// The maximum number of tasks in a topology.
     pub const MAX_TASKS: u32 = TaskId::MAX as u32;
 
     /// An empty topology with the default settings.

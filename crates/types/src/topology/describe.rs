@@ -5,8 +5,8 @@ use serde_json::Value;
 use super::Checked;
 
 impl Checked {
-    /// The topology as JSON, as declared and with what follows from it: each component's `first_task`, and
-    /// `closes_cycle` on inputs that do. Keys are sorted. A [`Topology`](super::Topology) can be read back from it.
+    /// Returns the topology as JSON with sorted keys. It adds each component's `first_task`, and `closes_cycle` on the
+    /// inputs that close one. The result can be deserialized as a [`Topology`](super::Topology).
     pub fn describe(&self) -> Value {
         let mut description =
             serde_json::to_value(self.topology()).expect("a topology's keys are text and its values are JSON");
@@ -17,7 +17,7 @@ impl Checked {
                 place["inputs"][input]["closes_cycle"] = true.into();
             }
         }
-        // Some build of a dependency may have made objects keep the order of insertion.
+        // Another crate may have enabled the `serde_json` feature that keeps insertion order.
         description.sort_all_objects();
         description
     }

@@ -4,19 +4,19 @@ use std::collections::BTreeSet;
 
 use super::InputRef;
 
-/// Which components a component sends to, edge by edge.
+/// The outgoing edges of each component.
 pub(super) type Edges = Vec<Vec<InputRef>>;
 
-/// What a walk over the graph finds.
+/// The cycles of a graph.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Cycles {
-    /// The edges that lead back to where the walk came from. Without them there is no cycle.
+    /// The back edges. Without them, the graph is acyclic.
     pub closing: BTreeSet<InputRef>,
     /// For each component whether it lies on a cycle.
     pub cyclic: Vec<bool>,
 }
 
-/// Walks depth first from the roots in turn, along edges in order, so that the same graph always gives the same edges.
+/// Searches depth first from each root in turn, following edges in order, so that the result is deterministic.
 pub(super) fn cycles(edges: &Edges, roots: impl IntoIterator<Item = usize>) -> Cycles {
     let mut walk = Walk::new(edges);
     for root in roots {
@@ -25,8 +25,7 @@ pub(super) fn cycles(edges: &Edges, roots: impl IntoIterator<Item = usize>) -> C
     Cycles { closing: walk.closing, cyclic: walk.cyclic }
 }
 
-/// The components so that each comes after those that send to it, edges that close a cycle aside. Where several may come
-/// next, the one declared first does.
+/// Sorts the components topologically, ignoring edges that close a cycle. Declaration order breaks ties.
 pub(super) fn order(edges: &Edges, closing: &BTreeSet<InputRef>) -> Vec<usize> {
     let forward = |component: usize| edges[component].iter().filter(|edge| !closing.contains(edge));
     let mut missing = vec![0_usize; edges.len()];
@@ -47,28 +46,28 @@ pub(super) fn order(edges: &Edges, closing: &BTreeSet<InputRef>) -> Vec<usize> {
 
 #[derive(Clone, Copy, PartialEq)]
 enum State {
-    /// Not met yet.
+    /// Not visited yet.
     New,
-    /// The walk stands here or further on: an edge to it closes a cycle.
+    /// On the current path, so an edge to it closes a cycle.
     OnPath,
-    /// Left, but it may be in a cycle with something on the path.
+    /// Visited, but possibly in a cycle with a component on the path.
     Left,
-    /// Left with its whole strongly connected component.
+    /// Its whole strongly connected component has been visited.
     Done,
 }
 
-/// Tarjan's algorithm, with a path of its own instead of the thread's stack, so that a long topology can't overflow it.
+/// Tarjan's algorithm, with an explicit stack so that a long topology cannot overflow the thread's.
 struct Walk<'a> {
     edges: &'a Edges,
     state: Vec<State>,
-    /// The how-manieth each component was met.
+    /// The order in which each component was first visited.
     met: Vec<usize>,
-    /// The earliest met component on the path that each is known to lead back to.
+    /// For each component, the earliest component on the path that it is known to reach.
     low: Vec<usize>,
     count: usize,
-    /// The way here: components, and how many of their edges have been followed.
+    /// The current path: each component and the number of its edges followed so far.
     path: Vec<(usize, usize)>,
-    /// Those on the path and left, in the order they were met.
+    /// Visited components that are not done, in the order of their first visit.
     pending: Vec<usize>,
     closing: BTreeSet<InputRef>,
     cyclic: Vec<bool>,
@@ -140,7 +139,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// All that was met since `first` and is not done leads back to it: a strongly connected component.
+    /// Completes a strongly connected component, which consists of `first` and all later pending components.
     fn close(&mut self, first: usize) {
         let start = self.pending.iter().rposition(|&component| component == first);
         let start = start.expect("a component is pending from when it is met until it is closed");

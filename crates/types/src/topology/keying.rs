@@ -7,24 +7,24 @@ use crate::{Code, ComponentId, codes};
 /// How a component's rows are keyed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keying {
-    /// All inputs by fields grouping, with this many fields: a key's rows all come to one task.
+    /// All inputs use fields grouping, so all rows of a key reach one task.
     Keyed {
-        /// Fields of a key.
+        /// The number of key fields.
         fields: usize,
     },
-    /// All inputs by partial-key grouping, with this many fields: a key's rows come to two tasks.
+    /// All inputs use partial-key grouping, so the rows of a key reach two tasks.
     PartialKeyed {
-        /// Fields of a key.
+        /// The number of key fields.
         fields: usize,
     },
-    /// Not all inputs in the same way.
+    /// The inputs are not all keyed in the same way.
     No(NotKeyed),
 }
 
-/// Why a component may not keep state by key.
+/// The reason why a component cannot have keyed state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotKeyed {
-    /// It takes no rows.
+    /// A spout has no inputs.
     #[error("spout {component:?} has no inputs, so it cannot have keyed state")]
     Spout {
         /// The spout.
@@ -38,7 +38,7 @@ pub enum NotKeyed {
         /// The grouping's name.
         grouping: &'static str,
     },
-    /// An input is keyed in another way than the first.
+    /// An input is keyed differently from the first.
     #[error(
         "{at} by {grouping} grouping with {fields} field(s), but its \
          first input by {first_grouping} grouping with {first_fields}"
@@ -48,22 +48,22 @@ pub enum NotKeyed {
         at: Subscription,
         /// The grouping's name.
         grouping: &'static str,
-        /// Fields of its key.
+        /// The number of its key fields.
         fields: usize,
         /// The name of the first input's grouping.
         first_grouping: &'static str,
-        /// Fields of the first input's key.
+        /// The number of the first input's key fields.
         first_fields: usize,
     },
 }
 
 impl NotKeyed {
-    /// The code of the error that keyed state in such a component is.
+    /// Returns the stable error code.
     pub fn code(&self) -> Code {
         codes::NOT_KEYED_ALIKE
     }
 
-    /// What to do about it.
+    /// Returns a suggested fix.
     pub fn next_step(&self) -> &'static str {
         match self {
             Self::Spout { .. } => "keep the state in a downstream bolt, or use unkeyed state",
@@ -74,10 +74,10 @@ impl NotKeyed {
 }
 
 impl Checked {
-    /// How a component's rows are keyed, by all its inputs.
+    /// Returns how a component's inputs are keyed.
     ///
     /// # Panics
-    /// If there is no such component.
+    /// Panics if there is no such component.
     pub fn keying(&self, component: usize) -> Keying {
         let component = self.component(component);
         let Some(first) = component.inputs.first() else {
@@ -94,7 +94,7 @@ impl Checked {
     }
 }
 
-/// Why a bolt's input spoils it, if it isn't keyed as the bolt's first.
+/// Returns the problem with `input` if it is not keyed like `first`.
 fn unlike(bolt: &Component, first: &Input, input: &Input) -> Option<NotKeyed> {
     let (component, from, stream) = (bolt.id.clone(), input.from.clone(), input.stream.clone());
     let at = Subscription { component, from, stream };

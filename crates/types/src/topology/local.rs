@@ -3,11 +3,11 @@
 use super::{Checked, Execution, Grouping, Kind, Source};
 
 impl Checked {
-    /// The component and stream that a bolt may be handed its rows by within a slot, as far as the topology says: the bolt computes, has
-    /// this one input, lies in no cycle, and the edge leaves it open which task gets a row, between equal parallelisms. That is a **local
-    /// edge**: executor `i` of both belongs into one slot, and its rows stay there.
+    /// Returns the stream that feeds a bolt over a **local edge**, if it has one. That needs a synchronous bolt with
+    /// one input and no cycle, a grouping that allows any task, and equal parallelism. Executor `i` of both components
+    /// then belongs in one slot, where its rows stay.
     ///
-    /// Masters place by it and slots run by it, so both ask here.
+    /// The masters' placement and the slots' routing must agree, so both call this.
     pub fn local_parent(&self, component: usize) -> Option<Source> {
         let bolt = self.component(component);
         let [input] = &*bolt.inputs else { return None };

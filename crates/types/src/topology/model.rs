@@ -64,7 +64,7 @@ pub enum Delivery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Grouping {
-    /// Evenly, by the receivers' load.
+    /// Any task, balanced by load.
     Shuffle,
     /// By key: rows with equal values in these fields go to the same task.
     Fields(Fields),
@@ -74,27 +74,27 @@ pub enum Grouping {
     All,
     /// To the task with the lowest id.
     Global,
-    /// The author doesn't care; as [`Grouping::Shuffle`].
+    /// No preference; behaves like [`Grouping::Shuffle`].
     None,
     /// To the task that the emitter names.
     Direct,
     /// As shuffle, among the tasks in the same process if there are any.
     LocalOrShuffle,
-    /// By the author's own code, registered under this name.
+    /// By user code that is registered under this name.
     Custom(Arc<str>),
 }
 
-/// Whether a component makes tuples or takes them.
+/// Whether a component is a spout or a bolt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// Makes tuples.
+    /// Produces tuples.
     Spout,
-    /// Takes tuples, and may make new ones.
+    /// Consumes tuples, and may emit new ones.
     Bolt,
 }
 
-/// What a component's code does with the thread that runs it.
+/// How a component's code uses its thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Default)]
 #[serde(rename_all = "kebab-case")]
 pub enum Execution {
@@ -105,19 +105,19 @@ pub enum Execution {
     Blocking,
     /// Awaits I/O, with a bounded number of tuples in flight.
     Async {
-        /// The most tuples in flight, for each executor.
+        /// The maximum number of tuples in flight per executor.
         in_flight: u32,
-        /// Whether what is emitted keeps the order of the inputs.
+        /// Whether output keeps the order of the input.
         ordered: bool,
     },
 }
 
-/// What an executor needs, for placement.
+/// The resources that an executor requests, for placement.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Resources {
-    /// Hundredths of a core.
+    /// CPU, in percent of a core.
     pub cpu_percent: u32,
-    /// Mebibytes.
+    /// Memory, in MiB.
     pub memory_mib: u32,
 }
 
@@ -145,9 +145,9 @@ pub struct Input {
     pub from: ComponentId,
     /// The stream.
     pub stream: StreamId,
-    /// How rows find their task.
+    /// The grouping that selects each row's task.
     pub grouping: Grouping,
-    /// Whether batches may be handed over within an executor, where the grouping allows it.
+    /// Whether the bolt may be chained to its input, where the grouping allows it.
     pub chain: bool,
 }
 
@@ -160,32 +160,32 @@ pub struct Component {
     pub kind: Kind,
     /// How its code uses a thread.
     pub execution: Execution,
-    /// Executors: how many of its tasks can run at a time.
+    /// The number of executors, which limits how many tasks run at once.
     pub parallelism: u32,
-    /// Tasks: how many instances there are.
+    /// The number of tasks.
     pub tasks: u32,
-    /// What it emits.
+    /// The output streams.
     pub streams: Vec<StreamDecl>,
-    /// What it takes.
+    /// The subscriptions.
     pub inputs: Vec<Input>,
-    /// Its own settings; they win over the topology's.
+    /// The component's settings, which override the topology's.
     pub config: Config,
-    /// What each executor needs.
+    /// The resources that each executor requests.
     pub resources: Resources,
-    /// What a worker must be tagged with to run it.
+    /// The tags that a worker needs to run it.
     pub tags: Vec<String>,
-    /// How often it is given a tick.
+    /// The tick interval.
     #[serde(default, with = "crate::duration::option")]
     pub tick: Option<Duration>,
-    /// Which versions of what it keeps by key it writes and reads.
+    /// The versions of keyed state that it writes and reads.
     #[serde(default, skip_serializing_if = "StateFormat::is_default")]
     pub state: StateFormat,
-    /// What it keeps by key.
+    /// The tables of its keyed state.
     #[serde(default, skip_serializing_if = "Tables::is_empty")]
     pub keeps: Tables,
 }
 
-/// Versions of what a component keeps by key, as its author counts them: so an upgrade to code that can't read it is refused beforehand.
+/// User-assigned versions of a component's keyed state. They let an incompatible upgrade be refused before it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateFormat {
     /// The version that it writes.
@@ -216,19 +216,20 @@ impl StateFormat {
 pub struct Topology {
     /// Its name.
     pub name: Arc<str>,
-    /// What it promises for each spout tuple.
+    /// The delivery guarantee.
     pub delivery: Delivery,
-    /// Key groups that keys are hashed into; fixed for the topology's life.
+    /// The number of key groups, which is fixed for the topology's lifetime.
     pub key_groups: u16,
     /// How long a root may stay pending before it is failed as timed out.
     #[serde(with = "crate::duration")]
     pub message_timeout: Duration,
-    /// The most roots that a spout task may have pending.
+    /// The maximum number of pending roots per spout task.
     pub max_spout_pending: u32,
-    /// After how long a process in which no master is heard of stops; none: it runs on. Written as `stop after 5s`.
+    /// The time without contact with a master after which a slot stops, or `None` to keep running. Serialized as
+    /// `stop after 5s`.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "isolated")]
     pub isolated: Option<Duration>,
-    /// After how long a call that doesn't return has its process started anew; none: never.
+    /// The time after which a call that has not returned restarts its process, or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::duration::option")]
     pub stuck_after: Option<Duration>,
     /// Whether tuples are compressed on their way to another zone.
@@ -252,7 +253,7 @@ const fn is_yes(it: &bool) -> bool {
     *it
 }
 
-/// What a process does where no master is heard of, in words.
+/// Serializes the `isolated` setting as text.
 mod isolated {
     use std::time::Duration;
 

@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// The form that names have, for messages.
+/// Describes valid names, for messages.
 pub(super) const LEGAL: &str =
     "a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, a digit or '_'";
 
 const LONGEST: usize = 128;
 const RESERVED: &str = "__";
 
-/// What a name names.
+/// The kind of thing that a name identifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Named {
     /// A topology.
@@ -33,13 +33,13 @@ impl fmt::Display for Named {
     }
 }
 
-/// Whether a name has the form that names have. All of it is safe in a URL, a file name and a metric label.
+/// Returns `true` if `name` is valid. A valid name is safe in a URL, a file name and a metric label.
 pub(super) fn is_legal(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
     name.len() <= LONGEST && !name.starts_with(['-', '.']) && !name.is_empty() && name.bytes().all(inner)
 }
 
-/// Whether a name is kept for Squall's own components and streams. Fields are never Squall's own.
+/// Returns `true` if `name` is reserved for Squall's own components and streams. Field names are never reserved.
 pub(super) fn is_reserved(what: Named, name: &str) -> bool {
     what != Named::Field && name.starts_with(RESERVED)
 }
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_need_quoting_somewhere_is_not() {
+    fn names_that_would_need_quoting_are_illegal() {
         for name in ["", " ", "a b", "a/b", "-a", ".", "..", ".a", "a\n", "é", "a:b", "a\"b", "\0"] {
             assert!(!is_legal(name), "{name:?}");
         }

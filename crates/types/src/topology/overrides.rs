@@ -27,10 +27,10 @@ impl NoSuchComponent {
 }
 
 impl Topology {
-    /// Sets how many executors a component has. If it had a task for each, it has so afterwards.
+    /// Sets a component's number of executors. If it had one task per executor, its task count follows.
     ///
     /// # Errors
-    /// If there is no such component. Whether the number is legal is for [`validate`](Topology::validate).
+    /// Fails if there is no such component. Whether the number is legal is for [`validate`](Topology::validate).
     pub fn set_parallelism(&mut self, id: &ComponentId, executors: u32) -> Result<(), NoSuchComponent> {
         let component = self.component_mut(id)?;
         if component.tasks == component.parallelism {
@@ -40,19 +40,19 @@ impl Topology {
         Ok(())
     }
 
-    /// Sets how many tasks a component has.
+    /// Sets a component's number of tasks.
     ///
     /// # Errors
-    /// If there is no such component. Whether the number is legal is for [`validate`](Topology::validate).
+    /// Fails if there is no such component. Whether the number is legal is for [`validate`](Topology::validate).
     pub fn set_tasks(&mut self, id: &ComponentId, tasks: u32) -> Result<(), NoSuchComponent> {
         self.component_mut(id)?.tasks = tasks;
         Ok(())
     }
 
-    /// Sets a setting for a component, or for all that don't have it themselves.
+    /// Sets a setting for one component, or the default for all components.
     ///
     /// # Errors
-    /// If there is no such component.
+    /// Fails if there is no such component.
     pub fn set_config(
         &mut self,
         id: Option<&ComponentId>,
@@ -67,10 +67,10 @@ impl Topology {
         Ok(())
     }
 
-    /// Where a component stands among [`components`](Self::components).
+    /// Returns a component's index in [`components`](Self::components).
     ///
     /// # Errors
-    /// If there is no such component.
+    /// Fails if there is no such component.
     pub fn index_of(&self, id: &ComponentId) -> Result<usize, NoSuchComponent> {
         self.components.iter().position(|component| component.id == *id).ok_or_else(|| {
             let known = self.components.iter().map(|component| component.id.as_str());

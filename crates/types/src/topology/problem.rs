@@ -185,14 +185,14 @@ pub enum Problem {
     EmptyTag(ComponentId),
 }
 
-/// A name that someone chose.
+/// A user-chosen name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
-    /// What it names.
+    /// The kind of thing that it names.
     pub what: Named,
     /// The name.
     pub name: Arc<str>,
-    /// The component that it was chosen for or in, unless it is the topology's.
+    /// The component that it belongs to, unless it is the topology's name.
     pub component: Option<ComponentId>,
 }
 
@@ -223,7 +223,7 @@ impl fmt::Display for Subscription {
     }
 }
 
-/// The name that was probably meant.
+/// Displays the suggestion for a likely typo.
 pub(super) struct Meant<'a, T>(pub &'a Option<T>);
 
 impl<T: fmt::Debug> fmt::Display for Meant<'_, T> {
@@ -240,7 +240,7 @@ pub struct Invalid {
 }
 
 impl Invalid {
-    /// The problems, if there are any.
+    /// Returns `None` if `problems` is empty.
     pub(super) fn of(problems: Vec<Problem>) -> Option<Self> {
         let mut problems = problems.into_iter();
         let first = problems.next()?;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// A component's tables of keyed state, by name.
 pub type Tables = BTreeMap<Arc<str>, Entry>;
 
-/// What the entries of a table are made of.
+/// The key and value types of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The keys.
@@ -19,7 +19,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Whether code with entries like these can read the others, as far as both are known.
+    /// Returns `true` unless a known type differs from that of `other`.
     pub fn reads(&self, other: &Self) -> bool {
         self.key.reads(&other.key) && self.value.reads(&other.value)
     }
@@ -31,16 +31,16 @@ impl fmt::Display for Entry {
     }
 }
 
-/// The form that a type has where it is written, in words as `{count: i64, last: timestamp}`; or nothing, for a type that doesn't tell.
+/// A description of a type's serialized form, such as `{count: i64, last: timestamp}`, if it can be determined.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Form(Option<Arc<str>>);
 
 impl Form {
-    /// Of a type that doesn't tell.
+    /// The form of a type that cannot be described.
     pub const UNKNOWN: Self = Self(None);
 
-    /// The form that these words describe.
+    /// Creates a form from its description.
     pub fn new(words: &str) -> Self {
         Self(Some(words.into()))
     }

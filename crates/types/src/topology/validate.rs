@@ -10,11 +10,11 @@ use super::{Checked, Component, Execution, Grouping, Input, Invalid, Kind, Probl
 use crate::ComponentId;
 
 impl Topology {
-    /// Checks everything that can be checked before anything runs.
+    /// Runs all static checks.
     ///
     /// # Errors
-    /// All problems at once, in an order that depends on the topology only. What only follows from another problem is left
-    /// out: a bolt whose one input is mistyped isn't also called unreachable.
+    /// Returns all problems, in a deterministic order. Consequences of another problem are omitted: a bolt whose only
+    /// input is mistyped is not also reported as unreachable.
     pub fn validate(self) -> Result<Checked, Invalid> {
         let (problems, sources) = Check::new(&self).run();
         Invalid::of(problems).map_or_else(|| Ok(Checked::new(self, sources)), Err)
@@ -23,10 +23,10 @@ impl Topology {
 
 struct Check<'a> {
     topology: &'a Topology,
-    /// Where each id was declared first.
+    /// The index of each id's first declaration.
     by_id: BTreeMap<&'a ComponentId, usize>,
     problems: Vec<Problem>,
-    /// For each component its inputs' sources, as far as they exist.
+    /// For each component, the sources of its inputs that exist.
     sources: Vec<Vec<Source>>,
 }
 
@@ -181,7 +181,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// What can be said of a grouping without knowing its stream.
+    /// Checks the parts of a grouping that do not depend on its stream.
     fn key_itself(&mut self, wired: Wired<'_>) {
         let grouping = &wired.input.grouping;
         self.find(matches!(grouping, Grouping::Custom(name) if name.is_empty()), || wired.unnamed());
@@ -237,7 +237,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// A spout does. So may a bolt whose inputs are wrong: that has been said, and nothing more follows from it.
+    /// Returns `true` for a spout, and for a bolt with invalid inputs, which are already reported and cause no further
+    /// problems.
     fn may_get_tuples_itself(&self, index: usize) -> bool {
         let component = &self.topology.components[index];
         component.kind == Kind::Spout

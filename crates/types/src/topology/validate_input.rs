@@ -6,7 +6,7 @@ use super::problem::Subscription;
 use super::{Component, Fields, Input, Problem, Topology};
 use crate::nearest;
 
-/// An input with the bolt that has it.
+/// An input and its bolt.
 #[derive(Clone, Copy)]
 pub(super) struct Wired<'a> {
     pub to: &'a Component,

@@ -14,7 +14,7 @@ use super::{Bytes, Str, Timestamp, Value};
 const NAME: &str = "Value";
 const VARIANTS: &[&str] = &["Null", "Bool", "Int", "Float", "Str", "Bytes", "Timestamp", "List", "Map"];
 
-/// In the order of their numbers.
+/// The variants, in the order of their numbers.
 #[derive(Deserialize)]
 #[serde(variant_identifier)]
 enum Tag {
@@ -59,7 +59,7 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D, depth: usi
     Levels { depth }.deserialize(deserializer)
 }
 
-/// Reads a value of at most so many levels.
+/// Deserializes a value with a depth limit.
 #[derive(Clone, Copy)]
 struct Levels {
     depth: usize,
@@ -99,7 +99,7 @@ impl<'de> Visitor<'de> for Levels {
     }
 }
 
-/// A list of such items.
+/// Deserializes a list with a depth limit.
 struct ListOf(Levels);
 
 impl<'de> DeserializeSeed<'de> for ListOf {
@@ -126,7 +126,7 @@ impl<'de> Visitor<'de> for ListOf {
     }
 }
 
-/// A map of such items.
+/// Deserializes a map with a depth limit.
 struct MapOf(Levels);
 
 impl<'de> DeserializeSeed<'de> for MapOf {

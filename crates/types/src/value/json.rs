@@ -45,7 +45,7 @@ fn only_entry(entries: &BTreeMap<Str, Value>) -> Option<(&Str, &Value)> {
     entries.first_key_value().filter(|_| entries.len() == 1)
 }
 
-/// Whether a map's only key would be read as a tag, or as the escape of one: each `$` put in front escapes once more.
+/// Returns `true` if a map's only key would be read as a tag or an escaped tag. Each leading `$` adds one escape.
 fn is_tag(key: &str) -> bool {
     let name = key.trim_start_matches('$');
     TAGS.iter().any(|tag| &tag[1..] == name) && name.len() < key.len()
@@ -55,14 +55,14 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D, depth: usi
     Levels { depth }.deserialize(deserializer)
 }
 
-/// Reads a value of at most so many levels. With none, only what a tag holds: a scalar, which is no level of its own.
+/// Deserializes a value with a depth limit. At zero, only a tag's scalar content is allowed, which counts as no level.
 #[derive(Clone, Copy)]
 struct Levels {
     depth: usize,
 }
 
 impl Levels {
-    /// What may be inside a list or a map.
+    /// Returns the limit for the items of a list or map.
     fn inner<E: Error>(self) -> Result<Self, E> {
         self.depth.checked_sub(1).map(|depth| Self { depth }).ok_or_else(|| E::custom(TOO_DEEP))
     }
@@ -149,7 +149,7 @@ impl<'de> Visitor<'de> for Levels {
     }
 }
 
-/// Reads what a tag holds, also on the last level.
+/// Deserializes a tag's content, which is allowed even at the last level.
 struct Content(Levels);
 
 impl<'de> DeserializeSeed<'de> for Content {
@@ -160,7 +160,7 @@ impl<'de> DeserializeSeed<'de> for Content {
     }
 }
 
-/// What a tag and its content stand for.
+/// Converts a tag and its content to a value.
 fn untag<E: Error>(tag: &str, content: &Value) -> Result<Value, E> {
     match (tag, content) {
         (TIMESTAMP, Value::Str(text)) => text.parse().map(Value::Timestamp).map_err(E::custom),

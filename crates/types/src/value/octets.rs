@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// read them without copying, and keep a clone without retaining the whole buffer.
 pub struct Bytes {
     of: Arc<bytes::Bytes>,
-    /// Where they begin, and how many they are, or [`ALL`](Self::ALL).
+    /// The start and length of the view, or [`ALL`](Self::ALL).
     start: u32,
     length: u32,
 }
@@ -154,7 +154,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn wherever_they_lie_they_are_the_same_to_whoever_looks(
+        fn equality_ignores_how_bytes_are_stored(
             content in prop::collection::vec(0_u8..4, 0..12),
             others in prop::collection::vec(prop::collection::vec(0_u8..4, 0..12), 0..8),
             ends: [prop::sample::Index; 2],
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_read_where_it_lies_and_its_clone_keeps_nothing_else() {
+    fn a_view_does_not_copy_and_its_clone_releases_the_buffer() {
         let whole = Arc::new(bytes::Bytes::from_static(b"one two three"));
         let part = Bytes::part(&whole, 4..7);
         assert_eq!((&*part, part.as_ptr()), (&b"two"[..], whole[4..].as_ptr()));
@@ -189,13 +189,13 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_their_own_are_shared_by_clones() {
+    fn owned_bytes_are_shared_by_clones() {
         let bytes = Bytes::from(vec![1, 2, 3]);
         assert_eq!(bytes.clone().as_ptr(), bytes.as_ptr());
     }
 
     #[test]
-    fn what_owns_its_bytes_gives_them_as_they_lie() {
+    fn conversion_from_owned_bytes_does_not_copy() {
         let vector = vec![7; 100];
         let at = vector.as_ptr();
         assert_eq!(Bytes::from(vector).as_ptr(), at);
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "within the whole")]
-    fn a_part_is_not_larger_than_the_whole() {
+    fn a_view_must_lie_within_its_buffer() {
         Bytes::part(&Arc::new(bytes::Bytes::from_static(b"one")), 2..4);
     }
 }

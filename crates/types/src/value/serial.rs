@@ -27,7 +27,7 @@ impl<'de> Deserialize<'de> for Value {
     }
 }
 
-/// Part of a value, and how many levels may follow, with its own.
+/// Part of a value, with the remaining depth including its own level.
 pub(super) struct At<'a, T: ?Sized> {
     pub item: &'a T,
     pub depth: usize,
@@ -67,7 +67,7 @@ impl Serialize for At<'_, BTreeMap<Str, Value>> {
     }
 }
 
-/// What to set aside for items that the input says will follow: it may lie.
+/// Returns the capacity to reserve for a length hint, which comes from the input and may be false.
 pub(super) fn capacity(hint: Option<usize>) -> usize {
     hint.unwrap_or(0).min(1_024)
 }

@@ -20,7 +20,7 @@ pub struct Str(Repr);
 enum Repr {
     Inline(CompactString),
     Shared(Arc<str>),
-    /// A `String` taken over as it was: its text isn't copied, at the price of one more pointer to follow.
+    /// A `String` that was adopted without copying, at the cost of one more indirection.
     Taken(Arc<String>),
 }
 
@@ -48,7 +48,7 @@ impl Str {
         }
     }
 
-    /// Bytes that [`Str::new`] holds outside the string itself for this text.
+    /// Returns the heap bytes that [`Str::new`] allocates for `text`.
     #[inline]
     pub(crate) fn bytes_outside(text: &str) -> usize {
         if text.len() <= INLINE { 0 } else { text.len() }
@@ -65,8 +65,8 @@ impl Str {
     }
 }
 
-/// Kept apart, so that allocating isn't inlined with the short case. Returns an `Arc`, not a `Str`: that would pass through memory,
-/// and so would then the short case, where whole strings are built in registers.
+/// A separate function keeps the allocation out of the inlined short case. It returns an `Arc` because a `Str` would be
+/// returned through memory, which would stop the short case from being built in registers.
 #[inline(never)]
 fn shared(text: &str) -> Arc<str> {
     Arc::from(text)

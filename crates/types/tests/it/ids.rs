@@ -48,14 +48,14 @@ fn the_default_stream_is_called_default() {
 }
 
 #[test]
-fn no_group_is_the_one_number_that_is_no_group() {
+fn only_the_none_key_group_is_not_some() {
     assert!(!KeyGroup::NONE.is_some());
     assert!([0, 1, 32_767, u16::MAX - 1].into_iter().all(|number| KeyGroup::new(number).is_some()));
     assert_eq!((KeyGroup::new(9).get(), KeyGroup::new(9).index()), (9, 9));
 }
 
 #[test]
-fn every_life_of_a_task_has_its_number_before_they_come_again() {
+fn incarnations_use_every_number_before_wrapping() {
     let lives = std::iter::successors(Some(Incarnation::default()), |life| Some(life.next()));
     let distinct: BTreeSet<_> = lives.clone().take(4_096).map(Incarnation::get).collect();
     assert_eq!(distinct.len(), 4_096);
@@ -63,7 +63,7 @@ fn every_life_of_a_task_has_its_number_before_they_come_again() {
 }
 
 #[test]
-fn a_window_of_sequences_is_told_from_what_lies_before_it_also_across_the_wrap() {
+fn sequence_windows_work_across_the_wrap() {
     let start = Sequence::new(SEQUENCES - 3);
     let inside = |sequence: Sequence| sequence.since(start) < 8;
     assert!((0..8).all(|n| inside(start.plus(n))));
@@ -72,7 +72,7 @@ fn a_window_of_sequences_is_told_from_what_lies_before_it_also_across_the_wrap()
 }
 
 #[test]
-fn ids_survive_json_and_postcard_as_what_they_hold() {
+fn ids_serialize_as_their_inner_values() {
     let (component, stream) = (ComponentId::new("split"), StreamId::new("late"));
     assert_eq!(serde_json::to_string(&(&component, &stream)).expect("a JSON form"), r#"["split","late"]"#);
     let numbers = (TaskId::new(300), KeyGroup::new(70));
@@ -87,7 +87,7 @@ fn ids_survive_json_and_postcard_as_what_they_hold() {
 
 proptest! {
     #[test]
-    fn any_bits_are_a_root_id_that_its_parts_make_again(bits: u64) {
+    fn any_bits_round_trip_through_a_root_ids_parts(bits: u64) {
         let root = RootId::from_bits(bits);
         prop_assert_eq!(RootId::new(root.task(), root.incarnation(), root.sequence()), root);
         prop_assert_eq!(root.to_bits(), bits);
@@ -115,7 +115,7 @@ proptest! {
     }
 
     #[test]
-    fn a_tree_is_complete_when_each_edge_came_twice_in_any_order(
+    fn a_tree_is_complete_when_each_edge_is_xored_twice_in_any_order(
         (edges, order) in proptest::collection::btree_set(1..=u64::MAX, 1..20).prop_flat_map(|edges| {
             let edges: Vec<u64> = edges.into_iter().collect();
             let twice = [edges.clone(), edges.clone()].concat();

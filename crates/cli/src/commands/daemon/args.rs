@@ -6,17 +6,17 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use squall_daemon::config::{Configured, Setting};
 
-/// For daemons that belong to another process: they end when the pipe that is their stdin does, however that process ended.
+/// Makes a child daemon exit when its stdin pipe closes, however its parent ended.
 pub(super) const UNTIL_STDIN_ENDS: &str = "until-stdin-ends";
 
-/// What the command line says of a daemon's configuration.
+/// The command-line part of a daemon's configuration.
 #[derive(Clone, Debug)]
 pub struct DaemonArgs<C> {
     /// The file.
     pub(super) file: Option<PathBuf>,
     /// Keys of settings, and their values.
     pub(super) flags: Vec<(String, String)>,
-    /// Whether it ends with whoever has started it.
+    /// Whether the daemon exits with its parent.
     pub(super) until_stdin_ends: bool,
     configured: PhantomData<fn() -> C>,
 }
@@ -28,12 +28,12 @@ impl<C> Default for DaemonArgs<C> {
 }
 
 impl<C: Configured> DaemonArgs<C> {
-    /// A file alone.
+    /// Returns arguments that name only a file.
     pub fn of_file(file: PathBuf) -> Self {
         Self { file: Some(file), ..Self::default() }
     }
 
-    /// The arguments, but for the settings that whoever calls sets itself.
+    /// Adds a flag for each setting, except those in `but`, which the caller sets itself.
     pub(super) fn augment(command: Command, but: &[&str]) -> Command {
         let file = Arg::new("config").long("config").value_name("FILE").value_parser(clap::value_parser!(PathBuf));
         let command = command.arg(file.help("Configuration file (TOML)"));
@@ -42,7 +42,7 @@ impl<C: Configured> DaemonArgs<C> {
         C::settings().iter().filter(|it| !but.contains(&it.key)).fold(command, |command, it| command.arg(arg(it)))
     }
 
-    /// What they were given.
+    /// Reads the values of those flags.
     pub(super) fn read(matches: &ArgMatches, but: &[&str]) -> Self {
         let given = |it: &Setting<C>| Some((it.key.to_owned(), matches.get_one::<String>(it.key)?.clone()));
         let flags = C::settings().iter().filter(|it| !but.contains(&it.key)).filter_map(given).collect();
@@ -56,7 +56,7 @@ fn arg<C: Configured>(setting: &Setting<C>) -> Arg {
     let help = setting.help.split_inclusive(". ").next().unwrap_or_default().trim_end().trim_end_matches('.');
     let arg = Arg::new(setting.key).long(setting.flag()).value_name("VALUE").action(ArgAction::Set);
     let arg = arg.help(help.to_owned()).help_heading("Settings (override the file and the environment)");
-    // `--insecure` alone says it all.
+    // A boolean flag such as `--insecure` needs no value.
     if setting.kind == "true or false" { arg.num_args(0..=1).default_missing_value("true") } else { arg }
 }
 

@@ -15,10 +15,10 @@ pub(super) trait Daemon: Sized {
     /// Its kind.
     const ROLE: &'static str;
 
-    /// The name.
+    /// Returns the daemon's name.
     fn called(&self) -> String;
 
-    /// Where it listens, and where it is monitored, if it is.
+    /// Returns its gRPC address, and its HTTP address if it has one.
     fn listens(&self) -> (SocketAddr, Option<SocketAddr>);
 
     /// Returns the URL of its dashboard, if it serves one.
@@ -26,22 +26,22 @@ pub(super) trait Daemon: Sized {
         None
     }
 
-    /// Whether it can be used.
+    /// Returns its readiness.
     fn readiness(&self) -> Readiness;
 
-    /// Waits until it can be used, or is over.
+    /// Waits until it is ready or has stopped.
     async fn ready(&self);
 
-    /// Waits until it has ended by itself.
+    /// Waits until it stops by itself.
     async fn over(&self);
 
-    /// How it has ended by itself.
+    /// Returns the result of a daemon that stopped by itself.
     async fn ended(self) -> Result<(), CliError>;
 
-    /// Has its work go elsewhere, before it ends.
+    /// Moves its work elsewhere before a shutdown.
     async fn retire(&self) {}
 
-    /// Ends it in order.
+    /// Shuts it down gracefully.
     async fn end(self) -> Result<(), CliError>;
 }
 
@@ -131,7 +131,7 @@ pub(super) fn announcement<P: Daemon>(daemon: &P, data_dir: PathBuf) -> Ready {
     }
 }
 
-/// Waits until a daemon can be used. None: it was told to end before.
+/// Waits until a daemon is ready. Returns `None` if a shutdown is requested first.
 pub(super) async fn ready<P: Daemon>(
     daemon: P,
     data_dir: PathBuf,
@@ -153,7 +153,7 @@ pub(super) async fn ready<P: Daemon>(
     Ok(Some((daemon, ready)))
 }
 
-/// Runs a daemon until it is told to end, or ends by itself.
+/// Runs a daemon until a shutdown is requested or it stops by itself.
 pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCode, CliError> {
     tokio::select! {
         () = daemon.over() => {

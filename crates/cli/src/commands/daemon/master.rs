@@ -15,7 +15,7 @@ use crate::client::Output;
 use crate::error::CliError;
 use crate::shutdown::Stop;
 
-/// Runs a master until it is told to end.
+/// Runs a master until a shutdown is requested.
 pub fn master(args: &DaemonArgs<MasterConfig>, output: Output) -> Result<ExitCode, CliError> {
     let config = load(args)?;
     log(&config.log);
@@ -23,7 +23,7 @@ pub fn master(args: &DaemonArgs<MasterConfig>, output: Output) -> Result<ExitCod
 }
 
 async fn serve(config: MasterConfig, until_stdin_ends: bool, output: Output) -> Result<ExitCode, CliError> {
-    // From the first moment on: a signal that comes early ends it well too.
+    // Installed first, so that an early signal also causes a clean shutdown.
     let mut stop = Stop::new(until_stdin_ends)?;
     let secured = Secured::of(&config, &Env::machine())?;
     let _reloads = reload_on_hangup([secured.certificate()])?;
@@ -38,7 +38,7 @@ impl Certified for MasterConfig {
     }
 }
 
-/// Starts a master, and waits until calls are answered. None: it was told to end before.
+/// Starts a master, and waits until it serves requests. Returns `None` if a shutdown is requested first.
 pub(super) async fn start(
     config: MasterConfig,
     secured: Secured,

@@ -26,21 +26,21 @@ pub struct NodeArgs {
 
 /// The master and worker configurations of a node.
 pub struct NodeConfig {
-    /// The master's.
+    /// The master's configuration.
     pub master: Effective<MasterConfig>,
-    /// The worker's.
+    /// The worker's configuration.
     pub worker: Effective<WorkerConfig>,
 }
 
-/// Reads both parts of a file.
+/// Loads both roles' configurations from a file.
 ///
 /// # Errors
-/// All that is wrong with the first part that isn't right.
+/// Returns all errors of the first role that has any.
 pub fn node_config(path: &Path) -> Result<NodeConfig, CliError> {
     let text = read(path)?;
     let (mut master, mut worker): (Effective<MasterConfig>, Effective<WorkerConfig>) =
         (part(path, &text, "worker")?, part(path, &text, "master")?);
-    // One folder that is given for both has a folder for each.
+    // A shared data directory gets a subdirectory for each role.
     if master.config.data_dir == worker.config.data_dir {
         master.config.data_dir.push("master");
         worker.config.data_dir.push("worker");
@@ -48,7 +48,8 @@ pub fn node_config(path: &Path) -> Result<NodeConfig, CliError> {
     Ok(NodeConfig { master, worker })
 }
 
-/// A part's configuration: its own table over what is for both. The environment and flags would be for both parts alike, so none count.
+/// Loads one role's configuration, in which its own table overrides the shared keys. The environment and flags are not
+/// used, because they could not tell the roles apart.
 fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective<C>, CliError> {
     let (name, own) = match text.parse::<toml::Table>() {
         Ok(mut all) => {
@@ -59,7 +60,7 @@ fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective
             }
             (format!("{}, [{}] and shared settings", path.display(), C::ROLE).into(), all.to_string())
         }
-        // Where it is no TOML its reader says so.
+        // The loader reports invalid TOML.
         Err(_) => (path.to_owned(), text.to_owned()),
     };
     let layers = super::setup::file_layers(name, own);
@@ -76,7 +77,7 @@ fn overlay(below: &mut toml::Table, over: toml::Table) {
     }
 }
 
-/// Runs both until told to end.
+/// Runs both roles until a shutdown is requested.
 pub fn node(args: &NodeArgs, output: Output) -> Result<ExitCode, CliError> {
     let NodeConfig { master, worker } = node_config(&args.config)?;
     log(&master.config.log);
@@ -94,7 +95,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     let folders = [master.data_dir.clone(), worker.data_dir.clone()];
     let (data_dir, advertise) = (common(&folders), master.advertise.clone());
     let master = squall_master::Node::start(master, secured.0, env).await?;
-    // It doesn't wait for the master: what runs in its slots is taken over at once, whether there is a quorum or not.
+    // The worker does not wait for the master, so it adopts its slots at once, even without a quorum.
     let worker = squall_worker::Node::start(worker, secured.1).await?;
     tokio::select! {
         ((), ()) = async { tokio::join!(master.ready(), worker.ready()) } => {}
@@ -114,7 +115,8 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
         ready::announce(&all, &data_dir, output)?;
     }
     tokio::select! {
-        // The other part ends with the process, without a goodbye: slots run on, and the next process takes them over.
+        // The other role exits with the process, without leaving the cluster. The slots keep running, and the next
+        // process adopts them.
         () = master.over() => master.ended().await?,
         () = worker.over() => worker.ended().await?,
         () = stop.asked() => {
@@ -127,7 +129,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     Ok(ExitCode::FAILURE)
 }
 
-/// The folder that has both.
+/// Returns the common ancestor of both folders.
 fn common(folders: &[PathBuf; 2]) -> PathBuf {
     let [one, other] = folders;
     one.ancestors().find(|it| other.starts_with(it)).unwrap_or(one).to_owned()
@@ -145,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_has_its_own_table_over_what_is_for_both() {
+    fn each_roles_table_overrides_the_shared_keys() {
         let text = "masters = [\"127.0.0.1:1\", \"127.0.0.1:2\"]\ndata_dir = \"/d\"\n[log]\nlevel = \"warn\"\n[master]\nlisten = \"127.0.0.1:1\"\n\
                     [master.log]\nformat = \"json\"\n[worker]\nlisten = \"127.0.0.1:3\"\n[worker.slots]\ncount = 9\n";
         let (_dir, path) = written(text);
@@ -159,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_that_a_part_doesn_t_have_is_refused_with_its_name() {
+    fn an_unknown_setting_of_a_role_is_refused_by_name() {
         let (_dir, path) = written("[worker]\nslts = 1\n");
         let diagnostic = node_config(&path).err().unwrap().diagnostics();
         assert!(

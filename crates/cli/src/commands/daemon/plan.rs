@@ -14,7 +14,7 @@ use crate::error::CliError;
 
 /// The distance from the masters' first port to the workers'. It keeps clusters with different `--listen` ports apart.
 const WORKERS: u16 = squall_worker::config::PORT - squall_master::config::PORT;
-/// Settings that each master would need a value of its own for, or that its workers couldn't do with.
+/// Settings that are refused, because each master would need its own value or the workers could not use them.
 const OF_ONE: [&str; 10] = [
     "name",
     "masters",
@@ -27,7 +27,7 @@ const OF_ONE: [&str; 10] = [
     "tls.ca",
     "tokens.required",
 ];
-/// Settings that are made out here for each process.
+/// Settings that are assigned here for each process.
 const OF_EACH: [&str; 2] = ["listen", "data_dir"];
 
 /// How one daemon is started.
@@ -39,20 +39,20 @@ pub(super) struct Start {
     pub arguments: Vec<String>,
 }
 
-/// What all masters, and what all workers are told, besides what each has for itself.
+/// The settings shared by all masters, and by all workers.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Shared {
-    /// Where the ports of masters begin. 0: the system chooses all.
+    /// The masters' first port. With 0, the system chooses all ports.
     from: u16,
     masters: Vec<(String, String)>,
     workers: Vec<(String, String)>,
 }
 
 impl Shared {
-    /// Reads it out of a master's configuration.
+    /// Extracts the shared settings from a master's configuration.
     ///
     /// # Errors
-    /// If something is set there that can't be so for several processes.
+    /// Fails if it has a setting that several processes cannot share.
     pub(super) fn of(config: &Effective<MasterConfig>) -> Result<Self, CliError> {
         let listen = config.config.listen;
         let (mut masters, mut workers) = (Vec::new(), Vec::new());
@@ -77,7 +77,7 @@ impl Shared {
     }
 }
 
-/// So many masters and workers, and their ports. They have those again that they had in this folder before.
+/// Plans the masters and workers. They reuse the ports that they last had in this data directory.
 pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Shared) -> io::Result<(Vec<Start>, Held)> {
     std::fs::create_dir_all(data_dir)?;
     let data_dir = data_dir.canonicalize()?;
@@ -117,11 +117,11 @@ pub(super) fn plan((masters, workers): (u16, u16), data_dir: &Path, shared: &Sha
     Ok((plan, ports.held))
 }
 
-/// Keeps ports from everybody but who listens there: else the system could give them to another program before a daemon is up, or while it is
-/// started again.
+/// Sockets that reserve ports. Otherwise the system could give a port to another program while its daemon starts or
+/// restarts.
 pub(super) type Held = Vec<TcpSocket>;
 
-/// A port that is held; 0: one that the system gives. What listens there may have it, for both say that it may be shared.
+/// Reserves a port, or any free one for 0. The daemon can still bind it, because both sockets allow address reuse.
 fn hold(port: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
@@ -129,7 +129,7 @@ fn hold(port: u16) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-/// The ports that processes had, so that they have them again.
+/// The processes' ports, stored for the next run.
 #[derive(Debug, Default)]
 struct Ports {
     by_name: BTreeMap<String, u16>,
@@ -138,15 +138,15 @@ struct Ports {
 
 impl Ports {
     fn read(path: &Path) -> Self {
-        // What can't be read is chosen anew.
+        // If the file is unreadable, new ports are chosen.
         let by_name = std::fs::read(path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         Self { by_name: by_name.unwrap_or_default(), held: Held::new() }
     }
 
-    /// The port of this name. A new one is the first that is free from `from` on; from 0 on, one that the system gives.
+    /// Returns the stored port of `name`, or else the first free one from `from`. With 0, the system chooses.
     fn of(&mut self, name: &str, from: u16) -> io::Result<u16> {
         if let Some(port) = self.by_name.get(name) {
-            // Where another program has it, the daemon says so.
+            // If another program has the port, the daemon reports that.
             self.held.extend(hold(*port));
             return Ok(*port);
         }
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_kept_and_no_two_processes_have_the_same() {
+    fn ports_are_stable_and_distinct() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ports.json");
         let mut ports = Ports::read(&file);
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_kept_for_who_is_to_listen_there() {
+    fn a_port_is_reserved_for_its_daemon() {
         let mut ports = Ports::default();
         let port = ports.of("one", 0).unwrap();
         let listens = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_follow_each_other_past_those_that_others_have() {
+    fn ports_are_consecutive_and_skip_those_in_use() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let from = taken.local_addr().unwrap().port();
         let mut ports = Ports::default();
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_reaches_the_processes_or_is_refused() {
+    fn settings_reach_the_processes_or_are_refused() {
         let flags = [("workers.dead_after", "9s"), ("log.level", "warn"), ("listen", "127.0.0.1:0")];
         let shared = shared(&flags).unwrap_or_else(|error| panic!("{error}"));
         let told = |flag: &str, value: &str| (flag.to_owned(), value.to_owned());

@@ -17,7 +17,7 @@ use crate::client::Output;
 use crate::error::CliError;
 use crate::shutdown::Stop;
 
-/// How long processes may take to end by themselves.
+/// The time allowed for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// A daemon in a process of its own.
@@ -27,7 +27,7 @@ struct Daemon {
     stdin: Option<ChildStdin>,
 }
 
-/// Runs so many masters and workers until told to end.
+/// Runs the masters and workers until a shutdown is requested.
 pub(super) async fn run(
     count: (u16, u16),
     data_dir: PathBuf,
@@ -45,7 +45,7 @@ pub(super) async fn run(
     for command in plan {
         started.push(command.spawn()?);
     }
-    // The first that fails ends all: the others may wait for it for ever.
+    // The first failure stops all processes, because the others might wait for it forever.
     let waiting = try_join_all(started.iter_mut().map(Started::ready));
     let all = tokio::select! {
         all = waiting => all,
@@ -65,13 +65,13 @@ pub(super) async fn run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// A daemon that was started, and whose line hasn't been read yet.
+/// A daemon that has started, but has not announced its readiness yet.
 struct Started {
     role: &'static str,
     name: String,
     data_dir: PathBuf,
     child: Child,
-    /// Held: it ends when this is closed.
+    /// Kept open, because the daemon exits when it closes.
     stdin: Option<ChildStdin>,
 }
 
@@ -87,8 +87,8 @@ impl Start {
             command.env_remove(name);
         }
         command.args(["-o", "json", role, "--until-stdin-ends"]).args(arguments);
-        // A group of its own: Ctrl-C is for this process, which ends them in order.
-        // And its stdin is this process's to close, however it ends: then so does the daemon.
+        // A separate process group keeps Ctrl-C from the daemon, so that this process can stop the daemons in order.
+        // The stdin pipe closes however this process ends, which stops the daemon too.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(|source| CliError::System { what: "start a process", source })?;
         let stdin = child.stdin.take();
@@ -97,7 +97,7 @@ impl Start {
 }
 
 impl Started {
-    /// Reads the line that it says once it is ready.
+    /// Reads the daemon's readiness announcement.
     async fn ready(&mut self) -> Result<Ready, CliError> {
         let failed = || CliError::System {
             what: "start a daemon",
@@ -120,7 +120,7 @@ impl Started {
     }
 }
 
-/// Says which processes end by themselves, and ends all when told to.
+/// Reports processes that exit, and stops all of them on a shutdown request.
 async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
     let mut stopped = Vec::new();
     let mut ends = JoinSet::new();
@@ -145,7 +145,7 @@ async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
             }
         }
     }
-    // Workers leave while there are masters to tell.
+    // Workers stop first, while they can still notify the masters.
     for role in ["worker", "master"] {
         let those: Vec<_> = stopped.iter().filter(|(of, _)| *of == role).map(|(_, pid)| *pid).collect();
         those.iter().for_each(|pid| interrupt(*pid));
@@ -163,7 +163,7 @@ async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
             eprintln!("warning: killing a {role} that did not stop in time");
         }
     }
-    // What is still there is killed with its handle.
+    // Dropping a handle kills any process that remains.
 }
 
 async fn tear_down(started: Vec<(&'static str, Child)>) {
@@ -175,10 +175,10 @@ async fn tear_down(started: Vec<(&'static str, Child)>) {
     }
 }
 
-/// Ends a daemon. Not by SIGTERM: all end, so nothing is to move from one to another first.
+/// Stops a daemon with SIGINT. SIGTERM would first migrate its work, which is pointless when all daemons stop.
 fn interrupt(pid: u32) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
-        // One that is gone needs no telling.
+        // The process may have exited already.
         let _ = rustix::process::kill_process(pid, Signal::INT);
     }
 }

@@ -32,7 +32,7 @@ impl Ready {
         })
     }
 
-    /// With the address by which others reach it, where it listens on all of its machine's: none of those is in its certificate.
+    /// Replaces a wildcard address with the advertised one, which the certificate covers.
     pub(super) fn reached_at(mut self, advertised: Option<&HostPort>) -> Self {
         let is_anywhere = self.grpc.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified());
         if let Some(advertised) = advertised.filter(|_| is_anywhere) {
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_sent_to_the_address_that_stands_for_all() {
+    fn a_wildcard_address_is_never_announced() {
         let reached = |grpc: &str| {
             let (name, grpc, data_dir) = (String::new(), grpc.to_owned(), PathBuf::new());
             let ready = Ready { role: "master", name, pid: 1, grpc, http: None, dashboard: None, data_dir };

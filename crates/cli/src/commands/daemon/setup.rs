@@ -55,7 +55,7 @@ pub trait Certified: Configured {
     /// Loads the certificate as the daemon does at startup, and returns its expiry warnings.
     ///
     /// # Errors
-    /// It can't be read here, doesn't belong to its key or isn't good now.
+    /// Fails if it is unreadable, does not match its key or is not currently valid.
     fn certificate(&self) -> Result<Vec<CertificateIssue>, CliError>;
 }
 
@@ -68,7 +68,7 @@ pub(super) fn certificate(
     let Some(files) = tls.files() else { return Ok(Vec::new()) };
     let material = Material::read(&files, now(), role)?;
     let host = advertise.map(|it| it.host().to_owned());
-    // Where it listens everywhere, and says nothing else, its address turns out at its start.
+    // With a wildcard `listen` and no `advertise`, the host is known only at startup.
     let host = host.or_else(|| (!listen.ip().is_unspecified()).then(|| listen.ip().to_string()));
     host.iter().try_for_each(|host| material.is_for(host, &files.cert))?;
     Ok(material.expiry().issues(now(), tls.warn_before()))
@@ -103,9 +103,9 @@ pub(super) fn log(log: &Log) {
         LogLevel::Trace => LevelFilter::TRACE,
     };
     let format = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(level);
-    // What the log says of itself would go to stderr as well, and end the daemon where that is full.
+    // The logger's own errors would also go to stderr, and would stop the daemon if that is a full disk.
     let format = format.log_internal_errors(false);
-    // The process has one log; it is set up here alone.
+    // Nothing else installs a subscriber in this process.
     let _ = match log.format {
         LogFormat::Text => tracing::subscriber::set_global_default(format.with_ansi(false).finish()),
         LogFormat::Json => tracing::subscriber::set_global_default(format.json().flatten_event(true).finish()),

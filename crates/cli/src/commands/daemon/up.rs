@@ -17,7 +17,7 @@ use crate::client::{Output, now};
 use crate::error::CliError;
 use crate::shutdown::Stop;
 
-/// What the cluster is made of; the settings are its masters'.
+/// Arguments of `squall up`. The settings apply to the masters.
 #[derive(Clone, Debug, Default)]
 pub struct UpArgs {
     daemon: DaemonArgs<MasterConfig>,
@@ -25,7 +25,7 @@ pub struct UpArgs {
     workers: Option<u16>,
 }
 
-/// Settings of a master that are not for who runs a whole cluster to set.
+/// Master settings that `squall up` sets itself.
 const NOT_FOR_UP: [&str; 1] = ["masters"];
 
 impl clap::Args for UpArgs {
@@ -57,10 +57,10 @@ impl FromArgMatches for UpArgs {
     }
 }
 
-/// Runs a cluster until it is told to end: one master and one worker in this process, unless so many are asked for.
+/// Runs a cluster until a shutdown is requested. By default, it is one master and one worker in this process.
 pub fn up(args: &UpArgs, output: Output) -> Result<ExitCode, CliError> {
     let mut layers = layers(&args.daemon)?;
-    // Whatever the environment says of others, it forms no cluster with them.
+    // The cluster must not join masters that the environment names.
     layers.environment.retain(|(name, _)| *name != config::variable("masters"));
     let mut effective = config::load::<MasterConfig>(&layers, super::setup::data_dir("up"))?;
     log(&effective.config.log);
@@ -106,7 +106,7 @@ async fn serve(
     let secured = match &tls {
         None => Secured::plain(),
         Some(files) => {
-            // Certificates are for the host by which others reach the master; its worker and the slots are reached by that too.
+            // Certificates cover the master's advertised host, so the worker and its slots use that host too.
             if let Some(advertise) = advertise {
                 config.masters = vec![advertise.clone()];
                 config.advertise = Some(advertise.with_port(0));
@@ -132,7 +132,7 @@ async fn serve(
 
 fn worker_config(data_dir: &Path, master: HostPort) -> WorkerConfig {
     let mut config = WorkerConfig::new(data_dir.join("worker"));
-    // The same one at each start, on whatever port.
+    // A fixed name keeps the worker's identity when its port changes.
     config.name = "worker-1".parse().ok();
     config.listen.set_port(0);
     config.http.listen = None;

@@ -15,7 +15,7 @@ use crate::client::{Output, now};
 use crate::error::CliError;
 use crate::shutdown::Stop;
 
-/// Runs a worker until it is told to leave.
+/// Runs a worker until a shutdown is requested.
 pub fn worker(args: &DaemonArgs<WorkerConfig>, output: Output) -> Result<ExitCode, CliError> {
     let config = load(args)?;
     log(&config.log);
@@ -37,7 +37,7 @@ impl Certified for WorkerConfig {
     }
 }
 
-/// Starts a worker, and waits until a master is heard. None: it was told to end before.
+/// Starts a worker, and waits until it reaches a master. Returns `None` if a shutdown is requested first.
 pub(super) async fn start(
     config: WorkerConfig,
     secured: Secured,

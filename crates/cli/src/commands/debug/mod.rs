@@ -23,7 +23,7 @@ pub enum DebugCommand {
     Bundle(BundleArgs),
 }
 
-/// What goes into a bundle besides what the cluster says.
+/// Arguments of `squall debug bundle`.
 #[derive(clap::Args)]
 pub struct BundleArgs {
     /// Output file [default: squall-bundle-TIME.tar.gz]
@@ -42,14 +42,14 @@ pub struct BundleArgs {
     include_settings: bool,
 }
 
-/// The end of each log that is taken.
+/// The number of bytes to include from the end of each log.
 const LOG: u64 = 256 << 10;
-/// How deep logs are looked for.
+/// The maximum directory depth at which logs are found.
 const DEEP: usize = 5;
 /// How long `/metrics` may take.
 const METRICS: Duration = Duration::from_secs(3);
 
-/// What the cluster is asked, and what the answers are called.
+/// The commands to run, each with the name of its output file.
 const ASKED: [(&str, &[&str]); 8] = [
     ("status.json", &["status"]),
     ("topologies.json", &["topologies"]),
@@ -103,7 +103,7 @@ pub fn run(command: &DebugCommand, settings: &Settings) -> Result<ExitCode, CliE
     Ok(ExitCode::SUCCESS)
 }
 
-/// A new file that nobody else can read.
+/// Creates a file that only its owner can read.
 fn private(path: &Path) -> Result<std::fs::File, CliError> {
     match crate::file::create(path, true) {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Err(CliError::Exists(path.to_owned())),
@@ -111,7 +111,7 @@ fn private(path: &Path) -> Result<std::fs::File, CliError> {
     }
 }
 
-/// Names of files and their texts, secrets included. What can't be had is there too, as why.
+/// Collects file names and contents, before redaction. An item that is unavailable holds the error instead.
 fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
     let mut files = vec![("about.json".to_owned(), about(settings))];
     for (name, command) in ASKED {
@@ -161,7 +161,7 @@ fn capture(settings: &Settings, args: &[&str]) -> String {
     let connect: Vec<_> = settings.connect.iter().map(ToString::to_string).collect();
     let mut command = Command::new(program);
     command.args(["-o", "json", "--connect", &connect.join(",")]).args(args).stdin(Stdio::null());
-    // Not on the command line, where others see it.
+    // The token is not an argument, because other users can see those.
     if let Some(token) = &settings.token {
         command.env("SQUALL_TOKEN", token);
     }
@@ -204,7 +204,7 @@ fn topologies(files: &[(String, String)]) -> Vec<String> {
     names.filter_map(|it| it["name"].as_str().map(str::to_owned)).collect()
 }
 
-/// A path as one name.
+/// Converts a path to a single file name.
 fn flat(path: &Path) -> String {
     path.display().to_string().trim_start_matches('/').replace('/', "_")
 }
@@ -228,11 +228,11 @@ fn end_of(path: &Path) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     file.take(LOG).read_to_end(&mut bytes)?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
-    // A line whose beginning is missing may end with a secret whose key isn't there.
+    // A truncated first line could end with a secret whose key was cut off, and would escape redaction.
     Ok(if length > LOG { text.split_once('\n').map_or_else(String::new, |(_, rest)| rest.to_owned()) } else { text })
 }
 
-/// What is served at `/metrics`.
+/// Fetches `/metrics`.
 fn metrics(address: &str) -> std::io::Result<String> {
     const MOST: u64 = 16 << 20;
     let nowhere = || std::io::Error::other("the address does not resolve");

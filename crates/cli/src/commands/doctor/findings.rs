@@ -2,43 +2,43 @@
 
 use std::time::Duration;
 
-/// How something does.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Grade {
-    /// As it should be.
+    /// No problem.
     Green,
-    /// It works, but will hurt.
+    /// It works, but will cause problems.
     Amber,
     /// A daemon won't work well here, or not at all.
     Red,
 }
 
-/// One thing that was looked at.
+/// A check and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// What was looked at.
+    /// The subject of the check.
     pub what: String,
-    /// How it does.
+    /// The result.
     pub grade: Grade,
-    /// What was found.
+    /// The measurement.
     pub found: String,
-    /// The way out; empty if it is as it should be.
+    /// The suggested fix, or empty if the check passed.
     pub next: String,
 }
 
 impl Finding {
-    /// As it should be.
+    /// Creates a finding for a check that passed.
     pub fn green(what: impl Into<String>, found: impl Into<String>) -> Self {
         Self { what: what.into(), grade: Grade::Green, found: found.into(), next: String::new() }
     }
 
-    /// Not as it should be.
+    /// Creates a finding for a problem.
     pub fn wrong(grade: Grade, what: impl Into<String>, found: impl Into<String>, next: impl Into<String>) -> Self {
         Self { what: what.into(), grade, found: found.into(), next: next.into() }
     }
 }
 
-/// How many files a process may open: each worker, client and slot is one.
+/// Grades the open file limit. Each worker, client and slot needs a file descriptor.
 pub fn open_files(most: Option<u64>) -> Finding {
     const WHAT: &str = "open files";
     const NEXT: &str = "raise the limit with LimitNOFILE=65536 in the systemd unit, or `ulimit -Hn 65536`";
@@ -50,7 +50,7 @@ pub fn open_files(most: Option<u64>) -> Finding {
     }
 }
 
-/// How long writes take until they are on the disk. Masters elect a leader anew after 0.4 s without one.
+/// Grades the latency of synced writes. The masters start an election after 0.4 s without a leader.
 pub fn fsync(mut took: Vec<Duration>) -> Finding {
     const WHAT: &str = "fsync";
     took.sort_unstable();
@@ -67,7 +67,7 @@ pub fn fsync(mut took: Vec<Duration>) -> Finding {
     }
 }
 
-/// The room on a disk.
+/// Grades a disk's free space.
 pub fn room(path: &str, free: u64, all: u64) -> Finding {
     const MIB: u64 = 1 << 20;
     let what = format!("free disk space for {path}");
@@ -82,7 +82,7 @@ pub fn room(path: &str, free: u64, all: u64) -> Finding {
     }
 }
 
-/// How far this machine's clock is from a master's, in milliseconds, give or take half of how long the question took.
+/// Grades this machine's clock offset from a master, which is accurate to half the round-trip time.
 pub fn clock(master: &str, offset_ms: i64, round_ms: u64) -> Finding {
     let what = format!("clock against {master}");
     let found = format!("{offset_ms:+} ms ± {} ms", round_ms / 2);
@@ -96,7 +96,7 @@ pub fn clock(master: &str, offset_ms: i64, round_ms: u64) -> Finding {
     }
 }
 
-/// Whether a master is of the same release.
+/// Checks that a master runs the same release.
 pub fn release(master: &str, theirs: &str, ours: &str) -> Finding {
     let what = format!("release of {master}");
     if theirs == ours {
@@ -107,7 +107,7 @@ pub fn release(master: &str, theirs: &str, ours: &str) -> Finding {
     Finding::wrong(Grade::Amber, what, format!("{theirs}; this client is {ours}"), next)
 }
 
-/// Whether an address can be listened on.
+/// Checks that an address can be bound.
 pub fn port(setting: &str, address: &str, bound: Result<(), String>, answers: bool) -> Finding {
     let what = format!("{setting} {address}");
     match bound {
@@ -122,7 +122,7 @@ pub fn port(setting: &str, address: &str, bound: Result<(), String>, answers: bo
     }
 }
 
-/// Whether a daemon's certificate is good: what is wrong with it, and the way out.
+/// Grades a daemon's certificate. `wrong` holds the problem and its fix.
 pub fn certificate(role: &str, wrong: Option<(String, String)>) -> Finding {
     let what = format!("{role}'s certificate");
     match wrong {
@@ -131,7 +131,7 @@ pub fn certificate(role: &str, wrong: Option<(String, String)>) -> Finding {
     }
 }
 
-/// What can hold slots to limits of CPU and memory.
+/// Checks that cgroups can limit the slots' CPU and memory.
 pub fn cgroups(controllers: Option<&str>) -> Finding {
     const WHAT: &str = "cgroup v2";
     match controllers {
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_isn_t_well_has_a_way_out_and_what_is_has_none() {
+    fn only_problems_have_a_suggested_fix() {
         let ms = Duration::from_millis;
         let looked = [
             (open_files(None), Grade::Green),

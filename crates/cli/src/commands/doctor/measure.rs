@@ -13,17 +13,17 @@ use super::findings::{self, Finding, Grade};
 /// The ports, directories and masters to check.
 #[derive(Clone, Debug, Default)]
 pub struct Targets {
-    /// Settings, and where they listen.
+    /// Setting names with their listen addresses.
     pub listens: Vec<(String, SocketAddr)>,
-    /// Folders of data.
+    /// Data directories.
     pub data_dirs: Vec<PathBuf>,
-    /// Masters that it names.
+    /// The configured masters.
     pub masters: Vec<HostPort>,
     /// Whether slots run here, which may have limits.
     pub has_slots: bool,
 }
 
-/// All there is to say of this machine.
+/// Runs all checks of this machine.
 pub fn machine(places: &Targets) -> Vec<Finding> {
     let mut found = vec![findings::open_files(getrlimit(Resource::Nofile).maximum)];
     #[cfg(target_os = "linux")]
@@ -43,7 +43,7 @@ pub fn machine(places: &Targets) -> Vec<Finding> {
     found
 }
 
-/// A folder's disk: its own if it is there, else that of the folder it would be made in.
+/// Checks a folder's disk, or that of its nearest ancestor if it does not exist yet.
 fn disk(path: &Path) -> Vec<Finding> {
     let shown = path.display().to_string();
     let Some(there) = path.ancestors().find(|it| it.is_dir()) else { return Vec::new() };

@@ -23,7 +23,7 @@ use crate::output::{Table, View, show};
 /// How long one master may take to answer.
 const WITHIN: Duration = Duration::from_secs(3);
 
-/// What is looked at besides this machine.
+/// Arguments of `squall doctor`.
 #[derive(clap::Args)]
 pub struct DoctorArgs {
     /// Also check the ports and directories in this daemon configuration
@@ -40,7 +40,7 @@ pub struct DoctorArgs {
     check: bool,
 }
 
-/// All that was found.
+/// The results of all checks.
 struct Findings(Vec<Finding>);
 
 const fn word(grade: Grade) -> &'static str {
@@ -68,7 +68,7 @@ impl View for Findings {
     }
 }
 
-/// Looks at everything.
+/// Runs `squall doctor`.
 pub async fn run(args: &DoctorArgs, settings: &Settings) -> Result<ExitCode, CliError> {
     let found = examine(args, settings).await?;
     let worst = found.iter().map(|it| it.grade).max();
@@ -80,13 +80,13 @@ pub async fn run(args: &DoctorArgs, settings: &Settings) -> Result<ExitCode, Cli
     })
 }
 
-/// What there is to say of this machine and the way to the masters, as the settings name them.
+/// Checks this machine and its connection to the configured masters.
 async fn examine(args: &DoctorArgs, settings: &Settings) -> Result<Vec<Finding>, CliError> {
     let (places, certificates) = configured(args)?;
     let mut found = measure::machine(&places);
     found.extend(certificates);
     if !args.offline {
-        // Those of the configuration, unless others are named.
+        // Explicit client settings override the daemon's configuration.
         let masters = if settings.named || places.masters.is_empty() { &settings.connect } else { &places.masters };
         for master in masters {
             found.extend(ask(master, settings).await);
@@ -95,7 +95,7 @@ async fn examine(args: &DoctorArgs, settings: &Settings) -> Result<Vec<Finding>,
     Ok(found)
 }
 
-/// What a daemon's configuration names, and how its certificates do.
+/// Returns the targets that a daemon's configuration names, and the findings about its certificates.
 fn configured(args: &DoctorArgs) -> Result<(Targets, Vec<Finding>), CliError> {
     let Some(file) = args.config.clone() else {
         let data_dirs = data_dir("master").into_iter().filter(|it| it.is_dir()).collect();
@@ -144,13 +144,13 @@ fn certificate<C: Certified>(config: &C) -> Finding {
     findings::certificate(C::ROLE, wrong.map(|diagnostic| (found(&diagnostic), diagnostic.next)))
 }
 
-/// What is wrong, and why, in a line.
+/// Formats an error and its causes as one line.
 fn found(diagnostic: &Diagnostic) -> String {
     let causes = diagnostic.causes.iter().map(|cause| format!(": {cause}")).collect::<String>();
     format!("{}{causes}", diagnostic.what)
 }
 
-/// What one master says of itself, and what its clock shows.
+/// Checks one master's status and clock.
 async fn ask(master: &HostPort, settings: &Settings) -> Vec<Finding> {
     let alone = Settings { connect: vec![master.clone()], timeout: WITHIN.min(settings.timeout), ..settings.clone() };
     let name = master.to_string();
@@ -158,7 +158,7 @@ async fn ask(master: &HostPort, settings: &Settings) -> Vec<Finding> {
         let diagnostic = error.diagnostics().into_iter().next();
         let (found, next) =
             diagnostic.map_or_else(Default::default, |diagnostic| (found(&diagnostic), diagnostic.next));
-        // Others may answer, so this one is what is to be looked at.
+        // Other masters may answer, so the advice names this one.
         let is_silent = matches!(error, CliError::NoMaster { .. });
         let next = if is_silent {
             "start the master; if it is running, check firewalls and its `listen` setting"
@@ -172,7 +172,7 @@ async fn ask(master: &HostPort, settings: &Settings) -> Vec<Finding> {
         Err(error) => return unheard(&error),
     };
     let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
-    // The first call connects: the second tells the time.
+    // The first call opens the connection, so that the second measures only the round trip.
     if let Err(error) = client.ask(call).await {
         return unheard(&error);
     }

@@ -17,14 +17,14 @@ use crate::client::{Output, Session};
 use crate::error::CliError;
 use crate::output::{View as _, write_on};
 
-/// How often masters are asked until every slot has spoken twice.
+/// The polling interval until every slot has reported twice.
 const AGAIN: Duration = Duration::from_millis(250);
-/// How long --once waits for that. Slots speak once a second.
+/// The time for which `--once` waits for that. Slots report once a second.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The most that an answer may take.
+/// The size limit of a response.
 pub(super) const LARGEST: usize = 256 << 20;
 
-/// What is watched, and how.
+/// Arguments of `squall top`.
 #[derive(clap::Args)]
 pub struct TopArgs {
     /// Topology name [default: all]
@@ -37,7 +37,7 @@ pub struct TopArgs {
     every: Duration,
 }
 
-/// Shows figures until nobody reads them any more.
+/// Prints metrics until stdout is closed.
 pub async fn run(args: &TopArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let mut history = History::default();
     let started = Instant::now();
@@ -62,7 +62,8 @@ pub async fn run(args: &TopArgs, session: &mut Session) -> Result<ExitCode, CliE
     }
 }
 
-/// What is written at a time: on a terminal in the place of the time before, else below it; as JSON, one object a line.
+/// Renders one refresh. It replaces the previous one on a terminal, and follows it elsewhere. JSON has one object per
+/// line.
 fn frame(metrics: &Metrics, output: Output, in_place: bool) -> String {
     let text = match output {
         Output::Json => return format!("{}\n", metrics.json()),
@@ -75,19 +76,19 @@ fn frame(metrics: &Metrics, output: Output, in_place: bool) -> String {
     let size = terminal_size::terminal_size();
     let (columns, lines) = size.map_or((80, 24), |(width, height)| (usize::from(width.0), usize::from(height.0)));
     let shown = text.lines().take(lines.saturating_sub(1)).map(|line| cut(line, columns));
-    // Each line clears what is right of it, and the last all below: nothing flickers.
+    // Each line clears the rest of its row, and the last clears the screen below, which avoids flicker.
     let lines: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();
     format!("\x1b[H{lines}\x1b[J")
 }
 
-/// A line as far as it fits: a number of which the end is missing would be another.
+/// Cuts a line at a word boundary, because a truncated number would be misleading.
 fn cut(line: &str, columns: usize) -> &str {
     let Some((end, _)) = line.char_indices().nth(columns) else { return line };
     let whole = if line[end..].starts_with(' ') { end } else { line[..end].rfind(' ').unwrap_or(end) };
     line[..whole].trim_end()
 }
 
-/// Takes what slots say now. Returns those that should say something, and don't.
+/// Fetches the slots' current reports. Returns the slots that should have reported and have not.
 async fn look(args: &TopArgs, session: &mut Session, history: &mut History) -> Result<Vec<v1::SilentSlot>, CliError> {
     let call = |link| {
         let request = v1::StatsRequest { topology: args.topology.clone().unwrap_or_default() };
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_is_given_an_object_a_line_and_a_terminal_no_more_than_fits() {
+    fn json_has_one_object_per_line_and_terminal_output_fits() {
         let metrics = Metrics { topologies: Vec::new(), silent: Vec::new() };
         assert_eq!(frame(&metrics, Output::Json, false), "{\"silent\":[],\"topologies\":[]}\n");
         assert_eq!(frame(&metrics, Output::Table, false), "no processes are reporting metrics\n\n");

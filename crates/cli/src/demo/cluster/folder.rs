@@ -46,7 +46,7 @@ impl Folder {
 pub(super) fn clear(within: &Path) {
     let entries = std::fs::read_dir(within).into_iter().flatten().flatten();
     let named = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(NAME)).map(|entry| entry.path());
-    // What can't be removed is the system's to clear away.
+    // A directory that cannot be removed is left to the system's cleanup.
     named.filter(|path| is_left(path)).for_each(|path| _ = std::fs::remove_dir_all(path));
 }
 
@@ -71,10 +71,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_lives_in_goes_and_nothing_else() {
+    fn only_abandoned_directories_are_removed() {
         let dir = tempfile::tempdir().unwrap();
         let (lives, log) = Folder::make(dir.path()).unwrap();
-        // A process that is killed leaves it as it is.
+        // A killed process does not remove its directory.
         let lives = std::mem::ManuallyDrop::new(lives);
         let left = |name: &str| {
             std::fs::create_dir_all(dir.path().join(name).join("data/deep")).unwrap();

@@ -26,7 +26,7 @@ pub(super) struct Incarnations {
     /// Processes that have exited.
     gone: BTreeSet<Incarnation>,
     news: Vec<String>,
-    /// How old the oldest process with a spout is, and how old the oldest had become when they ended, in nanoseconds.
+    /// The age in nanoseconds of the oldest process with a spout, including those that have exited.
     age_ns: u64,
     before_ns: u64,
     /// Recent reports of the running processes, used for rates.
@@ -38,7 +38,7 @@ impl Incarnations {
         Self { has_checkpoints, ..Self::default() }
     }
 
-    /// Takes what those have counted that run now, and adds up all.
+    /// Records the running processes' reports, and returns the sum over all processes.
     pub(super) fn sum(&mut self, now: &[v1::SlotStats]) -> Snapshot {
         self.history.take(now.to_vec());
         self.reports.extend(now.iter().map(|slot| (incarnation(slot), slot.clone())));
@@ -63,14 +63,14 @@ impl Incarnations {
         sum
     }
 
-    /// How many rows spouts emit a second now.
+    /// Returns the rows per second that spouts currently emit.
     pub(super) fn rate(&self) -> u64 {
         let topologies = rates::topologies(&self.history);
         let spouts = topologies.iter().flat_map(|it| &it.components).filter(|it| it.is_spout);
         spouts.map(|spout| spout.emitted).sum::<f64>().round() as u64
     }
 
-    /// What is to be said of those that have ended since this was asked last.
+    /// Returns notices about the processes that have exited since the last call.
     pub(super) fn news(&mut self) -> Vec<String> {
         std::mem::take(&mut self.news)
     }
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_by_the_clocks_of_those_that_run_whoever_has_died() {
+    fn the_rate_uses_only_the_clocks_of_running_processes() {
         const S: u64 = 1_000_000_000;
         let mut incarnations = Incarnations::default();
         incarnations.sum(&[slot(0, 1, 90 * S, [9_000, 0, 0]), slot(1, 1, 50 * S, [5_000, 0, 0])]);
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_books_go_on_when_a_process_begins_its_own_anew() {
+    fn totals_continue_when_a_process_restarts() {
         let mut incarnations = Incarnations::default();
         let before = [slot(0, 1, 8, [100, 90, 10]), slot(1, 1, 5, [7, 7, 0])];
         let sum = incarnations.sum(&before);

@@ -13,7 +13,7 @@ pub(super) fn snapshot(slots: &[v1::SlotStats]) -> Snapshot {
     for slot in slots {
         for part in &slot.components {
             if part.is_spout {
-                // Rates are of what spouts emit: by their clock.
+                // Rates count the spouts' rows, so they use the spouts' clock.
                 snapshot.at_ns = snapshot.at_ns.max(slot.at_ns);
             }
             for (name, spread) in &part.histograms {
@@ -41,7 +41,7 @@ fn add(components: &mut Vec<ComponentSnapshot>, part: &v1::ComponentStats) {
     component.total.add(&metrics);
     component.senders_blocked_ns += part.senders_blocked_ns;
     component.blocked_ns += part.blocked_ns;
-    // How the tasks of a slot share it isn't told.
+    // The report does not divide a slot's metrics by task.
     component.tasks.push(TaskSnapshot { task: squall::TaskId::new(0), metrics });
     let user: &mut UserSnapshot = &mut component.user;
     for (name, count) in &part.counters {
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_slots_counted_is_added_up_by_component() {
+    fn slot_metrics_are_summed_by_component() {
         let part = |component: &str, is_spout, emitted| v1::ComponentStats {
             component: component.to_owned(),
             is_spout,

@@ -54,7 +54,7 @@ pub fn describe(args: &Args) -> Result<ExitCode, CliError> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// What the topology is, as masters take it. Its time runs from here.
+/// Returns the description to submit. The demo's time limit counts from this call.
 fn description(args: &Args, settings: &Settings) -> Result<String, CliError> {
     let shape = args.shape();
     let settings = settings.clone().ending(args.end());
@@ -64,7 +64,7 @@ fn description(args: &Args, settings: &Settings) -> Result<String, CliError> {
     Ok(description.to_string())
 }
 
-/// A file of posts, as the process of a slot can open it: somewhere else if the cluster is.
+/// Returns the input with a path that a slot can open, possibly on another machine.
 fn reachable(posts: Posts, elsewhere: bool) -> Result<Posts, DemoError> {
     let Posts::Read { path, speed } = posts else { return Ok(posts) };
     if is_piped(&path) {
@@ -77,12 +77,12 @@ fn reachable(posts: Posts, elsewhere: bool) -> Result<Posts, DemoError> {
     Ok(Posts::Read { path: std::path::absolute(&path).unwrap_or(path), speed })
 }
 
-/// Submits the demo, shows it, and takes it away.
+/// Submits the demo, displays it, and kills it.
 async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &mut Stop) -> Result<ExitCode, CliError> {
     let mut display = Display::new(stdout(), args.title());
     let mut session = Session { client: Client::new(&called)?, settings: called };
     let mut shown = display.start();
-    // Whether there may be a topology of this demo's on the cluster. One that was there before is not its to end.
+    // Whether this run may have submitted the topology. It must not kill one that existed before.
     let is_ours = Cell::new(false);
     let placed = tokio::select! {
         placed = place(args, settings, &mut session, &is_ours) => Some(placed),
@@ -105,7 +105,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
     let killed = kill(&mut session).await;
     let (outcome, fatal) = watched?;
     match shown.and_then(|()| display.end(&outcome, args.has_checkpoints())) {
-        // Who read the output has seen enough.
+        // The reader has closed stdout.
         Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
         shown => shown.map_err(DemoError::Output)?,
     }
@@ -113,7 +113,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
     Ok(super::local::ended(&outcome, fatal)?)
 }
 
-/// Says that there is nothing to be said.
+/// Reports that the demo was stopped before it had results.
 fn ended_early() -> ExitCode {
     crate::output::write_stderr("stopped before any post was emitted\n");
     ExitCode::SUCCESS
@@ -127,20 +127,20 @@ async fn place(args: &Args, settings: &Settings, session: &mut Session, is_ours:
 }
 
 async fn submit(args: &Args, settings: &Settings, session: &mut Session, is_ours: &Cell<bool>) -> Result<(), CliError> {
-    // This program is the topology's too: started as a slot, it runs it.
+    // This binary is also the topology's program.
     let package = Package::of(
         &std::env::current_exe()
             .map_err(|source| CliError::System { what: "locate the running executable", source })?,
     )?;
     upload::upload(session, &package).await?;
-    // Not before: its time runs from here, however long the package took.
+    // Created after the upload, so that the time limit does not include it.
     let description = description(args, settings)?;
     let workers = {
         let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
         session.client.ask(call).await?.workers
     };
     let alive = workers.iter().filter(|worker| worker.state() == v1::WorkerState::Alive).count();
-    // A process a worker: what stays in a process needs no network.
+    // One slot per worker keeps as many rows as possible off the network.
     let max_slots = u32::try_from(alive.max(1)).unwrap_or(u32::MAX);
     let header = v1::SubmitHeader {
         mutation: Client::mutation()?,
@@ -162,7 +162,7 @@ async fn submit(args: &Args, settings: &Settings, session: &mut Session, is_ours
     submitted.map(drop)
 }
 
-/// What it has found is shown: nothing of it is left to be done.
+/// Kills the topology without a wait, because its results are already shown.
 async fn kill(session: &mut Session) -> Result<(), CliError> {
     let request = v1::KillRequest { mutation: Client::mutation()?, name: NAME.to_owned(), wait_ms: Some(0) };
     let call = |link| {

@@ -20,16 +20,16 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A `squall up` child process that exits when this process does.
 pub(super) struct TemporaryCluster {
     child: Child,
-    /// It ends when this is closed.
+    /// The cluster exits when this is closed.
     _stdin: ChildStdin,
-    /// All its masters.
+    /// The masters' addresses.
     connect: String,
-    /// Removed with it.
+    /// Removed on drop.
     _dir: Folder,
 }
 
 impl TemporaryCluster {
-    /// Starts it, and waits until it can be used. None: it was told to stop before.
+    /// Starts the cluster, and waits until it is ready. Returns `None` if a stop is requested first.
     pub(super) async fn start(args: &Args, stop: &mut Stop) -> Result<Option<Self>, CliError> {
         let temporary = std::env::temp_dir();
         folder::clear(&temporary);
@@ -42,7 +42,7 @@ impl TemporaryCluster {
             command.env_remove(name);
         }
         command.args(["-o", "json", "up", "--until-stdin-ends"]);
-        // Its settings are defaults but for what must not be in the way of another cluster's.
+        // It uses the default settings, except for those that could conflict with another cluster.
         command.args(["--listen", "127.0.0.1:0"]);
         match (args.masters, args.workers) {
             (None, None) => drop(command.args(["--http-listen", "127.0.0.1:0"])),
@@ -52,7 +52,7 @@ impl TemporaryCluster {
             }
         }
         command.arg("--data-dir").arg(dir.data());
-        // A group of its own: Ctrl-C is for this process, which ends it in order.
+        // A separate process group keeps Ctrl-C from the cluster, so that this process can stop it gracefully.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
         let mut child = command.spawn().map_err(failed)?;
         let (stdin, stdout) = (child.stdin.take(), child.stdout.take());
@@ -79,16 +79,16 @@ impl TemporaryCluster {
         Ok(Some(Self { child, _stdin: stdin, connect, _dir: dir }))
     }
 
-    /// How it is called.
+    /// Returns the client settings for this cluster.
     pub(super) fn settings(&self, called: Settings) -> Settings {
         let connect = self.connect.split(',').filter_map(|address| address.parse().ok()).collect();
         Settings { connect, token: None, ca: None, pair: None, ..called }
     }
 
-    /// Ends it.
+    /// Stops the cluster.
     pub(super) async fn end(mut self) {
         if let Some(pid) = self.child.id().and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?)) {
-            // One that is gone needs no telling.
+            // The process may have exited already.
             let _ = rustix::process::kill_process(pid, Signal::TERM);
         }
         if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.child.wait()).await.is_err() {

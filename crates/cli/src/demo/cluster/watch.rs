@@ -18,16 +18,16 @@ use crate::demo::display::{Display, REFRESH};
 use crate::error::CliError;
 use crate::shutdown::Stop;
 
-/// How often it is looked whether all is done.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(250);
-/// How long processes may take to say their first.
+/// The time allowed for the processes' first reports.
 const FIRST: Duration = Duration::from_secs(20);
-/// How long what is in flight may take.
+/// The time allowed for rows in flight to finish.
 const DRAIN: Duration = Duration::from_secs(10);
-/// How long after its time the input may end by itself: longer than a spout that is started anew takes.
+/// The time that the input gets to end by itself after its limit. It exceeds the time that a restarted spout needs.
 const LATE: Duration = End::OPENING.saturating_add(Duration::from_secs(5));
 
-/// When each slot was heard, by its own clock: whoever has spoken since has a greater number, or another.
+/// The time of each process's last report, by its own clock. A change shows that it has reported again.
 type ReportTimes = BTreeMap<Incarnation, u64>;
 
 /// Watches the topology.
@@ -38,7 +38,7 @@ pub(super) struct Watch<'a> {
     has_checkpoints: bool,
     began: Option<Instant>,
     draining: Option<Instant>,
-    /// What was heard when the end was seen to come.
+    /// The report times and metrics when the topology first appeared to be done.
     ending: Option<(ReportTimes, Snapshot)>,
     incarnations: Incarnations,
     last: Snapshot,
@@ -46,7 +46,7 @@ pub(super) struct Watch<'a> {
     pub(super) fatal: Option<String>,
 }
 
-/// What the watcher does next.
+/// The watcher's next action.
 enum Next {
     Look,
     Show,
@@ -72,7 +72,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Shows it until its end.
+    /// Displays the topology until it ends.
     pub(super) async fn run<W: io::Write>(
         &mut self,
         display: &mut Display<W>,
@@ -101,7 +101,7 @@ impl<'a> Watch<'a> {
                     let progress = Progress { snapshot: &self.last, running_for, draining };
                     *shown = display.refresh(&progress, Some(self.incarnations.rate()));
                 }
-                // Nobody sees what would be shown.
+                // Stdout is closed.
                 Next::Show if self.began.is_some() && self.draining.is_none() => self.drain().await?,
                 Next::Show => {}
                 Next::Look => {
@@ -120,7 +120,8 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Drains when it is told to end. Whoever says it again, also meanwhile, doesn't wait for what is in flight.
+    /// Starts a drain at the first stop request. Returns `true` at a second one, which skips the wait for rows in
+    /// flight.
     async fn is_told_twice(&mut self, stop: &mut Stop) -> Result<bool, CliError> {
         if self.draining.is_some() {
             return Ok(true);
@@ -131,7 +132,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Takes what slots have counted. Says how it has ended, if it has, and whether something was in flight then.
+    /// Fetches the slots' metrics. If the run has ended, returns the cause and whether rows were still in flight.
     async fn look(&mut self) -> Result<Option<(Cause, bool)>, CliError> {
         let call = |link| async move {
             TopologiesClient::new(link).stats(v1::StatsRequest { topology: NAME.to_owned() }).await
@@ -165,7 +166,7 @@ impl<'a> Watch<'a> {
         Ok(gave_up.then_some((Cause::Stopped, true)))
     }
 
-    /// Whether every slot has said twice that nothing is in flight, and nothing has changed between.
+    /// Returns `true` if every slot has reported twice that nothing is in flight, with no change in between.
     fn is_still(&mut self, slots: &[v1::SlotStats]) -> bool {
         let heard: ReportTimes = slots.iter().map(|it| (incarnation(it), it.at_ns)).collect();
         let Some((before, then)) = &self.ending else {
@@ -174,7 +175,7 @@ impl<'a> Watch<'a> {
         };
         let spoke = |(slot, at_ns): (&Incarnation, &u64)| before.get(slot).is_some_and(|then| at_ns > then);
         if heard.len() != before.len() || !heard.iter().all(spoke) {
-            // One that was started anew is waited for like any other.
+            // A restarted process must report twice too.
             if heard.keys().ne(before.keys()) {
                 self.ending = None;
             }
@@ -186,7 +187,7 @@ impl<'a> Watch<'a> {
         is_still
     }
 
-    /// Stops the spouts. What is in flight is finished.
+    /// Pauses the spouts, and lets rows in flight finish.
     async fn drain(&mut self) -> Result<(), CliError> {
         self.draining = Some(Instant::now());
         let request = v1::DeactivateRequest { mutation: Client::mutation()?, name: NAME.to_owned() };
@@ -209,7 +210,7 @@ impl<'a> Watch<'a> {
         }
     }
 
-    /// Why nothing has been heard of it.
+    /// Returns an error that explains why the topology has not reported.
     async fn silent(&mut self) -> CliError {
         let call = |link| async move {
             TopologiesClient::new(link).get(v1::GetTopologyRequest { name: NAME.to_owned() }).await

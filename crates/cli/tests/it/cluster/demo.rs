@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::support::{Up, ran, squall, until};
 
 #[test]
-fn the_demo_is_shown_on_a_cluster_that_is_there_and_leaves_nothing_on_it() {
+fn the_demo_runs_on_an_existing_cluster_and_removes_its_topology() {
     let up = Up::start(&[]);
     let mut command = squall();
     command.args(["--connect", &up.address, "demo", "--for", "2s", "--rate", "2000"]);
@@ -33,7 +33,7 @@ fn slot(up: &Up) -> Option<String> {
 }
 
 #[test]
-fn the_demos_books_and_its_time_go_on_when_its_process_is_killed() {
+fn the_demos_totals_and_timer_continue_when_its_process_is_killed() {
     let up = Up::start(&[]);
     let mut demo = squall();
     demo.args(["--connect", &up.address, "demo", "--for", "8s", "--rate", "2000"]);
@@ -64,7 +64,7 @@ fn the_demos_books_and_its_time_go_on_when_its_process_is_killed() {
 }
 
 #[test]
-fn what_the_demo_does_is_seen_by_component_and_edge() {
+fn the_demos_metrics_are_shown_by_component_and_edge() {
     let up = Up::start(&[]);
     let mut demo = squall();
     demo.args(["--connect", &up.address, "demo", "--rate", "2000"]).stdout(Stdio::null());

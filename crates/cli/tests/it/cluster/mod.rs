@@ -48,7 +48,7 @@ fn a_refusal_has_its_code_a_next_step_and_an_exit_code_in_both_forms() {
 }
 
 #[test]
-fn tokens_are_made_listed_and_revoked_and_the_events_tell() {
+fn tokens_are_created_listed_and_revoked_with_events() {
     let up = Up::start(&[]);
     let (code, secret, talk) = up.run("tokens create ann --role operate");
     assert!(code == 0 && secret.starts_with("sqt_") && secret.len() == 69, "{secret}");
@@ -56,7 +56,7 @@ fn tokens_are_made_listed_and_revoked_and_the_events_tell() {
     let tokens = up.json("tokens list");
     let id = tokens["tokens"][0]["id"].as_str().unwrap();
     assert_eq!((&tokens["tokens"][0]["user"], &tokens["tokens"][0]["role"]), (&"ann".into(), &"operate".into()));
-    // Where a token is shown it counts, though none is wanted here.
+    // A token that is presented is checked, even though none is required.
     assert_eq!(up.run_with(&["--token", secret.trim()], "tokens list").0, 5);
     assert_eq!(up.run(&format!("tokens revoke {id}")).0, 0);
     let (code, _, stderr) = up.run_with(&["--token", secret.trim()], "status");
@@ -64,7 +64,7 @@ fn tokens_are_made_listed_and_revoked_and_the_events_tell() {
 }
 
 #[test]
-fn a_package_comes_back_as_it_went() {
+fn a_package_round_trips() {
     let up = Up::start(&[]);
     std::fs::write(up.dir.path().join("package"), "some bytes").unwrap();
     let put = up.json("blobs put package");
@@ -77,7 +77,7 @@ fn a_package_comes_back_as_it_went() {
 }
 
 #[test]
-fn a_cluster_goes_on_from_its_disk_or_from_a_backup_in_a_new_epoch() {
+fn a_cluster_recovers_from_a_disk_or_a_backup_in_a_new_epoch() {
     let listen = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let up = Up::start(&["--listen", &listen]);
     assert_eq!(up.run("tokens create ann").0, 0);
@@ -116,7 +116,7 @@ fn a_cluster_goes_on_from_its_disk_or_from_a_backup_in_a_new_epoch() {
 }
 
 #[test]
-fn nobody_there_is_said_soon_and_with_its_own_exit_code() {
+fn a_missing_cluster_is_reported_quickly_with_its_own_exit_code() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     drop(listener);
@@ -126,7 +126,7 @@ fn nobody_there_is_said_soon_and_with_its_own_exit_code() {
 }
 
 #[test]
-fn with_tls_a_certificate_or_a_token_opens_and_everything_else_says_why_not() {
+fn tls_accepts_a_certificate_or_a_token_and_explains_other_failures() {
     let dir = tempfile::tempdir().unwrap();
     let certs = |line: &str| ran(squall().arg("certs").args(line.split(' ')).current_dir(dir.path()));
     assert_eq!(certs("init").0, 0);
@@ -195,10 +195,10 @@ fn error_pages_and_completions_are_in_the_binary() {
     assert_eq!(ran(squall().arg("sumbit")).0, 2);
 }
 
-/// A master that may write no file longer than so many KiB, as on a disk that is full: its exit code, and what it said.
+/// Runs a master with a file size limit of `kib`, to simulate a full disk. Returns its exit code and output.
 fn on_a_full_disk(kib: u32, dir: &Path) -> (i32, String) {
     let mut command = Command::new("sh");
-    // POSIX counts in blocks of 512 bytes; a limit that is met is an error, and no signal.
+    // POSIX counts 512-byte blocks. Ignoring `XFSZ` turns the limit into an error instead of a signal.
     command.args(["-c", &format!("trap '' XFSZ; ulimit -f {}; exec \"$0\" \"$@\"", kib * 2)]);
     command.arg(env!("CARGO_BIN_EXE_squall")).args([
         "master",
@@ -213,7 +213,7 @@ fn on_a_full_disk(kib: u32, dir: &Path) -> (i32, String) {
 }
 
 #[test]
-fn a_master_on_a_full_disk_or_on_one_that_it_may_not_write_to_says_so_and_ends() {
+fn a_master_on_a_full_or_read_only_disk_reports_it_and_exits() {
     let dir = tempfile::tempdir().unwrap();
     let (code, stderr) = on_a_full_disk(64, dir.path());
     assert!(code == 1 && stderr.contains("error[SQ4025]: "), "{code} {stderr}");
@@ -225,7 +225,7 @@ fn a_master_on_a_full_disk_or_on_one_that_it_may_not_write_to_says_so_and_ends()
     std::fs::set_permissions(&closed, std::os::unix::fs::PermissionsExt::from_mode(0o555)).unwrap();
     let mut command = squall();
     command.args(["master", "--listen", "127.0.0.1:0", "--http-listen", "", "--data-dir"]).arg(&closed);
-    // To root all is open.
+    // Permissions do not restrict root.
     if rustix::process::geteuid().is_root() {
         std::os::unix::process::CommandExt::uid(&mut command, 65_534);
     }

@@ -25,7 +25,7 @@ fn files(dir: &Path) -> Vec<String> {
 }
 
 #[test]
-fn an_upload_that_breaks_goes_on_where_it_broke_and_a_download_too() {
+fn interrupted_uploads_and_downloads_resume() {
     let up = Up::start(&[]);
     let dir = up.dir.path();
     std::fs::write(dir.join("package"), bytes()).unwrap();
@@ -40,12 +40,12 @@ fn an_upload_that_breaks_goes_on_where_it_broke_and_a_download_too() {
     assert_eq!(code, 0, "{stderr}");
     assert_eq!(std::fs::read(dir.join("again")).unwrap(), bytes());
     assert_eq!(files(dir), ["again", "package"]);
-    // What is there is not sent again.
+    // A stored package is not uploaded again.
     assert!(up.run("blobs put package").2.ends_with("already uploaded\n"));
 }
 
 #[test]
-fn an_upload_that_was_given_up_is_gone_on_with_by_the_next() {
+fn the_next_upload_resumes_an_abandoned_one() {
     let up = Up::start(&[]);
     let dir = up.dir.path();
     std::fs::write(dir.join("package"), bytes()).unwrap();
@@ -57,7 +57,7 @@ fn an_upload_that_was_given_up_is_gone_on_with_by_the_next() {
 }
 
 #[test]
-fn a_backup_is_whole_or_not_there() {
+fn a_backup_is_complete_or_absent() {
     let up = Up::start(&[]);
     let dir = up.dir.path();
     let (code, stdout, stderr) = up.run("masters backup state.bin");

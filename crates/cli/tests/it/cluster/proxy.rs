@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-/// Where a connection breaks: after so many bytes that way.
+/// The direction and byte count at which a connection breaks.
 #[derive(Clone, Copy)]
 pub enum Breaks {
     Up(u64),
     Down(u64),
-    /// And every one after it too.
+    /// All later connections break too.
     UpForGood(u64),
 }
 
-/// Passes connections on to `target`. The first that has carried enough is broken; those after it aren't.
+/// Forwards connections to `target`, and breaks the first that reaches the limit.
 pub fn breaking(target: &str, breaks: Breaks) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -37,7 +37,8 @@ pub fn breaking(target: &str, breaks: Breaks) -> String {
     address
 }
 
-/// Carries bytes until as many as are left have come, over all connections; after that, if it is to, without an end.
+/// Forwards bytes until the budget `left`, which all connections share, is used up. With `again`, later connections
+/// have no limit.
 fn carry(mut from: TcpStream, mut to: TcpStream, left: &AtomicU64, again: bool) {
     let mut buffer = [0; 16 << 10];
     while let Ok(read @ 1..) = from.read(&mut buffer) {

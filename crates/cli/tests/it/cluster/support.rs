@@ -13,7 +13,7 @@ use squall_proto::v1::worker_message::Kind as Up_;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
 
-/// A cluster of one, ended when it is dropped.
+/// A single-master cluster, which is stopped on drop.
 pub struct Up {
     child: Child,
     pub address: String,
@@ -32,7 +32,7 @@ impl Up {
         Self::of("up", flags)
     }
 
-    /// A master alone: no worker takes what is submitted.
+    /// Starts a master without workers.
     pub fn master(flags: &[&str]) -> Self {
         Self::of("master", flags)
     }
@@ -52,14 +52,14 @@ impl Up {
         Self { address: up["grpc"].as_str().unwrap().to_owned(), dashboard, child, dir }
     }
 
-    /// Ends it as a crash would, and leaves what it wrote.
+    /// Kills the process, and returns its data directory.
     pub fn ended(mut self) -> TempDir {
         let dir = std::mem::replace(&mut self.dir, tempfile::tempdir().unwrap());
         drop(self);
         dir
     }
 
-    /// What a verb says: its exit code, stdout, stderr.
+    /// Runs a command, and returns its exit code, stdout and stderr.
     pub fn run(&self, line: &str) -> (i32, String, String) {
         self.run_with(&[], line)
     }
@@ -70,12 +70,12 @@ impl Up {
         ran(&mut command)
     }
 
-    /// The same for words that have spaces in them.
+    /// Like `run`, for arguments that contain spaces.
     pub fn output(&self, words: &[&str]) -> (i32, String, String) {
         ran(squall().args(["--connect", &self.address]).args(words).current_dir(self.dir.path()))
     }
 
-    /// The same without what differs from run to run: the port, ids, moments.
+    /// Returns a command's output without ports, ids and times, which vary between runs.
     pub fn table(&self, line: &str) -> String {
         let (code, stdout, stderr) = self.run(line);
         assert_eq!((code, stderr.as_str()), (0, ""), "{line}");
@@ -124,13 +124,13 @@ fn beat(slots: &[v1::SlotReport], revision: u64) -> Up_ {
     Up_::Heartbeat(v1::Heartbeat { reports: slots.to_vec(), revision, ..v1::Heartbeat::default() })
 }
 
-/// A worker that is let in, beats, and finds whom it is to probe. It goes away without a word when it is dropped.
+/// A scripted worker that registers, sends heartbeats and answers probes. It disconnects without notice on drop.
 pub struct Worker {
     _runtime: tokio::runtime::Runtime,
 }
 
 impl Worker {
-    /// Waits until it is let in. Its slots are at once what they are to be.
+    /// Starts a worker whose slots reach their desired state at once, and waits until it is registered.
     pub fn obeying(address: &str, name: &str) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         runtime.block_on(Self::enter(format!("http://{address}"), name));
@@ -186,7 +186,7 @@ pub fn word_count() -> PathBuf {
     squall_tests::program("word_count")
 }
 
-/// Waits until it is so.
+/// Waits until a condition holds.
 pub fn until(what: &str, mut is: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !is() {

@@ -43,7 +43,7 @@ impl Drop for Following {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_are_followed_over_a_change_of_leaders_without_a_gap_and_without_a_doublet() {
+async fn events_continue_across_a_leader_change_without_gaps_or_duplicates() {
     let mut three = Three::start().await;
     assert_eq!(three.run("tokens create first").0, 0);
     let from = three.events().last().unwrap()["revision"].as_u64().unwrap();
@@ -73,7 +73,7 @@ async fn events_are_followed_over_a_change_of_leaders_without_a_gap_and_without_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_what_is_known_is_said_and_marked_and_the_way_out_is_named() {
+async fn without_a_majority_answers_are_marked_stale_and_suggest_recovery() {
     let mut three = Three::start().await;
     let description = serde_json::json!({
         "name": "words", "delivery": "at-least-once", "key_groups": 128, "message_timeout": "30s", "max_spout_pending": 1000, "config": {},
@@ -107,10 +107,10 @@ async fn without_a_majority_what_is_known_is_said_and_marked_and_the_way_out_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_hangs_is_left_for_another_and_events_go_on() {
+async fn a_hung_master_is_abandoned_and_events_continue() {
     let three = Three::start().await;
     assert_eq!(three.run("tokens create first").0, 0);
-    // It is the first that is named, so all begin with it.
+    // It is first in the list, so every command tries it first.
     let mut command = squall();
     command.args(["--connect", &three.addresses.join(","), "-o", "json", "events", "-f", "--tail", "1"]);
     let mut following = Following(command.stdout(Stdio::piped()).spawn().unwrap());

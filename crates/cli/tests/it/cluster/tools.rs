@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::support::{Up, ran, squall, until};
 
 fn lives(pid: u64) -> bool {
-    // One that has ended and wasn't waited for has no command line.
+    // A zombie process has no command line.
     std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| !line.is_empty())
 }
 
@@ -33,7 +33,7 @@ fn the_processes_of_a_cluster_end_with_the_one_that_started_them_however_it_ends
     assert!(processes.iter().all(|it| it["grpc"].is_string() && it["http"].is_string() && it["data_dir"].is_string()));
     let pids: Vec<_> = processes.iter().map(|it| it["pid"].as_u64().unwrap()).collect();
     assert!(pids.iter().all(|pid| lives(*pid)));
-    // By SIGKILL: it can tell nobody.
+    // SIGKILL gives it no chance to notify its children.
     up.kill().unwrap();
     up.wait().unwrap();
     until("all of them have ended", || !pids.iter().any(|pid| lives(*pid)));
@@ -114,7 +114,7 @@ fn three_nodes_are_three_masters_and_three_workers_and_two_go_on_when_one_is_kil
     ready(&mut again);
     nodes.running[0] = Some(again);
     until("all are alive again", || all(&nodes, 3));
-    // In order: its worker leaves.
+    // A graceful stop, in which its worker leaves.
     let pid = nodes.running[1].as_ref().unwrap().id().to_string();
     assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
     assert_eq!(nodes.running[1].take().unwrap().wait().unwrap().code(), Some(0));
@@ -137,7 +137,7 @@ fn the_doctor_looks_at_the_machine_and_asks_each_master() {
     assert_eq!((code, &of("clock against 127.0.0.1:")["health"]), (0, &"green".into()));
     assert_eq!(of("release of 127.0.0.1:")["found"], env!("CARGO_PKG_VERSION"));
     assert!(of("open files")["found"].is_string());
-    // A master's ports are taken by itself; one that isn't there is named, with what to do.
+    // A running master holds its own ports. A missing master is named, with a fix.
     let config = up.dir.path().join("m.toml");
     std::fs::write(&config, format!("listen = {:?}\ndata_dir = {:?}\n", up.address, up.dir.path().join("data")))
         .unwrap();
@@ -157,7 +157,7 @@ fn unpacked(file: &Path) -> String {
 }
 
 #[test]
-fn a_bundle_has_what_the_cluster_says_configurations_logs_and_figures_and_no_secrets() {
+fn a_bundle_has_status_configuration_logs_and_metrics_but_no_secrets() {
     let up = Up::start(&[]);
     let dir = up.dir.path();
     let (code, _, stderr) = {

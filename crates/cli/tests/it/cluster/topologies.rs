@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::cluster::support::{Up, Worker, word_count};
 
-/// Whoever is asked for on stdout, as a list of texts.
+/// Returns the strings under `key` in a JSON list.
 fn texts(value: &Value, key: &str) -> Vec<String> {
     value.as_array().unwrap().iter().map(|it| it[key].as_str().unwrap().to_owned()).collect()
 }
@@ -38,7 +38,7 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     let (code, stdout, stderr) = up.run(&format!("submit {program} --update --wait"));
     assert_eq!((code, stdout.as_str()), (0, "word-count is submitted as version 2\n"), "{stderr}");
     assert!(stderr.ends_with(": already uploaded\n"), "{stderr}");
-    // The one before is still there, and goes on.
+    // The previous version is still on standby, and resumes.
     assert_eq!(up.run("rollback word-count@1 --discard-state --wait").1, "word-count is rolled back as version 1\n");
     let again = format!("submit {program} --update --in-place --wait");
     assert_eq!(up.run(&again).1, "word-count is submitted as version 3\n");
@@ -50,14 +50,14 @@ fn a_native_topology_is_planned_submitted_updated_rolled_back_and_killed() {
     assert!(code == 1 && stderr.contains("the oldest retained version is 1 and the current version is 4"), "{stderr}");
 
     assert_eq!(up.run("deactivate word-count --wait").1, "word-count is inactive\n");
-    // A new version of a topology that is stopped is stopped.
+    // A new version of an inactive topology is inactive too.
     assert_eq!(up.run("rebalance word-count --parallelism split=2 --wait").0, 0);
     assert_eq!(up.run("activate word-count --wait").1, "word-count is active\n");
     assert_eq!(up.run("kill word-count --after 0s --wait").1, "word-count is gone\n");
 }
 
 #[test]
-fn what_waits_ends_with_its_own_code_and_says_what_is_in_the_way() {
+fn a_wait_that_times_out_has_its_own_code_and_names_the_cause() {
     let up = Up::master(&[]);
     let program = word_count();
     let submit = format!("submit {} --wait --wait-timeout 0s", program.to_str().unwrap());
@@ -97,7 +97,7 @@ fn what_waits_ends_with_its_own_code_and_says_what_is_in_the_way() {
 }
 
 #[test]
-fn why_says_which_places_there_are_and_what_keeps_an_executor_off_the_rest() {
+fn why_lists_candidate_slots_and_the_reasons_against_the_others() {
     let up = Up::master(&[]);
     let program = word_count();
     let _workers = [Worker::obeying(&up.address, "node-1"), Worker::obeying(&up.address, "node-2")];

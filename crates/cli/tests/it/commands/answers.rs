@@ -17,7 +17,7 @@ const THEN: u64 = 1_769_862_600_000;
 /// The SHA-256 of `some bytes`.
 const PACKAGE: &str = "0d22cdcc10e6d049dbe1af5123d50873fdfc1a4f58306e58cb6241be9472014d";
 
-/// So many minutes before now: what is shown as an age.
+/// Returns the time `minutes` before now, for values that are shown as an age.
 fn before(minutes: u64) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     u64::try_from(now).unwrap() - minutes * 60_000 - 20_000
@@ -449,7 +449,7 @@ pub fn tokens(mood: Mood) -> v1::TokensResponse {
     v1::TokensResponse { tokens: if mood == Mood::Empty { Vec::new() } else { all } }
 }
 
-/// Lines of two slots; one of its workers is gone where something is amber.
+/// Returns the lines of two slots. In the amber state, one of their workers is gone.
 pub fn logs(mood: Mood, request: &v1::LogsRequest) -> Vec<v1::LogsResponse> {
     let slot = |worker: &str| Some(v1::Slot { worker: worker.to_owned(), number: 0 });
     let some = |worker: &str, source: v1::LogSource, lines: &[&str]| v1::LogsResponse {
@@ -472,7 +472,7 @@ pub fn logs(mood: Mood, request: &v1::LogsRequest) -> Vec<v1::LogsResponse> {
     all
 }
 
-/// What two slots of a topology have counted: twice as much when they are asked again, a second later.
+/// Returns the counters of two slots, which double for the second request, a second later.
 pub fn stats(mood: Mood, asked: u64) -> v1::StatsResponse {
     let all = [1, 2].map(|worker| counted(worker, asked + 1)).to_vec();
     let (topology, why) = ("word-count".to_owned(), "its worker is not reporting".to_owned());

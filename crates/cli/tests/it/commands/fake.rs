@@ -15,22 +15,22 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::commands::answers;
 
-/// How the cluster is doing.
+/// The state of the fake cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mood {
-    /// Nothing is in it.
+    /// It has no topologies or workers.
     Empty,
     /// All is well.
     Healthy,
-    /// Something isn't as it should be.
+    /// It is degraded.
     Amber,
-    /// Something doesn't work.
+    /// It is failing.
     Red,
-    /// There is no majority: what this master knows.
+    /// There is no quorum, so answers are stale.
     Stale,
-    /// Every call is refused by what the state is.
+    /// Every call is refused because of the cluster's state.
     Refusing,
-    /// Every call is one that its caller may not make.
+    /// Every call is denied.
     Denying,
     /// No leader takes a call.
     Leaderless,
@@ -98,7 +98,7 @@ fn refusal(grpc: tonic::Code, code: Code, cause: &str, next_step: &str, retry: R
 }
 
 impl Service {
-    /// What is answered in this mood.
+    /// Returns the response for the current state.
     fn answer<T>(&self, of: impl FnOnce(Mood) -> T) -> Answer<T> {
         let mood = *self.0.lock().unwrap();
         match mood {
@@ -243,7 +243,7 @@ impl Topologies for Service {
         self.answer(|mood| v1::SubmitResponse { version: 4, ..answers::submitted(mood) })
     }
     async fn stats(&self, _: Request<v1::StatsRequest>) -> Answer<v1::StatsResponse> {
-        // What slots have counted grows between two calls.
+        // The counters grow between two calls.
         let asked = self.1.fetch_add(1, Ordering::Relaxed) % 2;
         self.answer(|mood| answers::stats(mood, asked))
     }
@@ -265,7 +265,7 @@ impl Blobs for Service {
                 received += chunk.len() as u64;
             }
         }
-        // The first three bytes have come by an upload that broke; in an empty cluster nothing has.
+        // An interrupted upload has left three bytes, except in an empty cluster.
         self.answer(|mood| {
             let there = if mood == Mood::Empty { 0 } else { 3 };
             let received = if header.offset == header.size { there } else { received };

@@ -7,7 +7,7 @@ use tempfile::TempDir;
 
 use crate::commands::fake::{Fake, Mood};
 
-/// Where a transcript is run: a folder, and a master to call.
+/// The working directory and the master for a transcript.
 pub struct Transcript {
     fake: Fake,
     dir: TempDir,
@@ -24,7 +24,7 @@ impl Transcript {
         Self { fake: Fake::start(), dir }
     }
 
-    /// The commands with what came of them.
+    /// Runs the commands, and returns them with their output.
     pub fn run(&mut self, written: &str) -> String {
         let mut told = String::new();
         for line in written.lines() {
@@ -65,7 +65,7 @@ impl Transcript {
         told
     }
 
-    /// A line without what is another in each run: the folder, and the port.
+    /// Replaces the folder and the port, which vary between runs.
     fn stable(&self, line: &str) -> String {
         let line =
             line.replace(self.fake.address(), "127.0.0.1:7400").replace(self.dir.path().to_str().unwrap(), "/here");
@@ -73,7 +73,7 @@ impl Transcript {
     }
 }
 
-/// A line without moments that are told from now on back: the fixed ones are of January 2026.
+/// Replaces times that are relative to now. The fixed ones are in January 2026.
 fn moments(line: &str) -> String {
     const LONG: usize = "2026-01-31T12:30:00.000Z".len();
     let is_moment = |text: &str| text.starts_with("20") && text.ends_with('Z') && text.as_bytes()[10] == b'T';
@@ -86,7 +86,7 @@ fn moments(line: &str) -> String {
     stable
 }
 
-/// A command's words; what stands in single quotes is one.
+/// Splits a command into words. Single quotes group words.
 fn words(line: &str) -> Vec<String> {
     let quoted = line.split('\'').enumerate();
     let words = quoted.flat_map(|(number, part)| match number % 2 {

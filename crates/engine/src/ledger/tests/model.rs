@@ -8,7 +8,7 @@ use proptest::sample::Index;
 use super::*;
 use crate::edges::EdgeIds;
 
-/// A root in the model: the tuples that no bolt is done with, and the records that haven't reached the ledger.
+/// A root in the model: its unprocessed tuples, and the records that have not reached the ledger.
 #[derive(Debug)]
 struct Tree {
     root: RootId,
@@ -20,9 +20,9 @@ struct Tree {
 
 #[derive(Clone, Debug)]
 enum Op {
-    /// The spout emits a row with so many copies.
+    /// The spout emits a row with this many copies.
     Open(usize),
-    /// A bolt is done with a tuple and made so many from it.
+    /// A bolt processes a tuple and emits this many new ones.
     Execute(Index, Index, usize),
     /// A record reaches the ledger.
     Deliver(Index, Index),
@@ -60,7 +60,7 @@ fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// The ledger, the model beside it (trees by id), and what the ledger should have counted.
+/// The ledger, its model (trees by id), and the expected counters.
 struct World {
     ledger: Ledger<u64>,
     trees: BTreeMap<u64, Tree>,
@@ -167,7 +167,7 @@ impl World {
         self.settle(done, doomed, Outcome::Failed(FailureKind::Lost));
     }
 
-    /// Only roots that nothing has happened to can be withdrawn: those at the end that are still whole.
+    /// Only trailing roots whose trees are untouched can be withdrawn.
     fn withdraw(&mut self, count: u64) {
         let next = self.ledger.next_sequence();
         let doomed: Vec<u64> = self.trees.keys().rev().copied().take(count as usize).collect();
@@ -213,7 +213,8 @@ impl World {
         done
     }
 
-    /// Checks what settled against what should have, and takes it out of the model: so nothing settles twice.
+    /// Compares the settled roots with the expected ones, and removes them from the model, so that settling twice is
+    /// detected.
     fn settle(&mut self, mut done: Vec<Settled<u64>>, expected: Vec<u64>, outcome: Outcome) {
         done.sort_by_key(|settled| settled.id);
         assert_eq!(done.iter().map(|settled| settled.id).collect::<Vec<_>>(), expected);
@@ -247,7 +248,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_root_settles_once_and_as_its_tree_says(
+    fn every_root_settles_once_with_the_models_outcome(
         ops in prop::collection::vec(op(), 1..600),
         before_the_wrap in 0u64..100,
     ) {

@@ -291,7 +291,7 @@ impl Lead {
         }
     }
 
-    /// Has every slot of this new version restore its state, without starting it or claiming a generation.
+    /// Makes every slot of this new version restore its state, without starting it or claiming a generation.
     async fn trial(
         &self,
         placement: &Placement,

@@ -31,45 +31,46 @@ use crate::slot::peers::reached::reaches_all;
 use crate::slot::peers::state::{PeerMap, prune};
 use crate::transport::{Ended, Ending, LaneNumber};
 
-/// The number of the way into a lane that leads from the slot's own lanes; channels are numbered from 1.
+/// The route number of the slot's own lanes. Channels are numbered from 1.
 const OWN: u64 = 0;
 
-/// How far a change has come here.
+/// The progress of a migration in this slot.
 #[derive(Default)]
 enum Progress {
-    /// There is none.
+    /// No migration is in progress.
     #[default]
     None,
-    /// Lanes of this version get ready.
+    /// The lanes of this version are being prepared.
     Preparing { version: AssignmentVersion, ready: bool, moves: Box<Moves>, unverified: BTreeSet<LaneNumber> },
-    /// Tasks move.
+    /// Tasks are moving.
     Switching(Box<Switching>),
 }
 
-/// Tasks on the move.
+/// The state of a migration after its switch.
 struct Switching {
-    /// The signpost's version by which tuples go to where tasks are now.
+    /// The version of the routing table that leads to the tasks' new locations.
     routing: u64,
     handover: Handover,
-    /// Lanes that let tasks go, each with those of its tasks that haven't left.
+    /// The lanes that release tasks, each with the tasks that it still has.
     lanes: BTreeMap<LaneNumber, BTreeSet<TaskId>>,
-    /// What tasks held that have left, until the change is over: whoever takes them over may die, and have to be told again.
+    /// The state of released tasks. It is kept until the migration ends, because their new slot may die and need it
+    /// again.
     kept: BTreeMap<TaskId, SentState>,
-    /// Own lanes that have been told that no lane of this slot sends there by old routes any more.
+    /// The local lanes that have received this slot's end marker for the old routes.
     told_own: BTreeSet<LaneNumber>,
-    /// Slots from which everything has moved off.
+    /// The slots that have no executors left.
     empty: BTreeSet<SlotId>,
-    /// The version that prepared the change's own lanes.
+    /// The version that prepared the migration's new lanes.
     since: AssignmentVersion,
-    /// What moved when it began: what comes besides was lost elsewhere, and nobody hands it over.
+    /// The moves at the start of the migration. Any other task that arrives was lost elsewhere, and gets no state.
     planned: Moves,
-    /// Tasks that come, and whose lanes are there.
+    /// The incoming tasks whose lanes exist.
     met: BTreeSet<TaskId>,
-    /// What came for tasks whose lanes aren't there yet.
+    /// State that arrived for tasks whose lanes do not exist yet.
     early: BTreeMap<TaskId, Vec<Option<(KeyGroup, Bytes)>>>,
-    /// What lanes here are to be told of tasks whose old places have sent their last.
+    /// The notifications that local lanes need once a task's old location has sent its last row.
     succession: Succession,
-    /// How many lanes are known to that.
+    /// The number of lanes that `succession` knows.
     counted: usize,
 }
 
@@ -77,11 +78,11 @@ struct Switching {
 struct SentState {
     groups: Vec<(KeyGroup, Bytes)>,
     whole: bool,
-    /// Whom it was handed to.
+    /// The slot to which the state was sent.
     to: Option<SlotId>,
 }
 
-/// Tells lanes of tasks whose old places have sent their last, behind all that has come.
+/// Notifies lanes, after all queued rows, of tasks whose old location has sent its last row.
 fn tell_of_left(lanes: &Lanes, left: Vec<(u16, TaskId)>) {
     for (lane, task) in left {
         if let Some(Inlet::Batches(inbox)) = lanes.get(LaneNumber(lane)).map(|lane| &lane.inlet) {
@@ -90,7 +91,7 @@ fn tell_of_left(lanes: &Lanes, left: Vec<(u16, TaskId)>) {
     }
 }
 
-/// A slot's latest life that is known; none: it is in no placement any more.
+/// Returns a slot's latest known incarnation, or `None` if it has left the placement.
 fn incarnation_of(slot: &SlotId, own: &Identity, incarnations: &Incarnations) -> Option<Option<SlotIncarnation>> {
     if *slot == own.slot { Some(Some(own.incarnation)) } else { incarnations.get(slot).copied() }
 }
@@ -119,7 +120,7 @@ impl Migration {
         self.common.ask(|fence| fence.own().slot.clone())
     }
 
-    /// What moves in the change that is under way, as it was when it was first heard of.
+    /// Returns the moves of the current migration, as they were when it became known.
     fn planned(&self) -> &Moves {
         match &self.progress {
             Progress::None => &self.moves,
@@ -128,20 +129,20 @@ impl Migration {
         }
     }
 
-    /// Lanes that a version prepares here are ready.
+    /// Records that the lanes of version `of` are ready.
     pub fn lanes_ready(&mut self, of: AssignmentVersion) {
         if let Progress::Preparing { version, ready, .. } = &mut self.progress {
             *ready |= *version == of;
         }
     }
 
-    /// Everything has moved off a slot that is in no placement any more.
+    /// Returns `true` if the migration has moved all executors off a slot.
     pub fn has_moved_off(&self, slot: &SlotId) -> bool {
         matches!(&self.progress, Progress::Switching(switching) if switching.empty.contains(slot))
     }
 
-    /// Whether a version that prepares lanes, and is the newest that a peer knows, is of a change that is under way here too. Lanes that no
-    /// version has prepared are of any.
+    /// Returns `true` if a peer's lane that version `prepared` created belongs to the migration in progress here. A
+    /// lane that no migration prepared always counts.
     pub fn is_of_change(&self, prepared: AssignmentVersion) -> bool {
         prepared == AssignmentVersion::ZERO
             || match &self.progress {
@@ -151,14 +152,15 @@ impl Migration {
             }
     }
 
-    /// Whether the placement is what the change that was being prepared here has come to, though its switch wasn't heard of.
+    /// Returns `true` if the placement is the result of the migration being prepared here, whose switch this slot has
+    /// missed.
     fn has_missed_switch(&self, placement: &Placement) -> bool {
         matches!(self.progress, Progress::Preparing { .. })
             && placement.step().is_none()
             && self.common.has_carried_out()
     }
 
-    /// A change that was being prepared isn't in the placement any more: its lanes are no way to anybody.
+    /// Cancels the migration being prepared if the placement no longer has it, and removes the routes to its lanes.
     pub fn cancel_if_dropped(&mut self, peers: &mut PeerMap, placement: &Placement) {
         let Progress::Preparing { version, .. } = self.progress else { return };
         if placement.step() == Some(Step::Switch) || placement.version == version || self.has_missed_switch(placement) {
@@ -169,11 +171,11 @@ impl Migration {
             lane.mailbox.send(LaneCommand::Cancel);
         }
         self.progress = Progress::None;
-        // Before the signpost is turned: to it, what was prepared is what has come.
+        // This must precede the next routing table, which would treat the prepared lanes as current.
         prune(&self.common, peers, |_, lane| lane.prepared == version);
     }
 
-    /// The placement is another, and lanes are shown its ways.
+    /// Advances the migration for a new placement, whose routes the lanes have been given.
     pub fn take_step(&mut self, peers: &mut PeerMap, placement: &Placement) {
         let missed = self.has_missed_switch(placement);
         if missed || placement.step() != Some(Step::Switch) && matches!(self.progress, Progress::Switching(_)) {
@@ -197,7 +199,7 @@ impl Migration {
         }
     }
 
-    /// The change is over, whatever of it hasn't been done here. Whoever hands over would have done so: it is gone.
+    /// Ends the migration, even if it is incomplete here. Any source slot that has not sent its state by now is gone.
     fn finish(&mut self, peers: &mut PeerMap, missed: bool) {
         self.tell_all_left();
         let gives = match &self.progress {
@@ -205,7 +207,7 @@ impl Migration {
             Progress::None | Progress::Preparing { .. } => missed && self.planned().gives(&self.own()),
         };
         if gives {
-            // What was to leave still runs here, and elsewhere too.
+            // Tasks that should have left now run both here and elsewhere.
             self.common.is_left_behind();
         }
         if let Progress::Preparing { version, .. } = self.progress {
@@ -260,7 +262,7 @@ impl Migration {
             here.extend(&go);
             switching.lanes.insert(lane.number, runs);
             let routes = match lane.inlet {
-                // Nobody sends there but ledgers' acks, which the lane waits for itself.
+                // A spout lane receives only acks, and waits for those itself.
                 Inlet::Acks(_) => BTreeSet::new(),
                 Inlet::Batches(_) => {
                     let channels = self.common.closes(lane.number).into_iter().map(Route::Channel);
@@ -276,13 +278,13 @@ impl Migration {
                 lane.mailbox.send(LaneCommand::Release(go));
             }
         }
-        // What leaves a slot that began after it had left is nowhere any more: whoever waits for it isn't to wait.
+        // If this slot started after a task had left, the task has no state here. Its new slot must not wait for any.
         let nowhere: Vec<TaskId> = leaving.difference(&here).copied().collect();
         self.progress = Progress::Switching(Box::new(switching));
         nowhere.into_iter().for_each(|task| _ = self.released(peers, task));
     }
 
-    /// Has the tasks of lanes that come wait for what they are handed.
+    /// Makes the tasks of new lanes wait for their state.
     fn await_arrivals(&mut self) {
         let own = self.own();
         let Self { progress: Progress::Switching(switching), common, .. } = self else { return };
@@ -305,13 +307,14 @@ impl Migration {
         early.into_iter().for_each(|(task, what)| self.receive_state(task, what));
     }
 
-    /// Keeps count of the tasks that leave slots: in a change that is switched to more may, as who was to have them is lost.
+    /// Records the tasks that leave each slot. More can leave after the switch, if their target slot is lost.
     fn count_leaving(&mut self) {
         let own = self.own();
         let Self { progress: Progress::Switching(switching), common, moves, .. } = self else { return };
         for (slot, tasks) in moves.all_leaving() {
             let incarnation = common.ask(|fence| fence.latest(slot)).filter(|_| *slot != own);
-            // What has left this slot in another life of it has sent its last; what others took for lost with it runs on until it starts anew.
+            // A task that left an earlier incarnation of this slot has sent its last row. One that others consider lost
+            // with this slot keeps running until the slot restarts.
             let runs = |task: &TaskId| {
                 switching.lanes.values().any(|left| left.contains(task)) || !switching.planned.leaves(&own, *task)
             };
@@ -322,7 +325,7 @@ impl Migration {
         switching.counted = 0;
     }
 
-    /// Counts lanes that are new.
+    /// Registers new lanes with `succession`.
     fn count_lanes(&mut self) {
         let Self { progress: Progress::Switching(switching), common, .. } = self else { return };
         let lanes = common.lanes();
@@ -332,7 +335,7 @@ impl Migration {
         }
     }
 
-    /// The tasks that are on the move by a placement. Those that leave lanes here have left these for whoever hears of them.
+    /// Returns the tasks that a placement moves, and records those that leave local lanes as gone from them.
     pub fn moving(&self, lanes: &Lanes, placement: &Placement) -> Arc<Moving> {
         if placement.step() != Some(Step::Switch) {
             return Arc::default();
@@ -348,13 +351,13 @@ impl Migration {
         Arc::new(Moving { change: self.since(placement), tasks: all })
     }
 
-    /// Tells lanes here of which tasks the old places have sent their last.
+    /// Notifies local lanes of the tasks whose old location has sent its last row.
     fn tell_left(&mut self) {
         self.count_lanes();
         let Self { progress: Progress::Switching(switching), common, moves, .. } = self else { return };
         let lanes = common.lanes();
         let (own, incarnations) = common.incarnations();
-        // Where both ends of an edge are made anew, lanes of before never send to the new ones.
+        // If both ends of an edge are rebuilt, old lanes never send to the new ones.
         let hears_no_old = |lane: LaneNumber| {
             let parted = |lane: &Arc<LocalLane>| moves.parted().get(lane.head().component).copied().unwrap_or(false);
             lanes.get(lane).is_some_and(|lane| lane.prepared >= switching.since && parted(lane))
@@ -365,7 +368,7 @@ impl Migration {
         tell_of_left(&lanes, due);
     }
 
-    /// The change is over: whoever has not been told yet that old places have sent their last is told now.
+    /// Sends all remaining notifications, at the end of the migration.
     fn tell_all_left(&mut self) {
         self.count_lanes();
         if let Progress::Switching(switching) = &mut self.progress {
@@ -383,7 +386,7 @@ impl Migration {
         }
     }
 
-    /// The components that lanes of before a change go on sending to as they did.
+    /// Returns the components to which old lanes keep their old routes, and the version that prepared the new lanes.
     pub fn kept(&self, placement: &Placement) -> (Arc<[bool]>, AssignmentVersion) {
         match placement.step() {
             Some(Step::Switch) => (self.moves.parted().into(), self.since(placement)),
@@ -391,12 +394,12 @@ impl Migration {
         }
     }
 
-    /// Whether lanes that were prepared by a version are those of the change that this placement switches to.
+    /// Returns `true` if lanes of version `prepared` were created for the migration that this placement switches to.
     fn is_new(&self, prepared: AssignmentVersion, placement: &Placement) -> bool {
         prepared >= self.since(placement)
     }
 
-    /// Does what has become possible.
+    /// Takes all steps that have become possible.
     pub fn advance(&mut self, peers: &mut PeerMap) {
         match &self.progress {
             Progress::None => {
@@ -426,8 +429,8 @@ impl Migration {
         }
     }
 
-    /// Own lanes follow the new ways: says so behind all that they have sent by the old ones. Where both ends of an edge are made anew, the
-    /// sending one does so by the old ways until it has left itself.
+    /// Sends an end marker after the last row on each old route, once local lanes use the new table. If both ends of an
+    /// edge are rebuilt, the sender keeps its old route until it has left.
     fn send_end_markers(&mut self, peers: &mut PeerMap) {
         let Self { progress: Progress::Switching(switching), common, moves, .. } = self else { return };
         let lanes = common.lanes();
@@ -446,7 +449,7 @@ impl Migration {
             }
         }
         let (own, version) = common.ask(|fence| (fence.own().slot.clone(), fence.placement().version));
-        // What others took for lost with this slot hasn't left: it sends until the slot starts anew.
+        // Tasks that others consider lost with this slot have not left. They keep sending until the slot restarts.
         let is_lost = !moves.leaving(&own).is_subset(&switching.planned.leaving(&own));
         let all_left = switching.lanes.is_empty() && moves.gives(&own) && !is_lost;
         for (slot, remote) in peers {
@@ -467,12 +470,12 @@ impl Migration {
         }
     }
 
-    /// Opens tasks that wait for what can't come any more.
+    /// Opens the tasks whose state can no longer arrive.
     fn open_lost(&mut self) {
         let Progress::Switching(switching) = &mut self.progress else { return };
         let (own, incarnations) = self.common.incarnations();
         let lost = switching.handover.lost(|slot| incarnation_of(slot, &own, &incarnations));
-        // What comes from nowhere, as all of a new version does, has nothing to lose.
+        // A task without a previous owner, such as any task of a new version, has no state to lose.
         let lost: Vec<_> = lost.into_iter().map(|task| (task, switching.planned.old_owner(task).is_some())).collect();
         for (task, had) in lost {
             let topology = &self.common.topology;
@@ -491,7 +494,7 @@ impl Migration {
         self.command_new_lane(task, LaneCommand::Open(task));
     }
 
-    /// Tells the lane that a task comes to.
+    /// Sends a command to an incoming task's new lane.
     fn command_new_lane(&self, task: TaskId, order: LaneCommand) {
         let lanes = self.common.lanes();
         let prepared = lanes.iter().filter(|lane| lane.prepared != AssignmentVersion::ZERO);
@@ -509,7 +512,7 @@ impl Migration {
         if *self.common.done.borrow() >= version || !switching.handover.is_done() || !tasks(&arriving).all(has_come) {
             return;
         }
-        // Whoever was sent to by lanes that have left waits for the last of it.
+        // Receivers of departed lanes must first get their last rows.
         if self.common.shared_routes.is_followed(switching.routing)
             && self.common.all_flushed(|slot| self.moves.gives(slot))
         {

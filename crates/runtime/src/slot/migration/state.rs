@@ -29,7 +29,7 @@ impl Migration {
         asked
     }
 
-    /// Hands a task's key group, or its end, to where the task is now.
+    /// Sends one of a task's key groups, or its end marker, to the task's new slot.
     pub(super) fn send_state(&mut self, peers: &PeerMap, task: TaskId, what: Option<(KeyGroup, Bytes)>) {
         self.common.counts.hands();
         let own = self.own();
@@ -50,7 +50,7 @@ impl Migration {
         }
     }
 
-    /// A peer has to be handed everything again.
+    /// Sends all transferred state to a peer again.
     pub fn resend_state(&mut self, peers: &PeerMap, slot: &SlotId) {
         if let Some(remote) = peers.get(slot) {
             remote.state.clear();
@@ -58,7 +58,7 @@ impl Migration {
         self.resend_if(peers, |_, now| now == slot);
     }
 
-    /// Tasks may be elsewhere than those that were handed to, or have a place again where they had none.
+    /// Resends the state of tasks whose owner has changed, or that have a slot again.
     pub(super) fn resend_to_new_owners(&mut self, peers: &PeerMap) {
         self.resend_if(peers, |before, now| before != Some(now));
     }
@@ -78,7 +78,7 @@ impl Migration {
         }
     }
 
-    /// A task here was handed a key group, or all that there is.
+    /// Handles a key group, or the end marker, for an incoming task.
     pub fn receive_state(&mut self, task: TaskId, what: Option<(KeyGroup, Bytes)>) {
         let own = self.own();
         let Progress::Switching(switching) = &mut self.progress else { return };

@@ -13,19 +13,19 @@ use crate::control::Phase;
 use crate::slot::peers::common::Common;
 use crate::transport::{Handed, Hello, Inbound, Incoming, Part};
 
-/// Bytes of a group at the most. What holds more can't be handed over.
+/// The size limit of a key group. A larger one cannot be transferred.
 const LONGEST_GROUP: usize = 1 << 30;
 
-/// A peer's tasks that move here.
+/// Receives the state of tasks that move here from a peer.
 pub struct StateIn {
     common: Arc<Common>,
     from: Hello,
-    /// Groups of which some parts have come.
+    /// Key groups that have partly arrived.
     parts: BTreeMap<(TaskId, KeyGroup), BytesMut>,
 }
 
 impl StateIn {
-    /// Of a peer that was let in.
+    /// Creates the receiver for an admitted peer.
     pub fn new(common: Arc<Common>, from: Hello) -> Self {
         Self { common, from, parts: BTreeMap::new() }
     }

@@ -16,32 +16,32 @@ use crate::slot::peers::Membership;
 use crate::slot::peers::common::Common;
 use crate::transport::{Ask, ConnectError, Lost, Part};
 
-/// How long after a slot of the old version didn't answer it is asked again.
+/// The delay before an old slot that did not answer is asked again.
 const AGAIN: Duration = Duration::from_millis(100);
 
-/// What can't be taken over, in words.
+/// The reason why the old version's state cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Misread(pub String);
 
-/// A task here that takes over, and where it is told.
+/// A local task that receives state, and its lane's mailbox.
 struct Recipient {
     task: TaskId,
     component: usize,
     mailbox: Arc<Mailbox>,
 }
 
-/// What has become of one question.
+/// The result of one request for state.
 enum Asked {
     All,
     Again,
 }
 
-/// Takes over what the slots of the old version keep by key for tasks here that haven't been opened. Returns once all has come; slots that don't
-/// answer are asked again and again.
+/// Copies the old version's keyed state into the local tasks that are not open yet, and returns once all has arrived.
+/// Slots that do not answer are retried indefinitely.
 ///
 /// # Errors
-/// Something can't be read.
+/// Fails if any state cannot be read.
 pub async fn inherit(
     common: Arc<Common>,
     membership: Membership,
@@ -97,7 +97,7 @@ fn ask(common: &Common, membership: &Membership, recipient: &Recipient, (step, s
     }
 }
 
-/// Asks one slot for what one task takes over from it. What comes twice is taken as it came last.
+/// Fetches one task's state from one slot. A group that arrives twice replaces the earlier copy.
 async fn fetch(membership: &Membership, address: &str, ask: &Ask, recipient: &Recipient) -> Result<Asked, Misread> {
     let mut taking = match membership.transport.take(address, ask).await {
         Ok(taking) => taking,

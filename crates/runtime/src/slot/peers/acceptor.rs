@@ -17,7 +17,7 @@ use crate::slot::lanes::{Inlet, LocalLane};
 use crate::slot::migration::state_in::StateIn;
 use crate::transport::{Acceptor, Ask, Channel, Giving, Hello, Inbound, RemoteLane, Welcome};
 
-/// A slot's door.
+/// Decides which peers and channels a slot accepts.
 pub struct PeerAcceptor(pub Arc<Common>);
 
 impl PeerAcceptor {
@@ -37,7 +37,7 @@ impl PeerAcceptor {
         };
         let before = self.0.ask(|fence| fence.latest(&hello.from));
         let (incarnation, version) = if before == Some(hello.incarnation) {
-            // Nothing new: nobody needs to be asked again.
+            // The fence learns nothing new here, so admitted peers need no recheck.
             self.0.ask(|fence| {
                 fence.clone().greet(&from, &hello.to, hello.version)?;
                 Ok((fence.own().incarnation, fence.placement().version))
@@ -85,7 +85,7 @@ impl PeerAcceptor {
 }
 
 impl PeerAcceptor {
-    /// Has the tasks of a component here copy what they keep by key, for a slot of another version.
+    /// Makes a component's local tasks copy their keyed state for a slot of another version.
     fn copy(&self, ask: &Ask) -> Result<Giving, Refusal> {
         self.open()?;
         let own = self.0.ask(|fence| fence.own().clone());
@@ -137,7 +137,7 @@ impl Acceptor for PeerAcceptor {
     }
 }
 
-/// Acks of a slot may not have come: whatever it was sent may stay pending.
+/// Handles the possible loss of a peer's acks, which could leave any root sent to it pending.
 pub fn lost_acks(common: &Common, from: &Hello) {
     if common.control.phase() >= Phase::Stopping {
         return;

@@ -16,12 +16,12 @@ use crate::inbox::WakeReceiver;
 use crate::output::{AckOut, AckRoutes};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Left};
 
-/// A peer's acks.
+/// Receives a peer's acks.
 pub struct AcksIn {
     common: Arc<Common>,
     from: Hello,
     out: AckOut,
-    /// How many lanes there were, and how many have ever been, when it was last seen where ledgers are.
+    /// The numbers of live lanes and of all lanes when the ledgers' routes were last computed.
     lanes: (usize, usize),
     fence_seen: u64,
     /// The channel's number here.
@@ -29,7 +29,7 @@ pub struct AcksIn {
 }
 
 impl AcksIn {
-    /// Of a peer that was let in.
+    /// Creates the receiver for an admitted peer.
     pub fn new(common: Arc<Common>, from: Hello) -> Self {
         let fence_seen = common.fence_version();
         let channel = common.opens(None, &from.from).ok();
@@ -54,7 +54,7 @@ impl AcksIn {
         Ok(())
     }
 
-    /// Whether the peer may still ack.
+    /// Checks that the peer is still admitted.
     fn look(&mut self) -> Result<(), Refusal> {
         if self.common.control.phase() == Phase::Stopping {
             return Err(Refusal::Stopping);

@@ -24,27 +24,26 @@ use crate::slot::lanes::Lanes;
 use crate::slot::registry::AnyInbox;
 use crate::transport::{Hello, LaneNumber};
 
-/// Exact counts of what has crossed to other slots, and come from them.
+/// Exact counts of the traffic to and from other slots.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// Rows that flow control has taken.
+    /// Rows that flow control has accepted.
     pub rows_sent: u64,
-    /// Rows that have come and were put into their lanes' inboxes.
+    /// Rows that were received and put into their lanes' inboxes.
     pub rows_received: u64,
-    /// Rows that waited for a slot when it was lost, those under way to it that flow control hadn't taken, and those that were left out as
-    /// no frame can hold them.
+    /// Rows that were queued or not yet accepted when their peer was lost, and rows too large for any frame.
     pub rows_lost: u64,
-    /// Parcels of any kind that flow control has taken.
+    /// Messages of any kind that flow control has accepted.
     pub parcels_sent: u64,
-    /// Parcels of any kind that have come and were put where they belong.
+    /// Messages of any kind that were received and delivered.
     pub parcels_received: u64,
-    /// Slots and streams that weren't let in, or not any more.
+    /// Peers and streams that were refused or disconnected.
     pub refused: u64,
-    /// Times that a slot, or the way to it, was lost.
+    /// The number of times that a peer or its connection was lost.
     pub slots_lost: u64,
 }
 
-/// [`Traffic`] as it is counted.
+/// The counters behind [`Traffic`].
 #[derive(Debug, Default)]
 pub struct Counts {
     rows_sent: AtomicU64,
@@ -58,7 +57,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// A parcel is on its way: before it goes, for where it comes to it may be counted at once.
+    /// Counts a message before it is sent, because the receiver may count it at once.
     pub fn sends(&self) {
         self.parcels_sent.fetch_add(1, Ordering::AcqRel);
     }
@@ -67,7 +66,7 @@ impl Counts {
         self.rows_sent.fetch_add(rows as u64, Ordering::Relaxed);
     }
 
-    /// What was counted as one parcel comes as so many.
+    /// Corrects the count for a message that was split into `parcels` messages.
     pub fn sent_as(&self, parcels: u32) {
         self.parcels_sent.fetch_add(u64::from(parcels).wrapping_sub(1), Ordering::AcqRel);
     }
@@ -81,7 +80,7 @@ impl Counts {
         self.rows_lost.fetch_add(rows as u64, Ordering::Relaxed);
     }
 
-    /// A part of a task's state has come, or goes.
+    /// Counts a part of a task's state that was sent or received.
     pub fn hands(&self) {
         self.handed.fetch_add(1, Ordering::Relaxed);
     }
@@ -95,7 +94,7 @@ impl Counts {
     }
 
     pub fn read(&self) -> Traffic {
-        // Received before sent: what is read as received was read as sent too, wherever that was.
+        // Reading the received count first ensures that every message counted as received is also counted as sent.
         let parcels_received = self.parcels_received.load(Ordering::Acquire);
         Traffic {
             rows_sent: self.rows_sent.load(Ordering::Relaxed),
@@ -109,18 +108,18 @@ impl Counts {
     }
 }
 
-/// What came in for the task that watches over the peers.
+/// Pending input for the peer manager.
 #[derive(Debug, Default)]
 pub struct Mail {
-    /// Words about lost slots.
+    /// Notices of lost slots.
     pub words: Vec<Word>,
-    /// Lives that were seen.
+    /// Incarnations that were seen.
     pub seen: BTreeSet<(SlotId, SlotIncarnation)>,
-    /// The placement is another, or lanes are to be shown other ways.
+    /// The placement or the routing table has changed.
     pub placement: bool,
-    /// Lanes that this version prepares here are ready.
+    /// The lanes of this version are ready.
     pub ready: Option<AssignmentVersion>,
-    /// What was handed over to tasks here: a key group, or none at its end.
+    /// State received for local tasks: a key group, or `None` at the end.
     pub handed: Vec<(TaskId, Option<(KeyGroup, Bytes)>)>,
 }
 
@@ -129,25 +128,25 @@ pub struct Mail {
 struct Open {
     lane: Option<LaneNumber>,
     from: SlotId,
-    /// Nothing comes of lanes that leave the sending slot any more.
+    /// The lanes that leave the sending slot have sent their last message.
     flushed: bool,
 }
 
-/// The channels that lead here.
+/// The incoming channels.
 #[derive(Debug, Default)]
 struct Inlets {
     last: u64,
     open: BTreeMap<u64, Open>,
-    /// Lanes that let tasks go: who has no channel there gets none.
+    /// Lanes that are releasing tasks, and so accept no new channels.
     closing: BTreeSet<LaneNumber>,
     /// Ack channels that closed. If their slot ran nothing, the assignment at that time is kept too.
     closed_acks: BTreeMap<SlotId, (SlotIncarnation, Option<AssignmentVersion>)>,
 }
 
-/// The latest lives of slots that are known.
+/// The latest known incarnation of each slot.
 pub type Incarnations = BTreeMap<SlotId, Option<SlotIncarnation>>;
 
-/// Shared by all that deals with peers.
+/// The state shared by all code that deals with peers.
 pub struct Common {
     pub topology: Arc<Checked>,
     pub reach: Reach,
@@ -155,45 +154,45 @@ pub struct Common {
     pub clock: Clock,
     pub control: Arc<Control>,
     pub shared_routes: Arc<SharedRoutes>,
-    /// Takes what lanes have for others that are lost, and that nobody takes in their stead.
+    /// Receives the rows for lost receivers that nothing replaces.
     pub lost: Arc<Inbox<Batch>>,
     lanes: RwLock<Lanes>,
     pub counts: Counts,
     fence: Mutex<Fence>,
-    /// Changes with what the fence knows.
+    /// Increases whenever the fence changes.
     fence_version: AtomicU64,
     fence_changed: Notify,
     mail: Mutex<Mail>,
-    /// There is mail.
+    /// Notified when there is mail.
     pub rung: Notify,
-    /// The version whose ways lanes have been shown.
+    /// The assignment whose routes have been published to the lanes.
     routes_changed: watch::Sender<AssignmentVersion>,
     unreached: Mutex<Unreached>,
-    /// What waits to leave.
+    /// The inboxes of outgoing messages.
     outlets: Mutex<Vec<Arc<dyn AnyInbox>>>,
     inlets: Mutex<Inlets>,
-    /// The versions that have made lanes for the last change that was switched to here.
+    /// The versions that created lanes for the last migration that switched here.
     carried_out: Mutex<RangeInclusive<AssignmentVersion>>,
     left_behind: AtomicBool,
-    /// What is for tasks that are nowhere isn't to wait for them any more.
+    /// Rows for unplaced tasks fail instead of waiting.
     given_up: AtomicBool,
-    /// The tasks of lanes here that have left them, or do.
+    /// The tasks that have left or are leaving each local lane.
     gone: RwLock<Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>>,
-    /// Where lanes say what there is to say of tasks that move.
+    /// The channel on which lanes report migration events.
     pub events: mpsc::UnboundedSender<LaneEvent>,
-    /// The step of an upgrade in which what tasks here keep by key may be copied.
+    /// The upgrade step in which local keyed state may be copied.
     keeps: Mutex<Option<Revision>>,
-    /// The version whose step has been taken here: what it prepares is ready, or what it moves has moved.
+    /// The assignment whose step is complete here: its lanes are prepared, or its tasks have moved.
     pub done: watch::Sender<AssignmentVersion>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // What is done under these locks can't panic halfway.
+    // No code under these locks can panic.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Common {
-    /// What is shared from the start.
+    /// Creates the shared state.
     pub fn new(
         topology: Arc<Checked>,
         bound: Bound,
@@ -222,7 +221,7 @@ impl Common {
             unreached: Mutex::default(),
             outlets: Mutex::default(),
             inlets: Mutex::default(),
-            // None yet: the first is 1.
+            // This range matches no version, because the first is 1.
             carried_out: Mutex::new(AssignmentVersion::ZERO..=AssignmentVersion::ZERO),
             left_behind: AtomicBool::new(false),
             given_up: AtomicBool::new(false),
@@ -233,38 +232,38 @@ impl Common {
         }
     }
 
-    /// From now on what tasks here keep by key may be copied in this step of an upgrade, or not.
+    /// Sets the upgrade step in which local keyed state may be copied, or forbids copying with `None`.
     pub fn keep(&self, step: Option<Revision>) {
         *lock(&self.keeps) = step;
     }
 
-    /// The step of an upgrade in which that may be.
+    /// Returns the upgrade step in which state may be copied.
     pub fn keeps(&self) -> Option<Revision> {
         *lock(&self.keeps)
     }
 
-    /// The lanes as they are now.
+    /// Returns the current lanes.
     pub fn lanes(&self) -> Lanes {
         self.lanes.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The tasks of lanes here that have left them, or do: nobody hears of these from the lane any more.
+    /// Returns the tasks that have left or are leaving each local lane. That lane sends nothing more for them.
     pub fn gone(&self) -> Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>> {
         self.gone.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Tasks leave a lane for good.
+    /// Records that tasks leave a lane permanently.
     pub fn go(&self, lane: LaneNumber, tasks: impl IntoIterator<Item = TaskId>) {
         let mut gone = self.gone.write().unwrap_or_else(PoisonError::into_inner);
         Arc::make_mut(&mut gone).entry(lane).or_default().extend(tasks);
     }
 
-    /// These are the lanes from now on.
+    /// Replaces the set of lanes.
     pub fn set_lanes(&self, lanes: Lanes) {
         *self.lanes.write().unwrap_or_else(PoisonError::into_inner) = lanes;
     }
 
-    /// Rows of a batch come to nobody: they are counted, and their roots fail, each with what was wrong.
+    /// Counts undeliverable rows of a batch, and fails their roots, each with its error.
     pub fn lose(&self, batch: &Batch, rows: impl ExactSizeIterator<Item = (usize, Arc<str>)>) {
         self.counts.rows_lost(rows.len());
         let mut acks = AckOut::new(self.shared_routes.now().acks.clone());
@@ -277,7 +276,7 @@ impl Common {
         acks.flush(self.clock.now_ns(), None, WakeReceiver::Now);
     }
 
-    /// Loses all that lanes have for others that are lost, and that nobody takes in their stead.
+    /// Fails all rows that are queued for lost receivers.
     pub fn lose_all(&self) {
         let why: Arc<str> = "the receiving task was lost and has no replacement".into();
         while let Some(batch) = self.lost.take() {
@@ -292,19 +291,19 @@ impl Common {
         self.topology.topology().is_tracked()
     }
 
-    /// Asks the fence.
+    /// Reads the fence.
     pub fn ask<T>(&self, question: impl FnOnce(&Fence) -> T) -> T {
         question(&lock(&self.fence))
     }
 
-    /// A slot says hello. Without a channel that leads here it has come anew.
+    /// Records a peer's hello. If it has no channel here, it is a new connection.
     pub fn comes(&self, slot: &SlotId) {
         if !lock(&self.inlets).open.values().any(|open| open.from == *slot) {
             lock(&self.fence).parts_from(slot);
         }
     }
 
-    /// Who this is, and the latest lives of the placement's slots that are known.
+    /// Returns this slot's identity, and the latest known incarnations of the placement's slots.
     pub fn incarnations(&self) -> (Identity, Incarnations) {
         self.ask(|fence| {
             let known = |slot: &SlotId| (slot.clone(), fence.latest(slot));
@@ -312,12 +311,12 @@ impl Common {
         })
     }
 
-    /// What is known of peers that aren't reached.
+    /// Locks the record of unreachable peers.
     pub fn unreached(&self) -> MutexGuard<'_, Unreached> {
         lock(&self.unreached)
     }
 
-    /// Teaches the fence something; who was let in is asked again.
+    /// Updates the fence, which makes admitted peers be checked again.
     pub fn teach<T>(&self, lesson: impl FnOnce(&mut Fence) -> T) -> T {
         let taught = lesson(&mut lock(&self.fence));
         self.fence_version.fetch_add(1, Ordering::AcqRel);
@@ -325,12 +324,12 @@ impl Common {
         taught
     }
 
-    /// Changes whenever the fence was taught.
+    /// Returns a number that changes with each update of the fence.
     pub fn fence_version(&self) -> u64 {
         self.fence_version.load(Ordering::Acquire)
     }
 
-    /// Returns once the fence knows other things than at this version.
+    /// Waits until the fence has changed since `version`.
     pub async fn fence_after(&self, version: u64) {
         loop {
             let changed = self.fence_changed.notified();
@@ -341,7 +340,7 @@ impl Common {
         }
     }
 
-    /// Counts a refusal and gives it back. Who is asked to come again isn't refused.
+    /// Counts a refusal, unless it is temporary, and returns it.
     pub fn refuse(&self, refusal: Refusal) -> Refusal {
         if !refusal.may_pass_later() {
             self.counts.refused.fetch_add(1, Ordering::Relaxed);
@@ -349,7 +348,8 @@ impl Common {
         refusal
     }
 
-    /// A peer says which placement it knows. What it sends next may come from where only that one says; so lanes are shown the ways first.
+    /// Applies a placement that a peer has sent, and waits until its routes are published. The peer's next messages may
+    /// be valid only under that placement.
     pub async fn hear(&self, placement: Placement) {
         let version = placement.version;
         if version > self.ask(|fence| fence.placement().version) {
@@ -359,19 +359,19 @@ impl Common {
         self.shown(version).await;
     }
 
-    /// Returns once lanes have been shown the ways of this version, or a newer one.
+    /// Waits until the routes of this version, or a newer one, are published.
     pub async fn shown(&self, version: AssignmentVersion) {
         let mut routes_changed = self.routes_changed.subscribe();
-        // The sender is this one's.
+        // The wait cannot fail, because `self` owns the sender.
         let _ = routes_changed.wait_for(|routes_changed| *routes_changed >= version).await;
     }
 
-    /// Lanes have been shown the ways of this version.
+    /// Records that the routes of this version are published.
     pub fn show(&self, version: AssignmentVersion) {
         self.routes_changed.send_replace(version);
     }
 
-    /// Leaves a word for the task that watches over the peers.
+    /// Posts mail for the peer manager.
     pub fn post(&self, mail: impl FnOnce(&mut Mail)) {
         mail(&mut lock(&self.mail));
         self.rung.notify_one();
@@ -407,44 +407,44 @@ impl Common {
         })
     }
 
-    /// Whether the last change has been carried out, and no other has begun.
+    /// Returns `true` if the last migration has completed, and no other has begun.
     pub fn has_carried_out(&self) -> bool {
         self.ask(Fence::has_carried_out)
     }
 
-    /// A change is carried out here, whose lanes were made by versions from this to that.
+    /// Records the switch of a migration whose lanes were created by the versions from `since` to `last`.
     pub fn carries_out(&self, since: AssignmentVersion, last: AssignmentVersion) {
         *lock(&self.carried_out) = since..=last;
     }
 
-    /// Whether the change that a version made lanes for has been switched to here.
+    /// Returns `true` if the migration for which `version` created lanes has switched here.
     pub fn carried_out(&self, version: AssignmentVersion) -> bool {
         lock(&self.carried_out).contains(&version)
     }
 
-    /// A change is over, and what was to leave by it hasn't.
+    /// Records that a migration ended while this slot still had tasks that should have left.
     pub fn is_left_behind(&self) {
         self.left_behind.store(true, Ordering::Release);
     }
 
-    /// From now on what is for tasks that are nowhere is lost, and its roots fail; or it waits again.
+    /// Sets whether rows for unplaced tasks fail instead of waiting.
     pub fn give_up(&self, give_up: bool) {
         if self.given_up.swap(give_up, Ordering::AcqRel) != give_up {
             self.post(|mail| mail.placement = true);
         }
     }
 
-    /// Whether what is for tasks that are nowhere is lost.
+    /// Returns `true` if rows for unplaced tasks fail.
     pub fn is_given_up(&self) -> bool {
         self.given_up.load(Ordering::Acquire)
     }
 
-    /// Whether something runs here that has moved elsewhere.
+    /// Returns `true` if this slot still runs tasks that have moved elsewhere.
     pub fn was_left_behind(&self) -> bool {
         self.left_behind.load(Ordering::Acquire)
     }
 
-    /// The components that a slot runs, or will run or ran on the other side of a change, as indices, by what is known now.
+    /// Returns the indices of the components that a slot runs on either side of the current migration.
     pub fn components_of(&self, slot: &SlotId) -> BTreeSet<usize> {
         self.ask(|fence| {
             let (placement, peer) = (fence.placement(), fence.placement().slots.get(slot));
@@ -454,10 +454,10 @@ impl Common {
         })
     }
 
-    /// A slot opens a channel to a lane, or to the ledgers. Its number.
+    /// Registers a peer's channel to a lane, or to the ledgers, and returns its number.
     ///
     /// # Errors
-    /// The lane lets tasks go, and takes nothing from who hasn't sent there before.
+    /// Fails if the lane is releasing tasks, and so accepts no new senders.
     pub fn opens(&self, lane: Option<LaneNumber>, from: &SlotId) -> Result<u64, Refusal> {
         let mut inlets = lock(&self.inlets);
         if lane.is_some_and(|lane| inlets.closing.contains(&lane)) {
@@ -469,38 +469,38 @@ impl Common {
         Ok(number)
     }
 
-    /// A channel has ended, or is lost. Whether its lane has to be told so, behind all that came by it.
+    /// Removes a channel that has ended or is lost. Returns `true` if its lane needs an end marker after its last row.
     pub fn shuts(&self, number: u64) -> bool {
         let mut inlets = lock(&self.inlets);
         let lane = inlets.open.remove(&number).and_then(|open| open.lane);
         lane.is_some_and(|lane| inlets.closing.contains(&lane))
     }
 
-    /// Whether other slots have channels here.
+    /// Returns `true` if other slots have channels to this one.
     pub fn is_sent_to(&self) -> bool {
         !lock(&self.inlets).open.is_empty()
     }
 
-    /// A lane lets tasks go: no more channels to it are opened. Those that are open.
+    /// Stops accepting channels to a lane that is releasing tasks, and returns its open ones.
     pub fn closes(&self, lane: LaneNumber) -> BTreeSet<u64> {
         let mut inlets = lock(&self.inlets);
         inlets.closing.insert(lane);
         inlets.open.iter().filter(|(_, open)| open.lane == Some(lane)).map(|(number, _)| *number).collect()
     }
 
-    /// Whether a lane lets tasks go.
+    /// Returns `true` if a lane is releasing tasks.
     pub fn is_closing(&self, lane: LaneNumber) -> bool {
         lock(&self.inlets).closing.contains(&lane)
     }
 
-    /// No lane lets tasks go any more, and what was said of flushes is forgotten.
+    /// Resets the closing lanes and the flushed channels, after a migration.
     pub fn reopen(&self) {
         let mut inlets = lock(&self.inlets);
         inlets.closing.clear();
         inlets.open.values_mut().for_each(|open| open.flushed = false);
     }
 
-    /// Nothing comes on a channel any more of lanes that leave the sending slot.
+    /// Records that the lanes that leave a channel's sending slot have sent their last message on it.
     pub fn flushed(&self, number: u64) {
         if let Some(open) = lock(&self.inlets).open.get_mut(&number) {
             open.flushed = true;
@@ -508,24 +508,24 @@ impl Common {
         self.rung.notify_one();
     }
 
-    /// Whether nothing comes any more to a lane of those that leave a slot.
+    /// Returns `true` if the lanes that leave `slot` have sent their last message to `lane`.
     pub fn has_flushed(&self, slot: &SlotId, lane: LaneNumber) -> bool {
         let inlets = lock(&self.inlets);
         let mut of = inlets.open.values().filter(|open| open.lane == Some(lane) && open.from == *slot).peekable();
         of.peek().is_some() && of.all(|open| open.flushed)
     }
 
-    /// Whether nothing comes any more of lanes that leave these slots.
+    /// Returns `true` if the lanes that leave the selected slots have sent their last messages.
     pub fn all_flushed(&self, leave: impl Fn(&SlotId) -> bool) -> bool {
         lock(&self.inlets).open.values().all(|open| open.flushed || !leave(&open.from))
     }
 
-    /// What waits to leave, from now on.
+    /// Replaces the inboxes of outgoing messages.
     pub fn set_outlets(&self, outlets: Vec<Arc<dyn AnyInbox>>) {
         *lock(&self.outlets) = outlets;
     }
 
-    /// Whether nothing waits to leave, and a number that changes with everything that did or came in.
+    /// If no message waits to be sent, returns a number that changes with every message sent or received.
     pub fn rest(&self) -> Option<u64> {
         let mut moved = 0u64;
         for outlet in &*lock(&self.outlets) {
@@ -539,7 +539,7 @@ impl Common {
         Some(moved.wrapping_add(traffic.parcels_sent).wrapping_add(traffic.parcels_received))
     }
 
-    /// Lets all go that wait for a slot: this one ends.
+    /// Releases all lanes that wait for a peer, because this slot is ending.
     pub fn close(&self) {
         lock(&self.outlets).iter().for_each(|outlet| outlet.close());
         self.shared_routes.now().nowhere.close();

@@ -26,12 +26,12 @@ use crate::slot::migration::Migration;
 use crate::slot::registry::AnyInbox;
 use crate::transport::{ConnectError, Hello, Left, Transport};
 
-/// A peer that didn't answer, or lacks lanes, is asked again after 10 ms, and then ever later, up to 160 ms.
+/// Returns the delay before a peer that did not answer, or lacks lanes, is retried. It grows from 10 ms to 160 ms.
 fn retry_after(failures: u32) -> Duration {
     Duration::from_millis(10 << failures.min(4))
 }
 
-/// The task that watches over the peers.
+/// The task that manages a slot's peers.
 pub struct PeerManager {
     common: Arc<Common>,
     transport: Arc<dyn Transport>,
@@ -39,7 +39,7 @@ pub struct PeerManager {
     events: mpsc::UnboundedReceiver<LaneEvent>,
     migration: Migration,
     dials: JoinSet<(u64, SlotId, Result<Reached, ConnectError>)>,
-    /// How many there have been.
+    /// The number of dials started so far.
     sent: u64,
     carriers: JoinSet<(SlotId, u64)>,
     losses: Losses,
@@ -47,7 +47,7 @@ pub struct PeerManager {
 }
 
 impl PeerManager {
-    /// Of a slot that has just been made.
+    /// Creates the manager of a new slot.
     pub fn new(common: Arc<Common>, transport: Arc<dyn Transport>, events: mpsc::UnboundedReceiver<LaneEvent>) -> Self {
         Self {
             migration: Migration::new(common.clone()),
@@ -64,7 +64,7 @@ impl PeerManager {
         }
     }
 
-    /// Works for as long as the slot does.
+    /// Runs until the slot ends.
     pub async fn run(mut self) {
         self.apply_placement();
         loop {
@@ -91,7 +91,7 @@ impl PeerManager {
         }
     }
 
-    /// The placement is another, or another slot's life or address is known: who is there now, and what lanes they ought to have.
+    /// Updates the peers and their wanted lanes after a change of the placement, or of a peer's incarnation or address.
     fn apply_placement(&mut self) {
         let (own, placement) = self.common.ask(|fence| (fence.own().slot.clone(), fence.placement().clone()));
         self.migration.moves = Moves::of(&self.common.topology, &placement);
@@ -121,7 +121,7 @@ impl PeerManager {
                 ended: false,
             });
             remote.retry_at = Some(Instant::now());
-            // It may take long to find out that nobody answers where it was.
+            // A dial to an old address could take a long time to fail.
             let elsewhere = |dial: &mut PendingDial| peer.address.as_ref().is_some_and(|now| *now != dial.address);
             drop(remote.dial.take_if(elsewhere));
             let moved = remote.link.as_ref().is_some_and(|link| {
@@ -135,12 +135,12 @@ impl PeerManager {
         self.migration.cancel_if_dropped(&mut self.peers, &placement);
         self.publish_routes();
         self.migration.take_step(&mut self.peers, &placement);
-        // Lanes that have still to see the new ways keep what they have for these until they do.
+        // Lanes that have not seen the new routes yet keep their acks for these peers until they do.
         retired.iter().for_each(|remote| _ = remote.spouts.acks.leave());
         self.common.show(placement.version);
     }
 
-    /// Takes the mail, and gives up what is due.
+    /// Handles the mail, and fails the roots of losses that are due.
     fn handle_mail(&mut self) {
         let Mail { words, seen, placement, ready, handed } = self.common.take_mail();
         if placement {
@@ -180,7 +180,7 @@ impl PeerManager {
         from.iter().any(|from| to.iter().any(|to| !routing.is_local(*to) && self.common.reach.feeds(*from, *to)))
     }
 
-    /// Has the ledgers here give up the roots that reach one of these components.
+    /// Makes the local ledgers fail the roots that can reach one of these components.
     fn give_up(&self, components: &BTreeSet<usize>) {
         #[cfg(feature = "planted")]
         if squall_engine::planted::has(squall_engine::planted::Planted::LostRootsLeft) {
@@ -193,7 +193,7 @@ impl PeerManager {
         self.common.control.lose(lost.collect());
     }
 
-    /// Sends for all peers that ought to be reached and aren't, as far as it is time.
+    /// Dials all wanted peers that are not connected and whose retry delay has passed.
     fn dial_peers(&mut self) {
         if self.common.control.phase() == Phase::Stopping {
             return;
@@ -257,7 +257,7 @@ impl PeerManager {
         }
     }
 
-    /// An errand is back.
+    /// Handles the result of a dial.
     fn finish_dial(&mut self, number: u64, slot: &SlotId, reached: Result<Reached, ConnectError>) {
         let Some(remote) = self.peers.get_mut(slot) else { return };
         let Some(dial) = remote.dial.take_if(|dial| dial.number == number) else { return };
@@ -265,7 +265,7 @@ impl PeerManager {
         match reached {
             Ok(reached) if seen.is_none_or(|seen| seen <= reached.incarnation) => {
                 let same = |link: &Link| Arc::ptr_eq(&link.connection, &reached.connection);
-                // One that was left while it was greeted again is dialled anew.
+                // If the link was dropped during a repeated greeting, the peer is dialled again.
                 if reached.fresh || remote.link.as_ref().is_some_and(same) {
                     remote.failures = if reached.lanes.is_empty() { remote.failures + 1 } else { 0 };
                     self.link_up(slot, reached);
@@ -284,7 +284,7 @@ impl PeerManager {
     }
 
     fn link_up(&mut self, slot: &SlotId, mut reached: Reached) {
-        // While it was asked a change may have been undone here that it still prepares.
+        // During the dial, this slot may have undone a migration that the peer is still preparing.
         let version = reached.version;
         reached.lanes.retain(|(lane, _)| lane.prepared < version || self.migration.is_of_change(lane.prepared));
         if self.common.ask(|fence| fence.latest(slot)) != Some(reached.incarnation) {
@@ -349,13 +349,13 @@ impl PeerManager {
         }
         remote.lost = false;
         if hands {
-            // What was on a channel before may never have come.
+            // State sent on an earlier channel may never have arrived.
             self.migration.resend_state(&self.peers, slot);
         }
         self.publish_routes();
     }
 
-    /// A task of a link has ended: so has the link, unless it was left already.
+    /// Drops a link because one of its tasks has ended, unless it was dropped already.
     fn lose_link(&mut self, slot: &SlotId, epoch: u64) {
         let current = self.peers.get(slot).and_then(|remote| remote.link.as_ref());
         if current.is_some_and(|link| link.epoch == epoch) {
@@ -363,18 +363,18 @@ impl PeerManager {
         }
     }
 
-    /// Sends a peer nothing any more: its lanes are found elsewhere or nowhere, what waits for it is lost, and all ledgers are told.
+    /// Stops sending to a peer: removes the routes to its lanes, drops its queued rows, and notifies all ledgers.
     fn leave(&mut self, slot: &SlotId) {
         let Some(remote) = self.peers.get_mut(slot) else { return };
         let Some(link) = remote.link.take() else { return };
         self.common.lose_peer(slot);
         remote.lost = true;
-        // What was said of acks may not have come, and is said again on the next line.
+        // The end marker for acks may not have arrived, so it is sent again on the next connection.
         remote.ended = false;
         remote.dial = None;
         remote.retry_at = Some(Instant::now());
         link.tasks.iter().for_each(AbortHandle::abort);
-        // First the ways, then the inboxes: who is let go finds other ways.
+        // Routes are published before inboxes are released, so that released senders find the new routes.
         self.publish_routes();
         let mut components = BTreeSet::new();
         for LinkLane { lane, inbox, .. } in &link.lanes {
@@ -397,7 +397,7 @@ impl PeerManager {
         self.word(Word { from, lost: left.slot, incarnation: left.incarnation, components });
     }
 
-    /// Parts with a peer that nothing is sent to any more, and nothing comes from.
+    /// Disconnects from a peer with which no more traffic is exchanged.
     fn part_with(&mut self, slot: &SlotId) {
         let Some(link) = self.peers.get_mut(slot).and_then(|remote| remote.link.take()) else { return };
         link.tasks.iter().for_each(AbortHandle::abort);
@@ -406,7 +406,7 @@ impl PeerManager {
         }
     }
 
-    /// Tells lanes where tasks are to be found now.
+    /// Publishes the current routes to the lanes.
     fn publish_routes(&self) {
         let common = &self.common;
         let (own, placement) = common.ask(|fence| (fence.own().slot.clone(), fence.placement().clone()));
@@ -417,7 +417,7 @@ impl PeerManager {
                 let component = common.topology.component_of(*task);
                 component.is_some_and(|index| common.topology.component(index).kind == Kind::Spout)
             };
-            // While a spout moves, both its old ledger and its new one are told.
+            // While a spout migrates, both its old and its new ledger get the records.
             let others = placement.others(slot).flat_map(|executor| executor.tasks());
             let tasks = placement.slots.get(slot).into_iter().flat_map(Peer::tasks).chain(others).filter(spout);
             let tasks: BTreeSet<u16> = tasks.map(squall_types::TaskId::get).collect();
@@ -438,13 +438,13 @@ impl PeerManager {
         }
         let mut outlets: Vec<Arc<dyn AnyInbox>> = vec![common.lost.clone()];
         for (slot, remote) in &self.peers {
-            // What waits for spouts that aren't there is pending there.
+            // Acks for an unconnected peer are not counted as outgoing, because their roots are pending in that peer.
             if remote.link.as_ref().is_some_and(|link| link.acks) {
                 outlets.push(remote.spouts.acks.clone());
             }
             let nearness = Nearness::between(&placement, &own, slot);
             let mut all: Vec<&LinkLane> = remote.link.iter().flat_map(|link| &link.lanes).collect();
-            // Of two lanes of a task the later one counts.
+            // If a task has two lanes, the later one is used.
             all.sort_by_key(|it| std::cmp::Reverse(it.lane.number));
             for LinkLane { lane, inbox, .. } in all {
                 outlets.push(inbox.clone());
@@ -465,7 +465,7 @@ impl PeerManager {
         common.set_outlets(outlets);
         common.shared_routes.publish(routing);
         common.control.wake_all();
-        // The slot may have ended meanwhile, and let those go that waited by the ways before.
+        // The slot may have stopped meanwhile, and released only the senders that waited under the old routes.
         if common.control.phase() == Phase::Stopping {
             common.close();
         }

@@ -43,25 +43,25 @@ use crate::transport::{Acceptor, Hello, Transport};
 pub struct Membership {
     /// The cluster.
     pub cluster: ClusterId,
-    /// What the cluster calls the topology.
+    /// The topology's name in the cluster.
     pub topology: TopologyName,
     /// The slot.
     pub own: SlotId,
-    /// Its life.
+    /// The slot's incarnation.
     pub incarnation: SlotIncarnation,
-    /// Where the topology's executors are. Those that this slot has in it, run here.
+    /// The placement of the topology's executors, including this slot's.
     pub placement: Placement,
-    /// Reaches the other slots.
+    /// The transport to the other slots.
     pub transport: Arc<dyn Transport>,
 }
 
 impl Membership {
-    /// What this slot runs by a placement.
+    /// Returns this slot's executors in a placement.
     pub(super) fn executors(&self, placement: &Placement) -> BTreeSet<ExecutorId> {
         placement.slots.get(&self.own).map(|peer| peer.executors.clone()).unwrap_or_default()
     }
 
-    /// What this slot runs from its start: by a placement in which it is to be handed some of it, only the rest.
+    /// Returns the executors that this slot runs from its start, without those that a migration in progress brings.
     pub(super) fn begins(&self, topology: &Checked, placement: &Placement) -> BTreeSet<ExecutorId> {
         let now = self.executors(placement);
         match placement.step() {
@@ -72,12 +72,12 @@ impl Membership {
         }
     }
 
-    /// What tells executors that are started by a version from others.
+    /// Returns the id space of the executors that `version` starts.
     pub(super) fn id_space(&self, seed: u64, version: AssignmentVersion) -> IdSpace {
         IdSpace::among_others(seed, &self.own, self.incarnation, version)
     }
 
-    /// What the slot knows of others at first.
+    /// Returns the slot's initial fence.
     pub(super) fn fence(&self) -> Fence {
         Fence::new(self.identity(), self.placement.clone())
     }
@@ -101,25 +101,25 @@ pub(super) struct Peers {
     membership: Membership,
     options: Options,
     seed: u64,
-    /// The executors that have lanes here for good.
+    /// The executors that have permanent lanes here.
     runs: BTreeSet<ExecutorId>,
-    /// The executors that have lanes here by a change, and the version that prepared them.
+    /// The executors that a migration brings here, and the version that prepared their lanes.
     coming: Option<(AssignmentVersion, BTreeSet<ExecutorId>)>,
-    /// A version whose lanes couldn't be made ready.
+    /// A version whose lanes failed to prepare.
     unready: Option<AssignmentVersion>,
-    /// The executors that have left by the change that is switched to.
+    /// The executors that have left in the current switch.
     left: BTreeSet<ExecutorId>,
-    /// The executors that leave by the change that is under way, as it was when this slot first heard of it.
+    /// The executors that leave in the current migration, as first announced to this slot.
     planned: Option<BTreeSet<ExecutorId>>,
-    /// The task that watches over them; it ends with this.
+    /// The peer manager's task, which is aborted on drop.
     manager: JoinSet<()>,
 }
 
-/// Lanes to be started, with all that there are then, and what tells them from others.
+/// The lanes to start, the resulting set of all lanes, and the new lanes' id space.
 type Fresh = (Vec<Arc<LocalLane>>, Lanes, IdSpace);
 
 impl Peers {
-    /// Begins to reach the peers; returns once lanes know where to find them.
+    /// Starts connecting to the peers, and returns once the lanes have their routes.
     pub async fn meet(
         common: Arc<Common>,
         membership: Membership,
@@ -149,15 +149,15 @@ impl Peers {
         }
     }
 
-    /// What lets others in.
+    /// Returns the acceptor for peer connections.
     pub fn acceptor(&self) -> Arc<dyn Acceptor> {
         Arc::new(acceptor::PeerAcceptor(self.common.clone()))
     }
 
-    /// The lanes that a placement adds to this slot, if it adds any.
+    /// Returns the lanes that a placement adds to this slot, if any.
     ///
     /// # Errors
-    /// It can't be taken while the slot runs.
+    /// Fails if the placement is outdated, or cannot be applied without a restart.
     pub fn prepare(&mut self, placement: &Placement) -> Result<Option<Fresh>, Applied> {
         if self.common.ask(|fence| placement.version < fence.placement().version) {
             return Err(Applied::Older);
@@ -165,13 +165,13 @@ impl Peers {
         let own = &self.membership.own;
         let latest = placement.slots.get(own).and_then(|peer| peer.incarnation);
         if latest.is_some_and(|latest| latest > self.membership.incarnation) {
-            // What runs here was lost to others meanwhile, and has come back: it isn't what it was.
+            // A later incarnation of this slot exists, so this process was considered lost and its state is outdated.
             return Err(Applied::StartAnew);
         }
         let moves = Moves::of(&self.common.topology, placement);
         let (leaving, arriving) = (moves.leaving(own), moves.arriving(own));
         let now = self.membership.executors(placement);
-        // What is to be here by this placement, but for what comes by its change.
+        // The slot's executors in this placement, without those that its migration brings.
         let settled: BTreeSet<ExecutorId> = match placement.step() {
             Some(Step::Switch) => now.difference(&arriving).copied().collect(),
             Some(Step::Prepare) | None => now,
@@ -182,14 +182,15 @@ impl Peers {
             (Some(Step::Prepare), Some((version, coming))) if version == placement.version => {
                 self.coming = Some((version, coming));
             }
-            // What leaves is let go by its lanes.
+            // Outgoing executors are released by their lanes.
             (Some(Step::Switch), coming) => {
                 let planned = self.planned.get_or_insert_with(|| leaving.clone());
                 let is_lost = runs.intersection(&leaving).any(|executor| !planned.contains(executor));
                 let comes = |(_, coming): &(_, BTreeSet<ExecutorId>)| coming.is_subset(&arriving);
                 runs.retain(|executor| !leaving.contains(executor));
                 self.left.extend(leaving);
-                // What ran here, or came, is elsewhere as this slot was thought to be lost; or who was to have what left is lost.
+                // A restart is needed if executors were moved away because this slot was considered lost, or if
+                // executors that left return because their target was lost.
                 if is_lost || !coming.as_ref().is_none_or(comes) || !self.left.is_disjoint(&settled) {
                     return Err(Applied::StartAnew);
                 }
@@ -235,7 +236,7 @@ impl Peers {
         if executors.is_empty() {
             return Vec::new();
         }
-        // Lanes that a change prepares are made for what is then.
+        // Lanes that a migration prepares are planned for its target placement.
         let after = match placement.step() {
             Some(Step::Prepare) if prepared != AssignmentVersion::ZERO => &placement.other_side(),
             _ => placement,
@@ -247,7 +248,7 @@ impl Peers {
         lanes.add(&self.common.topology, &plan, &making)
     }
 
-    /// A placement holds from now on, and these lanes are there, also if they don't run yet. Returns once lanes know where to find all.
+    /// Applies a placement and its lanes, which may not be running yet. Returns once the routes are published.
     pub async fn take(&self, placement: Placement, lanes: Option<Lanes>) {
         if let Some(lanes) = lanes {
             self.common.set_lanes(lanes);
@@ -269,7 +270,7 @@ impl Peers {
         self.runs.iter().chain(coming).any(is_spout)
     }
 
-    /// Takes over what slots of the version before keep by key. See [`inherit`](upgrade::inherit).
+    /// Copies the old version's keyed state. See [`inherit`](upgrade::inherit).
     pub fn inherit(
         &self,
         step: Revision,
@@ -278,18 +279,18 @@ impl Peers {
         upgrade::inherit(self.common.clone(), self.membership.clone(), step, sources)
     }
 
-    /// Whether executors leave by the change that is switched to, or have left.
+    /// Returns `true` if executors are leaving or have left in the current switch.
     pub fn lets_go(&self) -> bool {
         !self.left.is_empty()
     }
 
-    /// Whether nothing runs here for good.
+    /// Returns `true` if the slot has no permanent executors.
     pub fn runs_nothing(&self) -> bool {
         self.runs.is_empty()
     }
 
-    /// Where everything has moved off, returns once the others know and send nothing here any more, or after two seconds. To who doesn't know yet
-    /// this slot would be lost, and with it the roots that have ever reached it.
+    /// If all executors have moved away, waits up to two seconds until the peers have stopped sending here. A peer that
+    /// did not know yet would treat this slot as lost, and fail every root that can reach it.
     pub async fn parted(&self) {
         const PATIENCE: Duration = Duration::from_secs(2);
         const LOOK: Duration = Duration::from_millis(5);
@@ -299,12 +300,12 @@ impl Peers {
         }
     }
 
-    /// Lanes that a version prepares couldn't be made ready, and won't be.
+    /// Records that the lanes of `version` failed to prepare.
     pub fn never_ready(&mut self, version: AssignmentVersion) {
         self.unready = Some(version);
     }
 
-    /// The lanes that a placement has added are ready.
+    /// Records that the lanes of `version` are ready.
     pub fn ready(&self, version: AssignmentVersion) {
         if self.unready == Some(version) {
             return;
@@ -312,7 +313,7 @@ impl Peers {
         self.common.post(|mail| mail.ready = Some(version));
     }
 
-    /// Ends: nobody waits for a peer any more.
+    /// Shuts down, and releases all lanes that wait for a peer.
     pub fn end(&mut self) {
         self.common.close();
         self.manager.abort_all();

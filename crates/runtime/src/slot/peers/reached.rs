@@ -11,7 +11,7 @@ use super::common::Common;
 use super::state::{Link, PeerMap};
 use crate::transport::RemoteLane;
 
-/// The components of a peer whose tasks are sent to from here.
+/// Returns the components in a peer to which this slot sends.
 pub(super) fn wanted_of(
     common: &Common,
     here: &BTreeSet<usize>,
@@ -30,7 +30,7 @@ pub(super) fn wants_acks(common: &Common, here: &BTreeSet<usize>, slot: &SlotId)
     !here.is_empty() && common.tracked() && has_spouts(common, slot)
 }
 
-/// Whether a link leads to all tasks of a peer that are wanted, and to those that come to it.
+/// Returns `true` if a link reaches all wanted tasks of a peer, including those that migrate to it.
 pub(super) fn covers(
     link: &Link,
     (slot, placement): (&SlotId, &Placement),
@@ -52,12 +52,12 @@ pub(super) fn covers(
     let mut now = placement.slots.get(slot).into_iter().flat_map(Peer::tasks).filter(is_wanted);
     let coming = moves.arriving(slot);
     let mut coming = coming.iter().flat_map(|executor| executor.tasks()).filter(is_wanted);
-    // What is chained to what sends to it has no lane of its own.
+    // A task that is chained to its sender has no lane of its own.
     now.all(|task| of(task, &|it| routing.is_local(it)) || has(task, false))
         && coming.all(|task| of(task, &|it| moves.is_local_after(it)) || has(task, true))
 }
 
-/// Whether links lead to all that is sent to, or will be.
+/// Returns `true` if the links reach all current and future receivers.
 pub fn reaches_all(common: &Common, peers: &PeerMap, moves: &Moves) -> bool {
     let (own, placement) = common.ask(|fence| (fence.own().slot.clone(), fence.placement().clone()));
     let here = common.components_of(&own);

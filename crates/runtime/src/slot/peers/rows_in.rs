@@ -15,7 +15,7 @@ use crate::inbox::{Inbox, Message, Size, WakeReceiver};
 use crate::slot::lanes::{Inlet, LocalLane};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Introduction};
 
-/// How long a sender that says what isn't known here waits on its channel: it may know a newer assignment.
+/// How long a sender that this slot's assignment does not allow is kept waiting, because it may have a newer one.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A sending lane that was introduced.
@@ -31,7 +31,7 @@ struct Input {
     feedback: bool,
 }
 
-/// A peer's tuples for one lane.
+/// Receives a peer's rows for one lane.
 pub struct RowsIn {
     common: Arc<Common>,
     from: Hello,
@@ -47,10 +47,10 @@ pub struct RowsIn {
 }
 
 impl RowsIn {
-    /// Of a peer that was let in.
+    /// Creates the receiver for an admitted peer.
     ///
     /// # Errors
-    /// The lane takes no tuples, or none from who hasn't sent there before.
+    /// Fails if the lane takes no rows, or accepts no new senders.
     pub fn new(common: Arc<Common>, from: Hello, lane: Arc<LocalLane>) -> Result<Self, Refusal> {
         let Inlet::Batches(inbox) = &lane.inlet else { return Err(Refusal::NoSuchLane) };
         let inbox = inbox.clone();
@@ -76,7 +76,7 @@ impl RowsIn {
         Ok(Self { common, from, lane, inbox, inputs, senders, fence_seen, spare, channel })
     }
 
-    /// Nothing comes by old routes any more: the lane hears it behind all that did. It does no harm twice.
+    /// Queues the end marker of the old route behind its rows. A second marker is harmless.
     fn end(&self) {
         self.inbox.append(Batch { mark: Some(Mark::Ended(self.channel)), ..Batch::default() });
     }
@@ -124,7 +124,8 @@ impl RowsIn {
         Ok(())
     }
 
-    /// Waits for a newer assignment, if what the sender says may hold there: it isn't refused for being told first.
+    /// Checks that the sender owns `tasks`. If a newer assignment could allow that, waits for it, so that a peer that
+    /// learnt it first is not refused.
     async fn admit(&self, tasks: &[TaskId]) -> Result<(), Refusal> {
         let admitted = async {
             loop {
@@ -179,7 +180,7 @@ impl RowsIn {
                         waiting = Some(batch);
                         self.inbox.wake_receiver();
                         self.inbox.room_for(size).await;
-                        // Whoever has lost its work in the meantime is too late.
+                        // The sender may have lost its tasks during the wait.
                         self.look()?;
                     }
                 }
@@ -189,7 +190,7 @@ impl RowsIn {
         Ok(())
     }
 
-    /// Whether all that was introduced may still be sent.
+    /// Checks that all introduced senders are still admitted.
     fn look(&mut self) -> Result<(), Refusal> {
         let version = self.common.fence_version();
         if version != self.fence_seen {
@@ -201,7 +202,8 @@ impl RowsIn {
         Ok(())
     }
 
-    /// Whether the slot may send for one of these tasks at least: a lane that has let some of its tasks go is still the same lane.
+    /// Checks that the peer owns at least one of these tasks. A lane that has released some of its tasks is still the
+    /// same sender.
     fn may_send(&self, tasks: &[TaskId]) -> Result<(), Refusal> {
         let Hello { from, incarnation, version, .. } = &self.from;
         self.common.ask(|fence| {
@@ -211,7 +213,7 @@ impl RowsIn {
         })
     }
 
-    /// Whether a batch is what the lane takes for granted.
+    /// Returns `true` if a batch meets the lane's assumptions.
     fn fits(&self, batch: &Batch, sources: usize) -> bool {
         let input = &self.inputs[usize::from(batch.input)];
         let (rows, tasks) = (batch.rows as usize, self.lane.head().tasks.len());
@@ -223,7 +225,7 @@ impl RowsIn {
         let routed = routes
             .iter()
             .all(|route| usize::from(route.task) < tasks && usize::from(route.source) < sources && group(route.group));
-        // A row without a route is for the first task, of the first.
+        // A row without a route is from the first sending task to the first receiving one.
         let plain = !routes.is_empty() || rows == 0 || tasks == 1 && sources == 1 && input.keyed_groups.is_none();
         let anchored = if self.common.tracked() {
             batch.anchors.len() == rows
@@ -244,7 +246,7 @@ impl Drop for RowsIn {
     fn drop(&mut self) {
         self.common.lose_peer(&self.from.from);
         self.inbox.wake_receiver();
-        // What was sent before it was lost has come, or is its sender's to give up.
+        // Rows sent before the loss have either arrived, or will be failed by their sender.
         if self.common.shuts(self.channel) {
             self.end();
         }

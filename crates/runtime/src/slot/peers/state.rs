@@ -16,7 +16,7 @@ use crate::transport::{Connection, RemoteLane};
 /// The other slots of the topology.
 pub type PeerMap = BTreeMap<SlotId, PeerState>;
 
-/// A peer that is there.
+/// A connection to a peer.
 pub struct Link {
     pub(super) epoch: u64,
     pub(super) incarnation: SlotIncarnation,
@@ -35,11 +35,11 @@ pub struct LinkLane {
     pub lane: RemoteLane,
     pub inbox: Arc<Inbox<Batch>>,
     pub(super) carrier: AbortHandle,
-    /// It has been said that nothing follows by old routes, and of lanes that leave.
+    /// Whether the end markers for old routes, and for leaving lanes, have been sent.
     pub ended: [bool; 2],
 }
 
-/// An errand that is under way. Dropping it ends that: what comes back of it, if anything does, is for nobody.
+/// A dial in progress. Dropping it cancels the dial, and any result is ignored.
 pub struct PendingDial {
     pub(super) number: u64,
     pub(super) address: String,
@@ -57,19 +57,19 @@ pub struct PeerState {
     pub spouts: Arc<ForSpouts>,
     pub state: Arc<ForState>,
     pub link: Option<Link>,
-    /// Where it was reached last: for as long as nobody says where it is.
+    /// The address at which it was last reached, which is used while the placement has none.
     pub(super) reached_at: Option<String>,
-    /// The errand to it that is under way.
+    /// The dial in progress.
     pub(super) dial: Option<PendingDial>,
     pub(super) retry_at: Option<Instant>,
     pub(super) failures: u32,
-    /// It was there, and is lost.
+    /// It was connected, and has been lost.
     pub(super) lost: bool,
-    /// It has been said there that no acks come of lanes that leave.
+    /// The end marker for the acks of leaving lanes has been sent.
     pub ended: bool,
 }
 
-/// Closes the channels to lanes that no way leads to any more.
+/// Closes the channels to lanes that no route uses any more.
 pub fn prune(common: &Common, peers: &mut PeerMap, is_over: impl Fn(&SlotId, &RemoteLane) -> bool) {
     let routing = common.shared_routes.now();
     let leads = |inbox: &Arc<Inbox<Batch>>, lane: &RemoteLane| {

@@ -9,15 +9,15 @@ use tokio::time::Instant;
 
 use crate::transport::ConnectError;
 
-/// How long a peer hasn't been reached before it is said. What has died is replaced before that.
+/// A peer is reported after it has been unreachable for this long. A dead one is replaced sooner.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Since when each isn't reached, and why.
+/// The time since which each peer has been unreachable, and the last error.
 #[derive(Debug, Default)]
 pub struct Unreached(BTreeMap<SlotId, (Instant, String)>);
 
 impl Unreached {
-    /// A peer couldn't be dialled at this address.
+    /// Records a failed dial.
     pub fn fails(&mut self, now: Instant, slot: &SlotId, address: &str, error: &ConnectError) {
         if let ConnectError::Refused(Refusal::NoSuchLane) = error {
             // The peer answered but is still preparing its components, which it reports itself.
@@ -31,12 +31,12 @@ impl Unreached {
         self.0.entry(slot.clone()).and_modify(|(_, said)| said.clone_from(&why)).or_insert((now, why));
     }
 
-    /// A peer is reached, or isn't one any more.
+    /// Forgets a peer that was reached or has left the placement.
     pub fn forget(&mut self, slot: &SlotId) {
         self.0.remove(slot);
     }
 
-    /// Those that haven't been reached for long, each with where and why.
+    /// Describes the peers that have been unreachable for long, each with its address and error.
     pub fn said(&self, now: Instant) -> Vec<String> {
         let long = self.0.values().filter(|(since, _)| now.saturating_duration_since(*since) >= PATIENCE);
         long.map(|(_, why)| why.clone()).collect()
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_is_named_once_it_hasnt_been_reached_for_long_with_what_was_wrong_last() {
+    fn a_peer_unreachable_for_long_is_reported_with_its_last_error() {
         let slot = SlotId { worker: "w".parse().unwrap(), number: 3 };
         let (began, mut unreached) = (Instant::now(), Unreached::default());
         let timeout = ConnectError::Unreachable(Box::new(std::io::Error::other("timed out")));

@@ -19,10 +19,10 @@ use super::serve::Tracked;
 use super::settings::Settings;
 use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Session, Taking, Transport};
 
-/// Reaches other slots over gRPC.
+/// A transport that reaches other slots over gRPC.
 ///
-/// Its connections live on the runtime whose handle it is given: one that user code can't hold up, or a slow `execute` would make this slot
-/// look dead to its peers.
+/// Its connections run on the given runtime, which user code must not be able to block. Otherwise a slow `execute`
+/// would make this slot look dead to its peers.
 pub struct GrpcTransport {
     settings: Settings,
     security: Security,
@@ -31,7 +31,7 @@ pub struct GrpcTransport {
 }
 
 impl GrpcTransport {
-    /// With connections of its own.
+    /// Creates a transport with its own connections.
     pub fn new(settings: Settings, security: Security, runtime: Handle) -> Self {
         Self { settings, security, runtime, tasks: TaskTracker::new() }
     }
@@ -86,7 +86,8 @@ pub(super) fn unreachable(error: impl Into<Box<dyn std::error::Error + Send + Sy
 
 pub(super) type Calls = http2::SendRequest<tonic::body::Body>;
 
-/// Makes a connection, and a task that drives it until it is lost or nobody needs it any more. The token is cancelled then.
+/// Opens a connection, and spawns a task that drives it until it is lost or unused. The returned token is then
+/// cancelled.
 async fn make(
     address: &str,
     to: &SlotId,

@@ -33,7 +33,7 @@ use crate::transport::{
 };
 use crate::wire;
 
-/// HTTP asks for a host; who is at the other end is known by the hello.
+/// HTTP requires a host, but the hello identifies the peer.
 const ORIGIN: &str = "http://slot";
 
 /// A connection to a peer.
@@ -42,9 +42,9 @@ pub(super) struct GrpcConnection {
     gone: CancellationToken,
     settings: Settings,
     tasks: TaskTracker,
-    /// Whether this end would compress.
+    /// Whether this end offers compression.
     compress: bool,
-    /// Whether both would.
+    /// Whether both ends have agreed to compress.
     pack: Arc<AtomicBool>,
 }
 
@@ -59,7 +59,7 @@ impl GrpcConnection {
         Self { send, gone, settings, tasks, compress, pack: Arc::default() }
     }
 
-    /// Waits for an answer as long as a peer may take.
+    /// Waits for a peer's answer, with a timeout.
     async fn answer<T>(&self, answer: impl Future<Output = Result<T, ConnectError>>) -> Result<T, ConnectError> {
         tokio::time::timeout(self.settings.reach, answer).await.map_err(unreachable)?
     }
@@ -71,7 +71,7 @@ impl GrpcConnection {
         convert::read_welcome(said).map_err(unreachable)
     }
 
-    /// Asks for what a slot of another version keeps by key. Nobody says hello on this connection.
+    /// Requests the keyed state of a slot of another version. This connection needs no hello.
     pub(super) async fn take(self, ask: &Ask) -> Result<Box<dyn Taking>, ConnectError> {
         let mut peers = PeersClient::with_origin(Caller(self.send.clone()), Uri::from_static(ORIGIN));
         let asking = async { peers.take(convert::ask(ask)).await.map_err(refused) };
@@ -117,10 +117,10 @@ impl GrpcConnection {
     }
 }
 
-/// What a slot of another version gives.
+/// The stream of state from a slot of another version.
 struct Taken {
     frames: Streaming<Frame>,
-    /// It lives as long as there is something to take.
+    /// Keeps the connection open until the stream is dropped.
     _connection: GrpcConnection,
 }
 
@@ -141,7 +141,7 @@ fn refused(status: Status) -> ConnectError {
     convert::read_refusal(&status).map_or_else(|| unreachable(status), ConnectError::Refused)
 }
 
-/// Takes what the peer tells of a channel, until that ends, and says why if it is the peer who has ended it.
+/// Reads the peer's notices about a channel until it ends, and logs the reason if the peer ended it.
 async fn heed(channel: Channel, body: Incoming, row_cost_ns: Arc<AtomicU32>) {
     let decoder = ProstCodec::<Frame, LaneNotice>::default().decoder();
     let mut notices = Streaming::new_response(decoder, body, StatusCode::OK, None, None);
@@ -150,7 +150,7 @@ async fn heed(channel: Channel, body: Incoming, row_cost_ns: Arc<AtomicU32>) {
             Ok(Some(notice)) => row_cost_ns.store(notice.row_cost_ns, Relaxed),
             Ok(None) => return,
             Err(status) => {
-                // A connection that is lost says so to its owner.
+                // A lost connection is reported to its owner instead.
                 if status.code() == tonic::Code::FailedPrecondition {
                     tracing::warn!("the peer closed channel {channel:?}: {}", status.message());
                 }
@@ -174,7 +174,7 @@ impl Connection for GrpcConnection {
     }
 }
 
-/// What generated clients call through.
+/// The service through which generated clients send their calls.
 struct Caller(Calls);
 
 impl Service<Request<Body>> for Caller {

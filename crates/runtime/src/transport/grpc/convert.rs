@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::transport::{Ask, Channel, Hello, LaneNumber, RemoteLane, Welcome};
 
-/// A message from the network says what makes no sense.
+/// A message from the network has an invalid field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid {0}")]
 pub(super) struct Nonsense(&'static str);
@@ -129,7 +129,7 @@ pub(super) fn read_channel(text: &str) -> Option<Channel> {
     }
 }
 
-/// A refusal as a status, with what is to be said about it in words.
+/// Converts a refusal and its description to a status.
 pub(super) fn refusal(refusal: &Refusal, words: &str) -> Status {
     let mut wire = wire::PeerRefusal::default();
     let reason = match refusal {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_and_a_welcome_come_back_as_they_were() {
+    fn hellos_and_welcomes_round_trip() {
         assert_eq!(read_hello(hello(&some_hello(), true)), Ok(some_hello()));
         let lane = |number| RemoteLane {
             number: LaneNumber(number),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_messages_are_refused() {
         let good = hello(&some_hello(), false);
         let bad = [
             wire::PeerHello { cluster_id: 0, ..good.clone() },
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_goes_through_a_status() {
+    fn every_refusal_round_trips_through_a_status() {
         let version = AssignmentVersion::new(9);
         let all = [
             Refusal::OtherCluster,
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn channels_are_told_by_a_word() {
+    fn channels_round_trip_through_their_names() {
         for said in [Channel::Acks, Channel::State, Channel::Lane(LaneNumber(0)), Channel::Lane(LaneNumber(u16::MAX))] {
             assert_eq!(read_channel(&channel(said)), Some(said));
         }

@@ -13,11 +13,11 @@ use super::security::{Line, Security};
 /// The first pause; each is twice as long as the one before, up to [`LONGEST`].
 const SHORTEST: Duration = Duration::from_millis(10);
 const LONGEST: Duration = Duration::from_millis(500);
-/// How long one attempt may take: a lost packet of a handshake is sent again after a second.
+/// The time limit of one attempt. A lost handshake packet is resent after a second.
 const ATTEMPT: Duration = Duration::from_millis(1_500);
 
-/// The pause before attempt `attempt`, counted from 1: half of it is fixed, and `dice` (of 2³²) says how much of the other half is waited, so
-/// that slots which have lost the same peer don't call together.
+/// Returns the pause before an attempt, counted from 1. Half is fixed, and `dice` (out of 2³²) scales the other half,
+/// so that slots that lost the same peer do not retry together.
 fn pause(attempt: u32, dice: u32) -> Duration {
     let whole = SHORTEST.saturating_mul(1_u32.checked_shl(attempt - 1).unwrap_or(u32::MAX)).min(LONGEST);
     let nanos = u64::try_from(whole.as_nanos()).unwrap_or(u64::MAX) / 2;
@@ -28,7 +28,7 @@ fn pause(attempt: u32, dice: u32) -> Duration {
 /// Connects within `reach`, which starts once the name is resolved.
 ///
 /// # Errors
-/// The last attempt's, or that there was no time for one.
+/// Returns the last attempt's error, or a timeout if there was no attempt.
 pub(super) async fn dial(address: &str, security: &Security, reach: Duration) -> io::Result<Line> {
     let resolved = resolve(address, async { lookup_host(address).await.map(Vec::from_iter) }).await?;
     let until = Instant::now() + reach;
@@ -45,7 +45,7 @@ pub(super) async fn dial(address: &str, security: &Security, reach: Duration) ->
             Err(_) => failed = io::ErrorKind::TimedOut.into(),
         }
         attempt += 1;
-        // Without randomness the pauses are those of all others, no worse.
+        // Without randomness, the pauses merely lose their jitter.
         let dice = getrandom::u32().unwrap_or(u32::MAX);
         sleep(pause(attempt, dice).min(until.saturating_duration_since(Instant::now()))).await;
     }

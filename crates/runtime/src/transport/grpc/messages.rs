@@ -10,12 +10,12 @@ use prost::Message as _;
 use squall_proto::internal::Frame;
 use tonic::Status;
 
-/// gRPC's mark of a message: whether it is compressed, and its length.
+/// The size of a gRPC message's prefix: a compression flag and a length.
 const MARK: usize = 5;
-/// Set aside for a message that comes in several pieces, before more of it has come.
+/// The space reserved ahead for a message that arrives in several pieces.
 const AHEAD: usize = 256 << 10;
 
-/// The body of a request on its way past tonic, which would copy each piece.
+/// Carries a request's body past tonic, which would copy each piece.
 #[derive(Clone)]
 pub(super) struct Past(Arc<Mutex<Option<Incoming>>>);
 
@@ -24,25 +24,25 @@ impl Past {
         Self(Arc::new(Mutex::new(Some(body))))
     }
 
-    /// The body, for who asks first.
+    /// Takes the body. Later calls return `None`.
     pub(super) fn take(&self) -> Option<Incoming> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 }
 
-/// What a peer sends on a channel.
+/// The messages that a peer sends on a channel.
 pub(super) struct Messages {
     body: Incoming,
     pieces: Pieces,
 }
 
 impl Messages {
-    /// Of up to so many bytes each.
+    /// Reads messages of at most `most` bytes each.
     pub(super) fn new(body: Incoming, most: usize) -> Self {
         Self { body, pieces: Pieces { most, piece: Bytes::new(), begun: BytesMut::new() } }
     }
 
-    /// The frame of the next message; `None` once no more come.
+    /// Polls for the next message's frame. Returns `None` at the end of the stream.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = self.pieces.next()? {
@@ -59,18 +59,18 @@ impl Messages {
     }
 }
 
-/// Messages, cut anywhere.
+/// Reassembles messages from pieces that are cut at arbitrary points.
 struct Pieces {
-    /// Bytes of a message at the most.
+    /// The size limit of a message.
     most: usize,
-    /// What isn't taken yet of the piece that came last.
+    /// The unread rest of the latest piece.
     piece: Bytes,
-    /// The message whose beginning came in pieces before that.
+    /// The start of a message that began in earlier pieces.
     begun: BytesMut,
 }
 
 impl Pieces {
-    /// The next message, if all of it has come; else nothing is left of the piece.
+    /// Returns the next complete message. Otherwise it buffers the rest of the piece.
     fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.begun.is_empty() {
             match self.end(&self.piece)? {
@@ -96,7 +96,7 @@ impl Pieces {
         Ok(None)
     }
 
-    /// Where the message ends that begins here, once its mark has come.
+    /// Returns the end offset of a message, once its prefix has arrived.
     fn end(&self, message: &[u8]) -> Result<Option<usize>, Status> {
         let Some(&[compressed, ref length @ ..]) = message.first_chunk::<MARK>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_come_as_they_were_however_they_are_cut(
+        fn messages_are_reassembled_however_they_are_cut(
             messages in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..30), 0..10),
             cuts in prop::collection::vec(1_usize..40, 1..20),
         ) {
@@ -145,7 +145,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_taken_without_harm(cut in prop::collection::vec(prop::collection::vec(0_u8..3, 0..20), 0..20)) {
+        fn arbitrary_bytes_never_panic(cut in prop::collection::vec(prop::collection::vec(0_u8..3, 0..20), 0..20)) {
             let mut pieces = pieces(1 << 20);
             for piece in cut {
                 pieces.piece = piece.into();
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_over_the_limit_is_refused_by_its_mark() {
+    fn an_oversized_message_is_refused_by_its_prefix() {
         let mut pieces = pieces(2);
         pieces.piece = Bytes::from_static(&[0, 0, 0, 0, 3]);
         assert_eq!(pieces.next().unwrap_err().code(), tonic::Code::OutOfRange);

@@ -13,14 +13,14 @@ use crate::AckBatch;
 use crate::transport::{Lost, Outbound, Outgoing, Sent};
 use crate::wire::{self, Acks, Rows, Step};
 
-/// What stands before a frame: gRPC's mark of a message (not compressed, its length, big-endian), then the field `data` of `Frame` and its
-/// length, in as many bytes for each.
+/// The size of a frame's fixed-length prefix: gRPC's flag and big-endian length, then the tag and length of `Frame`'s
+/// field `data`.
 const BEFORE: usize = MESSAGE + FIELD;
 const MESSAGE: usize = 5;
 const FIELD: usize = 6;
 /// Field 1, length-delimited.
 const DATA: u8 = 0x0a;
-/// Buffers for frames are made out of larger ones, which come back once all that was in them is sent.
+/// Frame buffers are cut from blocks of this size, which are reused once all their frames are sent.
 const BUFFER: usize = 256 << 10;
 
 /// The sending end of a channel.
@@ -75,7 +75,7 @@ impl GrpcOutbound {
         Ok(Sent::WHOLE)
     }
 
-    /// Begins a message. What was begun before and not ended is forgotten.
+    /// Begins a message, and discards any unfinished one.
     fn begin(&mut self) {
         self.buffer.clear();
         if self.buffer.capacity() < wire::limits::FULL {
@@ -84,7 +84,7 @@ impl GrpcOutbound {
         self.buffer.put_bytes(0, BEFORE);
     }
 
-    /// Ends a message behind its frame, and sends it.
+    /// Completes the message after its frame is written, and sends it.
     async fn end(&mut self) -> Result<(), Lost> {
         if self.pack.load(Relaxed) {
             wire::pack(&mut self.buffer, BEFORE);
@@ -95,7 +95,7 @@ impl GrpcOutbound {
     }
 }
 
-/// Writes what stands before a frame.
+/// Writes the prefix before a frame.
 fn seal(message: &mut [u8]) {
     // A frame is far smaller than 4 GiB.
     let frame = (message.len() - BEFORE) as u32;
@@ -103,7 +103,7 @@ fn seal(message: &mut [u8]) {
     before.put_u8(0);
     before.put_u32(frame + FIELD as u32);
     before.put_u8(DATA);
-    // In five bytes whatever the length: groups of seven bits, each but the last with a sign that more follow.
+    // The varint always takes five bytes: groups of seven bits, each but the last with a continuation bit.
     for group in 0..4 {
         before.put_u8((frame >> (7 * group)) as u8 | 0x80);
     }
@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sealed_message_is_grpc_s_with_the_frame_in_its_field() {
+    fn a_sealed_message_is_valid_grpc_with_the_frame_as_its_field() {
         for length in [0, 1, 127, 128, 300, 70_000] {
             let frame: Vec<u8> = (0..length).map(|at| at as u8).collect();
             let mut message = vec![0xee; BEFORE];

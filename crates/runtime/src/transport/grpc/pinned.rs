@@ -16,22 +16,22 @@ use squall_types::cluster::{Fingerprint, SlotId};
 
 use super::security::{Security, Tls};
 
-/// A slot's certificate and its key, and who signs for daemons.
+/// A slot's certificate and key, and the authorities that sign for daemons.
 pub struct Credential {
     /// In DER.
     pub certificate: Vec<u8>,
     /// PKCS #8, in DER.
     pub key: Vec<u8>,
-    /// Certificates of those who sign for daemons, in DER.
+    /// The certificates of the daemons' authorities, in DER.
     pub authorities: Vec<Vec<u8>>,
 }
 
-/// By what the slots of a topology are known now. Its clones are one.
+/// The current certificate fingerprints of a topology's slots. Clones share the same map.
 #[derive(Clone, Default)]
 pub struct Known(Arc<RwLock<BTreeMap<SlotId, Fingerprint>>>);
 
 impl Known {
-    /// From now on it is these.
+    /// Replaces all fingerprints.
     pub fn are(&self, slots: BTreeMap<SlotId, Fingerprint>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = slots;
     }
@@ -43,17 +43,18 @@ impl Known {
     }
 }
 
-/// By what a certificate is known.
+/// Returns a certificate's fingerprint.
 pub fn fingerprint(certificate: &[u8]) -> Fingerprint {
     let hash = ring::digest::digest(&ring::digest::SHA256, certificate);
     Fingerprint::from_bytes(hash.as_ref().try_into().expect("a SHA-256 has 32 bytes"))
 }
 
 impl Security {
-    /// TLS 1.3 with this certificate, among those that are known. Who was signed for by an authority may call too, and is nobody's slot.
+    /// Sets up TLS 1.3 with this certificate, and trusts the known slots. A caller signed by an authority is accepted
+    /// too, but not as a slot.
     ///
     /// # Errors
-    /// If certificate and key are none, or don't belong together.
+    /// Fails if the certificate or key is invalid, or they do not match.
     pub fn pinned(credential: Credential, known: &Known) -> Result<Self, rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let chain = vec![CertificateDer::from(credential.certificate)];
@@ -64,12 +65,12 @@ impl Security {
         let client = ClientConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions)?;
         let client = client.dangerous().with_custom_certificate_verifier(verifier.clone());
         let mut client = client.with_client_auth_cert(chain.clone(), key())?;
-        // A connection lasts; what is resumed would be of a certificate that may be known no more.
+        // Connections are long-lived, and a resumed session could use a certificate that is no longer known.
         client.resumption = rustls::client::Resumption::disabled();
         let server = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions)?;
         let mut server = server.with_client_cert_verifier(verifier).with_single_cert(chain, key())?;
         server.send_tls13_tickets = 0;
-        // Daemons ask for it; slots don't.
+        // Daemons negotiate ALPN; slots do not.
         server.alpn_protocols = vec![b"h2".to_vec()];
         let known = known.clone();
         Ok(Self::Tls(Tls {
@@ -80,7 +81,7 @@ impl Security {
     }
 }
 
-/// Who may ask whether the slot lives, besides slots. None: there is no authority.
+/// Returns the verifier for daemons, which may probe the slot. Returns `None` without authorities.
 fn daemons(
     authorities: Vec<Vec<u8>>,
     provider: &Arc<CryptoProvider>,
@@ -96,7 +97,7 @@ fn daemons(
     Ok(Some(verifier.map_err(|error| rustls::Error::General(error.to_string()))?))
 }
 
-/// Takes who is known. That it has the key, the handshake's signature shows.
+/// A verifier that accepts known certificates. The handshake's signature proves possession of the key.
 #[derive(Clone)]
 struct Pinned {
     known: Known,

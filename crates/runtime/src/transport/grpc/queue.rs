@@ -12,18 +12,18 @@ use hyper::body::{Body, Frame};
 
 use crate::transport::Lost;
 
-/// Bytes that wait before the sender does.
+/// The queued bytes at which the sender waits.
 pub(super) const ROOM: usize = 128 << 10;
-/// Small messages are put together into pieces of up to so many bytes.
+/// Small messages are merged into pieces of up to this size.
 const PIECE: usize = 64 << 10;
 
 #[derive(Default)]
 struct State {
     pieces: VecDeque<BytesMut>,
     bytes: usize,
-    /// No more will come.
+    /// The sender is gone.
     ended: bool,
-    /// Nobody takes any.
+    /// The receiver is gone.
     broken: bool,
     taker: Option<Waker>,
     sender: Option<Waker>,
@@ -32,7 +32,7 @@ struct State {
 type Shared = Arc<Mutex<State>>;
 
 fn lock(shared: &Shared) -> MutexGuard<'_, State> {
-    // A panic can't happen while the lock is held: only buffers are moved under it.
+    // No code under the lock can panic; it only moves buffers.
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -42,11 +42,11 @@ pub(super) fn queue() -> (Sending, Taking) {
     (Sending(shared.clone()), Taking(shared))
 }
 
-/// Where messages are put. When it is dropped, the stream ends behind them.
+/// The queue's sending end. Dropping it ends the stream after the queued messages.
 pub(super) struct Sending(Shared);
 
 impl Sending {
-    /// Puts a message in once there is room; one that is larger than the room has it alone.
+    /// Queues a message once there is space. An oversized message is queued alone.
     pub(super) async fn send(&mut self, message: BytesMut) -> Result<(), Lost> {
         poll_fn(|cx| self.poll_room(cx, message.len())).await?;
         let mut state = lock(&self.0);
@@ -75,7 +75,7 @@ impl Sending {
         Poll::Pending
     }
 
-    /// Bytes that wait.
+    /// Returns the queued bytes.
     #[cfg(test)]
     pub(super) fn waiting(&self) -> usize {
         lock(&self.0).bytes
@@ -94,7 +94,7 @@ impl Drop for Sending {
     }
 }
 
-/// The body of a request: what was sent, in its order. When it is dropped, the channel is lost to the sender.
+/// The queue's receiving end, which is the request's body. Dropping it makes the channel lost for the sender.
 pub(super) struct Taking(Shared);
 
 impl Body for Taking {
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stream_ends_behind_what_was_sent() {
+    fn the_stream_ends_after_the_queued_messages() {
         let (mut sending, mut taking) = queue();
         sending.send(message(3)).now_or_never().unwrap().unwrap();
         drop(sending);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_for_room_hears_that_the_stream_is_gone() {
+    fn a_waiting_sender_learns_that_the_stream_is_gone() {
         let (mut sending, taking) = queue();
         sending.send(message(ROOM)).now_or_never().unwrap().unwrap();
         drop(taking);

@@ -14,7 +14,7 @@ use crate::AckBatch;
 use crate::transport::{Channel, Inbound, Incoming};
 use crate::wire::{self, FrameError, Kind};
 
-/// Takes what comes on a channel.
+/// Receives the messages of a channel.
 pub(super) struct Receiver {
     pub(super) from: SlotId,
     pub(super) channel: Channel,
@@ -23,11 +23,11 @@ pub(super) struct Receiver {
     pub(super) packed: bool,
     pub(super) messages: Messages,
     pub(super) told: Told,
-    /// Dropped last: until then the channel isn't opened again.
+    /// Dropped last, because the channel cannot be reopened until then.
     pub(super) _open: Open,
 }
 
-/// What a row costs, as the sender was told last. It is told again when that has become half as much more, or less by a third.
+/// The row cost last reported to the sender. It is reported again after a rise by half or a fall by a third.
 #[derive(Default)]
 pub(super) struct Told(u32);
 
@@ -42,8 +42,8 @@ impl Told {
     }
 }
 
-/// What the answer's stream does, driven by who reads it: takes parcels, and tells what the sender should know, until the channel ends, is
-/// lost, or brings what is refused.
+/// Drives the response stream: delivers messages and yields notices for the sender, until the channel ends, is lost or
+/// is refused.
 pub(super) async fn receive(mut receiver: Receiver) -> Option<(Result<LaneNotice, Status>, Option<Receiver>)> {
     match receiver.take().await {
         Ok(Some(notice)) => Some((Ok(notice), Some(receiver))),
@@ -53,11 +53,11 @@ pub(super) async fn receive(mut receiver: Receiver) -> Option<(Result<LaneNotice
 }
 
 impl Receiver {
-    /// Takes parcels until there is something to tell; `None` once no more come.
+    /// Delivers messages until there is a notice for the sender. Returns `None` at the end of the channel.
     async fn take(&mut self) -> Result<Option<LaneNotice>, Status> {
         while let Some(frame) = self.next().await? {
             let parcel = self.read(&frame).map_err(|error| self.broken(&error))?;
-            // Its buffer is used again once nothing holds it.
+            // The frame's buffer is reused once nothing holds it.
             drop(frame);
             self.inbound.deliver(parcel).await.map_err(|refusal| self.refused(&refusal))?;
             let row_cost_ns = self.inbound.row_cost_ns();
@@ -68,7 +68,7 @@ impl Receiver {
         Ok(None)
     }
 
-    /// The next frame. Says before it waits that there is none yet.
+    /// Returns the next frame. Before waiting for one, it tells the receiver to pause.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let Self { messages, inbound, .. } = self;
         poll_fn(|cx| {
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cost_is_told_when_it_has_changed_by_much() {
+    fn a_cost_is_reported_only_after_a_large_change() {
         let mut told = Told::default();
         let news = [0, 100, 140, 70, 151, 110, 99, 0, 0].map(|cost| told.is_news(cost));
         assert_eq!(news, [false, true, false, false, true, false, true, true, false]);

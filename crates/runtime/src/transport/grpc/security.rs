@@ -13,29 +13,29 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-/// How long a caller may take to come to terms on TLS.
+/// The time limit of an incoming TLS handshake.
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// Whether a certificate, which its authority was found to have signed, is a slot's.
+/// Tests whether a verified certificate belongs to a slot.
 pub type Belongs = dyn Fn(&CertificateDer<'_>, &SlotId) -> bool + Send + Sync;
 
 /// How connections are protected.
 #[derive(Clone)]
 pub enum Security {
-    /// Not at all.
+    /// Plain text.
     Plain,
     /// With TLS at both ends.
     Tls(Tls),
 }
 
-/// What TLS needs. Verifying who signed is up to the two configurations, which must ask for certificates of both ends.
+/// The TLS settings. The two configurations verify signatures, and must require certificates from both ends.
 #[derive(Clone)]
 pub struct Tls {
-    /// For calls. Its verifier is given the host of the peer's address as a name.
+    /// The client configuration. Its verifier gets the host of the peer's address as the name.
     pub client: Arc<ClientConfig>,
-    /// For being called.
+    /// The server configuration.
     pub server: Arc<ServerConfig>,
-    /// Whose a certificate is.
+    /// Maps certificates to slots.
     pub belongs: Arc<Belongs>,
 }
 
@@ -54,7 +54,7 @@ impl Security {
         Ok(Line::Tls(Box::new(stream.into())))
     }
 
-    /// Whether who showed this certificate is that slot. In plain text everybody is who it says.
+    /// Returns `true` if the certificate belongs to `slot`. In plain text, every claimed identity is accepted.
     pub(super) fn is(&self, certificate: Option<&CertificateDer<'_>>, slot: &SlotId) -> bool {
         match self {
             Self::Plain => true,
@@ -70,7 +70,7 @@ pub(super) enum Line {
 }
 
 impl Line {
-    /// What the other end has shown.
+    /// Returns the peer's certificate.
     pub(super) fn certificate(&self) -> Option<CertificateDer<'static>> {
         match self {
             Self::Plain(_) => None,

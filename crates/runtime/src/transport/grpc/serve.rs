@@ -23,16 +23,16 @@ use super::security::Security;
 use super::service::Caller;
 use super::settings::Settings;
 
-/// Connections at once.
+/// The maximum number of open connections.
 const CONNECTIONS: usize = 4_096;
-/// How long one may last on which no slot says hello: somebody who asks something else has his answer by then.
+/// The lifetime of a connection on which no slot says hello. Other callers have their answer by then.
 const UNKNOWN: Duration = Duration::from_secs(30);
-/// All headers of a request: a handful of short ones.
+/// The size limit of a request's headers, which are few and short.
 const HEADERS: u32 = 8 << 10;
-/// Pause when no connection can be taken: out of file descriptors, mostly, and some will come back.
+/// The pause after a failed accept, which usually means a temporary lack of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs tasks on the runtime where they are made, and knows when all have ended.
+/// Spawns tasks on the current runtime, and tracks when all have ended.
 #[derive(Clone)]
 pub(super) struct Tracked(pub(super) TaskTracker);
 
@@ -45,7 +45,8 @@ where
     }
 }
 
-/// Serves until `stop` is there; what is under way then is cut off. Belongs on a runtime that user code can't hold up.
+/// Serves until `stop` completes, and then aborts the calls in progress. Run it on a runtime that user code cannot
+/// block.
 pub async fn serve(
     listener: TcpListener,
     security: Security,

@@ -21,12 +21,12 @@ use super::{CHANNEL, control, convert};
 use crate::transport::{Acceptor, Channel, Hello, Session};
 use crate::wire::{self, limits};
 
-/// A hello is a few names.
+/// The size limit of a hello, which holds only a few names.
 const HELLO: usize = 4 << 10;
-/// A frame in its message.
+/// The size limit of a message with one frame.
 const MESSAGE: usize = limits::FRAME + 16;
 
-/// What is known of a connection.
+/// The state of an incoming connection.
 #[derive(Default)]
 pub(super) struct Caller {
     pub(super) certificate: Option<CertificateDer<'static>>,
@@ -35,7 +35,7 @@ pub(super) struct Caller {
 
 #[derive(Default)]
 struct State {
-    /// What it said last, once it was let in, and whether it may compress.
+    /// The last accepted hello, and whether the caller may compress.
     hello: Option<(Hello, bool)>,
     /// A state request or a control session was accepted.
     asked: bool,
@@ -48,11 +48,11 @@ impl Caller {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic can't happen while the lock is held: only the state is looked at and changed under it.
+        // No code under the lock can panic.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a slot has said hello and was let in.
+    /// Returns `true` if a slot's hello was accepted.
     pub(super) fn is_known(&self) -> bool {
         let state = self.state();
         state.hello.is_some() || state.asked
@@ -71,7 +71,7 @@ impl Drop for Open {
     }
 }
 
-/// What a slot answers to its peers, to be served by [`serve`](super::serve()) with whatever else is answered on that port.
+/// Returns a slot's services for its peers, which [`serve`](super::serve()) serves with any others on that port.
 pub fn services(acceptor: Arc<dyn Acceptor>, security: Security) -> Routes {
     let service = Service { acceptor, security };
     let peers = PeersServer::new(service.clone()).max_decoding_message_size(HELLO);
@@ -94,7 +94,7 @@ fn malformed(words: &str) -> Status {
     convert::refusal(&Refusal::Malformed, words)
 }
 
-/// Each request carries what is known of its connection.
+/// Returns the connection state that each request carries.
 fn caller<T>(request: &Request<T>) -> Result<Arc<Caller>, Status> {
     let caller = request.extensions().get::<Arc<Caller>>().cloned();
     caller.ok_or_else(|| Status::internal("unknown connection"))
@@ -188,7 +188,7 @@ impl Tuples for Service {
         let body = body.ok_or_else(|| Status::internal("the request body is not available"))?;
         let (messages, told) = (Messages::new(body, MESSAGE), Told::default());
         let receiver = Receiver { from: hello.from, channel, inbound, packed, messages, told, _open: open };
-        // It is the answer's stream that takes what comes: it lives as long as the request's, and is dropped with it.
+        // The response stream drives the receiver, so both live as long as the call.
         let answers = stream::unfold(Some(receiver), async |receiver| receive(receiver?).await);
         Ok(Response::new(answers.boxed()))
     }

@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-/// How slots talk.
+/// The settings of connections between slots.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
-    /// Bytes that may be on their way on one channel, or wait there for room.
+    /// The flow-control window of one channel, in bytes.
     pub window: u32,
-    /// Channels that a peer may have open here at the same time.
+    /// The maximum number of channels that a peer may have open here.
     pub channels: u32,
-    /// After what silence a peer is asked whether it lives.
+    /// The idle time after which a peer is pinged.
     pub silence: Duration,
-    /// How long it may take to say so.
+    /// The time that it has to answer the ping.
     pub patience: Duration,
-    /// How long a peer may take to be reached, and then to answer a hello or to open a channel.
+    /// The time limit for connecting to a peer, and then for each hello or new channel.
     pub reach: Duration,
 }
 
 impl Settings {
-    /// 512 KiB a channel, and more channels than a process has threads that could each have a lane; lost after 1 s of silence and 2 s without an
-    /// answer; reached in 2 s.
+    /// The defaults: 512 KiB per channel, and more channels than a process can have threads for lanes. A peer is lost
+    /// after 1 s of silence and 2 s without an answer, and must be reached within 2 s.
     pub const DEFAULT: Self = Self {
         window: 512 << 10,
         channels: 8 << 10,
@@ -28,13 +28,14 @@ impl Settings {
         reach: Duration::from_secs(2),
     };
 
-    /// The connection's window: what a thousand channels may have, so that none waits for another before as many are full at once.
+    /// Returns the connection's window, which covers a thousand channels, so that none blocks another until that many
+    /// are full.
     pub(super) fn connection_window(&self) -> u32 {
         const MOST: u32 = i32::MAX as u32;
         self.window.saturating_mul(self.channels.min(1_024)).min(MOST)
     }
 
-    /// The largest piece that HTTP/2 cuts frames into: a full one goes in one.
+    /// The maximum HTTP/2 frame size, which is large enough for a full frame of rows.
     pub(super) const PIECE: u32 = 128 << 10;
 }
 

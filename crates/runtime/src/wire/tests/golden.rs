@@ -112,7 +112,7 @@ fn ack_records() {
 }
 
 #[test]
-fn word_of_a_lost_slot() {
+fn a_notice_of_a_lost_slot() {
     let slot = SlotId { worker: "n1".parse().unwrap(), number: 3 };
     let mut out = BytesMut::new();
     write_left(&mut out, &Left { slot, incarnation: SlotIncarnation::new(9), components: vec![1, 2] });
@@ -202,7 +202,8 @@ fn a_placement_that_is_changing() {
 
 #[test]
 fn a_packed_frame() {
-    // One literal, 193 bytes as the one before, six literals: another compressor may find another way, and each is read.
+    // One literal, a match of 193 bytes, and six literals. Another compressor may encode it differently, and any
+    // encoding is accepted.
     let packed = [1, 5, 0, 0, 200, 0, 0, 0, 0x1f, 7, 1, 0, 0xae, 0x60, 7, 7, 7, 7, 7, 7];
     let mut frame = Vec::new();
     assert_eq!(unpack(&packed, &mut frame), Ok(()));

@@ -10,7 +10,7 @@ use crate::wire::{
     FrameError, kind, limits, pack, read_acks, read_introduction, read_left, read_placement, read_rows, unpack,
 };
 
-/// Reads bytes as whatever a frame can be.
+/// Decodes the bytes as each kind of frame.
 fn read(bytes: &[u8]) {
     let mut batch = Batch::default();
     if read_rows(&Bytes::copy_from_slice(bytes), &mut batch).is_err() {
@@ -29,12 +29,12 @@ fn read(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn any_bytes_are_read_without_harm(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         read(&bytes);
     }
 
     #[test]
-    fn any_bytes_behind_a_good_beginning_are_read_without_harm(
+    fn arbitrary_bytes_after_a_valid_header_never_panic(
         kind in 1_u8..7,
         bytes in proptest::collection::vec(prop_oneof![any::<u8>(), Just(0), Just(1), Just(8)], 0..200),
     ) {
@@ -42,7 +42,7 @@ proptest! {
     }
 
     #[test]
-    fn a_frame_with_other_bytes_in_it_is_read_without_harm(
+    fn a_corrupted_frame_never_panics(
         batch in batch(),
         changes in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
@@ -55,7 +55,7 @@ proptest! {
     }
 
     #[test]
-    fn a_frame_that_was_cut_short_or_goes_on_is_refused(batch in batch(), at in any::<prop::sample::Index>(), more in 1_usize..9) {
+    fn a_truncated_or_overlong_frame_is_refused(batch in batch(), at in any::<prop::sample::Index>(), more in 1_usize..9) {
         let whole = frame(&batch);
         prop_assert!(read_rows(&whole.clone().freeze().slice(..at.index(whole.len())), &mut Batch::default()).is_err());
         let longer = [&whole[..], &vec![0; more]].concat();
@@ -77,7 +77,7 @@ fn refusal(bytes: &[u8]) -> FrameError {
 }
 
 #[test]
-fn values_that_are_none_are_refused() {
+fn invalid_values_are_refused() {
     let deep: Vec<u8> = std::iter::repeat_n([8, 1, 0, 0, 0], 64).flatten().chain([0]).collect();
     let cases: [(&[u8], FrameError); 9] = [
         (&[10], FrameError::Type(10)),
@@ -96,7 +96,7 @@ fn values_that_are_none_are_refused() {
 }
 
 #[test]
-fn a_frame_of_little_that_would_become_much_is_refused() {
+fn a_small_frame_that_would_expand_hugely_is_refused() {
     let items = limits::HEAP / 24 + 1;
     let mut list = vec![8];
     list.extend_from_slice(&(items as u32).to_le_bytes());

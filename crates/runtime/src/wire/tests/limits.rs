@@ -7,7 +7,7 @@ use super::made::{anchor, frames, shown};
 use crate::AckBatch;
 use crate::wire::{Acks, Rows, Step, Unsendable, limits, read_acks, read_rows};
 
-/// Puts batches one behind the other.
+/// Concatenates batches.
 fn join(parts: Vec<Batch>) -> Batch {
     let mut all = Batch::default();
     for part in parts {
@@ -102,7 +102,7 @@ fn nested(levels: usize) -> Value {
 }
 
 #[test]
-fn what_nests_too_deep_is_refused_and_the_mark_still_comes() {
+fn a_row_nested_too_deeply_is_refused_and_the_mark_still_arrives() {
     let mut batch = batch_of(vec![nested(64), nested(65)], 1);
     batch.mark = Some(Mark::Barrier(1));
     let (frames, refused) = frames(&batch);
@@ -113,7 +113,7 @@ fn what_nests_too_deep_is_refused_and_the_mark_still_comes() {
 }
 
 #[test]
-fn of_a_batch_whose_rows_are_all_refused_nothing_is_left_to_send() {
+fn a_batch_whose_rows_are_all_refused_gives_no_frame() {
     let (frames, refused) = frames(&batch_of(vec![nested(65), nested(66)], 1));
     assert_eq!((frames.len(), refused.len()), (0, 2));
 }
@@ -132,7 +132,7 @@ fn a_row_with_too_many_anchors_is_refused_and_its_anchors_with_it() {
 }
 
 #[test]
-fn room_is_made_once_for_rows_of_short_values() {
+fn rows_of_short_values_need_one_allocation() {
     let batch = batch_of(vec![Value::Int(1); 512], 1);
     let mut out = BytesMut::new();
     Rows::new(&batch).next(&mut out);

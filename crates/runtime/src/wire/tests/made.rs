@@ -121,7 +121,7 @@ pub fn frame(batch: &Batch) -> BytesMut {
     frames.remove(0)
 }
 
-/// What is compared of a batch: floats by their bits, and all that is sent.
+/// Formats all transmitted parts of a batch for comparison, with floats as bits.
 pub fn shown(batch: &Batch) -> String {
     let bits = |value: &Value| match value {
         Value::Float(number) => format!("float {:016x}", number.to_bits()),

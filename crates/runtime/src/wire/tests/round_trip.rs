@@ -17,7 +17,7 @@ use crate::wire::{
 
 proptest! {
     #[test]
-    fn a_batch_comes_back_as_it_was(batch in batch()) {
+    fn batches_round_trip(batch in batch()) {
         let (frames, refused) = frames(&batch);
         prop_assert_eq!((frames.len(), refused.len()), (1, 0));
         let expected = match batch.mark {
@@ -34,7 +34,7 @@ proptest! {
     }
 
     #[test]
-    fn ack_records_come_back_as_they_were(batch in acks()) {
+    fn ack_records_round_trip(batch in acks()) {
         let mut out = BytesMut::new();
         let mut writing = Acks::new(&batch);
         let mut read = AckBatch::default();
@@ -49,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn words_come_back_as_they_were(
+    fn notices_round_trip(
         worker in "[a-z0-9][a-z0-9._-]{0,127}",
         (number, incarnation, input, lane) in (any::<u16>(), any::<u64>(), any::<u16>(), any::<u16>()),
         components in proptest::collection::vec(any::<u16>(), 0..20),
@@ -68,7 +68,7 @@ proptest! {
     }
 
     #[test]
-    fn a_placement_comes_back_as_it_was(placement in placement(), cut in any::<prop::sample::Index>()) {
+    fn placements_round_trip(placement in placement(), cut in any::<prop::sample::Index>()) {
         let mut out = BytesMut::new();
         write_placement(&mut out, &placement);
         prop_assert_eq!((kind(&out), read_placement(&out)), (Ok(Kind::Placement), Ok(placement)));
@@ -76,7 +76,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_packed_is_unpacked(bytes in proptest::collection::vec(0_u8..4, 0..3_000)) {
+    fn compressed_frames_round_trip(bytes in proptest::collection::vec(0_u8..4, 0..3_000)) {
         let mut out = BytesMut::from(&bytes[..]);
         pack(&mut out, 0);
         let mut to = Vec::new();
@@ -97,7 +97,7 @@ prop_compose! {
         incarnation in proptest::option::of(any::<u64>()),
         address in proptest::option::of("[a-z:0-9]{0,12}"),
     ) -> Peer {
-        // Neighbours in pairs are ranges that don't overlap.
+        // Consecutive pairs form ranges that do not overlap.
         let bounds: Vec<_> = bounds.into_iter().map(TaskId::new).collect();
         let executors = bounds.chunks_exact(2).map(|pair| ExecutorId { first: pair[0], last: pair[1] }).collect();
         Peer { executors, zone, incarnation: incarnation.map(SlotIncarnation::new), address }

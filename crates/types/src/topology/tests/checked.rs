@@ -127,8 +127,8 @@ fn which_edge_closes_a_cycle_depends_on_the_spout_declared_first() {
 }
 
 #[test]
-fn a_cross_edge_into_a_cycle_that_was_left_is_still_in_it() {
-    // a → b → a, and a → c → b: when the walk comes to b again by c, b has been left but isn't done.
+fn a_cross_edge_into_a_visited_cycle_is_part_of_it() {
+    // a → b → a, and a → c → b. When the search reaches b again through c, b is visited but not done.
     let checked = topology([spout("s"), bolt("a", &["s", "b"]), bolt("b", &["a", "c"]), bolt("c", &["a"])]);
     let checked = checked.validate().unwrap();
     assert_eq!(in_cycle(&checked), [1, 2, 3]);
@@ -137,13 +137,13 @@ fn a_cross_edge_into_a_cycle_that_was_left_is_still_in_it() {
 }
 
 #[test]
-fn what_comes_after_a_cycle_is_not_in_it() {
+fn components_after_a_cycle_are_not_in_it() {
     let checked = topology([spout("s"), bolt("a", &["s", "b"]), bolt("b", &["a"]), bolt("end", &["b"])]);
     assert_eq!(in_cycle(&checked.validate().unwrap()), [1, 2]);
 }
 
 #[test]
-fn the_order_goes_with_the_tuples_and_else_as_declared() {
+fn topological_order_breaks_ties_by_declaration() {
     let checked = topology([bolt("end", &["a", "b"]), bolt("b", &["s"]), bolt("a", &["s"]), spout("s"), spout("t")]);
     assert_eq!(checked.validate().unwrap().topological_order(), [3, 1, 2, 0, 4]);
 }
@@ -207,7 +207,7 @@ fn a_spout_has_no_key() {
 }
 
 #[test]
-fn two_cycles_that_share_a_bolt_are_closed_each() {
+fn two_cycles_that_share_a_bolt_each_have_a_closing_edge() {
     // a → b → a and a → c → a.
     let checked = topology([spout("s"), bolt("a", &["s", "b", "c"]), bolt("b", &["a"]), bolt("c", &["a"])]);
     let checked = checked.validate().unwrap();
@@ -231,7 +231,7 @@ fn two_cycles_one_after_the_other_stay_two() {
 }
 
 #[test]
-fn a_cycle_within_a_cycle_is_closed_where_each_leads_back() {
+fn nested_cycles_each_have_a_closing_edge() {
     // s → a → b → c → a, and c → b.
     let checked = topology([spout("s"), bolt("a", &["s", "c"]), bolt("b", &["a", "c"]), bolt("c", &["b"])]);
     let checked = checked.validate().unwrap();
@@ -240,7 +240,7 @@ fn a_cycle_within_a_cycle_is_closed_where_each_leads_back() {
 }
 
 #[test]
-fn each_reason_for_no_key_has_its_next_step() {
+fn each_keying_error_has_a_next_step() {
     let spout = word_count().validate().unwrap().keying(0);
     let shuffled = keying(vec![input("s", Grouping::Shuffle)]);
     let unlike = keying(vec![input("s", by(["word"])), input("t", partial(["word"]))]);
@@ -264,7 +264,7 @@ fn only_grouping_by_fields_keys_a_bolt() {
 }
 
 #[test]
-fn a_longer_key_is_not_the_shorter_even_if_it_begins_with_it() {
+fn a_key_differs_from_its_prefix() {
     let unlike = keying(vec![input("s", partial(["word", "n"])), input("t", partial(["word"]))]);
     assert!(matches!(unlike, Keying::No(NotKeyed::Unlike { fields: 1, first_fields: 2, .. })), "{unlike:?}");
 }

@@ -9,10 +9,10 @@ use proptest::sample::subsequence;
 use super::*;
 use crate::{Code, ComponentId, codes};
 
-/// A mistake in the word count that stands for itself.
+/// An independent mistake in the word count, with its code.
 type Mistake = (Code, fn(&mut Topology));
 
-/// In the order in which they are found. No two touch the same thing.
+/// In the order in which they are reported. No two change the same thing.
 const MISTAKES: [Mistake; 22] = [
     (codes::ILLEGAL_NAME, |it| it.name = "word count".into()),
     (codes::ZERO_MESSAGE_TIMEOUT, |it| it.message_timeout = Duration::ZERO),
@@ -70,20 +70,20 @@ fn each_mistake_has_a_next_step_of_its_own_and_names_its_component() {
 }
 
 #[test]
-fn what_is_wrong_in_one_component_is_found_again_in_another() {
+fn the_same_mistake_is_reported_for_each_component() {
     let mut twice = word_count();
     twice.components.iter_mut().for_each(|component| component.tags = vec![String::new(); 2]);
     assert_eq!(found(twice), [codes::EMPTY_TAG; 3], "once for each component, not for each tag");
 }
 
 #[test]
-fn a_reserved_name_with_an_illegal_letter_is_both() {
+fn a_reserved_name_with_an_illegal_character_gives_two_problems() {
     assert_eq!(found(with(2, |count| count.id = "__a b".into())), [codes::ILLEGAL_NAME, codes::RESERVED_NAME]);
 }
 
 proptest! {
     #[test]
-    fn of_any_mistakes_each_is_found_once_in_order(mistakes in subsequence(MISTAKES.to_vec(), 0..=MISTAKES.len())) {
+    fn any_set_of_mistakes_is_reported_once_each_and_in_order(mistakes in subsequence(MISTAKES.to_vec(), 0..=MISTAKES.len())) {
         let codes: Vec<Code> = mistakes.iter().map(|(code, _)| *code).collect();
         prop_assert_eq!(found(made(&mistakes)), codes);
     }

@@ -115,7 +115,7 @@ const GOLDEN: &str = r#"{
 }"#;
 
 #[test]
-fn the_description_is_this_text() {
+fn the_description_matches_the_expected_json() {
     let description = described().validate().unwrap().describe();
     assert_eq!(serde_json::to_string_pretty(&description).unwrap(), GOLDEN);
 }
@@ -146,7 +146,7 @@ fn a_groupings_name_is_the_one_in_the_description() {
 }
 
 #[test]
-fn a_duration_that_is_no_text_is_refused() {
+fn a_duration_must_be_a_string() {
     for (from, to) in [("\"1500ms\"", "1500"), ("\"1500ms\"", "\"1500\""), ("\"60s\"", "60")] {
         assert!(serde_json::from_str::<Topology>(&GOLDEN.replace(from, to)).is_err(), "{to}");
     }
@@ -168,7 +168,7 @@ fn a_tick_may_be_left_out_but_no_other_setting() {
 }
 
 #[test]
-fn an_unknown_word_is_refused_with_those_that_are_known() {
+fn an_unknown_variant_is_refused_with_the_valid_ones() {
     for (from, to, known) in [
         ("\"at-least-once\"", "\"exactly-once\"", "`at-most-once`"),
         ("\"global\"", "\"gobal\"", "`local-or-shuffle`"),

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Whether the edge from a spout of two executors to a bolt of two is local, once the bolt is changed.
+/// Returns `true` if the edge between a spout and a bolt, each with two executors, is local after `change`.
 fn is_local(change: impl FnOnce(&mut Component)) -> bool {
     let mut changed = topology([spout("s"), bolt("b", &["s"])]);
     changed.components.iter_mut().for_each(|it| (it.parallelism, it.tasks) = (2, 2));
@@ -15,7 +15,7 @@ fn is_local(change: impl FnOnce(&mut Component)) -> bool {
 }
 
 #[test]
-fn an_edge_that_leaves_it_open_which_task_gets_a_row_is_local_between_equal_parallelisms() {
+fn shuffle_edges_are_local_between_equal_parallelisms() {
     for (grouping, local) in [
         (Grouping::Shuffle, true),
         (Grouping::None, true),
@@ -31,7 +31,7 @@ fn an_edge_that_leaves_it_open_which_task_gets_a_row_is_local_between_equal_para
 }
 
 #[test]
-fn a_bolt_that_doesnt_compute_or_isnt_to_be_chained_has_no_local_edge() {
+fn blocking_async_and_unchained_bolts_have_no_local_edge() {
     assert!(!is_local(|bolt| bolt.execution = Execution::Blocking));
     assert!(!is_local(|bolt| bolt.inputs[0].chain = false));
 }
@@ -57,7 +57,7 @@ fn rows_stay_only_behind_a_component_that_computes_itself() {
 }
 
 #[test]
-fn each_of_several_bolts_behind_one_may_take_its_rows_in_the_slot_by_the_stream_it_takes() {
+fn several_bolts_can_have_local_edges_from_one_component() {
     let mut fork = topology([spout("s"), bolt("a", &["s"]), bolt("b", &["s"])]);
     fork.components[0].streams.push(StreamDecl::new("late".into(), Fields::new(["word"])));
     fork.components[2].inputs[0].stream = "late".into();

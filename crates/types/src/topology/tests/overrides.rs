@@ -9,7 +9,7 @@ fn sizes(topology: &Topology, index: usize) -> (u32, u32) {
 }
 
 #[test]
-fn tasks_go_with_the_parallelism_if_they_were_equal() {
+fn tasks_follow_the_parallelism_if_they_were_equal() {
     let mut topology = word_count();
     topology.set_parallelism(&"split".into(), 4).unwrap();
     assert_eq!(sizes(&topology, 1), (4, 4));
@@ -19,7 +19,7 @@ fn tasks_go_with_the_parallelism_if_they_were_equal() {
 }
 
 #[test]
-fn tasks_stay_if_they_were_chosen() {
+fn an_explicit_task_count_is_kept() {
     let mut topology = with(1, |split| split.tasks = 8);
     topology.set_parallelism(&"split".into(), 4).unwrap();
     assert_eq!(sizes(&topology, 1), (4, 8));
@@ -44,7 +44,7 @@ fn a_setting_goes_to_the_component_or_to_all() {
 }
 
 #[test]
-fn a_component_that_is_not_there_is_refused_with_the_one_that_was_meant() {
+fn an_unknown_component_is_refused_with_a_suggestion() {
     let mut topology = word_count();
     let errors = [
         topology.set_parallelism(&"slit".into(), 2).unwrap_err(),

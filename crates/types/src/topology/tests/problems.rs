@@ -5,18 +5,18 @@ use std::time::Duration;
 use super::*;
 use crate::{Code, codes};
 
-/// The problems' codes and texts, a line each.
+/// Returns one line for each problem, with its code and message.
 fn lines(topology: Topology) -> Vec<String> {
     topology.validate().unwrap_err().to_string().lines().map(str::to_owned).collect()
 }
 
-/// That this is the topology's one problem.
+/// Asserts that the topology has exactly this problem.
 #[track_caller]
 fn only(topology: Topology, code: Code, text: &str) {
     assert_eq!(lines(topology), [format!("{code}: {text}")]);
 }
 
-/// The topology's one problem.
+/// Returns the topology's only problem.
 #[track_caller]
 fn problem(topology: Topology) -> Problem {
     let invalid = topology.validate().unwrap_err();
@@ -120,7 +120,7 @@ fn a_bolt_without_inputs_is_found_and_those_after_it_are_not_blamed() {
 }
 
 #[test]
-fn an_unknown_component_is_found_with_the_one_that_was_meant() {
+fn an_unknown_component_gets_a_suggestion() {
     only(
         with(1, |split| split.inputs[0].from = "sentense".into()),
         codes::UNKNOWN_COMPONENT,
@@ -130,13 +130,13 @@ fn an_unknown_component_is_found_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn a_bolt_is_never_told_that_it_meant_itself() {
+fn a_bolt_is_never_suggested_as_its_own_input() {
     let broken = problem(with(2, |count| count.inputs = vec![input("cont", Grouping::Shuffle)]));
     assert!(matches!(broken, Problem::UnknownComponent { nearest: None, .. }), "{broken}");
 }
 
 #[test]
-fn an_unknown_stream_is_found_with_the_one_that_was_meant() {
+fn an_unknown_stream_gets_a_suggestion() {
     only(
         with(2, |count| count.inputs[0].stream = "defualt".into()),
         codes::UNKNOWN_STREAM,
@@ -146,7 +146,7 @@ fn an_unknown_stream_is_found_with_the_one_that_was_meant() {
 }
 
 #[test]
-fn an_unknown_name_with_nothing_like_it_is_found_without_a_guess() {
+fn a_name_without_a_near_match_gets_no_suggestion() {
     only(
         with(2, |count| count.inputs[0].stream = "lines".into()),
         codes::UNKNOWN_STREAM,
@@ -155,7 +155,7 @@ fn an_unknown_name_with_nothing_like_it_is_found_without_a_guess() {
 }
 
 #[test]
-fn an_unknown_field_is_found_with_the_one_that_was_meant() {
+fn an_unknown_field_gets_a_suggestion() {
     only(
         with(2, |count| count.inputs[0].grouping = by(["Wrod"])),
         codes::UNKNOWN_FIELD,
@@ -306,7 +306,7 @@ fn an_async_spout_is_one_problem_whatever_it_has_in_flight() {
 }
 
 #[test]
-fn ticks_are_for_bolts_and_take_time() {
+fn ticks_need_a_bolt_and_a_positive_interval() {
     for tick in [Duration::ZERO, Duration::from_secs(1)] {
         only(
             with(0, |spout| spout.tick = Some(tick)),
@@ -383,7 +383,7 @@ fn an_empty_tag_is_found() {
 }
 
 #[test]
-fn all_problems_come_at_once_settings_first_then_by_component_then_the_whole() {
+fn problems_are_ordered_by_settings_then_components_then_graph() {
     let mut broken = with(2, |count| (count.parallelism, count.inputs[0].stream) = (0, "defalt".into()));
     broken.max_spout_pending = 0;
     broken.components[1].tags = vec![String::new()];
@@ -413,7 +413,7 @@ fn a_name_with_a_line_break_stays_on_its_line() {
 }
 
 #[test]
-fn next_steps_that_name_a_default_name_the_right_one() {
+fn next_steps_quote_the_actual_defaults() {
     let step = |change: fn(&mut Topology)| {
         let mut topology = word_count();
         change(&mut topology);

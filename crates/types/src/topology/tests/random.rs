@@ -69,7 +69,7 @@ prop_compose! {
     }
 }
 
-/// What a bolt gets beside the tuples of a component before it, which make it reachable: from anyone, also later ones.
+/// A bolt's inputs: one from an earlier component, which makes it reachable, and others from any component.
 type Wires = (prop::sample::Index, Vec<prop::sample::Index>);
 
 fn wired(spouts: usize, bolts: Vec<Wires>, sizes: &[(u32, u32)]) -> Topology {
@@ -111,7 +111,7 @@ fn edges(checked: &Checked) -> Vec<(usize, usize, bool)> {
         .collect()
 }
 
-/// What can be reached over one edge or more, the slow and obvious way.
+/// Computes the transitive closure naively.
 fn reach(edges: &[(usize, usize, bool)], len: usize) -> Vec<Vec<bool>> {
     let mut reach = vec![vec![false; len]; len];
     edges.iter().for_each(|&(from, to, _)| reach[from][to] = true);
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_made_to_be_valid_is(topology in valid_topology()) {
+    fn generated_valid_topologies_pass_validation(topology in valid_topology()) {
         prop_assert_eq!(topology.validate().map(|_| ()), Ok(()));
     }
 
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn without_the_edges_that_close_cycles_there_are_none_and_the_order_goes_with_all_others(
+    fn the_other_edges_are_acyclic_and_follow_the_topological_order(
         topology in valid_topology(),
     ) {
         let checked = topology.validate().unwrap();
@@ -192,7 +192,7 @@ proptest! {
     }
 
     #[test]
-    fn the_edges_that_close_cycles_are_needed_one_by_one(topology in valid_topology()) {
+    fn each_closing_edge_is_necessary(topology in valid_topology()) {
         let checked = topology.validate().unwrap();
         let edges = edges(&checked);
         let kept: Vec<_> = edges.iter().copied().filter(|&(_, _, closes)| !closes).collect();
@@ -242,7 +242,7 @@ proptest! {
     }
 
     #[test]
-    fn overrides_change_one_component_and_its_tasks_only_if_they_went_with_it(
+    fn overrides_change_only_the_named_component(
         topology in valid_topology(),
         which: prop::sample::Index,
         executors in 0u32..9,
@@ -258,7 +258,7 @@ proptest! {
     }
 
     #[test]
-    fn a_component_in_no_cycle_stays_so_when_bolts_are_added_behind(topology in valid_topology()) {
+    fn adding_downstream_bolts_puts_no_component_in_a_cycle(topology in valid_topology()) {
         let before = topology.clone().validate().unwrap();
         let mut longer = topology;
         let ids: Vec<_> = longer.components.iter().map(|it| it.id.as_str().to_owned()).collect();

@@ -15,7 +15,7 @@ fn written(change: impl FnOnce(&mut Topology)) -> Value {
 }
 
 #[test]
-fn what_is_as_it_always_was_is_not_written() {
+fn default_settings_are_not_serialized() {
     let value = written(|_| ());
     for setting in ["isolated", "stuck_after", "compress_between_zones"] {
         assert_eq!(value.get(setting), None);
@@ -23,7 +23,7 @@ fn what_is_as_it_always_was_is_not_written() {
 }
 
 #[test]
-fn what_was_changed_is_written_in_words() {
+fn changed_settings_are_serialized_as_text() {
     let value = written(|topology| {
         topology.isolated = Some(Duration::from_secs(5));
         topology.stuck_after = Some(Duration::from_millis(1_500));
@@ -35,7 +35,7 @@ fn what_was_changed_is_written_in_words() {
 }
 
 #[test]
-fn what_a_cut_off_process_does_is_refused_in_other_words() {
+fn an_invalid_isolation_setting_is_refused() {
     let mut value = written(|_| ());
     value["isolated"] = json!("stop at once");
     let error = serde_json::from_value::<Topology>(value).unwrap_err();

@@ -10,7 +10,7 @@ fn entry(key: &str, value: &str) -> Entry {
 }
 
 #[test]
-fn tables_are_written_down_with_their_component_and_none_are_not() {
+fn tables_are_serialized_only_if_there_are_any() {
     let mut described = topology([spout("s"), bolt("b", &["s"])]);
     described.components[1].keeps =
         [("counts".into(), entry("str", "i64")), ("other".into(), entry("str", "?"))].into();
@@ -22,7 +22,7 @@ fn tables_are_written_down_with_their_component_and_none_are_not() {
 }
 
 #[test]
-fn entries_are_read_by_equal_ones_and_nobody_knows_of_those_that_dont_tell() {
+fn entries_are_compatible_if_equal_or_unknown() {
     let kept = entry("str", "i64");
     for (reads, wanted) in [
         (entry("str", "i64"), true),

@@ -35,7 +35,7 @@ fn the_same_stream_by_two_keys_is_valid() {
 }
 
 #[test]
-fn a_stream_that_nobody_takes_is_valid_also_without_fields() {
+fn a_stream_without_subscribers_or_fields_is_valid() {
     let extra = with(1, |split| split.streams.push(StreamDecl::new("late".into(), Fields::default())));
     assert!(extra.validate().is_ok());
 }

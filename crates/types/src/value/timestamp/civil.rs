@@ -15,12 +15,12 @@ pub(super) struct Date {
 }
 
 impl Date {
-    /// The date so many days after 1970-01-01.
+    /// Returns the date `days` after 1970-01-01.
     pub(super) fn from_days(days: i64) -> Self {
         let since_march_0000 = days + EPOCH;
         let era = since_march_0000.div_euclid(DAYS_PER_ERA);
         let day_of_era = since_march_0000.rem_euclid(DAYS_PER_ERA);
-        // Takes out the leap days that came before: one in 4 years, less one in 100, and the era's last.
+        // Subtracts the earlier leap days: one every 4 years, except every 100, and the era's last.
         let year_of_era =
             (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / (DAYS_PER_ERA - 1)) / 365;
         let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
@@ -33,7 +33,7 @@ impl Date {
         }
     }
 
-    /// Days since 1970-01-01, if there is such a date.
+    /// Returns the days since 1970-01-01, or `None` for an invalid date.
     pub(super) fn to_days(self) -> Option<i64> {
         if self.day < 1 || self.day > days_in_month(self.year, self.month)? {
             return None;
@@ -46,7 +46,7 @@ impl Date {
     }
 }
 
-/// Days from the first of March to the first of the month so many months later. Five months always have 153 days.
+/// Returns the days from 1 March to the first of the given month. Any five months from March have 153 days.
 fn days_before(month_from_march: i64) -> i64 {
     (153 * month_from_march + 2) / 5
 }
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(date, Date { year: 800, month: 1, day: 1 });
     }
 
-    /// The calendar as one learns it: independent of the arithmetic above.
+    /// Applies the calendar's rules directly, independently of the arithmetic above.
     fn next_by_the_rules(date: Date) -> Date {
         let leap = date.year % 400 == 0 || date.year % 4 == 0 && date.year % 100 != 0;
         let lengths = [31, if leap { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_that_is_none_has_no_day() {
+    fn invalid_dates_have_no_day_number() {
         for (year, month, day) in
             [(2023, 2, 29), (1900, 2, 29), (2024, 4, 31), (2024, 13, 1), (2024, 0, 1), (2024, 1, 0)]
         {

@@ -62,7 +62,7 @@ impl Timestamp {
     }
 }
 
-/// More than any two instants are apart is as good as the most.
+/// Converts a duration to microseconds, saturating.
 fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

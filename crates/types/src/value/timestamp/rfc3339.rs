@@ -98,7 +98,7 @@ impl Cursor<'_> {
         (0..digits).try_fold(0, |number, _| Ok(number * 10 + self.digit()?))
     }
 
-    /// A number below `limit`.
+    /// Parses a number below `limit`.
     fn below(&mut self, limit: i64, digits: usize) -> Result<i64, TimestampError> {
         let number = self.number(digits)?;
         if number < limit { Ok(number) } else { Err(TimestampError::NoSuchTime) }
@@ -132,7 +132,7 @@ impl Cursor<'_> {
         Ok((hour * 3_600 + minute * 60 + second) * MICROS_PER_SECOND + fraction)
     }
 
-    /// Microseconds; at least one digit, and any number of them.
+    /// Parses one or more digits of a fraction as microseconds.
     fn fraction(&mut self) -> Result<i64, TimestampError> {
         let mut unit = MICROS_PER_SECOND / 10;
         let mut micros = self.digit()? * unit;

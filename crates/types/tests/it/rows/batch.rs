@@ -11,7 +11,7 @@ fn route(task: u16) -> Route {
     Route { task, group: KeyGroup::new(1), source: 2 }
 }
 
-/// Two rows of two values, with all that a batch can carry.
+/// Returns two rows of two values, with every column filled.
 fn full() -> Batch {
     Batch {
         input: 1,
@@ -77,7 +77,7 @@ fn clearing_empties_the_batch_and_keeps_its_buffers_and_its_edge() {
 }
 
 #[test]
-fn bytes_are_those_of_rows_and_of_what_they_hold_outside() {
+fn size_includes_rows_and_their_heap_memory() {
     let batch = full();
     let anchors = 2 * size_of::<Anchor>() + size_of::<(u32, Anchor)>();
     let rows = 4 * size_of::<Value>() + anchors + 2 * size_of::<Route>();
@@ -99,13 +99,13 @@ fn a_row_past_the_last_anchor_or_route_has_none_of_its_own() {
 
 #[test]
 #[should_panic(expected = "out of range")]
-fn a_row_that_is_not_there_is_a_bug_that_shows() {
+fn reading_a_missing_row_panics() {
     let _ = full().row(2);
 }
 
 proptest! {
     #[test]
-    fn rows_are_where_the_width_puts_them(width in 0..5_u16, rows in 0..20_u32) {
+    fn rows_are_indexed_by_width(width in 0..5_u16, rows in 0..20_u32) {
         let row = |row: u32| (0..i64::from(width)).map(move |column| Value::Int(i64::from(row) * 100 + column));
         let mut batch = Batch { width, rows, values: (0..rows).flat_map(row).collect(), ..Batch::default() };
         for index in 0..rows {

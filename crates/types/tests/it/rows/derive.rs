@@ -29,7 +29,7 @@ struct Order {
 #[tuple(crate = "squall_types")]
 struct Nothing {}
 
-/// Fields called as the variables of generated code might be.
+/// Field names that could collide with variables in the generated code.
 #[derive(Tuple, Debug, PartialEq)]
 #[tuple(crate = "squall_types")]
 struct Awkward<'tuple> {
@@ -59,7 +59,7 @@ fn a_struct_writes_its_fields_in_their_order() {
 }
 
 #[test]
-fn a_field_is_called_as_renamed_and_without_its_raw_mark() {
+fn field_names_honor_rename_and_drop_the_raw_prefix() {
     assert_eq!(fields::<Order>(), ["id", "amount (EUR)", "type", "at"]);
 }
 
@@ -109,7 +109,7 @@ fn text_that_is_read_outlives_the_tuple() {
 }
 
 #[test]
-fn a_missing_field_is_named_with_what_the_stream_has() {
+fn a_missing_field_error_lists_the_streams_fields() {
     let error = read::<Order>(&["id", "amount"], &[Value::from("1"), Value::Float(1.0)]).expect_err("no such field");
     assert!(matches!(&error, RowError::NoSuchField { field, .. } if field == "amount (EUR)"));
     assert_eq!(error.to_string(), r#"no field "amount (EUR)"; the stream has id, amount"#);

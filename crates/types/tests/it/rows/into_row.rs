@@ -58,7 +58,7 @@ fn rows_without_names_claim_none() {
 }
 
 #[test]
-fn a_writer_appends_and_adds_up_what_values_hold_however_they_are_written() {
+fn a_writer_counts_heap_bytes_for_every_way_of_writing() {
     let long = "x".repeat(100);
     let (mut values, mut heap_bytes) = (ints([0]), 5);
     let mut writer = RowWriter::new(&mut values, &mut heap_bytes);
@@ -72,7 +72,7 @@ fn a_writer_appends_and_adds_up_what_values_hold_however_they_are_written() {
     assert_eq!(heap_bytes, 5 + 100 + 2 + 100 + 1);
 }
 
-/// A value whose making panics.
+/// A value whose conversion panics.
 struct Broken;
 
 impl ToValue for Broken {
@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn a_row_weighs_the_same_however_it_is_written(text in ".{0,60}", bytes in any::<Vec<u8>>()) {
+    fn a_rows_size_does_not_depend_on_how_it_is_written(text in ".{0,60}", bytes in any::<Vec<u8>>()) {
         let row = [Value::from(text.as_str()), Value::from(&bytes[..]), Value::from(vec![text.as_str()])];
         let expected = (row.to_vec(), row.iter().map(Value::heap_bytes).sum());
         prop_assert_eq!(&written(row.clone()), &expected);

@@ -17,7 +17,7 @@ fn schema(fields: &[&str]) -> Arc<Schema> {
     Arc::new(Schema::new(ComponentId::new("split"), StreamId::default_stream(), Fields::new(fields)))
 }
 
-/// What a row writes: its values, and the bytes they hold outside themselves.
+/// Returns the values that a row writes, and their heap bytes.
 fn written(row: impl IntoRow) -> (Vec<Value>, usize) {
     let (mut values, mut heap_bytes) = (Vec::new(), 0);
     row.write(&mut RowWriter::new(&mut values, &mut heap_bytes));

@@ -21,7 +21,7 @@ fn values_are_read_by_position_and_by_name() {
 }
 
 #[test]
-fn a_tuple_knows_where_it_came_from() {
+fn a_tuple_reports_its_source() {
     let schema = schema(&["n"]);
     let tuple = Tuple::new(&[Value::Null], &schema, TaskId::new(3), KeyGroup::new(5)).to_owned();
     let view = tuple.view();
@@ -31,7 +31,7 @@ fn a_tuple_knows_where_it_came_from() {
 }
 
 #[test]
-fn what_is_read_outlives_the_view_it_was_read_through() {
+fn borrowed_fields_outlive_the_tuple_view() {
     let (row, schema) = ([Value::from("a")], schema(&["word"]));
     let text: &str = {
         let tuple = Tuple::new(&row, &schema, TaskId::new(1), KeyGroup::NONE);
@@ -57,7 +57,7 @@ fn a_position_past_the_last_field_is_an_error() {
 }
 
 #[test]
-fn a_missing_field_is_named_with_what_the_stream_has() {
+fn a_missing_field_error_lists_the_streams_fields() {
     let schema = schema(&["word", "n"]);
     let tuple = Tuple::new(&[Value::Null, Value::Null], &schema, TaskId::new(1), KeyGroup::NONE);
     let error = tuple.field::<i64>("count").expect_err("no such field");
@@ -92,7 +92,7 @@ fn a_schema_matches_equal_lists_only() {
 
 /// Both lists begin at the same address.
 #[test]
-fn a_schema_does_not_take_the_beginning_of_its_list_for_the_list() {
+fn a_schema_does_not_match_a_prefix_of_its_fields() {
     static LONGER: [&str; 3] = ["word", "n", "x"];
     let schema = schema(&["word", "n"]);
     assert!(schema.matches(&LONGER[..2]));
@@ -110,7 +110,7 @@ fn a_stream_without_fields_matches_the_empty_list() {
 }
 
 #[test]
-fn an_owned_tuple_is_the_row_it_was_made_of() {
+fn an_owned_tuple_equals_the_original() {
     let (row, schema) = ([Value::from("a"), Value::Int(7)], schema(&["word", "n"]));
     let owned = OwnedTuple::new(row.to_vec().into(), Arc::clone(&schema), TaskId::new(3), KeyGroup::new(5));
     assert_eq!(owned.view().values(), row);
@@ -123,7 +123,7 @@ fn an_owned_tuple_is_the_row_it_was_made_of() {
 }
 
 #[test]
-fn errors_have_the_code_of_what_went_wrong() {
+fn each_error_has_its_code() {
     let (row, schema) = ([Value::Null], schema(&["n"]));
     let tuple = Tuple::new(&row, &schema, TaskId::new(1), KeyGroup::NONE);
     let code = |error: Option<RowError>| error.map(|error| error.code().to_string());
@@ -135,7 +135,7 @@ fn errors_have_the_code_of_what_went_wrong() {
 
 proptest! {
     #[test]
-    fn a_field_is_its_position_among_the_names(
+    fn reading_by_name_equals_reading_by_position(
         names in proptest::collection::btree_set("[a-d]{1,2}", 1..8)
             .prop_flat_map(|names| Just(names.into_iter().collect::<Vec<_>>()).prop_shuffle()),
         other in "[a-d]{1,2}",

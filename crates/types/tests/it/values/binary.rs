@@ -51,13 +51,13 @@ fn values_nest_to_the_limit_and_no_deeper() {
 }
 
 #[test]
-fn endless_nesting_from_outside_is_an_error_not_a_crash() {
+fn unbounded_nesting_is_an_error_not_a_crash() {
     assert!(read(&[7, 1].repeat(1_000_000)).is_err());
     assert!(read(&[8, 1, 0].repeat(1_000_000)).is_err());
 }
 
 #[test]
-fn a_length_that_lies_is_an_error_and_sets_nothing_aside() {
+fn a_false_length_is_an_error_and_allocates_nothing() {
     let huge = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f];
     for tag in [4, 5, 7, 8] {
         assert!(read(&[&[tag][..], &huge].concat()).is_err(), "variant {tag}");
@@ -71,13 +71,13 @@ proptest! {
     }
 
     #[test]
-    fn floats_come_back_to_the_last_bit(number in float()) {
+    fn floats_round_trip_exactly(number in float()) {
         let Ok(Value::Float(back)) = read(&written(&Value::Float(number))) else { panic!("not a float") };
         prop_assert_eq!(back.to_bits(), number.to_bits());
     }
 
     #[test]
-    fn bytes_from_outside_end_in_a_value_or_an_error(bytes in proptest::collection::vec(prop_oneof![0..9_u8, any::<u8>()], 0..200)) {
+    fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(prop_oneof![0..9_u8, any::<u8>()], 0..200)) {
         if let Ok(value) = read(&bytes) {
             prop_assert_eq!(read(&written(&value)), Ok(value));
         }

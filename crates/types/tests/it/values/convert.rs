@@ -75,7 +75,7 @@ fn an_accessor_answers_for_its_own_type_only() {
 }
 
 #[test]
-fn what_is_borrowed_is_not_copied() {
+fn borrowed_reads_do_not_copy() {
     let long = Value::from("x".repeat(100));
     let text: &str = long.get().expect("a string");
     assert_eq!(text.as_ptr(), long.as_str().expect("a string").as_ptr());
@@ -118,13 +118,13 @@ fn a_mismatch_names_both_types() {
     assert_eq!(Value::Null.get::<Vec<u8>>().expect_err("null is no bytes").expected, "bytes");
 }
 
-/// What `T` is called when a value isn't one.
+/// Returns the name of `T` in a mismatch error.
 fn expected<T: for<'a> FromValue<'a>>() -> &'static str {
     T::expected()
 }
 
 #[test]
-fn a_type_is_called_as_the_value_it_wants() {
+fn mismatch_errors_use_the_value_types_name() {
     assert_eq!(expected::<bool>(), Value::Bool(true).type_name());
     assert_eq!(expected::<i64>(), Value::Int(0).type_name());
     assert_eq!(expected::<f64>(), Value::Float(0.0).type_name());
@@ -140,7 +140,7 @@ fn a_type_is_called_as_the_value_it_wants() {
 }
 
 #[test]
-fn a_borrowed_type_reads_no_other_either() {
+fn borrowed_types_reject_other_types_too() {
     for value in each_type() {
         let is = |name: &str| value.type_name() == name;
         assert_eq!(<&str>::try_from(&value).is_ok(), is("string"));
@@ -175,7 +175,7 @@ fn text_in_all_its_forms_becomes_the_same_value() {
     }
 }
 
-/// The value that becomes of `rust` is read as the same, in every way there is.
+/// Asserts that `rust` round-trips through a value by every conversion.
 fn assert_both_ways<T>(rust: T)
 where
     T: Clone + PartialEq + Debug + ToValue + Into<Value> + TryFrom<Value, Error = TypeMismatch>,
@@ -190,7 +190,7 @@ where
 
 proptest! {
     #[test]
-    fn what_becomes_a_value_is_read_as_it_was(
+    fn scalars_round_trip_through_values(
         ints in any::<(i8, i16, i32, i64, u8, u16, u32)>(),
         truth in any::<bool>(),
         floats in any::<(f32, f64)>(),
@@ -237,7 +237,7 @@ proptest! {
     }
 }
 
-/// The outermost numbers that `T` reads, and that it reads none beyond them.
+/// Asserts that `T` reads exactly the integers from `least` to `most`.
 fn assert_range<T: for<'a> FromValue<'a> + TryInto<i128>>(least: i64, most: i64) {
     let read = |number: i64| T::from_value(&Value::Int(number)).and_then(|number| number.try_into().ok());
     let name = std::any::type_name::<T>();
@@ -291,7 +291,7 @@ fn an_int_beyond_the_floats_precision_is_rounded_to_the_nearest() {
 }
 
 #[test]
-fn one_item_of_another_type_spoils_a_list_and_a_map() {
+fn one_item_of_another_type_fails_a_list_or_map() {
     let mixed = Value::from(vec![Value::Int(1), Value::Null]);
     assert_eq!(mixed.get::<Vec<i64>>(), Err(TypeMismatch { expected: "list", found: "list" }));
     assert_eq!(mixed.get::<Vec<Option<i64>>>(), Ok(vec![Some(1), None]));

@@ -46,7 +46,7 @@ fn through_postcard(value: &Value) -> Option<Value> {
     Some(postcard::from_bytes(&bytes).expect("what was written is read"))
 }
 
-/// Both forms hold the value if it has at most 64 levels, and neither does if it has more.
+/// Asserts that both encodings accept the value if and only if it has at most 64 levels.
 fn assert_held_to_the_limit(leaf: &Value, levels: &[Level]) {
     let value = levels.iter().fold(leaf.clone(), |inner, &level| around(inner, level));
     let expected = (levels.len() < MAX_DEPTH).then_some(&value);

@@ -89,8 +89,8 @@ fn units_and_owned_keys_of_other_readers_are_understood() {
 }
 
 #[test]
-fn a_length_in_the_input_is_not_believed() {
-    /// Says that far more items follow than do.
+fn a_length_hint_is_not_trusted() {
+    /// Reports a size hint far above its length.
     struct Liar(std::vec::IntoIter<i64>);
     impl Iterator for Liar {
         type Item = i64;
@@ -102,7 +102,7 @@ fn a_length_in_the_input_is_not_believed() {
         }
     }
     let list = SeqDeserializer::<_, PlainError>::new(Liar(vec![1, 2].into_iter()));
-    // Setting room aside for as many would panic.
+    // Reserving that capacity would panic.
     assert!(Value::deserialize(list).is_ok_and(|list| list == Value::from(vec![1_i64, 2])));
 }
 
@@ -125,7 +125,7 @@ fn cloning_a_value_shares_its_payload() {
 }
 
 #[test]
-fn values_travel_between_threads() {
+fn values_can_be_sent_between_threads() {
     fn travels<T: Send + Sync + 'static>() {}
     travels::<Value>();
     travels::<Str>();

@@ -27,7 +27,7 @@ fn refusal(json: &str) -> String {
 }
 
 #[test]
-fn values_look_in_json_as_people_expect() {
+fn native_json_types_are_untagged() {
     for (value, json) in [
         (Value::Null, "null"),
         (Value::Bool(true), "true"),
@@ -45,7 +45,7 @@ fn values_look_in_json_as_people_expect() {
 }
 
 #[test]
-fn what_json_has_no_form_for_is_tagged() {
+fn types_that_json_lacks_are_tagged() {
     let noon = "2026-01-31T12:00:00.5Z".parse::<Timestamp>().expect("an instant");
     for (value, json) in [
         (Value::Timestamp(noon), r#"{"$timestamp":"2026-01-31T12:00:00.500Z"}"#),
@@ -80,7 +80,7 @@ fn a_map_that_looks_like_a_tag_is_escaped() {
 }
 
 #[test]
-fn other_keys_with_a_dollar_mean_themselves() {
+fn other_keys_with_a_dollar_are_unchanged() {
     for json in [r##"{"$ref":"#/a"}"##, r#"{"$oid":"5f"}"#, r#"{"$":1}"#, r#"{"$$x":1}"#, r#"{"timestamp":"x"}"#] {
         assert_eq!(written(&read(json)), json);
         assert!(read(json).as_map().is_some());
@@ -95,7 +95,7 @@ fn a_tag_among_other_keys_is_a_key() {
 }
 
 #[test]
-fn a_tag_with_a_content_that_is_none_is_refused() {
+fn a_tag_with_invalid_content_is_refused() {
     for (json, why) in [
         (r#"{"$timestamp":"yesterday"}"#, "RFC 3339"),
         (r#"{"$timestamp":1.5}"#, "\"$timestamp\" can't hold a float"),
@@ -139,7 +139,7 @@ fn a_scalar_counts_as_a_level_also_when_it_is_tagged() {
 }
 
 #[test]
-fn endless_nesting_from_outside_is_an_error_not_a_crash() {
+fn unbounded_nesting_is_an_error_not_a_crash() {
     for opening in ["[", r#"{"a":"#, r#"{"$timestamp":"#, r#"{"$$bytes":"#, r#"[{"a":"#] {
         assert!(refusal(&opening.repeat(1_000_000)).contains("deeper than 64 levels"));
     }
@@ -158,13 +158,13 @@ proptest! {
     }
 
     #[test]
-    fn floats_come_back_to_the_last_bit(number in float()) {
+    fn floats_round_trip_exactly(number in float()) {
         let Value::Float(back) = read(&written(&Value::Float(number))) else { panic!("not a float") };
         prop_assert!(back.to_bits() == number.to_bits() || (number.is_nan() && back.is_nan()), "{number:?} became {back:?}");
     }
 
     #[test]
-    fn reading_base64_ends_in_its_only_bytes_or_an_error(text in "[A-Za-z0-9+/]{0,8}={0,3}") {
+    fn base64_input_is_canonical_or_an_error(text in "[A-Za-z0-9+/]{0,8}={0,3}") {
         let json = format!(r#"{{"$bytes":"{text}"}}"#);
         if let Ok(value) = serde_json::from_str::<Value>(&json) {
             prop_assert_eq!(written(&value), json);

@@ -77,7 +77,7 @@ fn an_int_is_not_the_float_of_the_same_number() {
 }
 
 #[test]
-fn text_is_not_the_bytes_it_is_made_of() {
+fn text_differs_from_its_bytes() {
     assert_ne!(Value::from("a"), Value::from(b"a".to_vec()));
 }
 
@@ -111,7 +111,7 @@ proptest! {
     }
 }
 
-/// Values of so few kinds that equal ones are common, with equal floats of different bits.
+/// Generates values from a small set, so that equal ones are common, including equal floats with different bits.
 fn few() -> impl Strategy<Value = Value> {
     let flat = proptest::sample::select(vec![
         Value::Null,
@@ -135,7 +135,7 @@ fn few() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The documented order, written down a second time.
+/// An independent implementation of the documented order.
 fn compare_by_the_rules(a: &Value, b: &Value) -> Ordering {
     const TYPES: [&str; 9] = ["null", "bool", "int", "float", "string", "bytes", "timestamp", "list", "map"];
     let rank = |value: &Value| TYPES.iter().position(|name| *name == value.type_name());

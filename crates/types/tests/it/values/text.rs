@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use squall_types::{Bytes, Str, Value};
 
 #[test]
-fn text_up_to_24_bytes_holds_nothing_outside() {
+fn text_up_to_24_bytes_is_inline() {
     for length in 0..=24 {
         let text = "x".repeat(length);
         for held in [Str::new(&text), Str::from(text.clone()), Str::from(Arc::<str>::from(text.as_str()))] {
@@ -54,7 +54,7 @@ fn shared_text_stays_shared_with_its_other_owners() {
 }
 
 #[test]
-fn a_taken_string_counts_what_it_holds_in_reserve() {
+fn an_adopted_string_counts_its_spare_capacity() {
     let mut long = String::with_capacity(4_096);
     long.push_str(&"x".repeat(100));
     assert!(Str::from(long).heap_bytes() >= 4_096);
@@ -76,7 +76,7 @@ fn the_default_is_empty() {
 
 proptest! {
     #[test]
-    fn how_text_is_held_shows_nowhere(text in ".{0,60}", other in ".{0,60}") {
+    fn the_representation_is_not_observable(text in ".{0,60}", other in ".{0,60}") {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let forms = [
             Str::new(&text),
@@ -110,7 +110,7 @@ proptest! {
 }
 
 #[test]
-fn a_value_counts_what_it_holds_outside_itself() {
+fn a_value_counts_its_heap_memory() {
     let long = "x".repeat(100);
     let value = size_of::<Value>();
     assert_eq!(Value::Int(1).heap_bytes(), 0);
@@ -124,7 +124,7 @@ fn a_value_counts_what_it_holds_outside_itself() {
 }
 
 #[test]
-fn a_value_of_no_bytes_owns_nothing_also_not_an_empty_payload() {
+fn zero_heap_bytes_means_that_a_value_owns_nothing() {
     let owns = |value: Value| value.heap_bytes() > 0;
     assert!(owns(Value::Bytes(Bytes::default())));
     assert!(owns(Value::List(Arc::from([]))));
@@ -134,7 +134,7 @@ fn a_value_of_no_bytes_owns_nothing_also_not_an_empty_payload() {
     assert!(!owns(Value::Null));
 }
 
-/// What text of this many bytes is made of: as many characters of `width` bytes as fit, and `x` for the rest.
+/// Returns text of `bytes` bytes: as many characters of `width` bytes as fit, padded with `x`.
 fn text_of(bytes: usize, width: usize) -> String {
     let wide = ["x", "é", "€", "🦀"][width - 1];
     let text = wide.repeat(bytes / width) + &"x".repeat(bytes % width);
@@ -159,7 +159,7 @@ fn bytes_count_not_characters_on_either_side_of_the_boundary() {
 }
 
 #[test]
-fn short_text_is_never_kept_in_the_allocation_it_came_in() {
+fn short_text_is_always_moved_inline() {
     let mut roomy = String::with_capacity(1_000);
     roomy.push_str("short");
     assert_eq!(Str::from(roomy).heap_bytes(), 0);

@@ -9,7 +9,7 @@ fn micros(text: &str) -> i64 {
     text.parse::<Timestamp>().unwrap_or_else(|error| panic!("{text}: {error}")).micros()
 }
 
-/// Instants with those whose years have four digits as likely as all others.
+/// Generates timestamps, with four-digit years as likely as all others.
 fn instant() -> impl Strategy<Value = Timestamp> {
     prop_oneof![any::<i64>(), -70_000_000_000_000_000..260_000_000_000_000_000_i64].prop_map(Timestamp::from_micros)
 }
@@ -40,14 +40,14 @@ fn known_instants_have_their_text() {
 }
 
 #[test]
-fn an_offset_is_taken_off() {
+fn an_offset_is_subtracted() {
     assert_eq!(micros("1996-12-19T16:39:57-08:00"), micros("1996-12-20T00:39:57Z"));
     assert_eq!(micros("1990-01-01T00:00:00+00:20"), micros("1989-12-31T23:40:00Z"));
     assert_eq!(micros("2024-02-29T23:00:00-01:30"), micros("2024-03-01T00:30:00Z"));
 }
 
 #[test]
-fn what_is_finer_than_a_microsecond_is_dropped() {
+fn precision_below_a_microsecond_is_dropped() {
     assert_eq!(micros("1970-01-01T00:00:00.1Z"), 100_000);
     assert_eq!(micros("1970-01-01T00:00:00.123456999Z"), 123_456);
     assert_eq!(micros("1969-12-31T23:59:59.9999999999999999999999Z"), -1);
@@ -59,13 +59,13 @@ fn a_leap_second_is_the_second_after_it() {
 }
 
 #[test]
-fn small_letters_and_a_space_are_read() {
+fn lowercase_letters_and_a_space_separator_are_accepted() {
     assert_eq!(micros("2024-05-01t10:00:00z"), micros("2024-05-01T10:00:00Z"));
     assert_eq!(micros("2024-05-01 10:00:00Z"), micros("2024-05-01T10:00:00Z"));
 }
 
 #[test]
-fn malformed_text_says_where() {
+fn a_parse_error_gives_the_offset() {
     for (text, at) in [
         ("", 0),
         ("today", 0),
@@ -86,7 +86,7 @@ fn malformed_text_says_where() {
 }
 
 #[test]
-fn a_time_that_is_none_is_refused() {
+fn a_nonexistent_time_is_refused() {
     for text in [
         "2023-02-29T00:00:00Z",
         "2024-04-31T00:00:00Z",
@@ -166,7 +166,7 @@ proptest! {
     }
 
     #[test]
-    fn adding_and_taking_away_undo_each_other(start in -1_i64 << 61..1 << 61, micros in 0..1_u64 << 61) {
+    fn addition_and_subtraction_are_inverses(start in -1_i64 << 61..1 << 61, micros in 0..1_u64 << 61) {
         let (start, duration) = (Timestamp::from_micros(start), Duration::from_micros(micros));
         prop_assert_eq!(start + duration - duration, start);
         prop_assert_eq!((start + duration).since(start), duration);
@@ -191,7 +191,7 @@ proptest! {
     }
 }
 
-/// An instant by its parts, with its text put together from them.
+/// Generates a timestamp's text and value from its parts.
 fn written_out() -> impl Strategy<Value = (String, i64)> {
     let day = (1900..2100_i64, 1..=12_i64, 1..=28_i64);
     let clock = (0..24_i64, 0..60_i64, 0..60_i64, 0..1_000_000_i64);
@@ -234,7 +234,7 @@ fn an_offset_may_bring_an_instant_back_into_range_or_out_of_it() {
 
 proptest! {
     #[test]
-    fn an_instant_is_where_counting_days_and_hours_puts_it((text, expected) in written_out()) {
+    fn parsing_agrees_with_naive_counting((text, expected) in written_out()) {
         prop_assert_eq!(micros(&text), expected, "{}", text);
     }
 
@@ -246,7 +246,7 @@ proptest! {
     }
 
     #[test]
-    fn a_byte_that_fits_nowhere_is_found_where_it_is(instant in instant(), at: prop::sample::Index, junk in "[ -*,;<-SU-Y\\[-y{-~]") {
+    fn an_invalid_byte_is_reported_at_its_offset(instant in instant(), at: prop::sample::Index, junk in "[ -*,;<-SU-Y\\[-y{-~]") {
         let mut text = instant.to_string();
         let at = at.index(text.len());
         prop_assume!(!(matches!(&text[at..=at], "T" | "Z") && matches!(&*junk, " " | "t")));

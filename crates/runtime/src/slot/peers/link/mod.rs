@@ -16,28 +16,28 @@ use crate::transport::{
     Outgoing, Part, RemoteLane, Sent, Transport,
 };
 
-/// What waits to be said to a peer. It outlives the connection: what is said while there is none is said later.
+/// The acks and notices queued for a peer. They outlive the connection, and are sent once there is one.
 pub struct ForSpouts {
     /// Records for its ledgers.
     pub acks: Arc<Inbox<AckBatch>>,
     words: Mutex<Vec<Word>>,
 }
 
-/// A word to a slot with spouts.
+/// A notice to a slot with spouts.
 pub enum Word {
-    /// A slot was left.
+    /// The sender has stopped sending to a lost slot.
     Left(Left),
-    /// Nothing comes any more of lanes that leave.
+    /// The lanes that leave the sender have sent their last message.
     Ended(Ended),
 }
 
 impl ForSpouts {
-    /// Nothing yet.
+    /// Creates empty queues.
     pub fn new(common: &Common) -> Self {
         Self { acks: Arc::new(Inbox::new(common.bound)), words: Mutex::default() }
     }
 
-    /// Says something behind all acks that wait now.
+    /// Queues a notice behind all current acks.
     pub fn say(&self, word: Word) {
         self.words.lock().unwrap_or_else(PoisonError::into_inner).push(word);
         self.acks.notify();
@@ -48,26 +48,26 @@ impl ForSpouts {
     }
 }
 
-/// Whom to dial, and what for.
+/// The peer to dial, and the channels to open.
 pub struct Dial {
     pub slot: SlotId,
     pub address: String,
     pub hello: Hello,
-    /// What is sent to it may be compressed.
+    /// Whether frames to it may be compressed.
     pub compress: bool,
-    /// Components whose tasks there are sent to.
+    /// The components in the peer to which this slot sends.
     pub components: BTreeSet<usize>,
-    /// Its ack channel is to be opened.
+    /// Whether to open its ack channel.
     pub acks: bool,
-    /// Its state channel is to be opened.
+    /// Whether to open its state channel.
     pub state: bool,
-    /// A connection that there is: it is only asked for more lanes.
+    /// An existing connection, on which the peer is only asked for more lanes.
     pub connection: Option<Arc<dyn Connection>>,
-    /// Lanes there that have a channel.
+    /// The peer's lanes that already have a channel.
     pub open: BTreeSet<LaneNumber>,
 }
 
-/// What came of an errand.
+/// The result of a dial.
 pub struct Reached {
     /// The peer was dialled, not only greeted again.
     pub fresh: bool,
@@ -81,7 +81,7 @@ pub struct Reached {
     pub state: Option<Box<dyn Outbound>>,
 }
 
-/// Key groups that wait to be handed to a peer. They outlive the connection.
+/// The key groups queued for a peer. They outlive the connection.
 #[derive(Default)]
 pub struct ForState {
     waiting: Mutex<VecDeque<Handed>>,
@@ -89,13 +89,13 @@ pub struct ForState {
 }
 
 impl ForState {
-    /// Hands over something, behind what waits.
+    /// Queues a part of a task's state.
     pub fn push(&self, handed: Handed) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push_back(handed);
         self.bell.notify_one();
     }
 
-    /// Forgets what waits: it is all to be handed over again.
+    /// Clears the queue, before all state is sent again.
     pub fn clear(&self) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
@@ -107,7 +107,7 @@ impl ForState {
 
 /// Carries key groups until the channel is lost.
 pub async fn carry_state(mut channel: Channelled, waiting: Arc<ForState>) {
-    /// Bytes of a part: others of the connection are not to wait for long.
+    /// The size of a part, which is small so that the connection's other channels do not wait long.
     const PART: usize = 64 << 10;
     loop {
         while let Some(handed) = waiting.pop() {
@@ -129,10 +129,10 @@ pub async fn carry_state(mut channel: Channelled, waiting: Arc<ForState>) {
     }
 }
 
-/// Dials a peer, or greets it again, and opens the channels that are missing.
+/// Dials a peer, or greets it again, and opens the missing channels.
 ///
 /// # Errors
-/// The peer doesn't answer, or refuses.
+/// Fails if the peer is unreachable or refuses.
 pub async fn run(dial: Dial, transport: Arc<dyn Transport>) -> (SlotId, Result<Reached, ConnectError>) {
     let slot = dial.slot.clone();
     (slot, reach(dial, transport).await)
@@ -150,7 +150,7 @@ async fn reach(dial: Dial, transport: Arc<dyn Transport>) -> Result<Reached, Con
     let mut lanes = Vec::new();
     for lane in welcome.lanes {
         let wanted = dial.components.contains(&usize::from(lane.component)) && !lane.tasks.is_empty();
-        // What a change prepares that isn't known here is no way to anybody yet.
+        // A lane prepared by a migration that this slot does not know yet cannot be used.
         let known = lane.prepared <= dial.hello.version;
         if wanted && known && !dial.open.contains(&lane.number) {
             let outbound = connection.open(Channel::Lane(lane.number)).await?;
@@ -171,7 +171,7 @@ async fn reach(dial: Dial, transport: Arc<dyn Transport>) -> Result<Reached, Con
     })
 }
 
-/// The sending end of a channel, and what the peer knows that it leads to.
+/// The sending end of a channel, and the newest placement that its peer knows.
 pub struct Channelled {
     outbound: Box<dyn Outbound>,
     common: Arc<Common>,
@@ -184,7 +184,7 @@ impl Channelled {
         Self { outbound, common, told }
     }
 
-    /// Sends a parcel, behind the placement that it may rest on.
+    /// Sends a message, preceded by any newer placement that it may depend on.
     async fn send(&mut self, message: Outgoing<'_>) -> Result<Sent, Lost> {
         if self.common.ask(|fence| fence.placement().version) > self.told {
             let placement = self.common.ask(|fence| fence.placement().clone());
@@ -199,14 +199,15 @@ impl Channelled {
     }
 }
 
-/// Rows that a carrier has taken from the inbox. If it ends with them, the peer or the way to it is lost, and they are with it.
+/// Rows that a sending task has taken from the inbox. If the task ends while it holds them, they count as lost with the
+/// peer.
 struct InHand<'a> {
     counts: &'a Counts,
     rows: usize,
 }
 
 impl InHand<'_> {
-    /// Flow control has taken so many of them; the others were left out.
+    /// Records that flow control accepted `rows` of them, and that the others were left out.
     fn have_left(mut self, rows: usize) {
         self.counts.rows_sent(rows);
         self.rows = 0;
@@ -219,7 +220,7 @@ impl Drop for InHand<'_> {
     }
 }
 
-/// Carries batches for one lane there until the channel is lost or the inbox is left.
+/// Sends batches to one remote lane, until the channel is lost or the inbox is left.
 pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<Inbox<Batch>>) {
     let common = channel.common.clone();
     let component = usize::from(lane.component);
@@ -242,7 +243,7 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
             let sender = LaneNumber(batch.sender);
             let gone = if sender.is_for_marks() { common.gone().get(&sender.lane()).cloned() } else { None };
             let gone = gone.unwrap_or_default();
-            // A lane that has let more tasks go speaks for fewer under the same name.
+            // A lane that has released more tasks must be introduced again, because its number now covers fewer.
             if introduced.insert((batch.input, batch.sender), gone.len()) != Some(gone.len()) {
                 let Some(introduction) = introduce(&common, component, &batch, &gone) else { return };
                 if introduction.tasks.is_empty() {
@@ -281,23 +282,24 @@ pub async fn carry_rows(mut channel: Channelled, lane: RemoteLane, inbox: Arc<In
     }
 }
 
-/// A batch without rows that says behind others on the way to a peer what has ended there.
+/// Returns an empty batch that carries an end marker through a link's queue, in order with the rows.
 pub fn end_of(what: Ending) -> Batch {
     Batch { mark: Some(Mark::Ended(what as u64)), ..Batch::default() }
 }
 
-/// What such a batch says.
+/// Returns the end marker that such a batch carries.
 fn ended(common: &Common, which: u64) -> Ended {
     let what = if which == Ending::Routes as u64 { Ending::Routes } else { Ending::Lanes };
     Ended { version: common.ask(|fence| fence.placement().version), what }
 }
 
-/// What a row costs on the way to the lane, flow control included: so shuffles see how busy it is with others' rows, too.
+/// The cost of sending a row to a lane, including flow control, so that shuffles also see the load from other senders.
 #[derive(Default)]
 struct RowCost(u64);
 
 impl RowCost {
-    /// A batch took so long. `None` without rows, and under simulated time.
+    /// Records the time that a batch took, and returns the new cost. Returns `None` for an empty batch or in simulated
+    /// time.
     fn learn(&mut self, ns: u64, rows: usize) -> Option<u32> {
         if rows == 0 || ns == 0 {
             return None;
@@ -308,7 +310,7 @@ impl RowCost {
     }
 }
 
-/// Whose rows a batch has, or in whose name its mark is: in that of those who haven't left the lane.
+/// Returns the introduction of a batch's sender. A mark covers only the tasks that have not left the lane.
 fn introduce(common: &Common, component: usize, batch: &Batch, gone: &BTreeSet<TaskId>) -> Option<Introduction> {
     let source = common.topology.source(component, usize::from(batch.input)).component;
     let lane = LaneNumber(batch.sender);
@@ -317,7 +319,7 @@ fn introduce(common: &Common, component: usize, batch: &Batch, gone: &BTreeSet<T
     Some(Introduction { input: batch.input, lane, tasks })
 }
 
-/// Carries acks and words until the channel is lost.
+/// Sends acks and notices until the channel is lost.
 pub async fn carry_acks(mut channel: Channelled, waiting: Arc<ForSpouts>) {
     loop {
         while let Some(batch) = waiting.acks.take() {

@@ -53,7 +53,7 @@ fn common(participant: Option<Participant>) -> Arc<Common> {
     Arc::new(Common::new(topology, Bound::DEFAULT, Clock::system(), shared, lanes, fence, events))
 }
 
-/// Takes so many parcels, and then nothing more.
+/// Accepts this many messages, and then blocks.
 struct Takes(u32);
 
 impl Outbound for Takes {
@@ -72,8 +72,8 @@ impl Outbound for Takes {
     }
 }
 
-/// Five rows wait for a lane elsewhere: two, and three behind them. What is counted as sent, and as lost, once the link is left when flow
-/// control has taken so many parcels.
+/// Queues batches of two and three rows for a remote lane, and drops the link after flow control has accepted `parcels`
+/// messages. Returns the rows counted as sent and as lost.
 fn left_after(parcels: u32) -> (u64, u64) {
     let common = common(None);
     let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
@@ -98,7 +98,7 @@ fn left_after(parcels: u32) -> (u64, u64) {
 }
 
 #[test]
-fn rows_that_flow_control_has_not_taken_when_a_link_is_left_are_lost_and_counted() {
+fn rows_not_accepted_by_flow_control_count_as_lost_with_their_link() {
     // The lane that sends is introduced first.
     assert_eq!([0, 1, 2, 3].map(left_after), [(0, 5), (0, 5), (2, 3), (5, 0)]);
 }

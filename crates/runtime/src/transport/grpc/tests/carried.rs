@@ -15,7 +15,7 @@ use crate::transport::{
 use crate::wire::Unsendable;
 
 #[tokio::test]
-async fn parcels_of_all_kinds_come_in_order_and_the_channel_ends_behind_them() {
+async fn messages_of_all_kinds_arrive_in_order_before_the_channel_ends() {
     let mut peer = Slot::start().await;
     let (connection, said) = try_connect(&transport(), peer.address).await.unwrap();
     assert_eq!(said, welcome());
@@ -94,7 +94,7 @@ async fn a_batch_of_many_frames_is_one_row_after_the_other() {
 }
 
 #[tokio::test]
-async fn what_a_row_costs_there_is_told_to_the_sender() {
+async fn the_row_cost_is_reported_to_the_sender() {
     let mut peer = Slot::start().await;
     let mut lane = open(&connect(peer.address).await, LANES[0]).await;
     assert_eq!(lane.row_cost_ns(), 0);
@@ -112,7 +112,7 @@ async fn what_a_row_costs_there_is_told_to_the_sender() {
 }
 
 #[tokio::test]
-async fn a_row_that_cannot_be_sent_is_told_and_the_others_come() {
+async fn an_unsendable_row_is_reported_and_the_others_arrive() {
     let mut peer = Slot::start().await;
     let mut lane = open(&connect(peer.address).await, LANES[0]).await;
     let deep = (0..70).fold(Value::Null, |inner, _| Value::List(vec![inner].into()));
@@ -128,7 +128,7 @@ async fn a_row_that_cannot_be_sent_is_told_and_the_others_come() {
 }
 
 #[tokio::test]
-async fn frames_to_a_peer_far_away_alone_are_compressed_and_come_as_they_were() {
+async fn only_frames_to_a_distant_peer_are_compressed_and_they_round_trip() {
     for compress in [true, false] {
         let mut peer = Slot::start().await;
         let line = Line::to(peer.address).await;
@@ -164,14 +164,14 @@ async fn a_peer_that_starts_a_little_later_is_reached() {
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_answer_is_given_up_in_the_time_it_has() {
+async fn a_silent_peer_times_out() {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let settings = Settings { reach: std::time::Duration::from_millis(200), ..Settings::DEFAULT };
     let transport = GrpcTransport::new(settings, Security::Plain, tokio::runtime::Handle::current());
     let refused = try_connect(&transport, socket.local_addr().unwrap()).await;
     assert!(matches!(refused, Err(ConnectError::Unreachable(_))));
-    // It takes the connection and says nothing.
+    // It accepts the connection and sends nothing.
     let mute = socket.listen(16).unwrap();
     let refused = try_connect(&transport, mute.local_addr().unwrap()).await;
     assert!(matches!(refused, Err(ConnectError::Unreachable(_))));

@@ -20,30 +20,30 @@ use crate::transport::{
     Outgoing, RemoteLane, Transport as _, Welcome,
 };
 
-/// What came, or that the receiving end of a channel was dropped.
+/// A received message, or the drop of a channel's receiver.
 #[derive(Debug)]
 pub enum Event {
     Came(Channel, Incoming),
     Dropped(Channel),
 }
 
-/// From here on there is any number of lanes, whose takers are never slow.
+/// Any lane from this number on exists, and is never slow.
 pub const FURTHER: u16 = 1_000;
 
 /// A slot that takes what comes. Lanes 0 and 1 exist, and the [further](FURTHER) ones.
 pub struct Desk {
     events: mpsc::UnboundedSender<Event>,
-    /// How many parcels each lane may take.
+    /// The number of messages that each lane may accept.
     pub gates: [Arc<Semaphore>; 2],
     /// Bytes of rows that each lane has taken.
     pub taken: [Arc<AtomicUsize>; 2],
-    /// What a row costs.
+    /// The row cost to report.
     pub row_cost_ns: Arc<AtomicU32>,
-    /// What hellos are answered, instead of welcome.
+    /// If set, hellos are refused with this.
     pub closed: Mutex<Option<Refusal>>,
-    /// What parcels are answered.
+    /// If set, messages are refused with this.
     pub picky: Mutex<Option<Refusal>>,
-    /// What is copied for who asks; none: it is refused.
+    /// The state to return for a request, or `None` to refuse it.
     pub given: Mutex<Option<Vec<Copied>>>,
 }
 
@@ -130,7 +130,7 @@ impl Inbound for Taker {
             if let (Some(taken), Incoming::Rows(batch)) = (&self.taken, &parcel) {
                 taken.fetch_add(batch.heap_bytes, Relaxed);
             }
-            // A test that has ended hears nothing.
+            // The test may have ended already.
             let _ = self.events.send(Event::Came(self.channel, parcel));
             Ok(())
         }
@@ -148,7 +148,7 @@ impl Drop for Taker {
     }
 }
 
-/// A slot that is served, and what it says has happened.
+/// A running fake slot, and its events.
 pub struct Slot {
     pub desk: Arc<Desk>,
     pub address: SocketAddr,
@@ -157,7 +157,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// Takes whatever comes at once.
+    /// Starts a slot that accepts everything at once.
     pub async fn start() -> Self {
         Self::with(Security::Plain, Settings::DEFAULT).await
     }
@@ -184,12 +184,12 @@ impl Slot {
         Self { desk, address, events, serving }
     }
 
-    /// The next that happens.
+    /// Waits for the next event.
     pub async fn event(&mut self) -> Event {
         soon(self.events.recv()).await.unwrap()
     }
 
-    /// The next that comes on this channel, which nothing else may precede.
+    /// Waits for the next event, which must be a message on this channel.
     pub async fn comes(&mut self, channel: Channel) -> Incoming {
         match self.event().await {
             Event::Came(on, parcel) if on == channel => parcel,
@@ -225,7 +225,7 @@ pub async fn open(connection: &Arc<dyn Connection>, channel: Channel) -> Box<dyn
     soon(connection.open(channel)).await.unwrap()
 }
 
-/// Rows of one value of so many bytes each.
+/// Returns `count` rows, each with one value of `bytes` bytes.
 pub fn rows(count: u32, bytes: usize) -> Batch {
     let payload: squall_types::Bytes = vec![7; bytes].into();
     let values = vec![Value::Bytes(payload); count as usize];

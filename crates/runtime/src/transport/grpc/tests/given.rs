@@ -23,7 +23,7 @@ async fn rest(taking: &mut Box<dyn Taking>) -> Result<Vec<Handed>, Lost> {
 }
 
 #[tokio::test]
-async fn groups_come_whole_in_parts_that_hold_up_nobody_and_the_end_is_told_from_a_loss() {
+async fn groups_arrive_whole_in_small_parts_and_the_end_differs_from_a_loss() {
     let peer = Slot::start().await;
     let (task, long) = (TaskId::new(4), Bytes::from(vec![7; 150 << 10]));
     let group = |number, bytes: &Bytes| Copied::Group(task, KeyGroup::new(number), bytes.clone());
@@ -49,7 +49,7 @@ async fn groups_come_whole_in_parts_that_hold_up_nobody_and_the_end_is_told_from
 }
 
 #[tokio::test]
-async fn who_asks_before_it_is_time_is_told_so() {
+async fn an_early_request_is_refused() {
     let peer = Slot::start().await;
     let asked = soon(transport().take(&peer.address.to_string(), &ask())).await.err();
     assert!(matches!(asked, Some(ConnectError::Refused(Refusal::NotYet { .. }))), "{asked:?}");

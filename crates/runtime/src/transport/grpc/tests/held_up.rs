@@ -38,7 +38,7 @@ async fn a_stalled_lane_stops_its_sender_at_the_window_while_the_other_goes_on_a
         assert!(matches!(peer.event().await, Event::Came(lane, _) if lane == LANES[1]));
     }
     let queued = sent.load(Relaxed) - peer.desk.taken[0].load(Relaxed);
-    // The window, what the sender queues, and frames in hands: in the sender's, in HTTP/2's at both ends, in the receiver's.
+    // The window, the sender's queue, and the frames held by the sender, both HTTP/2 ends and the receiver.
     let most = Settings::DEFAULT.window as usize + ROOM + 6 * BATCH;
     assert!(queued <= most, "{queued} bytes are queued, of at most {most}");
     assert!(queued >= Settings::DEFAULT.window as usize / 2, "{queued} bytes are queued: the window isn't used");

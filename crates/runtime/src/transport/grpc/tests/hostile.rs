@@ -17,7 +17,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Sends what `more` makes until the other end has had enough of it.
+/// Sends the output of `more` until the other end closes the connection.
 async fn annoy(address: SocketAddr, first: &[u8], mut more: impl FnMut(u32) -> Vec<u8>) {
     let stream = TcpStream::connect(address).await.unwrap();
     let (mut from, mut to) = stream.into_split();
@@ -44,7 +44,7 @@ async fn annoy(address: SocketAddr, first: &[u8], mut more: impl FnMut(u32) -> V
     .await;
 }
 
-/// Sees that a good peer's rows come while, and after, somebody means harm.
+/// Asserts that a good peer's rows arrive during and after the misbehaviour.
 async fn harmless(first: &[u8], more: impl FnMut(u32) -> Vec<u8>) {
     let mut peer = Slot::start().await;
     let address = peer.address;
@@ -72,7 +72,7 @@ async fn random_bytes_end_their_connection() {
 }
 
 #[tokio::test]
-async fn headers_without_end_end_their_connection() {
+async fn endless_headers_end_their_connection() {
     // A literal header, never indexed: a name of one byte and a value of 100.
     let header = [&[0x10, 1, b'a', 100][..], &[b'x'; 100]].concat();
     let first = [PREFACE, SETTINGS, &frame(1, 0, 1, &header)].concat();

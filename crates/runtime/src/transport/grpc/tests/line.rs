@@ -11,7 +11,7 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, PartialEq)]
 enum State {
     Whole,
-    /// Nothing passes, and nobody is told.
+    /// The proxy drops all traffic without closing the connection.
     Silent,
     Cut,
 }

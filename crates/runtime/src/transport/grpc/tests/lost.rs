@@ -60,7 +60,7 @@ async fn a_line_that_breaks_is_lost_at_once_to_a_sender_and_a_receiver_that_wait
 }
 
 #[tokio::test]
-async fn who_lets_go_of_a_connection_ends_it_once_its_channels_have_ended() {
+async fn a_dropped_connection_closes_once_its_channels_have_ended() {
     let mut peer = Slot::start().await;
     let line = Line::to(peer.address).await;
     let (connection, _) = try_connect(&super::desk::transport(), line.address).await.unwrap();

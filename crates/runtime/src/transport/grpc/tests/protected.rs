@@ -9,7 +9,7 @@ use super::desk::{LANES, Slot, open, rows, send, slot, transport, try_connect};
 use crate::transport::ConnectError;
 use crate::transport::grpc::{Credential, GrpcTransport, Known, Security, Settings, fingerprint};
 
-/// A certificate that nobody else has signed.
+/// A self-signed certificate.
 struct Own {
     certificate: CertificateDer<'static>,
     key: KeyPair,
@@ -22,7 +22,7 @@ impl Own {
         Self { certificate, key }
     }
 
-    /// A slot that shows it, and knows these.
+    /// Returns the security of a slot that presents this certificate and trusts `known`.
     fn among(&self, known: &[(SlotId, &Self)], authorities: Vec<Vec<u8>>) -> (Security, Known) {
         let all = Known::default();
         all.are(known.iter().map(|(slot, own)| (slot.clone(), fingerprint(&own.certificate))).collect());
@@ -43,7 +43,7 @@ fn impatient(security: Security) -> GrpcTransport {
 }
 
 #[tokio::test]
-async fn slots_that_are_known_talk_and_nobody_else() {
+async fn only_known_slots_can_connect() {
     let [ours, theirs, stranger] = [(); 3].map(|()| Own::new());
     let known = [(slot(0), &ours), (slot(1), &theirs)];
     let mut peer = Slot::with(theirs.among(&known, vec![]).0, Settings::DEFAULT).await;
@@ -60,7 +60,7 @@ async fn slots_that_are_known_talk_and_nobody_else() {
 }
 
 #[tokio::test]
-async fn a_slot_becomes_known_and_is_known_no_more() {
+async fn a_slot_can_be_added_to_and_removed_from_the_known_set() {
     let [ours, theirs] = [(); 2].map(|()| Own::new());
     let known = [(slot(0), &ours), (slot(1), &theirs)];
     let (security, names) = theirs.among(&[(slot(1), &theirs)], vec![]);
@@ -88,7 +88,7 @@ async fn a_slot_is_not_taken_for_another() {
 }
 
 #[tokio::test]
-async fn who_is_signed_for_may_call_and_is_no_slot() {
+async fn a_caller_signed_by_an_authority_is_accepted_but_not_as_a_slot() {
     let mut params = CertificateParams::new(vec![]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
@@ -113,7 +113,7 @@ async fn who_is_signed_for_may_call_and_is_no_slot() {
 }
 
 #[test]
-fn a_certificate_and_another_s_key_are_none() {
+fn a_certificate_with_another_key_is_refused() {
     let [ours, theirs] = [(); 2].map(|()| Own::new());
     let credential = |certificate: &[u8], key: Vec<u8>| Credential {
         certificate: certificate.to_vec(),

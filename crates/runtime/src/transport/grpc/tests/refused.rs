@@ -17,7 +17,7 @@ use crate::transport::{Channel, ConnectError, LaneNumber, Lost, Outgoing};
 use crate::wire::limits;
 
 #[tokio::test]
-async fn a_stale_slot_is_not_let_in_and_hears_why() {
+async fn a_stale_slot_is_refused_with_the_reason() {
     let peer = Slot::start().await;
     for refusal in
         [Refusal::Stale { seen: SlotIncarnation::new(9) }, Refusal::NotYet { version: AssignmentVersion::new(3) }]
@@ -31,7 +31,7 @@ async fn a_stale_slot_is_not_let_in_and_hears_why() {
 }
 
 #[tokio::test]
-async fn who_is_let_in_may_be_refused_later_and_keeps_what_is_open() {
+async fn an_admitted_peer_can_be_refused_later_and_keeps_its_open_channels() {
     let mut peer = Slot::start().await;
     let connection = connect(peer.address).await;
     let mut lane = open(&connection, LANES[0]).await;
@@ -44,7 +44,7 @@ async fn who_is_let_in_may_be_refused_later_and_keeps_what_is_open() {
 }
 
 #[tokio::test]
-async fn a_lane_that_is_not_there_and_one_that_is_open_are_refused() {
+async fn unknown_and_already_open_lanes_are_refused() {
     let mut peer = Slot::start().await;
     let connection = connect(peer.address).await;
     let refused = soon(connection.open(Channel::Lane(LaneNumber(7)))).await.err();
@@ -58,7 +58,7 @@ async fn a_lane_that_is_not_there_and_one_that_is_open_are_refused() {
 }
 
 #[tokio::test]
-async fn a_parcel_that_is_refused_ends_its_channel_alone() {
+async fn a_refused_message_ends_only_its_channel() {
     let mut peer = Slot::start().await;
     let connection = connect(peer.address).await;
     *peer.desk.picky.lock().unwrap() = Some(Refusal::NotOwner { version: AssignmentVersion::new(4) });
@@ -78,7 +78,7 @@ async fn a_parcel_that_is_refused_ends_its_channel_alone() {
     assert_eq!(soon(picky.send(Outgoing::Rows(&batch))).await, Err(Lost));
 }
 
-/// A client of the protos alone.
+/// A client that uses only the generated protobuf code.
 struct Stranger {
     peers: PeersClient<tonic::transport::Channel>,
     tuples: TuplesClient<tonic::transport::Channel>,
@@ -103,7 +103,7 @@ impl Stranger {
 }
 
 #[tokio::test]
-async fn a_client_of_the_protos_alone_can_speak_and_must_say_hello_first() {
+async fn a_plain_grpc_client_works_but_must_say_hello_first() {
     let mut peer = Slot::start().await;
     let mut stranger = Stranger::at(peer.address).await;
     let barrier = || [&[1, 1, 8][..], &[0; 29]].concat();
@@ -124,7 +124,7 @@ async fn a_client_of_the_protos_alone_can_speak_and_must_say_hello_first() {
 }
 
 #[tokio::test]
-async fn what_is_no_frame_ends_the_stream_with_a_code_and_other_streams_go_on() {
+async fn a_malformed_frame_ends_only_its_stream_with_a_code() {
     let mut peer = Slot::start().await;
     let mut good = open(&connect(peer.address).await, LANES[1]).await;
     let mut stranger = Stranger::at(peer.address).await;
