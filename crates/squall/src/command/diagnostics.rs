@@ -162,7 +162,7 @@ pub fn outside(last: &Snapshot) -> u64 {
 fn in_flight(left: u64) -> String {
     match left {
         0 => "rows in flight were dropped when the drain ended".to_owned(),
-        left => format!("{left} root(s) were still pending when the drain ended; rows in flight were dropped"),
+        left => format!("{left} input(s) were still pending when the drain ended; rows in flight were dropped"),
     }
 }
 
@@ -262,7 +262,7 @@ mod tests {
         let hung = vec![ComponentId::from("count"), ComponentId::from("sink")];
         let books = DeliveryStats { left: 3, given_up: 2, cut_short: true, hung, ..DeliveryStats::default() };
         let said: String = RunProblem::of(&books, &Snapshot::default()).iter().map(RunProblem::report).collect();
-        assert!(said.contains("error[SQ3005]: 3 root(s) were still pending when"), "{said}");
+        assert!(said.contains("error[SQ3005]: 3 input(s) were still pending when"), "{said}");
         assert!(said.contains("error[SQ3007]: 2 root(s) failed"), "{said}");
         let untracked = DeliveryStats { cut_short: true, ..DeliveryStats::default() };
         let said: String = RunProblem::of(&untracked, &Snapshot::default()).iter().map(RunProblem::report).collect();

@@ -70,7 +70,7 @@ fn one(topology: &Topology, wide: bool) -> String {
         text += &format!(", complete p50 {}, p99 {}", latency(&complete, 0.5), latency(&complete, 0.99));
     }
     text += &format!(
-        "\nroots/s: {} emitted, {} acked, {} failed\n",
+        "\ninput/s: {} emitted, {} acked, {} failed\n",
         rounded(spouts().map(|it| it.emitted).sum()),
         rounded(spouts().map(|it| it.acked).sum()),
         rounded(spouts().map(|it| it.failed).sum()),
