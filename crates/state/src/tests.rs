@@ -88,7 +88,7 @@ impl Task {
                 copied += bytes.len();
                 segment.set_saved(Arc::new(bytes));
             }
-            (segment.info().clone(), segment.saved::<Arc<Vec<u8>>>().unwrap().clone())
+            (segment.info().clone(), segment.saved::<Arc<Vec<u8>>>().unwrap())
         };
         let sealed = self.state.stored.seal().unwrap();
         sealed.merged.iter().filter(|segment| !segment.is_saved()).take(2).for_each(|segment| drop(save(segment)));

@@ -195,13 +195,20 @@ impl Coordinator {
     /// Fails if a participant fails or disconnects, a newer generation begins, or the store fails permanently. The
     /// caller must then stop all slots before it begins another generation.
     pub async fn run(mut self) -> Result<Ended, CheckpointError> {
-        let mut delete_at = Instant::now();
+        let (mut delete_at, mut reuses_from) = (Instant::now(), 1);
         loop {
             if self.handle.0.stop.load(Ordering::Acquire) {
                 self.protocol.stop();
             }
             if self.handle.0.request.swap(false, Ordering::AcqRel) {
                 self.protocol.report(0, Event::Request);
+            }
+            // Otherwise every later checkpoint would refer to the lost file too.
+            if self.claim.newest_lost() >= reuses_from {
+                reuses_from = self.claim.next_id().number;
+                let code = codes::CHECKPOINT_DAMAGED;
+                tracing::warn!(%code, "the checkpoint store has lost a file, so all state is uploaded again");
+                self.broadcast(Command::Reupload(reuses_from)).await?;
             }
             // Without checkpoints, a failure would have more and more input to repeat.
             if self.is_paused == self.full.is_empty() {

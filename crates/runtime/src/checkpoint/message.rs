@@ -67,6 +67,8 @@ pub enum Command {
     Commit(u64),
     /// Stop or resume the sources, because the checkpoint store is full or has room again. It needs no answer.
     Pause(bool),
+    /// Upload the runs of earlier checkpoints than this again, because the store has lost a file. It needs no answer.
+    Reupload(u64),
     /// Close the transactional sinks. The last checkpoint is committed everywhere.
     Close {
         /// Whether the input has ended, as opposed to a stop.

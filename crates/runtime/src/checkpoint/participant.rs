@@ -27,6 +27,8 @@ pub(crate) struct Progress {
     pub last: bool,
     /// Whether sources wait because the checkpoint store is full.
     pub paused: bool,
+    /// The number in the latest [`Command::Reupload`], or 0.
+    pub reuses_from: u64,
     /// The latest durable checkpoint of this generation, or 0.
     pub committed: u64,
     /// Set by [`Command::Close`], to whether the input has ended.
@@ -218,6 +220,7 @@ impl Participant {
                 Command::Barrier { checkpoint, last } => (progress.barrier, progress.last) = (checkpoint, last),
                 Command::Commit(checkpoint) => progress.committed = checkpoint,
                 Command::Pause(paused) => progress.paused = paused,
+                Command::Reupload(checkpoint) => progress.reuses_from = checkpoint,
                 Command::Close { finished } => progress.closed = Some(finished),
             }
         });

@@ -81,7 +81,7 @@ impl Participant {
             while uploads.len() < UPLOADS
                 && let Some(next) = server.uploads.pop_front()
             {
-                uploads.push(upload(next, self.store(), &trouble));
+                uploads.push(upload(next, self, &trouble));
             }
             let requested = server.requests.first().copied();
             let is_full = lock(&trouble).blocked > 0;
@@ -92,7 +92,7 @@ impl Participant {
                     biased;
                     command = commands.recv() => {
                         let Some(command) = command else { return };
-                        if !matches!(command, Command::Start | Command::Pause(_)) {
+                        if !matches!(command, Command::Start | Command::Pause(_) | Command::Reupload(_)) {
                             (server.pending, explain_at) = (Some(command), Instant::now() + EXPLAIN_EVERY);
                         }
                         self.apply(command);
@@ -131,14 +131,16 @@ impl Participant {
 /// Uploads a file, or a task's new runs. In the second case, returns the task's entry with its runs.
 async fn upload(
     next: Upload,
-    store: &Arc<dyn Store>,
+    participant: &Participant,
     trouble: &Mutex<Trouble>,
 ) -> Result<Option<TaskEntry>, StoreError> {
+    let store = participant.store();
     match next {
         Upload::Part(part) => upload_part(part, store, trouble).await.map(|()| None),
         Upload::Runs(task) => {
             let SealedTask { id, task, entry, sealed, allowance, uploaded } = *task;
             let mut writer = RunWriter::new(id, task, |part| upload_part(part, store, trouble));
+            writer.reuses_from = participant.progress().reuses_from;
             let runs = writer.write(sealed, allowance).await?;
             uploaded.add(writer.uploaded as u64);
             Ok(Some(TaskEntry { runs, ..entry }))

@@ -21,7 +21,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -113,7 +113,7 @@ pub struct Segment {
     index: Index,
     data: Data,
     memory: Reservation,
-    saved: OnceLock<Box<dyn Any + Send + Sync>>,
+    saved: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
 impl Segment {
@@ -138,7 +138,7 @@ impl Segment {
         };
         let info = SegmentInfo { bytes, checksum, groups: (group_of(index.separator(0)), last_group), file };
         let memory = pool.charge(resident + index.memory_bytes());
-        Ok(Self { info, index, data, memory, saved: OnceLock::new() })
+        Ok(Self { info, index, data, memory, saved: Mutex::default() })
     }
 
     /// Returns the segment's description.
@@ -166,18 +166,22 @@ impl Segment {
         Ok(piece)
     }
 
-    /// Records where a checkpoint has stored the segment. Only the first call has an effect.
-    pub fn set_saved(&self, place: impl Any + Send + Sync) {
-        let _ = self.saved.set(Box::new(place));
+    /// Records where a checkpoint has stored the segment.
+    pub fn set_saved(&self, place: impl Any + Send) {
+        *self.place() = Some(Box::new(place));
     }
 
-    /// Returns the argument of [`set_saved`](Self::set_saved), if it has been called.
-    pub fn saved<T: Any>(&self) -> Option<&T> {
-        self.saved.get()?.downcast_ref()
+    /// Returns the latest argument of [`set_saved`](Self::set_saved), if it has been called.
+    pub fn saved<T: Any + Clone>(&self) -> Option<T> {
+        self.place().as_ref()?.downcast_ref().cloned()
     }
 
     pub(crate) fn is_saved(&self) -> bool {
-        self.saved.get().is_some()
+        self.place().is_some()
+    }
+
+    fn place(&self) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns `true` if the data is in a file.

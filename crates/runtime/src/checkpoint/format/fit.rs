@@ -1,8 +1,9 @@
 //! Checks whether a topology can restore a checkpoint.
 
 use serde::{Deserialize, Serialize};
+use squall_types::cluster::checkpoint_files::STORED_FORM;
 use squall_types::codes;
-use squall_types::topology::{Checked, Keying, StateFormat, Tables};
+use squall_types::topology::{Checked, Entry, Keying, StateFormat, Tables};
 
 use super::{Manifest, TaskEntry};
 use crate::store::StoreError;
@@ -63,8 +64,10 @@ impl ComponentEntry {
         if !(reads_from..=version).contains(&written) {
             return Some(new.format.mismatch(written));
         }
-        // Code with a higher state version has declared that it reads the older types.
-        self.tables.iter().filter(|_| written == version).find_map(|(table, old)| {
+        // Code with a higher state version has declared that it reads the older types. That is not enough for the state
+        // store, whose unchanged entries keep their encoding through any number of versions.
+        let is_stored = |table: &Entry| table.key.to_string().starts_with(STORED_FORM);
+        self.tables.iter().filter(|(_, old)| written == version || is_stored(old)).find_map(|(table, old)| {
             let new = new.tables.get(table).filter(|new| !new.reads(old))?;
             Some(format!("its table {table:?} holds {old}, but it reads {new}"))
         })

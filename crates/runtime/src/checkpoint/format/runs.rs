@@ -79,6 +79,8 @@ pub(crate) struct RunWriter<U> {
     id: CheckpointId,
     task: TaskId,
     upload: U,
+    /// The store may have lost the files of earlier checkpoints than this, so their segments are uploaded again.
+    pub reuses_from: u64,
     segments: usize,
     /// The size of the segments that have been uploaded, before compression.
     pub uploaded: usize,
@@ -87,7 +89,7 @@ pub(crate) struct RunWriter<U> {
 impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> {
     /// Creates a writer that stores each file with `upload`.
     pub fn new(id: CheckpointId, task: TaskId, upload: U) -> Self {
-        Self { id, task, upload, segments: 0, uploaded: 0 }
+        Self { id, task, upload, reuses_from: 0, segments: 0, uploaded: 0 }
     }
 
     /// Uploads the runs' new segments, and then those of merged runs for about `allowance` more bytes.
@@ -112,8 +114,9 @@ impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> 
     }
 
     async fn write_segment(&mut self, segment: &Arc<Segment>) -> Result<Section, StoreError> {
-        if let Some(section) = segment.saved::<Section>() {
-            return Ok(section.clone());
+        let is_reliable = |name: &str| CheckpointId::of_file(name).is_some_and(|id| id.number >= self.reuses_from);
+        if let Some(section) = segment.saved::<Section>().filter(|it| it.parts.iter().all(|it| is_reliable(&it.name))) {
+            return Ok(section);
         }
         self.segments += 1;
         let mut writer = SectionWriter::named(self.id, format!("{RUN_SECTION}{}n{}", self.task.get(), self.segments));

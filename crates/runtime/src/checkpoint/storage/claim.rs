@@ -232,11 +232,16 @@ impl Claim {
         let (store, head, shared) = (self.store.clone(), self.head.clone(), self.shared.clone());
         async move {
             let listed = store.list_files().await?;
-            shared.report_missing(&head, &listed);
+            shared.find_lost(&head, &listed);
             let mut names = hold::unused_files(&head, listed, hold::now_ms());
             shared.spare(&store, &head, &mut names).await?;
             if names.is_empty() { Ok(()) } else { store.delete_files(&names).await }
         }
+    }
+
+    /// Returns the newest checkpoint whose run files a clean-up has missed although they were still needed, or 0.
+    pub fn newest_lost(&self) -> u64 {
+        self.shared.newest_lost()
     }
 
     /// Returns a warning if the latest checkpoint is close to the store's size limit.

@@ -154,3 +154,21 @@ fn a_task_succeeds_only_the_tasks_whose_keys_it_has() {
         |count, index| Vec::from_iter(manifest.predecessors(&topology(count, |_| {}), 1, index).map(|it| it.index));
     assert_eq!([of(4, 2), of(2, 1), of(3, 1), of(8, 5)], [vec![2], vec![2, 3], vec![1, 2], vec![2]]);
 }
+
+#[test]
+fn a_new_state_version_cannot_change_the_type_of_a_stored_table() {
+    use squall_types::topology::{Entry, Form, StateFormat};
+
+    use crate::checkpoint::format::tests::sample;
+
+    let version = |version, key, value| {
+        topology(2, |bolt| {
+            bolt.keeps.insert("t".into(), Entry { key: Form::new(key), value: Form::new(value) });
+            bolt.state = StateFormat { version, reads_from: 0 };
+        })
+    };
+    let id = CheckpointId { lineage: crate::checkpoint::format::Lineage::new(1), generation: 1, number: 1 };
+    let tasks = futures_util::FutureExt::now_or_never(sample(&*memory(), id)).unwrap().tasks().to_vec();
+    let fits = |key| Manifest::new(id, &version(1, key, "i64"), tasks.clone()).check(&version(2, key, "u64")).is_ok();
+    assert!(fits("str") && !fits("stored key"));
+}

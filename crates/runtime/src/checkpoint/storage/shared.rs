@@ -1,6 +1,7 @@
 //! Finds the files that retained checkpoints share with earlier ones, so that clean-up spares them.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_types::codes::CHECKPOINT_DAMAGED;
@@ -13,11 +14,14 @@ type Listed = (CheckpointId, Arc<BTreeSet<String>>);
 
 /// Remembers the files of recent checkpoints, so that each manifest is read once at most.
 #[derive(Clone, Default)]
-pub(super) struct SharedFiles(Arc<Mutex<Vec<Listed>>>);
+pub(super) struct SharedFiles {
+    known: Arc<Mutex<Vec<Listed>>>,
+    lost: Arc<AtomicU64>,
+}
 
 impl SharedFiles {
     fn known(&self) -> MutexGuard<'_, Vec<Listed>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a manifest, and forgets the checkpoints that `head` no longer retains.
@@ -28,14 +32,19 @@ impl SharedFiles {
         files
     }
 
-    /// Logs an error if the store lacks a file of the latest checkpoint. No later checkpoint would upload it again.
-    pub fn report_missing(&self, head: &Head, listed: &[String]) {
+    /// Records the files of the latest checkpoint that are not in `listed`, the content of the store.
+    pub fn find_lost(&self, head: &Head, listed: &[String]) {
         let latest = head.latest.as_ref().map(|latest| latest.id);
         let files = self.known().iter().find(|(id, _)| Some(*id) == latest).map(|(_, files)| files.clone());
         let listed: BTreeSet<_> = listed.iter().collect();
-        if let Some(file) = files.iter().flat_map(|files| files.iter()).find(|file| !listed.contains(file)) {
-            tracing::error!(code = %CHECKPOINT_DAMAGED, file, "the checkpoint store has lost a file that a restore needs");
-        }
+        let lost = files.iter().flat_map(|files| files.iter()).filter(|file| !listed.contains(file));
+        let newest = lost.filter_map(|file| CheckpointId::of_file(file)).map(|id| id.number).max();
+        self.lost.fetch_max(newest.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Returns the number of the newest checkpoint that has written a file that is lost, or 0.
+    pub fn newest_lost(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
     }
 
     /// Removes the files that a retained checkpoint needs from `names`.

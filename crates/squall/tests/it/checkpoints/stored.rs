@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use squall::store::Store as _;
 use squall::testing::{EPOCH, simulate};
 use squall::{
     Bolt, BoltContext, Checkpoints, Collector, Declarer, EventTime, MapState, OnError, Options, Program, Result,
@@ -135,6 +136,26 @@ fn a_full_store_pauses_the_sources_until_it_has_room() {
         });
         assert!(target.sorted() == expected(rows, 1));
     }
+}
+
+#[test]
+fn runs_that_the_store_has_lost_are_uploaded_again() {
+    let (topic, target, store) = (Topic::live([0..300, 0..300]), Target::default(), Arc::new(SlowStore::default()));
+    let program = program(&topic, None, &target, 2, "1GiB").with_store(store.clone());
+    simulate(|| async {
+        let mut run = start(&program).await;
+        assert!(timeout(Duration::from_secs(2), &mut run.ended).await.is_err());
+        let mut lost = store.list_files().await.unwrap();
+        lost.retain(|name| name.contains("-run"));
+        assert!(!lost.is_empty());
+        // The deletion applies even if its answer is lost.
+        let _ = store.delete_files(&lost).await;
+        assert!(timeout(Duration::from_secs(2), &mut run.ended).await.is_err());
+        run.slot.kill().await;
+        topic.state().bounded = true;
+        start(&program).await.ended.await.unwrap();
+    });
+    assert!(target.sorted() == expected(300, 2));
 }
 
 /// Runs with real threads until the bolt has received `rows` rows, or to the end of the input.
