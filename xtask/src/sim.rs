@@ -7,9 +7,7 @@ use crate::shell::Cmd;
 use crate::workspace::{Metadata, SHARED_FEATURES};
 
 /// The simulation of masters, and that of workers and slots.
-pub const PACKAGES: [&str; 2] = ["squall-sim", "squall-sim-slots"];
-/// Enables the simulations' targets, and the hooks they need in Squall.
-pub const FEATURE: &str = "--features=simulation";
+const PACKAGES: [&str; 2] = ["squall-sim", "squall-sim-slots"];
 
 const DEFAULT_SEEDS: u64 = 100;
 
@@ -38,7 +36,7 @@ pub struct Options {
 
 /// Makes a cargo command build both simulations.
 pub fn select(cargo: Cmd) -> Cmd {
-    cargo.args(PACKAGES.map(|name| format!("--package={name}"))).args([FEATURE, SHARED_FEATURES])
+    cargo.args(PACKAGES.map(|name| format!("--package={name}"))).arg(SHARED_FEATURES)
 }
 
 /// Builds and runs a simulation.

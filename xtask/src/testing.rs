@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
 use crate::workspace::{Metadata, SHARED_FEATURES};
-use crate::{sim, tools, ui};
+use crate::{tools, ui};
 
 const SDK: &str = "squall";
 const PROCESS_TESTS: &str = "squall-tests";
@@ -41,18 +41,14 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
     let includes = |name: &str| package.is_none_or(|package| package.name == name);
     let selection = package.map_or_else(|| "--workspace".to_owned(), |package| format!("--package={}", package.name));
-    let nextest = tools::nextest()?.args(&options.filter).args(&options.extra);
 
     let mut steps = Steps::default();
-    let mut tests = nextest.clone().args([&selection, SHARED_FEATURES]);
-    if package.is_some_and(|package| sim::PACKAGES.contains(&package.name.as_str())) {
-        tests = tests.arg(sim::FEATURE);
-    }
+    let mut ignored = None;
     if includes(PROCESS_TESTS) {
         tools::python()?;
         if tools::can_create_hosts()? {
             // Needing root is the only reason for `#[ignore]`.
-            tests = tests.arg("--run-ignored=all");
+            ignored = Some("--run-ignored=all");
         } else {
             steps.skip("root tests", tools::NEEDS_ROOT);
         }
@@ -61,6 +57,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let (examples, browser) = (is_unfiltered && includes(SDK), is_unfiltered && includes(DASHBOARD));
 
     // Cargo and npm do one job at a time, so the foreground gets all that it needs before the background starts.
+    let mut tests = Vec::new();
     let build = || {
         if includes(PROCESS_TESTS) || includes(CLI) || browser {
             build_programs()?;
@@ -70,23 +67,21 @@ pub fn run(options: &Options) -> Result<(), Error> {
         if browser {
             ui::install(&metadata)?;
         }
-        if is_unfiltered { tests.clone().arg("--no-run").run() } else { Ok(()) }
+        if is_unfiltered {
+            for (name, args) in suites(package.map(|package| package.name.as_str())) {
+                tests.push((name, build_suite(&metadata, name, args)?));
+            }
+        } else {
+            let filtered = tools::nextest()?.args([&selection, SHARED_FEATURES]);
+            tests.push(("tests", filtered.args(&options.filter).args(&options.extra)));
+        }
+        Ok(())
     };
     if !steps.run("build", build) {
         return steps.finish();
     }
 
     let mut background = Vec::new();
-    if package.is_none() {
-        // A separate cargo call keeps the injected bugs out of the programs of the other tests.
-        background.push(("simulations", sim::select(nextest.clone())));
-    }
-    if is_unfiltered && ONNX_PACKAGES.into_iter().any(includes) {
-        // The ONNX runtime would double the size of the binary, which every cluster test hashes, copies and starts.
-        let packages = ONNX_PACKAGES.map(|name| format!("--package={name}"));
-        let onnx = nextest.args(packages).args([SHARED_FEATURES, "--features=onnx", "--filterset=test(/onnx/)"]);
-        background.push(("onnx", onnx));
-    }
     if options.checks {
         background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"])));
     }
@@ -95,7 +90,9 @@ pub fn run(options: &Options) -> Result<(), Error> {
         background.push(("doctests", doctests));
     }
     steps.run_beside(background, |steps| {
-        steps.run("tests", || tests.run());
+        for (name, command) in tests {
+            steps.run(name, || command.args(ignored).run());
+        }
         if examples {
             steps.run("examples", || run_examples(&metadata));
         }
@@ -104,6 +101,34 @@ pub fn run(options: &Options) -> Result<(), Error> {
         }
     });
     steps.finish()
+}
+
+/// Returns the names and cargo arguments of the builds that hold all tests of `package`, or of the workspace.
+///
+/// The packages with ONNX support get a build of their own. That runtime would double the size of the `squall` binary,
+/// which every cluster test hashes, copies and starts.
+fn suites(package: Option<&str>) -> Vec<(&'static str, Vec<String>)> {
+    let select = |name: &str| format!("--package={name}");
+    let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
+    match package {
+        Some(name) if ONNX_PACKAGES.contains(&name) => vec![("tests", with_onnx(&[name]))],
+        Some(name) => vec![("tests", vec![select(name)])],
+        None => {
+            let others =
+                ["--workspace".to_owned()].into_iter().chain(ONNX_PACKAGES.map(|name| format!("--exclude={name}")));
+            vec![("tests", others.collect()), ("operators", with_onnx(&ONNX_PACKAGES))]
+        }
+    }
+}
+
+/// Builds tests, and returns a command that runs them without waiting for cargo's lock on the target folder.
+fn build_suite(metadata: &Metadata, name: &str, args: Vec<String>) -> Result<Cmd, Error> {
+    let nextest = tools::nextest_program()?;
+    let list = nextest.clone().args(["list", "--locked", "--list-type=binaries-only", "--message-format=json"]);
+    let binaries = list.args(args).arg(SHARED_FEATURES).output()?;
+    let path = metadata.target_directory.join(format!("{name}-binaries.json"));
+    std::fs::write(&path, binaries).map_err(|source| Error::File { path: path.clone(), source })?;
+    Ok(nextest.args(["run", "--binaries-metadata"]).arg(path))
 }
 
 /// Builds the `squall` binary, the chaos driver and the example topologies that cluster tests run.
@@ -139,6 +164,15 @@ mod tests {
         assert!(shared.keys().any(|package| package.starts_with("tokio ")));
         for (package, features) in shared {
             assert_eq!(features, all[&package], "enable the missing features of {package} in xtask/features");
+        }
+    }
+
+    #[test]
+    fn only_test_builds_can_inject_bugs() {
+        let injects = |selection| features(selection).values().any(|features| features.contains("planted"));
+        assert!(injects(SHARED_FEATURES));
+        for product in ["--package=squall-cli", "--package=squall-benches", "--package=squall-runner"] {
+            assert!(!injects(product), "{product}");
         }
     }
 }

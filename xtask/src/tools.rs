@@ -11,8 +11,13 @@ const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 /// The reason shown for tests that [`can_create_hosts`] rules out.
 pub const NEEDS_ROOT: &str = "needs root on Linux, with permission to create namespaces";
 
-/// Returns `cargo nextest run`. If nextest is not on the PATH, installs it once into the user's cache.
+/// Returns `cargo nextest run`.
 pub fn nextest() -> Result<Cmd, Error> {
+    Ok(nextest_program()?.args(["run", "--locked"]))
+}
+
+/// Returns `cargo nextest`. If nextest is not on the PATH, installs it once into the user's cache.
+pub fn nextest_program() -> Result<Cmd, Error> {
     let mut program = PathBuf::from("cargo-nextest");
     if !Cmd::at(&program, &["--version"]).succeeds() {
         let root = cache().join(format!("nextest-{NEXTEST_VERSION}"));
@@ -27,7 +32,7 @@ pub fn nextest() -> Result<Cmd, Error> {
                 .run()?;
         }
     }
-    Ok(Cmd::at(&program, &["nextest", "run", "--locked"]).system_openssl())
+    Ok(Cmd::at(&program, &["nextest"]).system_openssl())
 }
 
 /// Installs a prebuilt package into the folder `prefix`. Returns `false` if no installer is present or succeeds.

@@ -151,3 +151,19 @@ fn main() -> ExitCode {
         }
     }
 }
+
+// An integration test would make cargo build every benchmark program of this package for each test run.
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tuple_of_integers_or_short_texts_costs_next_to_no_allocation_in_either_mode() {
+        for texts in [false, true] {
+            for delivery in [Delivery::AtMostOnce, Delivery::AtLeastOnce] {
+                let allocations = per_tuple(texts, delivery).await.unwrap();
+                assert!(allocations <= 0.02, "{delivery:?}, texts: {texts}: {allocations} allocations per tuple");
+            }
+        }
+    }
+}

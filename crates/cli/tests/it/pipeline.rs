@@ -388,3 +388,17 @@ async fn a_file_is_submitted_rebalanced_updated_and_rolled_back() {
     run("rollback copy --wait");
     reaches(5, 12).await;
 }
+
+#[test]
+#[cfg(not(feature = "onnx"))]
+fn a_build_without_onnx_says_how_to_get_it() {
+    let bolt =
+        "type = 'onnx'\ninput = 'numbers'\nmodel = 'tree.onnx'\nfeatures = ['n', '0']\noutputs = { x = 'label' }";
+    let folder =
+        Folder::with(&[("copy.toml", &COPY.replace("sql = \"SELECT n, $scale / n AS x FROM numbers\"", bolt))]);
+    let model = repository("crates/operators/tests/reference/onnx/tree.onnx");
+    std::fs::copy(model, folder.0.path().join("tree.onnx")).unwrap();
+    let output = folder.command("check copy.toml").output().unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && message.contains("--features onnx"), "{message}");
+}

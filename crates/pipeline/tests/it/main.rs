@@ -9,6 +9,7 @@ mod deploy;
 mod docs;
 mod event_time;
 mod fixtures;
+#[cfg(feature = "onnx")]
 mod onnx;
 mod released;
 

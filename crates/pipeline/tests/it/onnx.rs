@@ -12,20 +12,12 @@ fn file(model: &str) -> String {
 }
 
 #[test]
-#[cfg(not(feature = "onnx"))]
-fn a_build_without_the_feature_says_how_to_get_it() {
-    assert!(invalid(&file("tree"), &[]).to_string().contains("--features onnx"));
-}
-
-#[test]
-#[cfg(feature = "onnx")]
 fn check_reports_an_unsupported_operator() {
     let invalid = invalid(&file("zipmap_and_scaler"), &[]);
     assert!(invalid.problems()[0].message.contains("'zipmap': False"), "{invalid}");
 }
 
 #[test]
-#[cfg(feature = "onnx")]
 fn the_model_is_attached_and_the_bolt_is_chained_without_state() {
     let (pipeline, folder) = (crate::valid(&file("tree"), &[]), std::env::current_dir().unwrap());
     assert!(!pipeline.has_checkpoints());
