@@ -32,6 +32,8 @@ enum Policy {
 #[derive(Debug)]
 pub(crate) struct LateTally {
     policy: Option<Policy>,
+    /// The stream that users know. It belongs to the query, also if one of its stages, such as `q.combine`, drops the row.
+    stream: String,
     count: Counter,
     /// In milliseconds: the greatest distance behind the watermark, and behind the newest row of a split.
     lateness: Gauge,
@@ -52,6 +54,7 @@ impl LateTally {
         let policy = info.config.get(LATE_SETTING).map(Policy::deserialize).transpose();
         Ok(Self {
             policy: policy.map_err(|error| format!("setting {LATE_SETTING:?} is invalid: {error}"))?,
+            stream: format!("{}.{LATE}", info.component.as_str().split('.').next().unwrap_or_default()),
             count: metrics.counter("late"),
             lateness: Gauge::default(),
             needed_delay: Gauge::default(),
@@ -96,7 +99,7 @@ impl LateTally {
             0 => "raise idle_after, set advance_when_idle = false or add files in time order".to_owned(),
             millis => format!("set max_delay = \"{}\"", duration::format(Duration::from_secs(millis.div_ceil(1_000)))),
         };
-        format!("to keep such rows, {remedy}; or read this component's stream `{LATE}` with a sink")
+        format!("to keep such rows, {remedy}; or read the stream `{}` with a sink", self.stream)
     }
 
     /// Raises the health issue if rows were dropped since the last call.

@@ -72,12 +72,12 @@ async fn run(slot: &Slot, stops: &mut Stops, run_for: Option<Duration>) -> Cause
     }
 }
 
-/// Drains the slot. Returns `None` if a stop request interrupts the drain.
+/// Drains the slot. Returns `None` if a second stop request interrupts the drain.
 pub(super) async fn drain(slot: Slot, stops: &mut Stops, timeout: Duration) -> Option<DeliveryStats> {
     tokio::select! {
         biased;
         books = slot.drain(timeout) => Some(books),
-        () = stops.next() => None,
+        () = stops.repeated() => None,
     }
 }
 

@@ -133,6 +133,7 @@ async fn supervise(
     let (mut cause, mut timeout) = (None, time_limit.map(|at| at.saturating_duration_since(Instant::now())));
     loop {
         let next = async {
+            let stop = async { if cause.is_none() { stops.next().await } else { stops.repeated().await } };
             tokio::select! {
                 biased;
                 () = run.slot.failed() => Err(End::Aborted),
@@ -141,7 +142,7 @@ async fn supervise(
                     Ok(Ended::Stopped) => Err(End::Committed),
                     Err(error) => Err(End::Failed(error)),
                 },
-                () = stops.next() => Ok(Cause::Stopped),
+                () = stop => Ok(Cause::Stopped),
                 () = sleep(timeout.unwrap_or(Duration::MAX)), if timeout.is_some() => Ok(Cause::TimeUp),
             }
         };

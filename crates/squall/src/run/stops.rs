@@ -29,12 +29,13 @@ pub(super) struct Stops {
     signals: Option<Signals>,
     signalled_at: Option<Instant>,
     stopper: Stopper,
+    received: u32,
 }
 
 impl Stops {
     /// Starts listening. If `signals` is set, Ctrl-C and SIGTERM no longer terminate the process.
     pub fn listen(signals: bool, stopper: Stopper) -> io::Result<Self> {
-        Ok(Self { signals: signals.then(Signals::listen).transpose()?, signalled_at: None, stopper })
+        Ok(Self { signals: signals.then(Signals::listen).transpose()?, signalled_at: None, stopper, received: 0 })
     }
 
     /// Waits for the next stop request.
@@ -50,6 +51,15 @@ impl Stops {
         tokio::select! {
             () = signal => {}
             () = self.stopper.called.notified() => {}
+        }
+        self.received += 1;
+    }
+
+    /// Waits for a request that is not the first. The first only asks for a drain, even if the run is already draining.
+    pub async fn repeated(&mut self) {
+        self.next().await;
+        if self.received == 1 {
+            self.next().await;
         }
     }
 }

@@ -63,6 +63,42 @@ fn a_stop_closes_no_window_and_the_next_run_resumes_at_another_parallelism() {
     }
 }
 
+/// Cleans up only once its flag is set.
+struct HeldCleanup(Arc<AtomicBool>);
+
+impl squall::Bolt for HeldCleanup {
+    fn execute(&mut self, _: &squall::Tuple<'_>, _: &mut squall::Collector<'_>) -> squall::Result {
+        Ok(())
+    }
+
+    fn cleanup(&mut self) {
+        while !self.0.load(Relaxed) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+#[test]
+fn a_first_stop_request_does_not_cut_short_a_run_that_is_already_ending() {
+    let (topic, target) = (Topic::bounded([0..120, 0..120]), Target::default());
+    let released = Arc::new(AtomicBool::new(false));
+    let (mut topology, flag) = (windows(&topic, None, &target, 1, no_hook()), released.clone());
+    topology.bolt("held", move || HeldCleanup(flag.clone())).blocking().shuffle("window");
+    let runner = runner(topology);
+    let (stopper, mut reports) = (runner.stopper(), 0);
+    let stop_while_draining = move |progress: &squall::Progress<'_>| {
+        reports += u32::from(progress.draining);
+        match reports {
+            0 => {}
+            1 => stopper.stop(),
+            _ => released.store(true, Relaxed),
+        }
+    };
+    let outcome = runner.every(Duration::from_millis(5), stop_while_draining).run().unwrap();
+    assert!(outcome.is_success() && outcome.cause == Cause::Finished, "{outcome}\n{}", outcome.report());
+    assert_eq!(target.sorted(), expected(2, 120));
+}
+
 #[test]
 fn a_run_that_resumes_after_the_end_of_its_input_refuses_new_rows() {
     let (topic, target) = (Topic::bounded([0..120, 0..120]), Target::default());
