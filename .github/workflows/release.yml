@@ -1,6 +1,6 @@
 name: Release
 
-# A tag such as v0.3.0 drafts a release with the tarballs. A manual run only builds them.
+# A tag such as v0.3.0 drafts a release with the tarballs and wheels. A manual run only builds them.
 on:
   push:
     tags: ["v*"]
@@ -46,7 +46,9 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: tarball-${{ matrix.arch }}
-          path: target/tarball/*.tar.gz
+          path: |
+            target/tarball/*.tar.gz
+            target/tarball/*.whl
           if-no-files-found: error
 
   draft:
@@ -59,8 +61,8 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           merge-multiple: true
-      - run: sha256sum -- *.tar.gz > SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." -- *.tar.gz SHA256SUMS
+      - run: sha256sum -- *.tar.gz *.whl > SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes "See CHANGELOG.md." -- *.tar.gz *.whl SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -12,9 +12,20 @@ use crate::{dist, tools};
 /// Checks the tarball of `cargo xtask dist`.
 pub fn from_tarball() -> Result<(), Error> {
     let folder = temp_folder()?;
-    let unpack = Cmd::at(Path::new("tar"), &["--strip-components=1", "-xzf"]).arg(dist::build()?);
+    let unpack = Cmd::at(Path::new("tar"), &["--strip-components=1", "-xzf"]).arg(dist::build()?.tarball);
     unpack.within(folder.path().into()).run()?;
     check(folder.path())
+}
+
+/// Checks the wheel of `cargo xtask dist` in a new virtual environment.
+pub fn from_wheel() -> Result<(), Error> {
+    let (folder, wheel) = (temp_folder()?, dist::build()?.wheel);
+    tools::python()?;
+    Cmd::at(Path::new("python3"), &["-m", "venv"]).arg(folder.path()).run()?;
+    let python = Cmd::at(&folder.path().join("bin/python"), &[]);
+    python.clone().args(["-m", "pip", "install", "--no-index"]).arg(wheel).run()?;
+    python.args(["-c", "from squall import Timers"]).run()?;
+    check(&folder.path().join("bin"))
 }
 
 /// Checks `cargo install --path`.

@@ -78,7 +78,7 @@ fn main() -> ExitCode {
         Task::Verify { only, skip } => verify::run(&only, &skip),
         Task::Test(options) => testing::run(&options),
         Task::Soak { only } => soak::run(&only),
-        Task::Dist => dist::build().map(|tarball| println!("{}", tarball.display())),
+        Task::Dist => dist::build().map(|built| println!("{}\n{}", built.tarball.display(), built.wheel.display())),
         Task::Sim(options) => sim::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade { from } => from.iter().try_for_each(|commit| upgrade::run(commit)),

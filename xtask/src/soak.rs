@@ -71,6 +71,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Install) {
         steps.run("tarball", install::from_tarball);
+        steps.run("wheel", install::from_wheel);
         steps.run("install --path", install::from_path);
         steps.run("install --git", install::from_git);
         steps.run("package", install::package);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// A delay that doubles up to a maximum. Jitter keeps tasks that have lost a server together from returning together.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
+pub struct Backoff {
     first: Duration,
     max: Duration,
     /// The upper bound of the next delay.
@@ -13,17 +13,18 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, max: Duration) -> Self {
+    /// Creates a backoff whose delays start at `first`.
+    pub fn new(first: Duration, max: Duration) -> Self {
         Self { first, max, bound: first }
     }
 
     /// Returns to the first delay, after an attempt that has worked.
-    pub(crate) fn reset(&mut self) {
+    pub fn reset(&mut self) {
         self.bound = self.first;
     }
 
     /// Returns the next delay.
-    pub(crate) fn delay(&mut self) -> Duration {
+    pub fn delay(&mut self) -> Duration {
         self.delay_with(RandomState::new().hash_one(()) as u16)
     }
 

@@ -83,3 +83,6 @@ pub use object::{Partition, Period};
 
 /// A sink's target holds output that is newer than the restored checkpoint.
 const OUTPUT_AHEAD: squall::Code = squall::Code::new(9011);
+
+#[doc(hidden)]
+pub use backoff::Backoff;

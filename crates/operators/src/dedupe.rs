@@ -70,6 +70,7 @@ impl OperatorOptions for DedupeOptions {
             output: schema.clone(),
             is_single_task: false,
             drops_late_rows: time.is_some(),
+            is_blocking: false,
             state_version: Some(layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")))),
             add_bolt: Arc::new(move |builder, id, on_error| {
                 let (plan, reach) = (Arc::clone(&plan), plan.reach());

@@ -53,7 +53,10 @@ impl<'a> OperatorInput<'a> {
     }
 
     /// Returns the positions of the key columns.
-    pub(crate) fn key(&self, names: &[String]) -> Result<Vec<usize>, OperatorError> {
+    ///
+    /// # Errors
+    /// Fails if a name is unknown or repeated, or if the input is a stream of updates.
+    pub fn key(&self, names: &[String]) -> Result<Vec<usize>, OperatorError> {
         if self.schema.is_updating() {
             let message = "this bolt cannot read the updates of a query; add a window to that query";
             return Err(OperatorError::new("input", message));
@@ -91,12 +94,16 @@ pub struct OperatorError {
 }
 
 impl OperatorError {
-    pub(crate) fn new(option: impl Into<String>, message: impl Into<String>) -> Self {
+    /// Creates an error about the option at this path.
+    pub fn new(option: impl Into<String>, message: impl Into<String>) -> Self {
         Self { option: option.into(), message: message.into(), range: None }
     }
 
-    /// Returns an error unless `holds`.
-    pub(crate) fn require(holds: bool, option: &str, message: &str) -> Result<(), Self> {
+    /// Checks a rule about an option.
+    ///
+    /// # Errors
+    /// Fails with `message` unless `holds`.
+    pub fn require(holds: bool, option: &str, message: &str) -> Result<(), Self> {
         if holds { Ok(()) } else { Err(Self::new(option, message)) }
     }
 }
@@ -111,12 +118,39 @@ pub struct Operator {
     pub(crate) output: StreamSchema,
     pub(crate) is_single_task: bool,
     pub(crate) drops_late_rows: bool,
+    /// Whether the bolt has a thread of its own, and so cannot be chained to its input.
+    pub(crate) is_blocking: bool,
     /// The version of the keyed state, or `None` if the operator has no state.
     pub(crate) state_version: Option<u32>,
     pub(crate) add_bolt: Arc<AddBolt>,
 }
 
 impl Operator {
+    /// Creates an operator from a bolt that may block. `make` gets the policy for the bolt's `rejected` stream.
+    ///
+    /// A bolt with a `state_version` gets its rows grouped by the columns in `key`, which must not be empty.
+    pub fn blocking<B: Bolt>(
+        input: &OperatorInput<'_>,
+        key: Vec<usize>,
+        output: StreamSchema,
+        state_version: Option<u32>,
+        make: impl Fn(OnError) -> B + Clone + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            input: input.schema.columns.iter().map(|column| column.name.clone()).collect(),
+            key,
+            output,
+            is_single_task: false,
+            drops_late_rows: false,
+            is_blocking: true,
+            state_version,
+            add_bolt: Arc::new(move |builder, id, on_error| {
+                let make = make.clone();
+                builder.bolt(id, move || make(on_error)).blocking()
+            }),
+        }
+    }
+
     /// Returns the columns of the operator's output.
     pub fn output(&self) -> &StreamSchema {
         &self.output
@@ -160,7 +194,7 @@ pub fn add_operator(
     check_fields(builder, &inputs, &operator.input).map_err(|message| OperatorError::new("input", message))?;
     let (parallelism, tasks) = if operator.is_single_task { (1, 1) } else { size(builder, &inputs, Some(settings)) };
     let Some(state_version) = operator.state_version else {
-        let is_chained = can_chain_to(builder, &inputs, parallelism);
+        let is_chained = !operator.is_blocking && can_chain_to(builder, &inputs, parallelism);
         let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
         subscribe_in_order(bolt, &inputs, is_chained);
         return Ok(Added::new(builder, vec![id.to_owned()]));

@@ -167,6 +167,7 @@ impl Registry {
     pub fn new() -> Self {
         let mut registry = Self::default();
         registry::visit(&mut registry);
+        registry.source::<squall_subprocess::PythonSourceOptions>();
         registry
     }
 }

@@ -1,7 +1,7 @@
 //! Prepares a pipeline for a cluster, and rebuilds it in a slot.
 //!
 //! The description carries a portable form of the file: parameters are substituted, paths are absolute, and comments
-//! and tests are removed. Literal secrets, table files and models become parameters whose values come from
+//! and tests are removed. Literal secrets, table files, scripts and models become parameters whose values come from
 //! attachments, so the description holds no secret.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use squall::TopologyBuilder;
 use squall_operators::{OnnxOptions, OperatorOptions};
+use squall_subprocess::PythonOptions;
 use squall_types::topology::Config;
 
 use crate::build::Target;
@@ -104,6 +105,7 @@ impl Pipeline {
     pub fn deploy(&self, workers: &[Worker], folder: &Path, salt: u64) -> Result<Deployment, InvalidFile> {
         let mut problems = Problems::default();
         self.components.iter().for_each(|component| self.check_placement(component, workers, &mut problems));
+        let scripts = self.script_files(folder, &mut problems);
         if folder.to_str().is_none() {
             problems.general("the path of the current folder is not UTF-8").help("submit from another folder");
         }
@@ -133,11 +135,36 @@ impl Pipeline {
         let description = topology.validate().map_err(|invalid| self.invalid_topology(&invalid))?.describe();
         let mut attachments: Vec<_> =
             tables.into_iter().map(|(_, name, path)| (name, Attachment::File(path))).collect();
+        // Several components can have one script.
+        attachments.retain(|(name, _)| !scripts.contains_key(name));
+        attachments.extend(scripts.into_iter().map(|(name, path)| (name, Attachment::File(path))));
         if portable.has_secrets {
             secrets.insert(String::new(), salt.to_string());
             attachments.push((SECRETS.to_owned(), Attachment::Secret(serde_json::json!(secrets).to_string().into())));
         }
         Ok(Deployment { description, attachments })
+    }
+
+    /// Returns the files of all Python components by name. They keep their names, so that scripts find them.
+    fn script_files(&self, folder: &Path, problems: &mut Problems) -> BTreeMap<String, PathBuf> {
+        let mut found = BTreeMap::<String, PathBuf>::new();
+        for component in self.components.iter().filter(|it| it.type_name == PythonOptions::TYPE) {
+            let Some(node) = self.root.get(component.section()).and_then(|it| it.get(&component.id)) else { continue };
+            let script = node.get("script").and_then(|it| it.item.to_text()).unwrap_or_default();
+            let files = match node.get("files").map(|it| &it.item) {
+                Some(Item::Array(names)) => names.iter().filter_map(|name| name.item.to_text()).collect(),
+                _ => Vec::new(),
+            };
+            for path in squall_subprocess::script_files(&folder.join(script), &files) {
+                let first = found.entry(file_name(&path)).or_insert_with(|| path.clone());
+                if first.canonicalize().ok() != path.canonicalize().ok() {
+                    let message = format!("{} and {} have the same name", first.display(), path.display());
+                    let problem = problems.at(&node.span_of(["script"]), message).code(codes::NOT_FOR_CLUSTER);
+                    problem.help("rename one of them; a cluster puts the files of all scripts in one folder");
+                }
+            }
+        }
+        found
     }
 
     fn check_placement(&self, component: &Component, workers: &[Worker], problems: &mut Problems) {
@@ -172,9 +199,13 @@ fn is_attached(table: &Table) -> bool {
     table.connector.local_path().is_some() && !table.keys.shared && table.keys.refresh.is_none()
 }
 
+fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
 /// Returns the attachment name of a table's file. The extensions can select the format, so they are kept.
 fn table_attachment(id: &str, path: &Path) -> String {
-    let file = path.file_name().unwrap_or_default().to_string_lossy();
+    let file = file_name(path);
     let extensions = file.split('.').skip(1).filter(|it| it.len() < 8 && it.chars().all(|c| c.is_ascii_alphanumeric()));
     format!("table-{id}") + &extensions.take(4).map(|it| format!(".{it}")).collect::<String>()
 }
@@ -254,6 +285,10 @@ impl Writer<'_> {
             ("model", _) if component.is_some_and(|it| it.type_name == OnnxOptions::TYPE) => {
                 let path = node.item.to_text().unwrap_or_default();
                 node.item = self.attach(format!("model-{id}.onnx"), Path::new(&path));
+            }
+            ("script", _) if component.is_some_and(|it| it.type_name == PythonOptions::TYPE) => {
+                let path = PathBuf::from(node.item.to_text().unwrap_or_default());
+                node.item = self.attach(file_name(&path), &path);
             }
             ("path", Some(path)) => {
                 let is_source = matches!(component.map(|it| &it.kind), Some(Kind::Source { .. }));

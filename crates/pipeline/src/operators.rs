@@ -5,6 +5,7 @@ use squall_operators::{
     AlertOptions, AnomalyOptions, DedupeOptions, LearnOptions, OnnxOptions, Operator, OperatorError, OperatorInput,
     OperatorOptions, PatternOptions,
 };
+use squall_subprocess::PythonOptions;
 
 use crate::document::Node;
 use crate::options::{Reader, schema_of};
@@ -31,11 +32,12 @@ const fn operator<T: OperatorOptions + 'static>() -> OperatorType {
     }
 }
 
-pub(crate) const OPERATORS: [OperatorType; 6] = [
+pub(crate) const OPERATORS: [OperatorType; 7] = [
     operator::<AlertOptions>(),
     operator::<AnomalyOptions>(),
     operator::<DedupeOptions>(),
     operator::<LearnOptions>(),
     operator::<OnnxOptions>(),
     operator::<PatternOptions>(),
+    operator::<PythonOptions>(),
 ];

@@ -10,6 +10,22 @@ const KAFKA_VERSION: &str = "4.3.1";
 const SEAWEEDFS_VERSION: &str = "4.18";
 const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies";
 
+/// Installs a package from PyPI unless its `program` exists, and returns the path of that program.
+pub(crate) fn pip_install(package: &str, version: &str, program: &str) -> PathBuf {
+    let _lock = lock(package);
+    let folder = cache().join(format!("{package}-{version}"));
+    let program = folder.join(program);
+    if !program.is_file() {
+        eprintln!("installing {package} {version} into {}", folder.display());
+        // Pip moves the package into the folder only when it is complete.
+        let mut pip = Command::new("python3");
+        pip.args(["-m", "pip", "install", "--quiet", "--upgrade", "--no-deps", "--only-binary=:all:", "--target"]);
+        let installed = run(pip.arg(&folder).arg(format!("{package}=={version}")), b"");
+        installed.unwrap_or_else(|error| panic!("this test needs `python3` with `pip` to install {package}: {error}"));
+    }
+    program
+}
+
 /// Returns the directory that holds `initdb`, `postgres` and `psql`.
 pub(crate) fn postgres() -> PathBuf {
     let _lock = lock("postgres");

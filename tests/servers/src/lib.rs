@@ -20,6 +20,7 @@ mod prometheus;
 mod s3;
 mod schema_registry;
 mod unpack;
+mod uv;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -36,6 +37,7 @@ pub use postgres::Postgres;
 pub use prometheus::{Prometheus, promtool};
 pub use s3::S3;
 pub use schema_registry::SchemaRegistry;
+pub use uv::with_uv;
 
 /// The limit is generous because tests must pass on a heavily loaded machine.
 const WAIT_LIMIT: Duration = Duration::from_secs(150);

@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
-const RINGS: [(&str, u8); 30] = [
+const RINGS: [(&str, u8); 31] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -24,6 +24,7 @@ const RINGS: [(&str, u8); 30] = [
     ("squall-formats", 3),
     ("squall-operators", 3),
     ("squall-connectors", 3),
+    ("squall-subprocess", 3),
     ("squall-pipeline", 3),
     ("squall-demo", 3),
     ("squall-cli", 3),
@@ -62,7 +63,12 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-operators", "squall"),
     ("squall-connectors", "squall"),
     ("squall-connectors", "squall-formats"),
+    ("squall-subprocess", "squall"),
+    ("squall-subprocess", "squall-formats"),
+    ("squall-subprocess", "squall-operators"),
+    ("squall-subprocess", "squall-connectors"),
     ("squall-pipeline", "squall"),
+    ("squall-pipeline", "squall-subprocess"),
     ("squall-pipeline", "squall-formats"),
     ("squall-pipeline", "squall-operators"),
     ("squall-pipeline", "squall-connectors"),

@@ -13,3 +13,4 @@ mod helm;
 mod limits;
 mod new;
 mod pipeline;
+mod python;

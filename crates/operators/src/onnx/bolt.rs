@@ -37,6 +37,7 @@ pub(super) fn plan(options: &OnnxOptions, input: &OperatorInput<'_>) -> Result<O
         output,
         is_single_task: false,
         drops_late_rows: false,
+        is_blocking: false,
         state_version: None,
         add_bolt: Arc::new(move |builder, id, on_error| {
             let plan = Arc::clone(&plan);

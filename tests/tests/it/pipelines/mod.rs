@@ -4,6 +4,7 @@ mod finished;
 mod money;
 mod operations;
 mod proof;
+mod python;
 mod recipes;
 mod sensors;
 mod soak;

@@ -1,0 +1,588 @@
+"""Runs a user's Python function for Squall.
+
+Squall embeds this program, and starts it with a socket as its standard input. Each message is a 32-bit length followed
+by a value in `marshal` format. The first describes the component. A reply that is only a string reports an error.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import difflib
+import importlib.machinery
+import importlib.util
+import inspect
+import io
+import marshal
+import math
+import numbers
+import operator
+import os
+import pickle
+import signal
+import socket
+import sys
+import threading
+import time
+import traceback
+import types
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+
+Row = dict[str, Any]
+
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+MICROSECOND = timedelta(microseconds=1)
+FIRST_MICROS = (datetime.min.replace(tzinfo=timezone.utc) - EPOCH) // MICROSECOND
+LAST_MICROS = (datetime.max.replace(tzinfo=timezone.utc) - EPOCH) // MICROSECOND
+MIN_INT, MAX_INT = -(2**63), 2**63 - 1
+MAX_DEPTH = 60
+MAX_REASON = 4000
+# The most values that one input row may produce. A reply ends once it has a tenth of this.
+MAX_VALUES = 1_000_000
+MAX_STATE_BYTES = 16 << 20
+# A source sends its rows once it has this many, or after this many seconds.
+SOURCE_ROWS, SOURCE_DELAY = 1000, 0.005
+PR_SET_PDEATHSIG = 1
+# A pickle contains this byte if it names a class.
+STACK_GLOBAL = b"\x93"
+# The classes that state can hold by default. They are stable, and creating them has no side effects.
+PLAIN_CLASSES = {
+    "builtins": {"bytearray", "complex", "dict", "float", "frozenset", "int", "list", "range", "set", "str"},
+    "collections": {"Counter", "OrderedDict", "defaultdict", "deque"},
+    "datetime": {"date", "datetime", "time", "timedelta", "timezone"},
+    "decimal": {"Decimal"},
+    "fractions": {"Fraction"},
+}
+
+
+class UsageError(Exception):
+    """A mistake in how the script uses Squall. Its message needs no traceback."""
+
+
+class Channel:
+    """The socket to Squall."""
+
+    def __init__(self) -> None:
+        self.socket = socket.socket(fileno=os.dup(0))
+        self.reader = self.socket.makefile("rb")
+        null, own = os.open(os.devnull, os.O_RDWR), self.socket.fileno()
+        os.dup2(null, 0)
+        # Squall learns of this process's death when the socket closes, so forked workers must not keep it open.
+        os.register_at_fork(after_in_child=lambda: os.dup2(null, own))
+
+    def receive(self) -> Any:
+        """Return the next message, or exit if Squall has closed the socket."""
+        length = int.from_bytes(self.reader.read(4), "little")
+        data = self.reader.read(length)
+        if length == 0 or len(data) < length:
+            sys.exit(0)
+        return marshal.loads(data)
+
+    def send(self, message: Any) -> None:
+        """Send a message, or exit if Squall has closed the socket."""
+        data = marshal.dumps(message, 2)
+        try:
+            self.socket.sendall(len(data).to_bytes(4, "little") + data)
+        except OSError:
+            os._exit(0)
+
+
+def describe(error: BaseException) -> str:
+    """Return the error's last line, followed by the frames of the user's code."""
+    if isinstance(error, UsageError):
+        return str(error)[:MAX_REASON]
+    frames = [
+        frame
+        for frame in traceback.extract_tb(error.__traceback__)
+        if not frame.filename.startswith(("<squall>", "<string>", "<frozen "))
+    ]
+    summary = "".join(traceback.format_exception_only(type(error), error)).rstrip()
+    lines = [f"SyntaxError: {error}" if isinstance(error, SyntaxError) else summary[: MAX_REASON // 2]]
+    if frames:
+        lines += ["Traceback (most recent call last):", "".join(traceback.format_list(frames[-10:])).rstrip()]
+    return "\n".join(lines)[:MAX_REASON]
+
+
+def from_numpy(value: Any) -> Any:
+    """Convert a NumPy scalar or array, or a pandas series, to built-in types."""
+    if not hasattr(value, "tolist"):
+        return value
+    if type(value).__module__ == "numpy" and value.dtype.kind == "M":
+        # NumPy would return nanoseconds as an integer. Its times have no zone, and mean UTC.
+        micros = value.astype("datetime64[us]")
+        times = [at and at.replace(tzinfo=timezone.utc) for at in micros.reshape(-1).tolist()]
+        return times if value.ndim else times[0]
+    return value.tolist()
+
+
+def to_bool(value: Any) -> bool:
+    if not isinstance(value, bool):
+        raise TypeError
+    return value
+
+
+def to_int(value: Any) -> int:
+    if isinstance(value, (float, Decimal)) and math.isfinite(value) and value == int(value):
+        value = int(value)
+    number = int(operator.index(value))
+    if not MIN_INT <= number <= MAX_INT:
+        raise ValueError("it does not fit in 64 bits")
+    return number
+
+
+def to_float(value: Any) -> float:
+    if not isinstance(value, (numbers.Real, Decimal)):
+        raise TypeError
+    return float(value)
+
+
+def to_text(value: Any) -> str:
+    if not isinstance(value, str):
+        raise TypeError
+    # `str(value)` would give the name of an enum's member, and not its value.
+    return str.__str__(value)
+
+
+def to_bytes(value: Any) -> bytes:
+    if not isinstance(value, (bytes, bytearray, memoryview)):
+        raise TypeError
+    return bytes(value)
+
+
+def to_timestamp(value: Any) -> tuple[int]:
+    if not isinstance(value, datetime):
+        raise TypeError
+    if value.utcoffset() is None:
+        raise ValueError("it has no time zone; use datetime.now(timezone.utc) or replace(tzinfo=...)")
+    return (int((value - EPOCH) // MICROSECOND),)
+
+
+def to_json(value: Any, depth: int = 0) -> Any:
+    """Copy a value, because the function may change it before the reply is sent."""
+    if depth > MAX_DEPTH:
+        raise ValueError(f"it is nested more than {MAX_DEPTH} deep")
+    value = from_numpy(value)
+    if value is None or isinstance(value, bool):
+        return value
+    if isinstance(value, str):
+        return to_text(value)
+    if isinstance(value, int):
+        return to_int(value)
+    if isinstance(value, (float, Decimal)):
+        return float(value) if math.isfinite(value) else None
+    if isinstance(value, datetime):
+        return value.isoformat()
+    if isinstance(value, Mapping):
+        return {to_text(key) if isinstance(key, str) else str(key): to_json(item, depth + 1) for key, item in value.items()}
+    if isinstance(value, Iterable) and not isinstance(value, (bytes, bytearray, Iterator)):
+        return [to_json(item, depth + 1) for item in value]
+    raise ValueError(f"JSON cannot hold a {type(value).__name__}")
+
+
+# For each type of field, the class that needs no conversion, and the conversion of all others.
+TYPES: dict[str, tuple[type | None, Callable[[Any], Any]]] = {
+    "bool": (bool, to_bool),
+    "int": (int, to_int),
+    "float": (float, to_float),
+    "text": (str, to_text),
+    "bytes": (bytes, to_bytes),
+    "timestamp": (None, to_timestamp),
+    "json": (None, to_json),
+}
+
+
+def from_micros(micros: int) -> datetime:
+    return EPOCH + timedelta(0, 0, micros)
+
+
+class Output:
+    """Checks the rows that a function returns, and collects their values."""
+
+    def __init__(self, fields: list[list[str]]) -> None:
+        self.types = {field[0]: field[1] for field in fields}
+        self.fields = [(name, TYPES[kind][0]) for name, kind in fields]
+        self.values: list[Any] = []
+
+    def convert(self, name: str, value: Any) -> Any:
+        if value is None:
+            return None
+        kind = self.types[name]
+        try:
+            plain = from_numpy(value)
+            return None if plain is None else TYPES[kind][1](plain)
+        except (TypeError, ValueError, OverflowError) as error:
+            cause = error if isinstance(error, ValueError) else f"it is a {type(value).__name__}"
+            raise UsageError(f"the field `{name}` must have type {kind}, but {cause}") from None
+
+    def add_row(self, row: Mapping[str, Any]) -> None:
+        append = self.values.append
+        plain: Any
+        for name, plain in self.fields:
+            try:
+                value = row[name]
+            except KeyError:
+                keys = ", ".join(map(str, row))
+                raise UsageError(f"the returned row has no field `{name}`; it has {keys or 'none'}") from None
+            if type(value) is not plain or (plain is int and not MIN_INT <= value <= MAX_INT):
+                value = self.convert(name, value)
+            append(value)
+
+    def add(self, result: Any) -> int:
+        """Add the rows of a function's result, and return their number."""
+        if result is None:
+            return 0
+        if isinstance(result, Mapping):
+            self.add_row(result)
+            return 1
+        if isinstance(result, (str, bytes)) or not isinstance(result, Iterable):
+            raise UsageError(f"the function returned a {type(result).__name__}; return a dict, a list of dicts or None")
+        count, limit = 0, len(self.values) + MAX_VALUES
+        for row in result:
+            if type(row) is not dict and not isinstance(row, Mapping):
+                raise UsageError(f"the function returned a {type(row).__name__} as a row; each row must be a dict")
+            self.add_row(row)
+            count += 1
+            if len(self.values) > limit:
+                raise UsageError(f"the function returned more than {MAX_VALUES} values for one row")
+        return count
+
+
+class PlainUnpickler(pickle.Unpickler):
+    """Loads state without running any code that it names."""
+
+    def find_class(self, module: str, name: str) -> Any:
+        if name not in PLAIN_CLASSES.get(module, ()):
+            advice = "convert it to plain values, or set pickle = true"
+            raise UsageError(f"the state holds a {module}.{name}; {advice}")
+        return super().find_class(module, name)
+
+
+class Timers:
+    """Implements `squall.Timers`."""
+
+    def __init__(self) -> None:
+        self.now: datetime | None = None
+        self.ended = False
+        self.key = 0
+        self.changes: list[Any] = []
+
+    def change(self, at: datetime, is_set: bool) -> None:
+        if not isinstance(at, datetime) or at.utcoffset() is None:
+            raise UsageError("a timer's time must be a datetime with a time zone")
+        self.changes += (self.key, to_timestamp(at), is_set)
+
+    def set(self, at: datetime) -> None:
+        self.change(at, True)
+
+    def cancel(self, at: datetime) -> None:
+        self.change(at, False)
+
+
+class Bolt:
+    """Answers batches of rows."""
+
+    def __init__(self, spec: Row, target: Any) -> None:
+        self.times = [name for name, kind in spec["input"] if kind == "timestamp"]
+        self.output = Output(spec["output"])
+        self.allows_classes = spec["classes"]
+        # Replying well before the timeout shows that a slow function is not hung.
+        self.budget = min(1.0, spec["timeout"] / 10)
+        self.timers = Timers()
+        self.on_timer = None
+        self.function = target
+        if inspect.isclass(target):
+            instance = target()
+            if not hasattr(instance, "process"):
+                raise UsageError(f"the class {spec['function']} needs a method `process`")
+            self.function, self.on_timer = instance.process, getattr(instance, "on_timer", None)
+        if self.on_timer and not spec["keyed"]:
+            raise UsageError("a class with `on_timer` needs a `key` in the pipeline")
+        arguments = ["columns" if spec["mode"] == "columns" else "row"]
+        arguments += ["state"] if spec["keyed"] else []
+        arguments += ["timers"] if self.on_timer else []
+        hint = "" if spec["keyed"] else "; it gets a state only if the bolt has a `key`"
+        check_signature(self.function, spec["function"], arguments, hint)
+        if self.on_timer:
+            check_signature(self.on_timer, "on_timer", ["key", "at", "state", "timers"])
+
+    def convert_times(self, row: Row) -> None:
+        for name in self.times:
+            micros = row.get(name)
+            if micros is not None:
+                row[name] = from_micros(micros)
+
+    def load(self, pickled: bytes) -> Row:
+        if not pickled:
+            return {}
+        state: Row = pickle.loads(pickled) if self.allows_classes else PlainUnpickler(io.BytesIO(pickled)).load()
+        return state
+
+    def save(self, state: Row) -> bytes:
+        if not state:
+            return b""
+        pickled = pickle.dumps(state, 4)
+        if len(pickled) > MAX_STATE_BYTES:
+            raise UsageError(f"the key's state is larger than {MAX_STATE_BYTES >> 20} MiB")
+        if not self.allows_classes and STACK_GLOBAL in pickled:
+            self.load(pickled)
+        return pickled
+
+    def run_rows(self, rows: list[Row], slots: list[int], saved: list[bytes], now: int | None, at: int | None) -> Any:
+        """Call the function for each row, or `on_timer` for the one key in `rows` if `at` is set."""
+        function, output, timers, on_timer = self.function, self.output, self.timers, self.on_timer
+        values, counts = output.values, []
+        states: list[Row | None] = [None] * len(saved)
+        changed: list[bytes | None] = [None] * len(saved)
+        timers.now = None if now is None else from_micros(min(max(now, FIRST_MICROS), LAST_MICROS))
+        timers.ended = now == MAX_INT
+        clock = time.monotonic
+        deadline = clock() + self.budget
+        for number, row in enumerate(rows):
+            state = None
+            if slots:
+                slot = timers.key = slots[number]
+                state = states[slot]
+                if state is None:
+                    state = states[slot] = self.restore(saved[slot])
+            marks = len(values), len(timers.changes)
+            count: int | str
+            try:
+                if self.times:
+                    self.convert_times(row)
+                if state is None:
+                    result = function(row)
+                elif at is not None:
+                    # The script may have lost its `on_timer` in an update.
+                    result = on_timer and on_timer(row, from_micros(at), state, timers)
+                else:
+                    result = function(row, state, timers) if on_timer else function(row, state)
+                if type(result) is dict:
+                    output.add_row(result)
+                    count = 1
+                else:
+                    count = output.add(result)
+                if state is not None:
+                    saved[slot] = changed[slot] = self.save(state)
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001
+                count = describe(error)
+                del values[marks[0] :], timers.changes[marks[1] :]
+                if state is not None:
+                    states[slot] = None
+            counts.append(count)
+            if len(values) > MAX_VALUES // 10 or clock() > deadline:
+                break
+        return [counts, values, changed, timers.changes]
+
+    def restore(self, pickled: bytes) -> Row:
+        """Load a key's state. A failure is not the fault of a row, so it stops the bolt."""
+        try:
+            return self.load(pickled)
+        except MemoryError:
+            raise
+        except Exception as error:
+            advice = "restore the classes and the option `pickle` of the script that saved it"
+            raise UsageError(f"cannot load a key's state; {advice}: {describe(error)}") from error
+
+    def run_columns(self, rows: list[Row]) -> Any:
+        counts: list[int | str] = []
+        ready: list[Row] = []
+        for row in rows:
+            try:
+                self.convert_times(row)
+            except OverflowError as error:
+                # The rows before this one are answered first, and Squall then sends the rest again.
+                if not ready:
+                    counts.append(describe(error))
+                break
+            ready.append(row)
+        if ready:
+            self.call_columns(ready, counts, time.monotonic() + self.budget)
+        return [counts, self.output.values, [], []]
+
+    def call_columns(self, rows: list[Row], counts: list[int | str], deadline: float) -> None:
+        """Call a batch function. If it raises, halve the batch until the rows at fault are found."""
+        try:
+            result = self.function({name: [row[name] for row in rows] for name in rows[0]})
+            if not hasattr(result, "keys"):
+                raise UsageError(f"the function returned a {type(result).__name__}; return a dict of columns")
+            columns = {name: list(from_numpy(result[name])) for name in self.output.types if name in result}
+            for name, column in columns.items():
+                if len(column) != len(rows):
+                    raise UsageError(f"the column `{name}` must have one value for each row, but has {len(column)}")
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001
+            if len(rows) == 1:
+                counts.append(describe(error))
+                return
+            middle, before = len(rows) // 2, len(counts)
+            self.call_columns(rows[:middle], counts, deadline)
+            if len(counts) == before + middle and time.monotonic() < deadline:
+                self.call_columns(rows[middle:], counts, deadline)
+            return
+        for name, column in columns.items():
+            for row, value in zip(rows, column):
+                row[name] = value
+        values = self.output.values
+        for row in rows:
+            mark = len(values)
+            try:
+                self.output.add_row(row)
+                counts.append(1)
+            except UsageError as error:
+                del values[mark:]
+                counts.append(describe(error))
+
+    def serve(self, channel: Channel, takes_columns: bool) -> None:
+        while True:
+            request = channel.receive()
+            channel.send(self.run_columns(request[0]) if takes_columns else self.run_rows(*request))
+            self.output.values.clear()
+            self.timers.changes.clear()
+
+
+class Source:
+    """Sends the rows of a generator. A second thread sends those that wait while the generator blocks."""
+
+    def __init__(self, spec: Row, target: Any) -> None:
+        check_signature(target, spec["function"], ["position"])
+        self.function = target
+        self.output = Output(spec["output"])
+        self.records: list[Any] = []
+        self.positions: list[Any] = []
+        self.lock = threading.Lock()
+        self.has_rows = threading.Event()
+
+    def send(self, channel: Channel, status: str) -> None:
+        with self.lock:
+            if self.records or status != "more":
+                channel.send([self.records, self.positions, status])
+                self.records, self.positions = [], []
+
+    def send_waiting_rows(self, channel: Channel) -> None:
+        while self.has_rows.wait():
+            time.sleep(SOURCE_DELAY)
+            self.has_rows.clear()
+            self.send(channel, "more")
+
+    def record(self, row: Any) -> Any:
+        """Return the values of a row, or a dict that explains its rejection."""
+        self.output.values = []
+        try:
+            if not isinstance(row, Mapping):
+                raise UsageError(f"the generator yielded a {type(row).__name__} as a row; each row must be a dict")
+            self.output.add_row(row)
+        except UsageError as error:
+            return {"row": repr(row), "reason": describe(error)}
+        return self.output.values
+
+    def serve(self, channel: Channel) -> None:
+        items = self.function(channel.receive())
+        threading.Thread(target=self.send_waiting_rows, args=(channel,), daemon=True).start()
+        try:
+            for item in items:
+                if item is None:
+                    self.send(channel, "idle")
+                    continue
+                if not isinstance(item, tuple) or len(item) != 2:
+                    raise UsageError("the generator must yield (row, position), or None while it has nothing to read")
+                record, position = self.record(item[0]), to_position(item[1])
+                with self.lock:
+                    self.records.append(record)
+                    self.positions.append(position)
+                    count = len(self.records)
+                if count >= SOURCE_ROWS:
+                    self.send(channel, "more")
+                elif count == 1:
+                    self.has_rows.set()
+        finally:
+            self.send(channel, "more")
+        self.send(channel, "finished")
+
+
+def with_lists(value: Any) -> Any:
+    """Replace tuples with lists, as JSON does."""
+    if isinstance(value, dict):
+        return {key: with_lists(item) for key, item in value.items()}
+    return [with_lists(item) for item in value] if isinstance(value, (tuple, list)) else value
+
+
+def to_position(position: Any) -> Any:
+    try:
+        plain = to_json(position)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"a position must be a JSON value, but {error}") from None
+    if plain != with_lists(position):
+        raise UsageError(f"a position must be a JSON value with text keys, but {position!r} is not")
+    return plain
+
+
+def check_signature(function: Any, name: str, arguments: list[str], hint: str = "") -> None:
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        raise UsageError(f"{name} must not be async; call asyncio.run inside it")
+    try:
+        inspect.signature(function).bind(*arguments)
+    except TypeError:
+        raise UsageError(f"{name} must take the arguments ({', '.join(arguments)}){hint}") from None
+    except ValueError:
+        # Some built-in functions have no signature to check.
+        return
+
+
+def load_target(script: str, function: str) -> Any:
+    """Import the script as a module, and return its function or class."""
+    folder, file = os.path.split(script)
+    name = file.removesuffix(".py").replace(".", "_")
+    if name in sys.modules:
+        name = f"_script_{name}"
+    sys.path.insert(0, folder)
+    sys.argv = [script]
+    loader = importlib.machinery.SourceFileLoader(name, script)
+    module_spec = importlib.util.spec_from_file_location(name, script, loader=loader)
+    if module_spec is None:
+        raise UsageError(f"cannot load {script}")
+    module = sys.modules[name] = importlib.util.module_from_spec(module_spec)
+    try:
+        loader.exec_module(module)
+    except ModuleNotFoundError as error:
+        advice = "list its package in the script's `dependencies`, or its file in `files`"
+        raise UsageError(f"{file} cannot import {error.name} with {sys.executable or 'python3'}; {advice}") from error
+    target = getattr(module, function, None)
+    if not callable(target):
+        meant = difflib.get_close_matches(function, [key for key, value in vars(module).items() if callable(value)], 1)
+        raise UsageError(f"{file} has no function {function}" + "".join(f"; did you mean {it}?" for it in meant))
+    return target
+
+
+def main() -> None:
+    if sys.platform == "linux":
+        # A function that hangs would never notice that the socket has closed.
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    channel = Channel()
+    spec = channel.receive()
+    package = sys.modules["squall"] = types.ModuleType("squall")
+    exec(spec["package"], vars(package))  # noqa: S102
+    try:
+        target = load_target(os.fsdecode(spec["script"]), spec["function"])
+        component = Source(spec, target) if spec["mode"] == "source" else Bolt(spec, target)
+        channel.send([])
+        if isinstance(component, Source):
+            component.serve(channel)
+        else:
+            component.serve(channel, spec["mode"] == "columns")
+    except MemoryError:
+        raise
+    except Exception as error:  # noqa: BLE001
+        channel.send(describe(error))
+    finally:
+        # The script's other threads could keep the process alive.
+        with contextlib.suppress(OSError):
+            channel.socket.shutdown(socket.SHUT_RDWR)
+
+
+main()

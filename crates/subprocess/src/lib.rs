@@ -1,0 +1,10 @@
+//! Bolts and sources that run in child processes.
+//!
+//! [`PythonOptions`] describes a bolt that calls a Python function or class. [Plan](squall_operators::OperatorOptions)
+//! it, and add it with [`add_operator`](squall_operators::add_operator). [`PythonSourceOptions`] describes a source that
+//! reads a Python generator.
+
+mod process;
+mod python;
+
+pub use python::{PythonOptions, PythonSourceOptions, script_files};

@@ -1,0 +1,96 @@
+//! A child process whose output goes to the log, and which ends when it is dropped.
+
+use std::io::{self, BufRead as _, BufReader, PipeReader, Read as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command};
+use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use squall::Logger;
+
+/// Longer lines of output are split.
+const MAX_LINE_BYTES: u64 = 16 << 10;
+/// The time that a process gets to exit by itself, and its last output to reach the log.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// A running child and the thread that logs its output.
+pub(crate) struct Process {
+    child: Child,
+    /// Receives the last line of output once the output has ended.
+    last_line: Receiver<String>,
+    /// Dropping this ends the thread.
+    _owner: SyncSender<()>,
+    /// Set once the child is reaped. Its ID may then belong to another process.
+    ending: Option<String>,
+}
+
+impl Process {
+    /// Starts `command` with its stdout and stderr going to `log`.
+    ///
+    /// The child leads a process group, so a terminal's Ctrl-C does not reach it while the topology drains, and its own
+    /// children end with it. The thread that starts it lives as long as it does, because Linux sends a requested
+    /// parent-death signal when that thread ends.
+    pub fn start(mut command: Command, log: Logger) -> io::Result<Self> {
+        let (output, writer) = io::pipe()?;
+        command.stdout(writer.try_clone()?).stderr(writer).process_group(0);
+        let (send_child, child) = mpsc::sync_channel(1);
+        let (send_line, last_line) = mpsc::sync_channel(1);
+        let (owner, dropped) = mpsc::sync_channel::<()>(0);
+        std::thread::Builder::new().name("squall-child".to_owned()).spawn(move || {
+            let started = command.spawn();
+            // The command holds the child's ends of the pipes, which would keep them open.
+            drop(command);
+            let _ = send_child.send(started);
+            let _ = send_line.send(log_lines(output, &log));
+            let _ = dropped.recv();
+        })?;
+        let child = child.recv().map_err(io::Error::other)??;
+        Ok(Self { child, last_line, _owner: owner, ending: None })
+    }
+
+    /// Waits briefly for the child to exit, and then kills its group. Returns its exit status and last line of output.
+    pub fn finish(&mut self) -> String {
+        if let Some(ending) = &self.ending {
+            return ending.clone();
+        }
+        let (pid, deadline) = (Pid::from_child(&self.child), Instant::now() + GRACE);
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        while matches!(waitid(WaitId::Pid(pid), options), Ok(None)) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        self.kill();
+        let mut ending = self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+        if let Some(line) = self.last_line.recv_timeout(GRACE).ok().filter(|line| !line.is_empty()) {
+            ending += &format!("; its last output was: {line}");
+        }
+        self.ending.insert(ending).clone()
+    }
+
+    /// Kills the child's process group at once.
+    pub fn kill(&self) {
+        if self.ending.is_none() {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.finish();
+    }
+}
+
+/// Logs each line until the pipe is closed. Returns the last one.
+fn log_lines(output: PipeReader, log: &Logger) -> String {
+    let (mut output, mut bytes, mut last) = (BufReader::new(output), Vec::new(), String::new());
+    while (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes).is_ok_and(|read| read > 0) {
+        let line = String::from_utf8_lossy(&bytes).trim_end().replace(char::is_control, " ");
+        if !line.is_empty() {
+            log.info(&line);
+            last = line;
+        }
+        bytes.clear();
+    }
+    last
+}

@@ -1,0 +1,102 @@
+//! Finds a script's files and the interpreter that runs it.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// The environment variable that names an existing interpreter.
+const PYTHON: &str = "SQUALL_PYTHON";
+/// The most characters of uv's output that an error quotes.
+const QUOTED: usize = 700;
+
+/// The reason why a script has no interpreter.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InterpreterError {
+    #[error("cannot read {}: {error}", path.display())]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error(
+        "the script lists its dependencies, but `uv` cannot be run to install them ({0}); install uv, or set {PYTHON} \
+         to an interpreter that has them. A worker passes on only the variables in `slots.environment`, such as PATH"
+    )]
+    NoUv(io::Error),
+    #[error("uv cannot install the script's dependencies; correct them, or set {PYTHON} to an interpreter: {0}")]
+    Uv(String),
+}
+
+/// Returns the paths that belong to a script: itself, its lock file if it has one, and `files` from its folder.
+pub fn script_files(script: &Path, files: &[String]) -> Vec<PathBuf> {
+    let lock = Some(lock_file(script)).filter(|lock| lock.is_file());
+    [script.to_owned()].into_iter().chain(lock).chain(files.iter().map(|name| script.with_file_name(name))).collect()
+}
+
+fn lock_file(script: &Path) -> PathBuf {
+    script.with_added_extension("lock")
+}
+
+/// Returns the absolute path from which to run a script.
+///
+/// A slot's attachments are links into a cache, so a script that resolves its own path would not find its files. It
+/// runs from a copy in the slot's working folder instead, with links to the other files beside it.
+pub(super) fn stage(component: &str, script: &Path, files: &[String]) -> Result<PathBuf, InterpreterError> {
+    let name = script.file_name().unwrap_or_default();
+    let copy = || {
+        if name.to_str().and_then(squall::attachment).as_deref() != Some(script) {
+            return std::path::absolute(script);
+        }
+        let copy = std::path::absolute(format!("python-{component}"))?.join(name);
+        let folder = copy.parent().unwrap_or(&copy);
+        if folder.exists() {
+            std::fs::remove_dir_all(folder)?;
+        }
+        std::fs::create_dir(folder)?;
+        std::fs::copy(script, &copy)?;
+        for file in script_files(script, files).iter().skip(1) {
+            std::os::unix::fs::symlink(file, folder.join(file.file_name().unwrap_or_default()))?;
+        }
+        Ok(copy)
+    };
+    copy().map_err(|error| InterpreterError::Unreadable { path: script.to_owned(), error })
+}
+
+/// Returns the interpreter for a script, after installing the dependencies that the script lists.
+pub(super) fn find(script: &Path) -> Result<OsString, InterpreterError> {
+    if let Some(python) = std::env::var_os(PYTHON).filter(|python| !python.is_empty()) {
+        return Ok(python);
+    }
+    let text =
+        std::fs::read(script).map_err(|error| InterpreterError::Unreadable { path: script.to_owned(), error })?;
+    if !has_metadata(&String::from_utf8_lossy(&text)) {
+        return Ok("python3".into());
+    }
+    let sync: &[&str] = if lock_file(script).is_file() { &["sync", "--frozen"] } else { &["sync"] };
+    uv(sync, script)?;
+    Ok(uv(&["python", "find"], script)?.into())
+}
+
+/// Returns `true` if a script has a block of inline metadata, as in PEP 723.
+fn has_metadata(script: &str) -> bool {
+    script.trim_start_matches('\u{feff}').lines().any(|line| line.trim_end() == "# /// script")
+}
+
+fn uv(args: &[&str], script: &Path) -> Result<String, InterpreterError> {
+    let mut command = Command::new("uv");
+    command.args(args).args(["--color=never", "--script"]).arg(script).stdin(Stdio::null());
+    let output = command.output().map_err(InterpreterError::NoUv)?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned());
+    }
+    let message = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
+    Err(InterpreterError::Uv(message[message.floor_char_boundary(message.len().saturating_sub(QUOTED))..].to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_is_found_in_files_saved_on_windows_and_not_in_code() {
+        assert!(has_metadata("\u{feff}# /// script\r\n# dependencies = []\r\n# ///\r\n"));
+        assert!(!has_metadata("print('# /// script')\n"));
+    }
+}

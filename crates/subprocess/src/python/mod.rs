@@ -1,0 +1,17 @@
+//! Python functions as bolts and sources.
+//!
+//! Each child process runs `python/host.py`, which loads the user's script. A bolt's children keep nothing between
+//! batches: the state of a batch's keys travels with it. Any child can therefore take any batch, and a batch can be sent
+//! again if its child dies.
+
+mod batch;
+mod bolt;
+mod child;
+mod interpreter;
+mod marshal;
+mod options;
+mod pool;
+mod source;
+
+pub use interpreter::script_files;
+pub use options::{PythonOptions, PythonSourceOptions};

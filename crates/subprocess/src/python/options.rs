@@ -1,0 +1,232 @@
+//! The options of Python bolts and sources.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TimeDomain, TopologyBuilder};
+use squall_connectors::registry::{OptionError, SourceConnector};
+use squall_formats::{Field, Fields, Pushdown};
+use squall_operators::{Operator, OperatorError, OperatorInput, OperatorOptions};
+use squall_sql::StreamSchema;
+use squall_types::cluster::Attachments;
+
+use super::bolt::{Plan, PythonBolt};
+use super::child::Spec;
+use super::pool::SharedPool;
+use super::source::PythonSource;
+
+const DEFAULT_BATCH_SIZE: usize = 1_000;
+const MAX_BATCH_SIZE: usize = 65_536;
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Calls a Python function for each row, or for each batch of columns.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PythonOptions {
+    /// The path of the Python file.
+    pub script: PathBuf,
+    /// The name of a function in the script, or of a class with a method `process`.
+    pub function: String,
+    /// The name and type of each column that the function returns.
+    pub fields: Fields,
+    /// The columns whose values share one state. Without a key, the function has no state.
+    #[serde(default)]
+    pub key: Vec<String>,
+    /// The names of other files in the script's folder that it needs, such as modules and models.
+    #[serde(default)]
+    pub files: Vec<String>,
+    /// Whether the function takes and returns whole columns instead of one row.
+    #[serde(default)]
+    pub batch: bool,
+    /// The most rows to send to Python at once, from 1 to 65536. Defaults to 1000.
+    #[serde(default)]
+    pub batch_size: Option<usize>,
+    /// A process that spends this long on one call is restarted. Defaults to `"30s"`.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub timeout: Option<Duration>,
+    /// Forgets a key's state this long after its last row, by the clock. By default, state is kept until it is emptied.
+    #[serde(default, with = "squall::duration::option")]
+    #[schemars(with = "Option<String>")]
+    pub ttl: Option<Duration>,
+    /// Whether state may hold objects of any class. Loading such state runs code, and fails if a class has moved.
+    #[serde(default)]
+    pub pickle: bool,
+}
+
+/// Reads the rows that a Python generator yields.
+#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PythonSourceOptions {
+    /// The path of the Python file.
+    pub script: PathBuf,
+    /// The name of a generator function in the script. It takes a position, and yields pairs of a row and a position.
+    pub function: String,
+    /// The name and type of each column.
+    pub fields: Fields,
+    /// The names of other files in the script's folder that it needs.
+    #[serde(default)]
+    pub files: Vec<String>,
+}
+
+impl PythonOptions {
+    /// Creates the options of a bolt that calls `function` for each row, without state.
+    pub fn new(script: impl Into<PathBuf>, function: impl Into<String>, fields: Fields) -> Self {
+        Self {
+            script: script.into(),
+            function: function.into(),
+            fields,
+            key: Vec::new(),
+            files: Vec::new(),
+            batch: false,
+            batch_size: None,
+            timeout: None,
+            ttl: None,
+            pickle: false,
+        }
+    }
+}
+
+impl PythonSourceOptions {
+    /// Creates the options of a source that reads the generator `function`.
+    pub fn new(script: impl Into<PathBuf>, function: impl Into<String>, fields: Fields) -> Self {
+        Self { script: script.into(), function: function.into(), fields, files: Vec::new() }
+    }
+
+    fn spec(&self) -> Result<Spec, OptionError> {
+        spec(&self.script, &self.function, &self.fields, &self.files, "source")
+    }
+}
+
+/// Checks the options that bolts and sources share. It runs no Python.
+fn spec(
+    script: &Path,
+    function: &str,
+    fields: &Fields,
+    files: &[String],
+    mode: &'static str,
+) -> Result<Spec, OptionError> {
+    let check_file = |option: &str, name: &str, path: &Path| {
+        if !Attachments::is_valid_name(name) {
+            let message = format!("{name:?} is not a plain file name; use letters, digits, `.`, `_` and `-`");
+            return Err(OptionError::new(option, message));
+        }
+        let missing = || OptionError::new(option, format!("there is no file {}", path.display()));
+        path.is_file().then_some(()).ok_or_else(missing)
+    };
+    check_file("script", &script.file_name().unwrap_or_default().to_string_lossy(), script)?;
+    files.iter().try_for_each(|name| check_file("files", name, &script.with_file_name(name)))?;
+    if function.is_empty() || !function.chars().all(|letter| letter.is_alphanumeric() || letter == '_') {
+        return Err(OptionError::new("function", "write only the name of the function or class"));
+    }
+    if fields.is_empty() {
+        return Err(OptionError::new("fields", "list the columns that the function returns, such as { n = \"int\" }"));
+    }
+    if let Some((name, _)) = fields.iter().find(|(_, field)| **field != Field::new(field.kind)) {
+        return Err(OptionError::new(format!("fields.{name}"), "give only the type; convert the value in Python"));
+    }
+    let output = fields.columns();
+    check_types("fields", &output)?;
+    Ok(Spec {
+        script: script.to_owned(),
+        files: files.to_vec(),
+        function: function.to_owned(),
+        mode,
+        input: Vec::new(),
+        output,
+        is_keyed: false,
+        allows_classes: false,
+        timeout: DEFAULT_TIMEOUT,
+    })
+}
+
+/// Refuses the types that the host cannot convert.
+fn check_types(option: &str, columns: &[Column]) -> Result<(), OptionError> {
+    use DataType::{Bool, Bytes, Float, Int, Json, Text, TextList, Timestamp};
+    let is_known =
+        |it: &&Column| matches!(it.data_type, Bool | Int | Float | Text | Bytes | Timestamp | Json | TextList);
+    columns.iter().find(|column| !is_known(column)).map_or(Ok(()), |Column { name, data_type, .. }| {
+        let message =
+            format!("Python cannot use `{name}`, which has type {data_type}; use text or json, and cast it in a query");
+        Err(OptionError::new(option, message))
+    })
+}
+
+impl OperatorOptions for PythonOptions {
+    const TYPE: &'static str = "python";
+
+    fn plan(&self, input: &OperatorInput<'_>) -> Result<Operator, OperatorError> {
+        let (require, key, schema) = (OperatorError::require, input.key(&self.key)?, input.schema);
+        let spec =
+            spec(&self.script, &self.function, &self.fields, &self.files, if self.batch { "columns" } else { "rows" });
+        let spec = spec.and_then(|spec| check_types("input", &schema.columns).map(|()| spec));
+        let mut spec = spec.map_err(|error| OperatorError::new(error.key, error.message))?;
+        let (batch_size, is_keyed) = (self.batch_size.unwrap_or(DEFAULT_BATCH_SIZE), !key.is_empty());
+        require((1..=MAX_BATCH_SIZE).contains(&batch_size), "batch_size", "`batch_size` must be from 1 to 65536")?;
+        require(!(self.batch && is_keyed), "key", "a batch function has no state; remove `key` or `batch`")?;
+        require(self.ttl.is_none() || is_keyed, "ttl", "`ttl` applies to state; set `key`, or remove it")?;
+        require(self.ttl != Some(Duration::ZERO), "ttl", "`ttl` must be greater than zero")?;
+        require(!self.pickle || is_keyed, "pickle", "`pickle` applies to state; set `key`, or remove it")?;
+        spec.timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        require(spec.timeout >= Duration::from_millis(100), "timeout", "`timeout` must be at least 100ms")?;
+        (spec.input, spec.is_keyed, spec.allows_classes) = (schema.columns.clone(), is_keyed, self.pickle);
+
+        let mut output = StreamSchema::new(spec.output.clone());
+        let event_time = schema.event_time.map(|column| &schema.columns[column]);
+        output.event_time = event_time.and_then(|time| output.columns.iter().position(|column| column == time));
+        let names = |columns: &[Column]| columns.iter().map(|column| column.name.clone()).collect();
+        let plan = Arc::new(Plan {
+            input: names(&schema.columns),
+            output: names(&output.columns),
+            spec: Arc::new(spec),
+            key: key.clone(),
+            key_names: self.key.clone(),
+            domain: if event_time.is_some() { TimeDomain::Event } else { TimeDomain::Processing },
+            batch_size,
+            ttl: self.ttl,
+            pool: SharedPool::default(),
+        });
+        // The script can change freely, but keys of other types would not find their state.
+        let key_types: Vec<_> = key.iter().map(|column| schema.columns[*column].data_type.name()).collect();
+        let state_version =
+            is_keyed.then(|| squall_sql::stage::layout_version(&format!("python {}", key_types.join(" "))));
+        Ok(Operator::blocking(input, key, output, state_version, move |on_error| {
+            PythonBolt::new(Arc::clone(&plan), on_error)
+        }))
+    }
+}
+
+impl SourceConnector for PythonSourceOptions {
+    const TYPE: &'static str = "python";
+
+    fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
+        self.spec().map(|spec| spec.output).map_err(|error| vec![error])
+    }
+
+    fn is_bounded(&self) -> bool {
+        false
+    }
+
+    fn is_replayable(&self) -> bool {
+        true
+    }
+
+    fn is_single_task(&self) -> bool {
+        true
+    }
+
+    fn add<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+        _: &Pushdown,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let spec = Arc::new(self.spec()?);
+        // Opening the source waits for Python to load the script.
+        Ok(topology.source(id, settings, move || PythonSource::new(Arc::clone(&spec))).blocking())
+    }
+}

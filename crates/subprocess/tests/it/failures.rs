@@ -1,0 +1,78 @@
+//! Scripts that cannot start, and processes that crash or hang.
+
+use serde_json::json;
+
+use crate::{events, lines, try_run};
+
+#[test]
+fn a_broken_script_fails_before_any_row_is_read() {
+    for (code, cause) in [
+        ("def f(row):\n  return (", "SyntaxError"),
+        ("import no_such_package", "cannot import no_such_package"),
+        ("def ff(row): pass", "no function f; did you mean ff?"),
+        ("def f(row, state): pass", "only if the bolt has a `key`"),
+        ("class f: pass", "needs a method `process`"),
+        ("open('no-such-model')", "FileNotFoundError"),
+        ("import os; print('last words'); os._exit(7)", "exit status: 7; its last output was: last words"),
+    ] {
+        let error = try_run(events(&[("a", 1)]), code, json!({ "fields": { "n": "int" } })).err().unwrap();
+        assert!(error.to_string().contains(cause), "{code}: {error}");
+    }
+}
+
+#[test]
+fn a_crash_repeats_the_batch_and_a_row_that_always_crashes_is_rejected() {
+    let code = r#"
+import os, pathlib
+
+def f(row, state):
+    state["sum"] = state.get("sum", 0) + row["n"]
+    once = pathlib.Path(__file__).with_name("crashed")
+    if row["n"] == 2 and not once.exists():
+        once.touch()
+        os.kill(os.getpid(), 9)
+    if row["n"] == 4:
+        os._exit(1)
+    return {"n": state["sum"]}
+"#;
+    let input = events(&[("a", 1), ("a", 2), ("a", 3), ("a", 4), ("a", 5)]);
+    let done = try_run(input, code, json!({ "key": ["k"], "fields": { "n": "int" } })).unwrap();
+    assert_eq!(lines(&done, "py", "default"), ["1", "3", "6", "11"]);
+    let rejected = lines(&done, "py", "rejected");
+    assert!(
+        rejected.len() == 1 && rejected[0].contains(r#""n":4"#) && rejected[0].contains("exit status: 1"),
+        "{rejected:?}"
+    );
+    assert_eq!(done.metrics().component("py").unwrap().user.counters["python_restarts"], 5);
+}
+
+#[test]
+fn a_hung_process_is_replaced_and_no_process_outlives_the_topology() {
+    let folder = tempfile::tempdir().unwrap();
+    let pids = folder.path().join("pids");
+    let code = format!(
+        r#"
+import os, pathlib, subprocess, time
+
+pids = pathlib.Path({pids:?})
+is_first = not pids.exists()
+with pids.open("a") as file:
+    print(os.getpid(), subprocess.Popen(["sleep", "1000"]).pid, file=file)
+
+def f(row):
+    if is_first:
+        time.sleep(1000)
+    return row
+"#
+    );
+    let done = try_run(events(&[("a", 1)]), &code, json!({ "fields": { "n": "int" }, "timeout": "2s" })).unwrap();
+    assert_eq!(lines(&done, "py", "default"), ["1"]);
+    let pids = std::fs::read_to_string(pids).unwrap();
+    assert!(pids.lines().count() >= 2);
+    // A process that has ended may not have been reaped yet.
+    let is_running =
+        |pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "));
+    while pids.split_whitespace().any(is_running) {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+}
