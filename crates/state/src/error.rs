@@ -22,20 +22,20 @@ impl StoredError {
         self.code
     }
 
-    fn new(code: u16, message: impl Display) -> Self {
-        Self { code: Code::new(code), message: message.to_string().into() }
+    fn new(code: Code, message: impl Display) -> Self {
+        Self { code, message: message.to_string().into() }
     }
 
     pub(crate) fn io(cause: impl Display) -> Self {
-        Self::new(2314, cause)
+        Self::new(Code::new(2314), cause)
     }
 
     pub(crate) fn damaged() -> Self {
-        Self::new(2315, "a file of the state store is damaged")
+        Self::new(Code::new(2315), "a file of the state store is damaged")
     }
 
     pub(crate) fn misuse(cause: impl Display) -> Self {
-        Self::new(2316, cause)
+        Self::new(Code::new(2316), cause)
     }
 
     pub(crate) fn encode(table: &str, source: Box<dyn std::error::Error + Send + Sync>) -> Self {

@@ -76,6 +76,7 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-demo", "squall-operators"),
     ("squall-demo", "squall-connectors"),
     ("squall-cli", "squall-pipeline"),
+    ("squall-cli", "squall-operators"),
     ("squall-cli", "squall-formats"),
     ("squall-cli", "squall-connectors"),
     // Cluster tests and benchmarks use real servers.

@@ -112,16 +112,16 @@ fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_doe
     assert_eq!((&latest["kept_as"], &latest["output_committed"]), (&"latest".into(), &true.into()), "{latest}");
     assert!(project.run("checkpoints --state state", 0).starts_with("CHECKPOINT  KEPT-AS"));
     assert_eq!(project.json("savepoint --state state")["file"], format!("unique-{}.savepoint", latest["number"]));
-    let tables = project.json("state --state state seen --key 7")["tables"].clone();
+    let tables = project.json("state --state state seen --for-key 7")["tables"].clone();
     assert_eq!(
         (&tables[0]["name"], &tables[1]["name"]),
         (&"due.processing_timers".into(), &"values".into()),
         "{tables}"
     );
     assert!(tables[1]["entries"][0][0].is_i64(), "{tables}");
-    assert!(project.run("state --state state seen --key 600", 0).contains("no state"));
+    assert!(project.run("state --state state seen --for-key 600", 0).contains("no state"));
     project.refused("state --state state seen", "has 1 values, but 0 were given");
-    project.refused("state --state state out --key 7", "[\"seen\"]");
+    project.refused("state --state state out --for-key 7", "[\"seen\"]");
     project.run("savepoint --state state --to a", 0);
     project.refused("savepoint --state state --to a", "already exists");
     project.refused("savepoint --state state --checkpoint 999999", "is not retained");

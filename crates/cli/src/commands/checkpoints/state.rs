@@ -27,14 +27,14 @@ pub struct StateArgs {
     bolt: String,
     /// A value of the key, as JSON or text; repeat it for each column
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
-    key: Vec<String>,
+    for_key: Vec<String>,
 }
 
 /// Shows a key's values and timers.
 pub async fn run(args: &StateArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let source = args.source.open(session).await?;
     let parse = |text: &String| serde_json::from_str(text).unwrap_or_else(|_| squall::Value::from(text.as_str()));
-    let key: Vec<_> = args.key.iter().map(parse).collect();
+    let key: Vec<_> = args.for_key.iter().map(parse).collect();
     let (checkpoint, hold) = hold(&source).await?;
     let read = async {
         let manifest = Manifest::read(source.store.clone(), &checkpoint).await?;
