@@ -57,6 +57,9 @@ impl Pipeline {
         let (level, reasons) = match connector.commits() {
             Commits::AfterCheckpoints(visibility) if has_checkpoints => ("exactly once", vec![visibility]),
             Commits::AfterCheckpoints(_) => ("at least once", vec![repeats, "enable [checkpoints] for exactly once"]),
+            Commits::Immediately(_) if has_checkpoints && self.reading(sink).is_some() => {
+                ("at least once", vec![repeats, "changes are written after each checkpoint"])
+            }
             Commits::Immediately(reason) => ("at least once", vec![repeats, reason]),
         };
         Some(Guarantee { level, reasons: reasons.into_iter().map(str::to_owned).collect() })
