@@ -46,9 +46,7 @@ impl Manifest {
         };
         if key.len() != component.key_fields() {
             let (expected, found) = (component.key_fields(), key.len());
-            return Err(refuse(format!(
-                "the key of {bolt:?} has {expected} values, but {found} were given with --key"
-            )));
+            return Err(refuse(format!("the key of {bolt:?} has {expected} values, but {found} were given")));
         }
         let positions: Vec<_> = (0..key.len() as u16).collect();
         let group = KeyGroups::new(self.key_groups, 1).group_of(key_hash(key, &positions));
