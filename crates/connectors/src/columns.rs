@@ -18,6 +18,8 @@ pub(crate) fn split_deleted(input: &[Column]) -> (&[Column], Option<usize>) {
 }
 
 /// Returns the index of the column that `option` names. It must have one of `types`, unless that list is empty.
+///
+/// A date counts as a timestamp, and a decimal as a float.
 pub(crate) fn find_column(
     option: &str,
     name: &str,
@@ -33,7 +35,7 @@ pub(crate) fn find_column(
         return Err(OptionError::new(option, format!("the input has no column `{name}`; {hint}")));
     };
     let found = input[index].data_type;
-    if !types.is_empty() && !types.contains(&found) {
+    if !types.is_empty() && !types.contains(&found.base()) {
         let expected = types.iter().map(|data_type| data_type.name()).collect::<Vec<_>>().join(" or ");
         return Err(OptionError::new(
             option,

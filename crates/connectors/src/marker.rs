@@ -139,8 +139,13 @@ impl StagedRows {
         for (index, (name, successor)) in self.columns.iter().zip(self.successors(input)).enumerate() {
             let successor = successor.map(|successor| &input[successor]);
             let found = common_type(self.rows().map(|row| &row[index]));
-            // A string may be text or JSON, which only the declared type can tell.
-            let declared = successor.map(|it| it.data_type).filter(|it| *it == DataType::Json || found.is_none());
+            // Only the declared type can tell JSON from text, a date from a timestamp, or a list from JSON.
+            let holds = |it: DataType| match found {
+                Some(DataType::Numeric) => it.is_decimal(),
+                Some(DataType::Json) => it.item().is_some(),
+                found => found.is_none_or(|found| found == it.base()),
+            };
+            let declared = successor.map(|it| it.data_type).filter(|it| *it == DataType::Json || holds(*it));
             if let Some(data_type) = declared.or(found) {
                 kept.push(index);
                 columns.push(Column::new(name.clone(), data_type));
@@ -159,11 +164,16 @@ fn common_type<'a>(values: impl Iterator<Item = &'a Value>) -> Option<DataType> 
         Value::Int(_) => DataType::Int,
         Value::Float(_) => DataType::Float,
         Value::Str(_) => DataType::Text,
+        Value::Bytes(_) if value.as_f64().is_some() => DataType::Numeric,
         Value::Bytes(_) => DataType::Bytes,
         Value::Timestamp(_) => DataType::Timestamp,
         _ => DataType::Json,
     });
-    types.reduce(|all, next| if all == next { all } else { DataType::Json })
+    types.reduce(|all, next| match (all, next) {
+        _ if all == next => all,
+        (DataType::Float, DataType::Numeric) | (DataType::Numeric, DataType::Float) => DataType::Numeric,
+        _ => DataType::Json,
+    })
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Turns rows into JSON, CSV, text or bytes, without allocating for each row.
 
+use std::io::Write as _;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::tz::Offset;
-use squall::{Column, DataType, Timestamp, Value};
+use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
 
 use crate::{EncodeError, EncodeOptions, Format, FormatError, options};
 
@@ -89,13 +91,15 @@ impl Encoder {
         }
         match (self.format, row) {
             (Format::Csv, _) => self.csv(row, true, out),
-            (Format::Bytes, [Value::Bytes(bytes)]) => out.extend_from_slice(bytes),
-            (Format::Text | Format::Bytes, [value]) => plain(value, self.columns[0].data_type == DataType::Json, out),
+            (Format::Bytes, [value @ Value::Bytes(bytes)]) if !is_number(value, self.columns[0].data_type) => {
+                out.extend_from_slice(bytes);
+            }
+            (Format::Text | Format::Bytes, [value]) => write_text(value, self.columns[0].data_type, out),
             _ => {
                 out.push(b'{');
-                for (key, value) in self.keys.iter().zip(row) {
+                for ((key, column), value) in self.keys.iter().zip(&self.columns).zip(row) {
                     out.extend_from_slice(key);
-                    write_json(value, out);
+                    write_typed_json(value, column.data_type, out);
                 }
                 out.push(b'}');
             }
@@ -165,9 +169,10 @@ impl Encoder {
             if index > 0 {
                 out.push(self.delimiter);
             }
-            let (start, is_json) = (out.len(), typed && column.data_type == DataType::Json);
-            plain(value, is_json, out);
-            if self.escape_formulas && matches!(value, Value::Str(_) | Value::Bytes(_)) && is_formula(&out[start..]) {
+            let (start, data_type) = (out.len(), if typed { column.data_type } else { DataType::Text });
+            write_text(value, data_type, out);
+            let is_text = || matches!(value, Value::Str(_) | Value::Bytes(_)) && !is_number(value, data_type);
+            if self.escape_formulas && is_text() && is_formula(&out[start..]) {
                 out.insert(start, b'\'');
             }
             let cell = &out[start..];
@@ -210,11 +215,64 @@ fn quote_in_place(out: &mut Vec<u8>, start: usize) {
     out[start] = b'"';
 }
 
-/// Writes a value without JSON's quotes, unless its column is JSON. Null is empty.
-fn plain(value: &Value, is_json: bool, out: &mut Vec<u8>) {
+/// Returns `true` if bytes hold a wide decimal. Those of a `bytes` column never do.
+fn is_number(value: &Value, data_type: DataType) -> bool {
+    data_type != DataType::Bytes && Decimal::from_wide(value).is_some()
+}
+
+/// Appends a value of a column as a CSV cell has it: without JSON's quotes, unless the column is JSON. Null is empty.
+#[inline]
+pub fn write_text(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    match (value, data_type) {
+        (Value::Null, _) => {}
+        (Value::Timestamp(time), DataType::Date) => {
+            let start = out.len();
+            timestamp(*time, out);
+            out.truncate(memchr::memchr(b'T', &out[start..]).map_or(out.len(), |length| start + length));
+        }
+        (_, DataType::Json | DataType::Numeric | DataType::Decimal { .. } | DataType::List(_)) => {
+            write_typed_json(value, data_type, out);
+        }
+        _ => plain(value, out),
+    }
+}
+
+/// Appends a value of a column as JSON. A date has no time, and a decimal has all the places of its type.
+#[inline]
+pub fn write_typed_json(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    match (value, data_type) {
+        (_, DataType::Numeric) => decimal(value, 0, out),
+        (_, DataType::Decimal { scale, .. }) => decimal(value, scale.into(), out),
+        (Value::Timestamp(_), DataType::Date) | (Value::Bytes(_), DataType::Bytes) => {
+            out.push(b'"');
+            write_text(value, data_type, out);
+            out.push(b'"');
+        }
+        (Value::List(items), DataType::List(_)) => array(items, data_type.item().unwrap_or(DataType::Json), out),
+        _ => write_json(value, out),
+    }
+}
+
+fn decimal(value: &Value, places: usize, out: &mut Vec<u8>) {
+    match Decimal::from_value(value) {
+        // Writing to a vector cannot fail.
+        Some(number) => drop(write!(out, "{number:.places$}")),
+        None => write_json(value, out),
+    }
+}
+
+fn array(items: &[Value], item_type: DataType, out: &mut Vec<u8>) {
+    out.push(b'[');
+    for (index, item) in items.iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        write_typed_json(item, item_type, out);
+    }
+    out.push(b']');
+}
+
+/// Writes a value without JSON's quotes.
+fn plain(value: &Value, out: &mut Vec<u8>) {
     match value {
-        Value::Null => {}
-        _ if is_json => write_json(value, out),
         Value::Str(text) => out.extend_from_slice(text.as_bytes()),
         Value::Float(number) if !number.is_finite() => out.extend_from_slice(non_finite(*number).as_bytes()),
         Value::Timestamp(time) => timestamp(*time, out),
@@ -231,19 +289,13 @@ pub fn write_json(value: &Value, out: &mut Vec<u8>) {
         Value::Int(number) => out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
         Value::Float(number) if number.is_finite() => serialize(number, out),
         Value::Str(text) => json_string(text, out),
+        Value::Bytes(_) if is_number(value, DataType::Json) => decimal(value, 0, out),
         Value::Float(_) | Value::Timestamp(_) | Value::Bytes(_) => {
             out.push(b'"');
-            plain(value, false, out);
+            plain(value, out);
             out.push(b'"');
         }
-        Value::List(items) => {
-            out.push(b'[');
-            for (index, item) in items.iter().enumerate() {
-                out.extend((index > 0).then_some(b','));
-                write_json(item, out);
-            }
-            out.push(b']');
-        }
+        Value::List(items) => array(items, DataType::Json, out),
         Value::Map(entries) => {
             out.push(b'{');
             for (index, (key, item)) in entries.iter().enumerate() {

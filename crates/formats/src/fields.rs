@@ -6,13 +6,12 @@ use std::fmt;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use squall::{Column, DataType};
+use squall::{Column, DataType, ItemType};
 
 /// The type of a declared field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FieldType {
     /// `true` or `false`.
@@ -29,6 +28,90 @@ pub enum FieldType {
     Timestamp,
     /// Any JSON value.
     Json,
+    /// A day.
+    Date,
+    /// An exact number with up to 38 digits and any scale, written `decimal`.
+    Numeric,
+    /// An exact number with a fixed scale, written `decimal(10, 2)`.
+    Decimal {
+        /// The largest number of digits, from 1 to 38.
+        precision: u8,
+        /// The number of digits after the point.
+        scale: u8,
+    },
+    /// A list of strings, written `text[]`.
+    TextList,
+    /// A list of another type, written like `int[]`. Create it with [`list`](Self::list).
+    List(ItemType),
+}
+
+/// The types that have no parameters, and their names.
+const TYPES: [FieldType; 9] = {
+    use FieldType as T;
+    [T::Bool, T::Int, T::Float, T::Text, T::Bytes, T::Timestamp, T::Json, T::Date, T::Numeric]
+};
+const NAMES: &[&str] = &["bool", "int", "float", "text", "bytes", "timestamp", "json", "date", "decimal"];
+
+impl FieldType {
+    /// Returns the type of a list of this type, or `None` if this is a list.
+    pub fn list(self) -> Option<Self> {
+        DataType::list_of(self.into())
+            .map(|list| if let DataType::List(item) = list { Self::List(item) } else { Self::TextList })
+    }
+
+    fn parse<E: de::Error>(text: &str) -> Result<Self, E> {
+        let name = text.strip_suffix("[]").unwrap_or(text);
+        let kind = match name.strip_prefix("decimal(") {
+            Some(rest) => Self::parse_digits(rest).ok_or_else(|| {
+                E::custom(format!(
+                    "invalid type `{text}`; write decimal(PRECISION, SCALE), with a precision from 1 to 38 and a scale \
+                     of at most the precision"
+                ))
+            })?,
+            None => TYPES[NAMES.iter().position(|it| *it == name).ok_or_else(|| E::unknown_variant(text, NAMES))?],
+        };
+        Ok(kind.list().filter(|_| name != text).unwrap_or(kind))
+    }
+
+    /// Parses `10, 2)` or `10)`.
+    fn parse_digits(text: &str) -> Option<Self> {
+        let numbers = text.strip_suffix(')')?;
+        let (precision, scale) = numbers.split_once(',').unwrap_or((numbers, "0"));
+        let (precision, scale) = (precision.trim().parse().ok()?, scale.trim().parse().ok()?);
+        DataType::decimal(precision, scale).map(|_| Self::Decimal { precision, scale })
+    }
+}
+
+impl Serialize for FieldType {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::TextList => serializer.serialize_str("text[]"),
+            _ => serializer.collect_str(&DataType::from(*self)),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for FieldType {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::parse(&String::deserialize(deserializer)?)
+    }
+}
+
+impl JsonSchema for FieldType {
+    fn schema_name() -> Cow<'static, str> {
+        "FieldType".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let names = NAMES.iter().map(|name| (*name).to_owned()).chain(NAMES.iter().map(|name| format!("{name}[]")));
+        schemars::json_schema!({
+            "description": "The type of a declared field.",
+            "anyOf": [
+                { "type": "string", "enum": Vec::from_iter(names) },
+                { "type": "string", "pattern": r"^decimal\( *\d+ *(, *\d+ *)?\)(\[\])?$" },
+            ],
+        })
+    }
 }
 
 impl From<FieldType> for DataType {
@@ -41,6 +124,11 @@ impl From<FieldType> for DataType {
             FieldType::Bytes => Self::Bytes,
             FieldType::Timestamp => Self::Timestamp,
             FieldType::Json => Self::Json,
+            FieldType::Date => Self::Date,
+            FieldType::Numeric => Self::Numeric,
+            FieldType::Decimal { precision, scale } => Self::Decimal { precision, scale },
+            FieldType::TextList => Self::TextList,
+            FieldType::List(item) => Self::List(item),
         }
     }
 }
@@ -172,7 +260,7 @@ impl<'de> Deserialize<'de> for FieldDeclaration {
             }
 
             fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {
-                FieldType::deserialize(text.into_deserializer()).map(FieldDeclaration::Type)
+                FieldType::parse(text).map(FieldDeclaration::Type)
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {

@@ -20,7 +20,7 @@ mod size;
 pub use avro::{RegistryError, SchemaRegistryOptions};
 pub use convert::{parse_json, parse_text, parse_timestamp};
 pub use decode::{Decoder, Filter, Output, Pushdown};
-pub use encode::{Encoder, write_json};
+pub use encode::{Encoder, write_json, write_text, write_typed_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
 pub use infer::{Disorder, Sample, infer, infer_stream};

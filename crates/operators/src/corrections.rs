@@ -116,5 +116,8 @@ fn copies(item: &Item, partial: &Columns) -> Option<bool> {
         Item::Expr(expr) => is_free(expr).then_some(false),
         Item::Float(item) | Item::Number(_, item) | Item::Shifted(item, _) | Item::Json(item) => copies(item, partial),
         Item::Filtered(condition, item) => copies(item, partial).filter(|_| is_free(condition)),
+        Item::Converted(..) | Item::Packed(..) => {
+            item.columns().iter().all(|column| !partial.contains(column)).then_some(false)
+        }
     }
 }

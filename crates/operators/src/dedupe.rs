@@ -61,7 +61,7 @@ impl OperatorOptions for DedupeOptions {
         let time = schema.event_time.filter(|_| self.time != Some(DedupeTime::Processing));
         let fields: Vec<_> = schema.columns.iter().map(|column| column.name.clone()).collect();
         let columns: Vec<_> =
-            key.iter().map(|at| format!("{}:{}", fields[*at], schema.columns[*at].data_type)).collect();
+            key.iter().map(|at| format!("{}:{}", fields[*at], schema.columns[*at].data_type.base())).collect();
         let clock = if time.is_some() { "event" } else { "processing" };
         let plan = Arc::new(Plan { fields: fields.clone(), key: key.clone(), time, within: self.within });
         Ok(Operator {

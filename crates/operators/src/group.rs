@@ -97,6 +97,7 @@ impl Bolt for GroupBolt {
             Group { accumulators: self.aggregation.start().collect(), expires: None }
         };
         let group = self.keyed.values().get_or_insert_with(out, key, empty)?;
+        self.aggregation.aggregates.iter().zip(&mut group.accumulators).for_each(|(call, state)| call.upgrade(state));
         let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
         if let Err(error) = calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument)) {
             if !existed {

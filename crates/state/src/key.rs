@@ -8,13 +8,14 @@
 //! Numbers are big-endian, with the sign bit flipped. Text and bytes end in `00 00`, and escape a zero as `00 FF`. No
 //! encoded value is a prefix of another, so inverting its bytes reverses its order.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use squall_types::{Timestamp, Value};
+use squall_types::{Decimal, Timestamp, Value};
 
 /// A stored key. One with a UUID needs no allocation.
 pub(crate) type Key = SmallVec<[u8; 62]>;
@@ -138,6 +139,15 @@ fn write_escaped(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     out.extend_from_slice(&[0, 0]);
 }
 
+/// `side` tells a float from the wide decimals just below and above it.
+fn write_float(out: &mut Vec<u8>, number: f64, side: Ordering) {
+    // Equal values must have equal bytes. Adding zero turns -0.0 into 0.0.
+    let bits = if number.is_nan() { 0x7ff8 << 48 } else { (number + 0.0).to_bits() };
+    out.push(FLOAT);
+    out.extend((if bits & SIGN == 0 { bits ^ SIGN } else { !bits }).to_be_bytes());
+    out.push((side as i8 + 1).cast_unsigned());
+}
+
 pub(crate) fn write_value(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::Null => out.push(NULL),
@@ -146,14 +156,16 @@ pub(crate) fn write_value(out: &mut Vec<u8>, value: &Value) {
             out.push(INT);
             write_int(out, *number);
         }
-        Value::Float(number) => {
-            // Equal values must have equal bytes. Adding zero turns -0.0 into 0.0.
-            let bits = if number.is_nan() { 0x7ff8 << 48 } else { (number + 0.0).to_bits() };
-            out.push(FLOAT);
-            out.extend((if bits & SIGN == 0 { bits ^ SIGN } else { !bits }).to_be_bytes());
-        }
+        Value::Float(number) => write_float(out, *number, Ordering::Equal),
         Value::Str(text) => write_escaped(out, TEXT, text.as_bytes()),
-        Value::Bytes(bytes) => write_escaped(out, BYTES, bytes),
+        Value::Bytes(bytes) => match Decimal::from_wide(value).map(Decimal::sort_key) {
+            Some((nearest, side, digits)) => {
+                write_float(out, nearest, side);
+                out.extend_from_slice(&digits);
+                write_escaped(out, BYTES, bytes);
+            }
+            None => write_escaped(out, BYTES, bytes),
+        },
         Value::Timestamp(instant) => {
             out.push(TIMESTAMP);
             write_int(out, instant.micros());
@@ -259,7 +271,11 @@ impl SortKeyReader<'_> {
             NULL => Value::Null,
             BOOL => Value::Bool(self.byte()? != 0),
             INT => Value::Int(self.int()?),
-            FLOAT => Value::Float(self.word().map(|it| f64::from_bits(if it & SIGN == 0 { !it } else { it ^ SIGN }))?),
+            FLOAT => match (self.word()?, self.byte()?) {
+                (bits, 1) => Value::Float(f64::from_bits(if bits & SIGN == 0 { !bits } else { bits ^ SIGN })),
+                // The 32 bytes that order wide decimals come before the value itself.
+                _ => self.bytes.split_off(..32).and_then(|_| self.value())?,
+            },
             TEXT => std::str::from_utf8(&self.escaped()?).ok()?.into(),
             BYTES => Value::Bytes(self.escaped()?.as_slice().into()),
             TIMESTAMP => Value::Timestamp(Timestamp::from_micros(self.int()?)),

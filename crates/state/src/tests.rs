@@ -269,6 +269,9 @@ fn sort_keys_have_the_order_of_their_values_and_read_back() {
     let mut values = vec![Value::Null, false.into(), true.into(), Timestamp::MIN.into(), Timestamp::MAX.into()];
     values.extend([i64::MIN, -1, 0, 255, i64::MAX].map(Value::Int));
     values.extend([f64::NEG_INFINITY, -1.5, -0.0, 0.0, 1e-300, f64::INFINITY, f64::NAN, -f64::NAN].map(Value::Float));
+    let wide =
+        ["-1.50000000000000000001", "-1.49999999999999999999", "-1.499999999999999999999", "1234567890123456789"];
+    values.extend(wide.map(|text| Value::from(text.parse::<squall_types::Decimal>().unwrap())));
     values.extend(["", "\0", "\0\0", "\0a", "a", "a\0", "ab", "é"].map(Value::from));
     values.extend([&[][..], &[0], &[0, 255], &[255]].map(|bytes| Value::Bytes(bytes.into())));
     for items in [&values[..0], &values[..1], &values[..3], &values[20..23]].map(<[Value]>::to_vec) {

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Decimal;
+
 /// The type of a column. Every column may also hold [`Value::Null`](crate::Value::Null).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -21,14 +23,102 @@ pub enum DataType {
     Bytes,
     /// An instant, in microseconds.
     Timestamp,
-    /// A JSON value, held as a bool, int, float, string, list or map. JSON's `null` is the null value.
+    /// A JSON value, held as a bool, int, float, string, list or map. JSON's `null` is the null value. A number
+    /// with more digits than an int or a float keeps is a [wide decimal](Decimal::to_wide).
     Json,
     /// A list of strings.
     TextList,
+    /// A day, held as the timestamp of its midnight in UTC.
+    Date,
+    /// A [`Decimal`] with any scale. Topology files call it `decimal`.
+    Numeric,
+    /// A [`Decimal`] with a fixed scale. Create it with [`decimal`](Self::decimal).
+    Decimal {
+        /// The largest number of digits, from 1 to 38.
+        precision: u8,
+        /// The number of digits after the point.
+        scale: u8,
+    },
+    /// A list of anything but strings. Create it with [`list_of`](Self::list_of).
+    List(ItemType),
+}
+
+/// The type of the items of a [`DataType::List`]. [`DataType::item`] returns it as a `DataType`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ItemType(Item);
+
+/// This type is stored. Add new variants at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Item {
+    Bool,
+    Int,
+    Float,
+    Bytes,
+    Timestamp,
+    Json,
+    Date,
+    Numeric,
+    Decimal(u8, u8),
 }
 
 impl DataType {
-    /// Returns the name used in topology files and messages.
+    /// Returns the type `decimal(precision, scale)`, unless the precision is not from 1 to 38 or the scale exceeds it.
+    pub fn decimal(precision: u8, scale: u8) -> Option<Self> {
+        ((1..=Decimal::MAX_DIGITS).contains(&precision) && scale <= precision)
+            .then_some(Self::Decimal { precision, scale })
+    }
+
+    /// Returns the type of a list of `item`, or `None` if `item` is a list.
+    pub fn list_of(item: Self) -> Option<Self> {
+        Some(Self::List(ItemType(match item {
+            Self::Text => return Some(Self::TextList),
+            Self::TextList | Self::List(_) => return None,
+            Self::Bool => Item::Bool,
+            Self::Int => Item::Int,
+            Self::Float => Item::Float,
+            Self::Bytes => Item::Bytes,
+            Self::Timestamp => Item::Timestamp,
+            Self::Json => Item::Json,
+            Self::Date => Item::Date,
+            Self::Numeric => Item::Numeric,
+            Self::Decimal { precision, scale } => Item::Decimal(precision, scale),
+        })))
+    }
+
+    /// Returns the type of a list's items, or `None` for other types.
+    pub fn item(self) -> Option<Self> {
+        let Self::List(ItemType(item)) = self else { return (self == Self::TextList).then_some(Self::Text) };
+        Some(match item {
+            Item::Bool => Self::Bool,
+            Item::Int => Self::Int,
+            Item::Float => Self::Float,
+            Item::Bytes => Self::Bytes,
+            Item::Timestamp => Self::Timestamp,
+            Item::Json => Self::Json,
+            Item::Date => Self::Date,
+            Item::Numeric => Self::Numeric,
+            Item::Decimal(precision, scale) => Self::Decimal { precision, scale },
+        })
+    }
+
+    /// Returns `true` for both kinds of decimal.
+    pub fn is_decimal(self) -> bool {
+        matches!(self, Self::Numeric | Self::Decimal { .. })
+    }
+
+    /// Returns the type as which code that knows neither decimals nor dates can read the values: `Float` for a decimal,
+    /// `Timestamp` for a date, and otherwise the type itself.
+    #[must_use]
+    pub fn base(self) -> Self {
+        match self {
+            Self::Date => Self::Timestamp,
+            Self::Numeric | Self::Decimal { .. } => Self::Float,
+            other => other,
+        }
+    }
+
+    /// Returns the name used in topology files and messages, without the parameters that `Display` adds.
     pub fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -39,13 +129,20 @@ impl DataType {
             Self::Timestamp => "timestamp",
             Self::Json => "json",
             Self::TextList => "text_list",
+            Self::Date => "date",
+            Self::Numeric | Self::Decimal { .. } => "decimal",
+            Self::List(_) => "list",
         }
     }
 }
 
 impl fmt::Display for DataType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
+        match (self, self.item()) {
+            (Self::Decimal { precision, scale }, _) => write!(f, "decimal({precision}, {scale})"),
+            (Self::List(_), Some(item)) => write!(f, "{item}[]"),
+            _ => f.write_str(self.name()),
+        }
     }
 }
 

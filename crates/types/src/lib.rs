@@ -24,7 +24,7 @@ mod value;
 
 pub use batch::{Anchor, Batch, Behind, Mark, Route};
 pub use bidi::{escape_bidi, is_bidi_control};
-pub use column::{Column, DataType};
+pub use column::{Column, DataType, ItemType};
 pub use error::{Code, NotACode, Retry};
 pub use histogram::Spread;
 pub use ids::{ComponentId, EdgeId, Incarnation, KeyGroup, RootId, Sequence, StreamId, TaskId};
@@ -32,5 +32,6 @@ pub use nearest::nearest;
 pub use row::{FromTuple, FromValue, IntoRow, RowError, RowWriter, ToValue};
 pub use tuple::{OwnedTuple, Schema, Tuple, Verified};
 pub use value::{
-    Bytes, MAX_DEPTH, MAX_JSON_MEMORY, Map, Str, Timestamp, TimestampError, TypeMismatch, Value, json_fits, json_memory,
+    Bytes, Decimal, DecimalError, MAX_DEPTH, MAX_JSON_MEMORY, Map, Str, Timestamp, TimestampError, TypeMismatch, Value,
+    json_fits, json_memory,
 };

@@ -114,14 +114,16 @@ fn parquet_type(column: &parquet::schema::types::Type) -> Option<squall_formats:
     }
     Some(match (info.converted_type(), info.logical_type_ref(), column.get_physical_type()) {
         (Converted::INTERVAL, ..) => return None,
-        // A float keeps 15 digits.
-        (Converted::DECIMAL, ..) if column.get_precision() <= 15 => FieldType::Float,
+        (Converted::DECIMAL, ..) if column.get_precision() <= 38 => {
+            FieldType::Decimal { precision: column.get_precision() as u8, scale: column.get_scale() as u8 }
+        }
+        (Converted::DATE, ..) => FieldType::Date,
         (
             Converted::DECIMAL | Converted::UTF8 | Converted::ENUM | Converted::TIME_MILLIS | Converted::TIME_MICROS,
             ..,
         )
         | (_, Some(Logical::Uuid | Logical::Time(_)), _) => FieldType::Text,
-        (Converted::DATE | Converted::TIMESTAMP_MILLIS | Converted::TIMESTAMP_MICROS, ..)
+        (Converted::TIMESTAMP_MILLIS | Converted::TIMESTAMP_MICROS, ..)
         | (_, Some(Logical::Timestamp(_)), _)
         | (.., Physical::INT96) => FieldType::Timestamp,
         (Converted::JSON, ..) => FieldType::Json,

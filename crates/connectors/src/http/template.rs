@@ -1,8 +1,8 @@
 //! Request bodies with `{{ column }}` placeholders. Values are escaped, so they cannot change the structure.
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use squall::{Column, Value};
-use squall_formats::write_json;
+use squall::{Column, DataType, Value};
+use squall_formats::{write_json, write_text, write_typed_json};
 
 use crate::columns::find_column;
 use crate::connector::OptionError;
@@ -22,7 +22,7 @@ enum Escape {
 #[derive(Clone, Debug)]
 pub(super) struct Template {
     /// Each placeholder, with the text before it.
-    pieces: Vec<(String, usize, Escape)>,
+    pieces: Vec<(String, usize, DataType, Escape)>,
     end: String,
     escape_markup: bool,
 }
@@ -46,7 +46,8 @@ impl Template {
                 is_escaped = byte == b'\\' && !is_escaped;
             }
             let escape = if escape == Escape::Json && in_string { Escape::JsonString } else { escape };
-            pieces.push((before.to_owned(), find_column("body", name.trim(), input, &[])?, escape));
+            let column = find_column("body", name.trim(), input, &[])?;
+            pieces.push((before.to_owned(), column, input[column].data_type, escape));
             rest = next;
         }
         let template = Self { pieces, end: rest.to_owned(), escape_markup };
@@ -62,16 +63,23 @@ impl Template {
     }
 
     pub fn render(&self, row: &[Value], out: &mut Vec<u8>) {
-        for (before, column, escape) in &self.pieces {
+        for (before, column, data_type, escape) in &self.pieces {
             out.extend_from_slice(before.as_bytes());
             let value = &row[*column];
-            let mut text = text(value);
+            let mut text = match data_type {
+                DataType::Date | DataType::Numeric | DataType::Decimal { .. } | DataType::List(_) => {
+                    let mut text = Vec::new();
+                    write_text(value, *data_type, &mut text);
+                    String::from_utf8_lossy(&text).into_owned()
+                }
+                _ => text(value),
+            };
             if self.escape_markup || *escape == Escape::Markup {
                 text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
             }
             match escape {
                 Escape::Json if matches!(value, Value::List(_) | Value::Map(_)) => out.extend(text.bytes()),
-                Escape::Json if value.as_str().is_none() => write_json(value, out),
+                Escape::Json if value.as_str().is_none() => write_typed_json(value, *data_type, out),
                 Escape::Json => write_json(&text.as_str().into(), out),
                 Escape::JsonString => {
                     let start = out.len();
@@ -122,7 +130,6 @@ pub(super) fn text(value: &Value) -> String {
 mod tests {
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
-    use squall::DataType;
 
     use super::*;
 

@@ -7,26 +7,38 @@
 use std::sync::Arc;
 
 use bytes::Buf as _;
-use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
+use parquet::basic::{Compression, ConvertedType, LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
+use parquet::data_type::{ByteArray, FixedLenByteArray};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::properties::WriterProperties;
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::{Type, TypePtr};
-use squall::{Column, DataType, Value};
+use squall::{Column, DataType, Decimal, FromValue as _, Value};
 
 /// A row group ends at either limit, which bounds the memory of writers and readers.
 const GROUP_ROWS: usize = 128 << 10;
 const GROUP_BYTES: usize = 16 << 20;
 /// The size of a Parquet page must fit in an `i32`.
 const MAX_ROW_BYTES: usize = 1 << 30;
+const MICROS_PER_DAY: i64 = 86_400_000_000;
+
+/// Returns the precision and the scale with which a decimal type is written. Parquet has no decimal without a scale.
+fn digits(data_type: DataType) -> (u8, u8) {
+    if let DataType::Decimal { precision, scale } = data_type { (precision, scale) } else { (38, 18) }
+}
 
 /// Appends a row in packed form. Returns the reason, and appends nothing, if it does not fit the columns.
 pub(crate) fn pack_row(columns: &[Column], row: &[Value], out: &mut Vec<u8>) -> Result<(), String> {
     let start = out.len();
     let mismatch = columns.iter().zip(row).find(|(column, value)| !pack(column.data_type, value, out));
     let reason = match mismatch {
+        Some((Column { name, data_type, .. }, value)) if data_type.is_decimal() && value.as_f64().is_some() => {
+            let (precision, scale) = digits(*data_type);
+            format!(
+                "{value} in the column `{name}` does not fit in decimal({precision}, {scale}); cast it to another type"
+            )
+        }
         Some((Column { name, data_type, .. }, value)) => {
             format!("the column `{name}` has the type {data_type}, but the value is a {}", value.type_name())
         }
@@ -46,7 +58,17 @@ fn pack(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> bool {
         (DataType::Int, Value::Int(number)) => out.extend_from_slice(&number.to_le_bytes()),
         (DataType::Float, Value::Int(number)) => out.extend_from_slice(&(*number as f64).to_le_bytes()),
         (DataType::Float, Value::Float(number)) => out.extend_from_slice(&number.to_le_bytes()),
-        (DataType::Timestamp, Value::Timestamp(time)) => out.extend_from_slice(&time.micros().to_le_bytes()),
+        (DataType::Timestamp | DataType::Date, Value::Timestamp(time)) => {
+            out.extend_from_slice(&time.micros().to_le_bytes());
+        }
+        (DataType::Numeric | DataType::Decimal { .. }, _) => {
+            let (precision, scale) = digits(data_type);
+            let number = Decimal::from_value(value).and_then(|number| number.round(scale.into()));
+            let Some(unscaled) = number.filter(|it| it.fits(precision, scale)).and_then(|it| it.unscaled(scale)) else {
+                return false;
+            };
+            out.extend_from_slice(&unscaled.to_le_bytes());
+        }
         (DataType::Text, Value::Str(text)) => pack_bytes(text.as_bytes(), out),
         (DataType::Bytes, Value::Bytes(bytes)) => pack_bytes(bytes, out),
         (DataType::Json, _) => {
@@ -54,9 +76,9 @@ fn pack(data_type: DataType, value: &Value, out: &mut Vec<u8>) -> bool {
             squall_formats::write_json(value, &mut json);
             pack_bytes(&json, out);
         }
-        (DataType::TextList, Value::List(items)) => {
+        (DataType::TextList | DataType::List(_), Value::List(items)) => {
             out.extend_from_slice(&(items.len() as u32).to_le_bytes());
-            return items.iter().all(|item| pack(DataType::Text, item, out));
+            return data_type.item().is_some_and(|item_type| items.iter().all(|item| pack(item_type, item, out)));
         }
         _ => return false,
     }
@@ -74,7 +96,9 @@ struct Buffer {
     definitions: Vec<i16>,
     repetitions: Vec<i16>,
     bools: Vec<bool>,
+    days: Vec<i32>,
     ints: Vec<i64>,
+    decimals: Vec<FixedLenByteArray>,
     floats: Vec<f64>,
     arrays: Vec<ByteArray>,
 }
@@ -83,28 +107,32 @@ impl Buffer {
     /// Moves one value from `packed` to the column. Returns `None` if it is cut off.
     fn unpack(&mut self, data_type: DataType, packed: &mut &[u8]) -> Option<()> {
         let is_present = packed.try_get_u8().ok()? != 0;
-        if data_type == DataType::TextList {
-            return self.unpack_list(is_present, packed);
+        if let Some(item_type) = data_type.item() {
+            return self.unpack_list(item_type, is_present, packed);
         }
         self.definitions.push(is_present.into());
+        if is_present { self.unpack_content(data_type, packed) } else { Some(()) }
+    }
+
+    fn unpack_content(&mut self, data_type: DataType, packed: &mut &[u8]) -> Option<()> {
         match data_type {
-            _ if !is_present => {}
             DataType::Bool => self.bools.push(packed.try_get_u8().ok()? != 0),
             DataType::Int | DataType::Timestamp => self.ints.push(packed.try_get_i64_le().ok()?),
+            DataType::Date => self.days.push(packed.try_get_i64_le().ok()?.div_euclid(MICROS_PER_DAY) as i32),
             DataType::Float => self.floats.push(packed.try_get_f64_le().ok()?),
-            _ => self.unpack_bytes(packed)?,
+            DataType::Numeric | DataType::Decimal { .. } => {
+                self.decimals.push(packed.try_get_i128_le().ok()?.to_be_bytes().to_vec().into());
+            }
+            _ => {
+                let length = packed.try_get_u32_le().ok()? as usize;
+                self.arrays.push(packed.split_off(..length)?.into());
+            }
         }
         Some(())
     }
 
-    fn unpack_bytes(&mut self, packed: &mut &[u8]) -> Option<()> {
-        let length = packed.try_get_u32_le().ok()? as usize;
-        self.arrays.push(packed.split_off(..length)?.into());
-        Some(())
-    }
-
-    /// The definition levels are 0 for a null list, 1 for an empty one, 2 for a null item and 3 for a string.
-    fn unpack_list(&mut self, is_present: bool, packed: &mut &[u8]) -> Option<()> {
+    /// The definition levels are 0 for a null list, 1 for an empty one, 2 for a null item and 3 for any other.
+    fn unpack_list(&mut self, item_type: DataType, is_present: bool, packed: &mut &[u8]) -> Option<()> {
         let count = if is_present { packed.try_get_u32_le().ok()? } else { 0 };
         if count == 0 {
             self.definitions.push(is_present.into());
@@ -115,7 +143,7 @@ impl Buffer {
             self.definitions.push(2 + i16::from(has_item));
             self.repetitions.push((index > 0).into());
             if has_item {
-                self.unpack_bytes(packed)?;
+                self.unpack_content(item_type, packed)?;
             }
         }
         Some(())
@@ -125,9 +153,13 @@ impl Buffer {
         let definitions = Some(&self.definitions[..]);
         let repetitions = Some(&self.repetitions[..]).filter(|levels| !levels.is_empty());
         match writer {
-            ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.bools, definitions, None),
-            ColumnWriter::Int64ColumnWriter(writer) => writer.write_batch(&self.ints, definitions, None),
-            ColumnWriter::DoubleColumnWriter(writer) => writer.write_batch(&self.floats, definitions, None),
+            ColumnWriter::BoolColumnWriter(writer) => writer.write_batch(&self.bools, definitions, repetitions),
+            ColumnWriter::Int32ColumnWriter(writer) => writer.write_batch(&self.days, definitions, repetitions),
+            ColumnWriter::FixedLenByteArrayColumnWriter(writer) => {
+                writer.write_batch(&self.decimals, definitions, repetitions)
+            }
+            ColumnWriter::Int64ColumnWriter(writer) => writer.write_batch(&self.ints, definitions, repetitions),
+            ColumnWriter::DoubleColumnWriter(writer) => writer.write_batch(&self.floats, definitions, repetitions),
             ColumnWriter::ByteArrayColumnWriter(writer) => writer.write_batch(&self.arrays, definitions, repetitions),
             _ => Err(ParquetError::General("the schema has an unexpected type".to_owned())),
         }
@@ -142,9 +174,23 @@ fn field(name: &str, data_type: DataType) -> Result<TypePtr> {
         DataType::Timestamp => (Physical::INT64, Some(LogicalType::timestamp(true, TimeUnit::MICROS))),
         DataType::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         DataType::Json => (Physical::BYTE_ARRAY, Some(LogicalType::Json)),
-        DataType::TextList => {
+        DataType::Date => (Physical::INT32, Some(LogicalType::Date)),
+        DataType::Numeric | DataType::Decimal { .. } => {
+            let (precision, scale) = digits(data_type);
+            return Type::primitive_type_builder(name, Physical::FIXED_LEN_BYTE_ARRAY)
+                .with_repetition(Repetition::OPTIONAL)
+                .with_length(16)
+                .with_converted_type(ConvertedType::DECIMAL)
+                .with_logical_type(Some(LogicalType::decimal(scale.into(), precision.into())))
+                .with_precision(precision.into())
+                .with_scale(scale.into())
+                .build()
+                .map(Arc::new);
+        }
+        DataType::TextList | DataType::List(_) => {
             let items = Type::group_type_builder("list").with_repetition(Repetition::REPEATED);
-            let items = items.with_fields(vec![field("element", DataType::Text)?]).build()?;
+            let items =
+                items.with_fields(vec![field("element", data_type.item().unwrap_or(DataType::Text))?]).build()?;
             let list = Type::group_type_builder(name).with_repetition(Repetition::OPTIONAL);
             return list
                 .with_logical_type(Some(LogicalType::List))

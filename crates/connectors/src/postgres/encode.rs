@@ -3,16 +3,19 @@
 use std::io::Write;
 use std::sync::Arc;
 
-use squall::{DataType, Str, Value};
+use squall::{DataType, Decimal, Str, Value};
 
 /// The notation that a column needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     /// The notation of the value's own type.
     Plain,
-    Json,
+    /// JSON, for an input column of this type.
+    Json(DataType),
     /// An array whose items are JSON, so that a list inside it is an item and not a further dimension.
     JsonArray,
+    /// The text of this type, or an array of it.
+    Text(DataType),
     /// Text as `bytea`, in which a backslash would otherwise start an escape.
     Hex,
 }
@@ -24,8 +27,18 @@ impl Format {
             (DataType::Text, _) => Self::Plain,
             (DataType::Json, "json[]" | "jsonb[]") => Self::JsonArray,
             (DataType::Json, array) if array.ends_with("[]") => Self::Plain,
-            (DataType::Json, _) | (_, "json" | "jsonb") => Self::Json,
-            _ => Self::Plain,
+            (DataType::Json, _) | (_, "json" | "jsonb") => Self::Json(input),
+            (_, other) => match (input.item().unwrap_or(input), other.trim_end_matches("[]")) {
+                (DataType::Json, _) => Self::JsonArray,
+                // Only the notation of a timestamp says that midnight is in UTC.
+                (DataType::Date, "timestamp with time zone") => Self::Plain,
+                // An integer column refuses `5.00`.
+                (DataType::Decimal { .. }, "smallint" | "integer" | "bigint") => Self::Text(DataType::Numeric),
+                (item @ (DataType::Date | DataType::Numeric | DataType::Decimal { .. } | DataType::Bytes), _) => {
+                    Self::Text(item)
+                }
+                _ => Self::Plain,
+            },
         }
     }
 }
@@ -33,7 +46,12 @@ impl Format {
 /// Appends a value that is not null.
 pub(super) fn value(value: &Value, format: Format, out: &mut Vec<u8>) {
     match (value, format) {
-        (_, Format::Json) | (Value::Null | Value::Map(_), _) => squall_formats::write_json(value, out),
+        (_, Format::Json(data_type)) => squall_formats::write_typed_json(value, data_type, out),
+        (Value::Null | Value::Map(_), _) => squall_formats::write_json(value, out),
+        (Value::List(items), Format::Text(_)) => array(items, format, out),
+        (Value::Bytes(bytes), Format::Text(DataType::Bytes)) => hex(bytes, out),
+        (_, Format::Text(data_type)) => squall_formats::write_text(value, data_type, out),
+        (Value::Bytes(_), _) if Decimal::from_wide(value).is_some() => squall_formats::write_json(value, out),
         (Value::Str(text), Format::Hex) => hex(text.as_bytes(), out),
         (Value::Str(text), _) => out.extend_from_slice(text.as_bytes()),
         (Value::Bool(truth), _) => out.extend_from_slice(if *truth { b"true" } else { b"false" }),
@@ -53,7 +71,7 @@ pub(super) fn value(value: &Value, format: Format, out: &mut Vec<u8>) {
             out.pop();
         }
         (Value::Bytes(bytes), _) => hex(bytes, out),
-        (Value::List(items), Format::JsonArray) => array(items, Format::Json, out),
+        (Value::List(items), Format::JsonArray) => array(items, Format::Json(DataType::Json), out),
         (Value::List(items), _) => array(items, Format::Plain, out),
     }
 }

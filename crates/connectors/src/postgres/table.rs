@@ -50,6 +50,14 @@ impl PostgresTableOptions {
                 // A direct cast would round 1.5 silently.
                 DataType::Int => format!("{name}::text::bigint"),
                 DataType::Json => format!("to_json({name})::text"),
+                DataType::Date => format!("to_json({name}::date)::text"),
+                // A cast to the field's scale would round silently.
+                decimal if decimal.is_decimal() => format!("to_json({name}::numeric)::text"),
+                list if list.item() == Some(DataType::Bytes) => format!(
+                    "CASE WHEN {name} IS NOT NULL THEN to_json(ARRAY(\
+                     SELECT replace(encode(item, 'base64'), chr(10), '') FROM unnest({name}) AS item))::text END"
+                ),
+                list if list.item().is_some() => format!("to_json({name})::text"),
                 other => format!("{name}::{}", super::target::sql_type(other)),
             }
         };
@@ -141,8 +149,8 @@ fn value(row: &Row, index: usize, data_type: DataType) -> Result<Value, String> 
         DataType::Float => get(row, index)?.map(Value::Float),
         DataType::Bytes => get::<&[u8]>(row, index)?.map(|bytes| Value::Bytes(bytes.into())),
         DataType::Timestamp => get::<Instant>(row, index)?.map(|instant| Value::Timestamp(instant.0)),
-        DataType::Json => get(row, index)?.map(|json| squall_formats::parse_json(json, data_type)).transpose()?,
-        _ => get::<&str>(row, index)?.map(|text| Value::Str(text.into())),
+        DataType::Text => get::<&str>(row, index)?.map(|text| Value::Str(text.into())),
+        _ => get(row, index)?.map(|json| squall_formats::parse_json(json, data_type)).transpose()?,
     };
     Ok(value.unwrap_or_default())
 }

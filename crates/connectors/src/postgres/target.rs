@@ -123,11 +123,11 @@ impl Writer {
 
 /// Returns `false` if the column would refuse every value of the input's type. Text may be the notation of any type.
 fn fits(input: &Column, column: &TableColumn) -> bool {
-    let category = match input.data_type {
+    let category = match input.data_type.base() {
         DataType::Bool => "B",
         DataType::Int | DataType::Float => "N",
         DataType::Timestamp => "D",
-        DataType::TextList => "A",
+        DataType::TextList | DataType::List(_) => "A",
         DataType::Bytes => "U",
         _ => return true,
     };
@@ -202,15 +202,21 @@ fn definition(column: &Column) -> String {
 }
 
 /// Returns the PostgreSQL type that holds every value of a type.
-pub(super) fn sql_type(data_type: DataType) -> &'static str {
-    match data_type {
+pub(super) fn sql_type(data_type: DataType) -> String {
+    if let Some(item) = data_type.item() {
+        return format!("{}[]", sql_type(item));
+    }
+    let name = match data_type {
         DataType::Bool => "boolean",
         DataType::Int => "bigint",
         DataType::Float => "double precision",
         DataType::Bytes => "bytea",
         DataType::Timestamp => "timestamptz",
         DataType::Json => "jsonb",
-        DataType::TextList => "text[]",
+        DataType::Date => "date",
+        DataType::Numeric => "numeric",
+        DataType::Decimal { precision, scale } => return format!("numeric({precision}, {scale})"),
         _ => "text",
-    }
+    };
+    name.to_owned()
 }

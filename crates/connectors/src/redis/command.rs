@@ -176,6 +176,9 @@ impl Commands {
                     Value::Float(score) if !score.is_nan() => {
                         pipeline.add_command(command("ZADD")).arg(score).arg(member)
                     }
+                    ref wide @ Value::Bytes(_) if wide.as_f64().is_some() => {
+                        pipeline.add_command(command("ZADD")).arg(wide.to_string()).arg(member)
+                    }
                     _ => return Err("the score is not a number".to_owned()),
                 };
             }

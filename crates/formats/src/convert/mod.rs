@@ -15,6 +15,8 @@ use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, json_fits};
 use crate::error::quote;
 use crate::{Size, TimeUnit};
 
+const MICROS_PER_DAY: i64 = 86_400_000_000;
+
 /// Parses a timestamp in any unambiguous form. A time without a zone is UTC.
 ///
 /// # Errors
@@ -115,6 +117,8 @@ impl Converter {
             DataType::Int => number::int(trimmed, self.decimal).map(Value::Int),
             DataType::Float => number::float(trimmed, self.decimal).map(Value::Float),
             DataType::Timestamp => self.timestamp(trimmed).map(Value::Timestamp),
+            DataType::Date => self.date(trimmed).map(Value::Timestamp),
+            DataType::Numeric | DataType::Decimal { .. } => number::exact(trimmed, self.decimal, self.data_type),
             _ => self.checked_tree(trimmed),
         }
     }
@@ -131,7 +135,7 @@ impl Converter {
     fn other_json(&self, json: &str) -> Result<Value, String> {
         match (self.data_type, json.as_bytes().first()) {
             (_, None | Some(b'n')) => Ok(Value::Null),
-            (DataType::Json | DataType::TextList, _) => self.checked_tree(json),
+            (DataType::Json, _) | (DataType::TextList | DataType::List(_), Some(b'[')) => self.checked_tree(json),
             (_, Some(b'"')) => self.text(Jiter::new(json.as_bytes()).next_str().map_err(|error| invalid(&error))?),
             (expected, Some(b'{' | b'[')) => Err(format!(
                 "expected {expected}, found {}; declare the field as json, or set its `path` to a value inside",
@@ -140,6 +144,7 @@ impl Converter {
             (DataType::Bytes, _) => Err(format!("expected a base64 string, found {}", quote(json))),
             (DataType::Int, _) => number::int(json, None).map(Value::Int),
             (DataType::Float, _) => number::float(json, None).map(Value::Float),
+            (DataType::Numeric | DataType::Decimal { .. }, _) => number::exact(json, None, self.data_type),
             _ => self.text(json),
         }
     }
@@ -152,13 +157,34 @@ impl Converter {
                 Size(self.max_memory as u64)
             ));
         }
-        let value = tree(json)?;
-        let is_text = |item: &Value| item.is_null() || item.as_str().is_some();
-        if self.data_type == DataType::Json || value.as_list().is_some_and(|items| items.iter().all(is_text)) {
-            Ok(value)
-        } else {
-            Err(format!("expected {}, found {}", self.data_type, quote(json)))
+        match self.data_type.item() {
+            None => Ok(tree(json)?),
+            Some(data_type) if json.starts_with('[') => Ok(Self { data_type, ..self.clone() }.items(json)?),
+            Some(data_type) => Err(format!("expected a JSON array of {data_type}, found {}", quote(json))),
         }
+    }
+
+    /// Converts each element of a JSON array.
+    fn items(&self, json: &str) -> Result<Value, JsonError> {
+        let (mut parser, mut items) = (Jiter::new(json.as_bytes()), Vec::new());
+        let mut next = parser.next_array()?;
+        while let Some(peek) = next {
+            let start = parser.current_index();
+            parser.known_skip(peek)?;
+            let item = self.json(&String::from_utf8_lossy(parser.slice_to_current(start)), true);
+            items.push(item.map_err(|reason| JsonError::Other(format!("item {}: {reason}", items.len() + 1)))?);
+            next = parser.array_step()?;
+        }
+        parser.finish()?;
+        Ok(Value::List(items.into()))
+    }
+
+    fn date(&self, text: &str) -> Result<Timestamp, String> {
+        let time = self.timestamp(text)?;
+        if time.micros() % MICROS_PER_DAY == 0 {
+            return Ok(time);
+        }
+        Err(format!("{} has a time of day; declare the field as timestamp, and cast it to date in SQL", quote(text)))
     }
 
     fn timestamp(&self, text: &str) -> Result<Timestamp, String> {
@@ -248,12 +274,7 @@ fn subtree(parser: &mut Jiter<'_>, peek: Peek, depth: usize) -> Result<Value, Js
             let start = parser.current_index();
             parser.known_skip(peek)?;
             let text = String::from_utf8_lossy(parser.slice_to_current(start));
-            if text.contains(['.', 'e', 'E']) {
-                Value::Float(number::float(&text, None).map_err(JsonError::Other)?)
-            } else {
-                // An integer beyond 64 bits becomes text, so that no digit is lost.
-                text.parse().map_or_else(|_| Value::Str(Str::new(&text)), Value::Int)
-            }
+            number::json(&text).map_err(JsonError::Other)?
         }
     })
 }

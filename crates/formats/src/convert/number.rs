@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use squall::{DataType, Decimal, DecimalError, Value};
+
 use crate::error::quote;
 
 /// The largest magnitude below which every integer is exact as a float.
@@ -42,6 +44,35 @@ pub(crate) fn float(text: &str, decimal: Option<char>) -> Result<f64, String> {
         return Err(format!("{} is too large for a float; declare the field as text", quote(text)));
     }
     Ok(number)
+}
+
+/// Parses a value of a decimal type. Nothing is rounded.
+pub(crate) fn exact(text: &str, decimal: Option<char>, data_type: DataType) -> Result<Value, String> {
+    let number = match text.parse::<Decimal>() {
+        Ok(number) if decimal != Some(',') => Ok(number),
+        _ => plain(text, decimal)?.parse(),
+    };
+    match (number, data_type) {
+        (Ok(number), DataType::Decimal { precision, scale }) if !number.fits(precision, scale) => Err(format!(
+            "{} does not fit in {data_type}; declare more digits, or declare the field as decimal and round it in SQL",
+            quote(text)
+        )),
+        (Ok(number), _) => Ok(number.into()),
+        (Err(DecimalError::TooLong), _) => {
+            Err(format!("{} has more than 38 digits; declare the field as float or text", quote(text)))
+        }
+        (Err(_), _) => Err(not_a_number(text)),
+    }
+}
+
+/// Parses a number inside a `json` value.
+pub(crate) fn json(text: &str) -> Result<Value, String> {
+    match Value::from_json_number(text) {
+        // An integer beyond 38 digits becomes text, so that no digit is lost.
+        None | Some(Value::Float(_)) if !text.contains(['.', 'e', 'E']) => Ok(text.into()),
+        Some(number) => Ok(number),
+        None => float(text, None).map(Value::Float),
+    }
 }
 
 /// Parses a number such as `-12.5` that has at most 15 digits. Returns `None` for any other text.

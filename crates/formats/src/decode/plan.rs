@@ -98,7 +98,8 @@ impl Plan {
         let used_of = |data_type| -> Vec<usize> {
             (0..paths.len()).filter(|field| is_used(field) && converters[*field].data_type == data_type).collect()
         };
-        let has_trees = !used_of(DataType::Json).is_empty() || !used_of(DataType::TextList).is_empty();
+        let has_trees =
+            !used_of(DataType::Json).is_empty() || converters.iter().any(|it| it.data_type.item().is_some());
         let local_times =
             zone.and_then(|zone| LocalTimes::new(zone, used_of(DataType::Timestamp), pushdown.event_time));
         // The times of rows that the filter drops are part of the input's order too.
@@ -154,11 +155,13 @@ impl Plan {
 }
 
 fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>) -> Converter {
+    let data_type = DataType::from(field.kind);
     Converter {
-        data_type: DataType::from(field.kind),
+        data_type,
         format: field.format.clone(),
         unit: field.unit,
-        zone: zone.cloned(),
+        // A date is the same in every zone.
+        zone: zone.filter(|_| data_type.item().unwrap_or(data_type) != DataType::Date).cloned(),
         decimal: options.decimal_separator,
         null_values: options.null_values.clone(),
         required: field.required == Some(true),
@@ -233,8 +236,11 @@ fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<Format
 }
 
 fn check_field(field: &Field, format: Format) -> Result<(), String> {
-    if field.kind != FieldType::Timestamp && (field.format.is_some() || field.unit.is_some()) {
-        return Err("`format` and `unit` apply only to timestamps; remove them or change the type".to_owned());
+    let data_type = DataType::from(field.kind);
+    if data_type.item().unwrap_or(data_type).base() != DataType::Timestamp
+        && (field.format.is_some() || field.unit.is_some())
+    {
+        return Err("`format` and `unit` apply only to timestamps and dates; remove them or change the type".to_owned());
     }
     if let Some(pattern) = &field.format {
         time::check_format(pattern).map_err(|error| {

@@ -108,6 +108,11 @@ fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
         (Value::Str(_), DataType::Text) if converter.null_values.is_empty() => Ok(value.clone()),
         (Value::Str(text), DataType::Bytes) => Ok(Value::Bytes(text.as_bytes().into())),
         (Value::Str(text), _) => converter.text(text),
+        (Value::List(items), DataType::List(_) | DataType::TextList) => {
+            let converter =
+                Converter { data_type: converter.data_type.item().unwrap_or(DataType::Json), ..converter.clone() };
+            items.iter().map(|item| convert(item, &converter)).collect::<Result<_, _>>().map(Value::List)
+        }
         (Value::Bytes(bytes), _) => match str::from_utf8(bytes) {
             Ok(text) => converter.text(text),
             Err(_) => Err("the value is not UTF-8; declare the field as bytes".to_owned()),

@@ -63,9 +63,30 @@ impl Observed {
             {
                 let help = "to read it as a float, change its type and set `decimal_separator`";
                 notes.push(format!("`{name}` has ambiguous numbers such as {}; {help}", quote(example)));
+            } else {
+                notes.extend(self.reason_for_text(name));
             }
         }
         Field::new(kind)
+    }
+
+    /// Explains why a column that looks like numbers or times is text.
+    fn reason_for_text(&self, name: &str) -> Option<String> {
+        let (texts, typed): (Vec<_>, Vec<_>) = self.values.iter().partition(|(kind, _)| *kind == FieldType::Text);
+        // A null marker gets its own note, and a code such as `007` is meant to be text.
+        let example = texts.iter().map(|(_, text)| text).find(|text| !is_null_marker(text) && !is_code(text))?;
+        let is_decorated = |text: &str| {
+            let bare = text.trim_matches(['$', '€', '£', '¥', '%', ' ', '\u{a0}']).replace(['\u{a0}', '\u{202f}'], "");
+            bare != text && (is_number(&bare, '.') || is_number(&bare, ','))
+        };
+        let help = if texts.iter().all(|(_, text)| is_decorated(text)) {
+            "remove the sign of a currency or unit in SQL, or set `decimal_separator` if spaces group the digits"
+        } else if typed.len() > 2 * texts.len() {
+            "list that in `null_values` or remove its row, and change the type"
+        } else {
+            return None;
+        };
+        Some(format!("`{name}` is text because of {}; {help}", quote(example)))
     }
 
     /// Returns the unit that puts every value between the years 2001 and 2096, if the name suggests a time.

@@ -178,7 +178,9 @@ fn read_head(stream: impl Read + Send + 'static) -> io::Result<(Vec<u8>, bool)> 
 
 /// Decodes text as UTF-8, or else as Windows-1252. Returns `None` for binary data.
 fn decode(bytes: &[u8], has_bom: bool, sample: &mut Sample) -> Option<String> {
-    if bytes.contains(&0) {
+    // Fixed-width exports leave a few NULs in text.
+    let nuls = memchr::memchr_iter(0, bytes).count();
+    if nuls * 50 > bytes.len() || nuls > 0 && str::from_utf8(bytes).is_err_and(|error| error.error_len().is_some()) {
         return None;
     }
     let text = String::from_utf8_lossy(bytes).into_owned();

@@ -38,6 +38,10 @@ pub(super) fn detect(plan: &Plan, name: &str, head: &[u8], end: bool) -> Result<
                         an extension; set `format = \"csv\"`"
                 .to_owned());
         }
+        Format::Json if has_preamble(&head[start..]).is_none() && !end && head.len() < MAX_HEAD => None,
+        Format::Json if has_preamble(&head[start..]) == Some(true) => {
+            return Err("the JSON document starts with a comment or a Markdown fence; remove it".to_owned());
+        }
         Format::Json if !plan.records.is_empty() => Some(Framing::Json),
         Format::Json | Format::DebeziumJson => json(&head[start..], end || head.len() >= MAX_HEAD),
         Format::Avro => return Err("the avro format applies only to messages".to_owned()),
@@ -50,6 +54,18 @@ pub(super) fn detect(plan: &Plan, name: &str, head: &[u8], end: bool) -> Result<
 fn is_csv(name: &str, text: &[u8]) -> bool {
     Format::of_path(name.as_ref()) == Some(Format::Csv)
         && text.trim_ascii_start().first().is_some_and(|byte| !matches!(byte, b'{' | b'['))
+}
+
+/// Returns `true` if comments or a fence come before a document of several lines, which would be read line by line.
+/// Returns `None` until the first line after them is complete.
+fn has_preamble(head: &[u8]) -> Option<bool> {
+    let is_comment = |line: &[u8]| matches!(line.trim_ascii_start().first(), Some(b'/' | b'#' | b'`'));
+    if !is_comment(head) {
+        return Some(false);
+    }
+    let mut lines = head.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
+    let first = lines.find(|line| !is_comment(line) && !line.trim_ascii().is_empty())?;
+    Some(matches!(first.trim_ascii(), b"[" | b"{"))
 }
 
 /// Chooses between one record per line, which is fast and recovers best from damage, and any other JSON.

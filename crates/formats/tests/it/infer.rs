@@ -145,3 +145,25 @@ fn a_wrapped_array_is_split_unless_that_loses_values_of_a_small_record() {
     let (names, _, notes) = result("a.json", r#"{"order":7,"items":[{"n":1}]}"#);
     assert!(names == "order,items" && notes.contains("`records`"), "{names}: {notes}");
 }
+
+#[test]
+fn a_note_names_the_value_that_makes_a_column_of_numbers_text() {
+    for (prices, value) in [(["1.5", "#DIV/0!", "2", "3"], "#DIV/0!"), (["$1.5", "$2", "$3", "$4"], "$1.5")] {
+        let rows = String::from_iter(prices.iter().zip(1..).map(|(price, id)| format!("{id},{price}\n")));
+        let (_, _, notes) = result("a.csv", format!("id,price\n{rows}"));
+        assert!(notes.contains(&format!("`price` is text because of \"{value}\"")), "{notes}");
+    }
+}
+
+#[test]
+fn a_stray_nul_does_not_make_a_sample_binary() {
+    let (names, rows, _) = result("a.csv", format!("id,name\n1,padded\0\n{}", "2,plain\n".repeat(10)));
+    assert_eq!((names.as_str(), rows.len()), ("id,name", 11));
+}
+
+#[test]
+fn a_comment_before_a_json_document_is_named() {
+    let mut decoder = crate::support::decoder(serde_json::json!({ "fields": { "id": "int" } }));
+    let error = read_in_pieces(&mut decoder, b"// export\n[\n {\n  \"id\": 1\n }\n]\n", usize::MAX).unwrap_err();
+    assert!(error.to_string().contains("starts with a comment"), "{error}");
+}

@@ -3,6 +3,7 @@
 #[cfg(feature = "avro")]
 mod avro;
 mod encode;
+mod exact;
 mod headers;
 mod infer;
 mod local_time;

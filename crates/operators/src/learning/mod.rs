@@ -85,7 +85,7 @@ struct State<S> {
 /// Compiles an expression for [`number`].
 pub(crate) fn compile_number(input: &OperatorInput<'_>, option: &str, sql: &str) -> Result<Expr, OperatorError> {
     let expr = Rows { input, rows: &[] }.compile(option, sql, None)?;
-    let is_number = matches!(expr.data_type(), DataType::Bool | DataType::Int | DataType::Float);
+    let is_number = matches!(expr.data_type().base(), DataType::Bool | DataType::Int | DataType::Float);
     let message = format!("expected a number or a boolean, found {}; cast it or compare it", expr.data_type());
     OperatorError::require(is_number, option, &message).map(|()| expr)
 }
@@ -103,9 +103,7 @@ pub(crate) fn number(expr: &Expr, row: &[Value]) -> Result<Option<f64>, String> 
 fn usable(value: &Value) -> Option<f64> {
     let number = match *value {
         Value::Bool(truth) => Some(f64::from(truth)),
-        Value::Int(number) => Some(number as f64),
-        Value::Float(number) => Some(number),
-        _ => None,
+        _ => value.as_f64(),
     };
     number.filter(|number| number.abs() <= MAX_MAGNITUDE)
 }

@@ -129,7 +129,8 @@ pub(crate) fn operator<L: Logic>(
     let names = |schema: &StreamSchema| schema.columns.iter().map(|it| it.name.clone()).collect::<Vec<_>>();
     let (time, silence) = (input.schema.event_time, logic.silence());
     let wall_clock = time.is_none() || silence.is_some_and(|it| it.is_live);
-    let columns: Vec<_> = input.schema.columns.iter().map(|it| format!("{}:{}", it.name, it.data_type)).collect();
+    let columns: Vec<_> =
+        input.schema.columns.iter().map(|it| format!("{}:{}", it.name, it.data_type.base())).collect();
     let state_version = layout_version(&format!("{layout} of {} by {key:?} at {time:?}", columns.join(", ")));
     // Silence in recorded data ends at the newest row of any key, which only a single task knows.
     let is_single_task = key.is_empty() || (silence.is_some() && !wall_clock);

@@ -17,4 +17,5 @@ mod random;
 mod recovery;
 mod state;
 mod tables;
+mod types;
 mod wiring;

@@ -171,7 +171,7 @@ impl Checker<'_> {
             problems.at(&field.span, format!("unknown field `{name}`")).suggest(name, known);
             return None;
         };
-        if columns[index].data_type != DataType::Timestamp {
+        if columns[index].data_type.base() != DataType::Timestamp {
             let message = format!("the event time `{name}` has type {}", columns[index].data_type);
             let help = format!("declare it as {name} = \"timestamp\", or convert it in a query that has `event_time`");
             problems.at(&field.span, message).help(help);

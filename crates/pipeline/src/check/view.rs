@@ -66,10 +66,10 @@ impl Checker<'_> {
                 problems.at(span, format!("unknown column `{name}`")).suggest(name, known);
                 continue;
             };
-            let is_number = matches!(column.data_type, DataType::Int | DataType::Float);
+            let is_number = matches!(column.data_type.base(), DataType::Int | DataType::Float);
             let needed = match (kind, key) {
                 (ViewType::Line | ViewType::Bar, "y") if !is_number => "a number",
-                (ViewType::Line, "x") if !is_number && column.data_type != DataType::Timestamp => {
+                (ViewType::Line, "x") if !is_number && column.data_type.base() != DataType::Timestamp => {
                     "a timestamp or number"
                 }
                 _ => continue,

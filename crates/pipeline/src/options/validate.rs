@@ -61,6 +61,12 @@ fn choices(schema: &Value) -> Vec<&str> {
     list(schema, "enum").iter().chain(schema.get("const")).filter_map(Value::as_str).collect()
 }
 
+/// Returns `true` if `text` does not start with the word with which a schema's pattern starts.
+fn misses_pattern(schema: &Value, text: &str) -> bool {
+    let start = schema["pattern"].as_str().and_then(|pattern| pattern.strip_prefix('^')?.split_once('\\'));
+    start.is_some_and(|(word, _)| word.chars().all(char::is_alphabetic) && !text.starts_with(word))
+}
+
 fn type_name(name: &str) -> Option<&'static str> {
     Some(match name {
         "boolean" => "a boolean",
@@ -107,7 +113,10 @@ impl<'a> Validator<'a> {
                 self.secrets.push(node.span.clone());
             }
             let known: Vec<_> = fitting.iter().flat_map(|it| choices(it)).collect();
-            if fitting.iter().all(|it| !choices(it).is_empty()) && !known.contains(&text.as_str()) {
+            if !known.is_empty()
+                && fitting.iter().all(|it| !choices(it).is_empty() || misses_pattern(it, text))
+                && !known.contains(&text.as_str())
+            {
                 self.problems.at(&node.span, format!("invalid value `{text}` for `{key}`")).suggest(text, known);
             }
             return;

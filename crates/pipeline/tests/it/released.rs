@@ -81,7 +81,8 @@ fn read_expected(path: &Path) -> Vec<Row> {
     pairs.map(|(sink, row)| (sink.to_owned(), serde_json::from_str(row).unwrap())).collect()
 }
 
-/// Compares float columns with a tolerance, because their last digits depend on the order of the rows.
+/// Compares float columns with a tolerance, because their last digits depend on the order of the rows. Release 0.2.0
+/// wrote a date as a timestamp.
 fn is_same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Object(a), Value::Object(b)) => {
@@ -91,6 +92,7 @@ fn is_same(a: &Value, b: &Value) -> bool {
             let (a, b) = (a.as_f64().unwrap(), b.as_f64().unwrap());
             (a - b).abs() <= 1e-9 * a.abs().max(1.0)
         }
+        (Value::String(time), Value::String(day)) if time.strip_suffix("T00:00:00Z") == Some(day) => true,
         _ => a == b,
     }
 }

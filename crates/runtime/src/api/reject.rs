@@ -103,6 +103,7 @@ pub(crate) fn row_json<'a>(fields: impl IntoIterator<Item = &'a str>, values: &[
     let members = fields.into_iter().zip(values).map(|(name, value)| {
         let json = match value {
             Value::Timestamp(at) => serde_json::to_string(&at.to_string()),
+            Value::Bytes(_) if value.as_f64().is_some() => Ok(value.to_string()),
             Value::Bytes(bytes) => serde_json::to_string(&escape_record(bytes)),
             other => serde_json::to_string(other),
         };

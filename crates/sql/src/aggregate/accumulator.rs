@@ -1,10 +1,13 @@
 //! The state of one aggregate for one group.
 
 use serde::{Deserialize, Serialize};
-use squall_types::Value;
+use squall_types::{Decimal, FromValue as _, Value};
 
 use super::AggregateError;
 use super::collections::{Cardinality, Digest, ValueSet};
+use super::ordered::{Order, part};
+use super::regression::Pairs;
+use crate::functions::decimal;
 
 /// The state of one aggregate for one group. Create it with [`Aggregate::start`](super::Aggregate::start).
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,6 +37,46 @@ pub(super) enum State {
     Distinct(ValueSet),
     Cardinality(Cardinality),
     Digest(Digest),
+    /// `sum` is null after an overflow.
+    DecimalSum {
+        sum: Value,
+        count: i64,
+    },
+    Bits(BitOperator, Option<i64>),
+    /// The first argument in an order, or the last.
+    Pick {
+        order: Order,
+        is_last: bool,
+        best: Value,
+    },
+    /// All arguments, in the order of their arrival.
+    Items(Vec<Value>),
+    Pairs(Box<Pairs>),
+}
+
+/// This type is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BitOperator {
+    And,
+    Or,
+    Xor,
+}
+
+impl State {
+    /// Converts the state of a sum of decimals that release 0.2.0 has kept as a float.
+    pub(super) fn exact_sum(sum: f64, count: i64) -> Self {
+        Self::DecimalSum { sum: decimal::from_float(sum), count }
+    }
+}
+
+/// Adds two values of decimal columns. Returns null if either is null, or on overflow.
+#[inline]
+pub(super) fn add_decimals(a: &Value, b: &Value) -> Value {
+    if decimal::is_beyond(a) || decimal::is_beyond(b) {
+        return a.as_f64().zip(b.as_f64()).map_or(Value::Null, |(a, b)| decimal::from_float(a + b));
+    }
+    let sum = Decimal::from_value(a).zip(Decimal::from_value(b)).and_then(|(a, b)| decimal::add(a, b).ok());
+    sum.map_or(Value::Null, Value::from)
 }
 
 impl Accumulator {
@@ -72,6 +115,25 @@ impl Accumulator {
             State::Distinct(set) => set.insert(value),
             State::Cardinality(sketch) => sketch.update(value),
             State::Digest(digest) => digest.update(number),
+            State::DecimalSum { sum, count } => (*sum, *count) = (add_decimals(sum, value), *count + 1),
+            State::Bits(operator, bits) => {
+                let new = value.as_i64().unwrap_or(0);
+                *bits = Some(bits.map_or(new, |old| match operator {
+                    BitOperator::And => old & new,
+                    BitOperator::Or => old | new,
+                    BitOperator::Xor => old ^ new,
+                }));
+            }
+            State::Pick { order, is_last, best } => {
+                if best.is_null() || order.compare(value, best).is_ge() == *is_last {
+                    *best = value.clone();
+                }
+            }
+            State::Items(items) => items.push(value.clone()),
+            State::Pairs(pairs) => {
+                let number = |index| part(value, index).as_f64().unwrap_or(f64::NAN);
+                pairs.merge(&Pairs::one(number(0), number(1)));
+            }
         }
     }
 
@@ -79,8 +141,8 @@ impl Accumulator {
     #[inline]
     pub fn retained_bytes(&self, value: &Value) -> usize {
         match self.0 {
-            State::Distinct(_) => size_of::<Value>() + value.payload_bytes(),
-            State::Min(_) | State::Max(_) => value.payload_bytes(),
+            State::Distinct(_) | State::Items(_) => size_of::<Value>() + value.payload_bytes(),
+            State::Min(_) | State::Max(_) | State::Pick { .. } => value.payload_bytes(),
             State::Cardinality(_) | State::Digest(_) => 16,
             _ => 0,
         }
@@ -113,6 +175,20 @@ impl Accumulator {
             (State::Distinct(set), State::Distinct(more)) => more.0.iter().for_each(|value| set.insert(value)),
             (State::Cardinality(sketch), State::Cardinality(more)) => sketch.merge(more),
             (State::Digest(digest), State::Digest(more)) => digest.merge(more),
+            (State::DecimalSum { sum, count }, State::DecimalSum { sum: other_sum, count: other_count }) => {
+                (*sum, *count) = (add_decimals(sum, other_sum), *count + other_count);
+            }
+            (State::DecimalSum { .. }, &State::FloatSum { sum, count }) => {
+                self.merge(&Self(State::exact_sum(sum, count)))?;
+            }
+            (&mut State::FloatSum { sum, count }, State::DecimalSum { .. }) => {
+                self.0 = State::exact_sum(sum, count);
+                self.merge(other)?;
+            }
+            (State::Bits(..), State::Bits(_, bits)) => self.update(&(*bits).into()),
+            (State::Pick { .. }, State::Pick { best, .. }) => self.update(best),
+            (State::Items(items), State::Items(more)) => items.extend_from_slice(more),
+            (State::Pairs(pairs), State::Pairs(more)) => pairs.merge(more),
             _ => return Err(AggregateError::Malformed),
         }
         Ok(())
@@ -122,7 +198,8 @@ impl Accumulator {
     pub fn width(&self) -> usize {
         match self.0 {
             State::IntSum { .. } | State::Moments { .. } => 3,
-            State::FloatSum { .. } => 2,
+            State::FloatSum { .. } | State::DecimalSum { .. } => 2,
+            State::Pairs(_) => Pairs::WIDTH,
             _ => 1,
         }
     }
@@ -139,6 +216,12 @@ impl Accumulator {
             State::Distinct(set) => row.push(Value::List(set.0.into_iter().collect())),
             State::Cardinality(sketch) => row.push(Value::Bytes(sketch.to_bytes().into())),
             State::Digest(digest) => row.push(Value::Bytes(digest.into_bytes().into())),
+            // The count is negative, so that a restored sum of floats can tell that this one is exact.
+            State::DecimalSum { sum, count } => row.extend([sum, Int(!count)]),
+            State::Bits(_, bits) => row.push(bits.into()),
+            State::Pick { best, .. } => row.push(best),
+            State::Items(items) => row.push(Value::List(items.into())),
+            State::Pairs(pairs) => pairs.write(row),
         }
     }
 
@@ -153,13 +236,21 @@ impl Accumulator {
             (State::IntSum { .. }, [Int(high), Int(low), Int(count)]) => {
                 State::IntSum { sum: i128::from(*high) << 64 | i128::from(low.cast_unsigned()), count: *count }
             }
+            (State::FloatSum { .. } | State::DecimalSum { .. }, [sum, Int(count @ ..0)]) => {
+                State::DecimalSum { sum: sum.clone(), count: !count }
+            }
+            (State::Bits(..) | State::Pick { .. }, [value]) => {
+                self.update(value);
+                return Ok(());
+            }
+            (State::Pairs(_), _) => State::Pairs(Pairs::read(values).ok_or(AggregateError::Malformed)?.into()),
             (State::FloatSum { .. }, [Float(sum), Int(count)]) => State::FloatSum { sum: *sum, count: *count },
             (State::Min(_), [value]) => State::Min(value.clone()),
             (State::Max(_), [value]) => State::Max(value.clone()),
             (State::Moments { .. }, [Int(count), Float(mean), Float(squares)]) => {
                 State::Moments { count: *count, mean: *mean, squares: *squares }
             }
-            (State::Distinct(_), [List(values)]) => {
+            (State::Distinct(_) | State::Items(_), [List(values)]) => {
                 values.iter().for_each(|value| self.update(value));
                 return Ok(());
             }

@@ -5,13 +5,19 @@
 
 mod accumulator;
 mod collections;
+mod ordered;
+mod regression;
 mod removal;
 
-use squall_types::{DataType, Value};
+use squall_types::{DataType, Decimal, FromValue as _, Value};
 
 pub use accumulator::Accumulator;
-use accumulator::State;
+use accumulator::{BitOperator, State, add_decimals};
 use collections::{Cardinality, Digest, ValueSet};
+pub(crate) use ordered::{Collect, Order};
+
+use crate::functions::decimal;
+use crate::functions::param::MAX_ITEMS;
 
 /// An aggregate function, resolved for its argument's type.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -23,36 +29,82 @@ pub(crate) enum Function {
     AvgFloat,
     Min,
     Max,
-    Variance { sample: bool },
-    Stddev { sample: bool },
+    Variance {
+        sample: bool,
+    },
+    Stddev {
+        sample: bool,
+    },
     ApproxDistinct,
     ApproxQuantile(f64),
+    SumDecimal,
+    AvgDecimal,
+    Bits(BitOperator),
+    Pick {
+        order: Order,
+        is_last: bool,
+    },
+    Collect(Collect, Order),
+    /// The name of a statistic of two variables.
+    Regression(&'static str),
 }
 
-/// The names of the aggregate functions.
-pub(crate) const NAMES: [&str; 15] = [
+/// The names of the aggregate functions of one variable.
+const NAMES: [&str; 33] = [
+    "any_value",
     "approx_count_distinct",
     "approx_quantile",
+    "arg_max",
+    "arg_min",
+    "array_agg",
     "avg",
+    "bit_and",
+    "bit_or",
+    "bit_xor",
     "bool_and",
     "bool_or",
     "count",
+    "count_if",
+    "first_value",
+    "json_agg",
+    "jsonb_agg",
+    "last_value",
     "max",
+    "max_by",
+    "median",
     "min",
+    "min_by",
+    "percentile_cont",
+    "percentile_disc",
     "stddev",
     "stddev_pop",
     "stddev_samp",
+    "string_agg",
     "sum",
     "var_pop",
     "var_samp",
     "variance",
 ];
 
+/// Returns `true` if `name` is an aggregate function.
+pub(crate) fn is_aggregate(name: &str) -> bool {
+    NAMES.contains(&name) || regression::STATISTICS.contains(&name)
+}
+
 impl Function {
     /// Returns the function and its result type, or `None` if it does not accept the argument's type.
     pub(crate) fn resolve(name: &str, argument: DataType, quantile: f64) -> Option<(Self, DataType)> {
         use DataType::{Bool, Bytes, Float, Int, Text, Timestamp};
-        Some(match (name, argument) {
+        Some(match (name, argument.base()) {
+            ("sum", _) if argument.is_decimal() => match argument {
+                DataType::Decimal { scale, .. } => (Self::SumDecimal, DataType::decimal(Decimal::MAX_DIGITS, scale)?),
+                _ => (Self::SumDecimal, argument),
+            },
+            ("avg", _) if argument.is_decimal() => (Self::AvgDecimal, DataType::Numeric),
+            ("any_value", _) => (Self::Min, argument),
+            ("bit_and", Int) => (Self::Bits(BitOperator::And), Int),
+            ("bit_or", Int) => (Self::Bits(BitOperator::Or), Int),
+            ("bit_xor", Int) => (Self::Bits(BitOperator::Xor), Int),
             ("count", _) => (Self::Count, Int),
             ("approx_count_distinct", _) => (Self::ApproxDistinct, Int),
             ("sum", Int) => (Self::SumInt, Int),
@@ -70,6 +122,12 @@ impl Function {
         })
     }
 
+    /// Returns a statistic of two variables and its result type.
+    pub(crate) fn of_pairs(name: &str) -> Option<(Self, DataType)> {
+        let name = regression::STATISTICS.into_iter().find(|known| *known == name)?;
+        Some((Self::Regression(name), if name == "regr_count" { DataType::Int } else { DataType::Float }))
+    }
+
     /// Returns `true` if the function can only process numbers.
     pub(crate) fn is_numeric(self) -> bool {
         !matches!(self, Self::Count | Self::Min | Self::Max | Self::ApproxDistinct)
@@ -85,6 +143,11 @@ impl Function {
             Self::Variance { .. } | Self::Stddev { .. } => State::Moments { count: 0, mean: 0.0, squares: 0.0 },
             Self::ApproxDistinct => State::Cardinality(Cardinality::new()),
             Self::ApproxQuantile(_) => State::Digest(Digest::default()),
+            Self::SumDecimal | Self::AvgDecimal => State::exact_sum(0.0, 0),
+            Self::Bits(operator) => State::Bits(operator, None),
+            Self::Pick { order, is_last } => State::Pick { order, is_last, best: Value::Null },
+            Self::Collect(..) => State::Items(Vec::new()),
+            Self::Regression(_) => State::Pairs(Box::default()),
         }
     }
 
@@ -94,7 +157,26 @@ impl Function {
             (_, State::Min(value) | State::Max(value)) => return Ok(value.clone()),
             (_, State::Cardinality(sketch)) => return Ok(Value::Int(sketch.estimate())),
             (_, State::Distinct(set)) => return self.finish_distinct(set),
-            (_, State::IntSum { count: 0, .. } | State::FloatSum { count: 0, .. }) => None,
+            (_, State::Bits(_, bits)) => return Ok((*bits).into()),
+            (_, State::Pick { best, .. }) => return Ok(ordered::part(best, 0).clone()),
+            (Self::Collect(kind, order), State::Items(items)) => return kind.finish(items, order),
+            (Self::Regression(name), State::Pairs(pairs)) => return Ok(pairs.statistic(name)),
+            (
+                _,
+                State::IntSum { count: 0, .. } | State::FloatSum { count: 0, .. } | State::DecimalSum { count: 0, .. },
+            ) => None,
+            (Self::SumDecimal | Self::AvgDecimal, State::FloatSum { sum, count }) => {
+                return self.finish(&State::exact_sum(*sum, *count));
+            }
+            (_, State::DecimalSum { sum, count }) => {
+                let divisor = Decimal::from(if self == Self::AvgDecimal { *count } else { 1 });
+                if let Some(float) = sum.as_f64().filter(|_| decimal::is_beyond(sum)) {
+                    return Ok(decimal::from_float(float / divisor.to_f64()));
+                }
+                let sum = Decimal::from_value(sum).ok_or(AggregateError::DecimalOverflow)?;
+                let result = if divisor == 1.into() { Ok(sum) } else { decimal::divide(sum, divisor) };
+                return result.map(Value::from).map_err(|_| AggregateError::DecimalOverflow);
+            }
             (Self::SumInt, State::IntSum { sum, .. }) => {
                 return i64::try_from(*sum).map(Value::Int).map_err(|_| AggregateError::Overflow);
             }
@@ -139,6 +221,14 @@ pub enum AggregateError {
     /// The state was not produced by this aggregate.
     #[error("the aggregate's state does not match the query")]
     Malformed,
+    /// A sum of decimals needs more than 38 digits.
+    #[error("sum is out of range for decimal; cast the argument to float")]
+    DecimalOverflow,
+    /// A group has too many values for an aggregate that keeps all of them.
+    #[error(
+        "the aggregate has more than 1,000,000 values, or its result exceeds 16 MiB or the depth of JSON; use smaller groups"
+    )]
+    TooLarge,
 }
 
 /// An aggregate call of a query. All aggregates ignore null arguments.
@@ -160,14 +250,30 @@ impl Aggregate {
         Accumulator(if self.distinct { State::Distinct(ValueSet::default()) } else { self.function.start() })
     }
 
+    /// Converts the state that an earlier release has kept for this aggregate. Call it before an update.
+    #[inline]
+    pub fn upgrade(&self, accumulator: &mut Accumulator) {
+        if let (Function::SumDecimal | Function::AvgDecimal, &State::FloatSum { sum, count }) =
+            (self.function, &accumulator.0)
+        {
+            accumulator.0 = State::exact_sum(sum, count);
+        }
+    }
+
     /// Checks that the result is still in range after `value` is added.
     ///
     /// # Errors
-    /// Fails if a sum of integers would overflow.
+    /// Fails if a sum would overflow, or if the group has too many values.
     pub fn admits(&self, accumulator: &Accumulator, value: &Value) -> Result<(), AggregateError> {
         match (self.function, &accumulator.0, value) {
             (Function::SumInt, State::IntSum { sum, .. }, Value::Int(term)) => {
                 i64::try_from(sum + i128::from(*term)).map(drop).map_err(|_| AggregateError::Overflow)
+            }
+            (_, State::DecimalSum { sum, .. }, _) if !value.is_null() && add_decimals(sum, value).is_null() => {
+                Err(AggregateError::DecimalOverflow)
+            }
+            (_, State::Items(items), _) if !value.is_null() && items.len() >= MAX_ITEMS => {
+                Err(AggregateError::TooLarge)
             }
             _ => Ok(()),
         }
@@ -176,7 +282,7 @@ impl Aggregate {
     /// Returns the aggregate's value for a group.
     ///
     /// # Errors
-    /// Fails if a sum of integers overflows.
+    /// Fails if a sum overflows, or if the result is too large.
     pub fn finish(&self, accumulator: &Accumulator) -> Result<Value, AggregateError> {
         self.function.finish(&accumulator.0)
     }
@@ -191,8 +297,9 @@ impl Aggregate {
         self.is_sum() || !self.distinct && self.function == Function::Count
     }
 
-    /// Returns `true` if the state is a set or a sketch, which grows with its input and is expensive to copy.
+    /// Returns `true` if the state is a set, a list or a sketch, which grows with its input and is expensive to copy.
     pub fn is_collection(&self) -> bool {
-        self.distinct || matches!(self.function, Function::ApproxDistinct | Function::ApproxQuantile(_))
+        self.distinct
+            || matches!(self.function, Function::ApproxDistinct | Function::ApproxQuantile(_) | Function::Collect(..))
     }
 }

@@ -164,7 +164,14 @@ impl<'a> Binder<'a> {
                 expr,
                 data_type,
                 format: None,
-            } => cast::cast(self.bind(expr)?, data_type, *kind == CastKind::TryCast),
+            } => {
+                // A literal would lose digits as a float.
+                let operand = match literal::digits(expr).filter(|_| cast::is_decimal(data_type)) {
+                    Some(digits) => Operand::constant(digits, Type::Unknown, expr.span()),
+                    None => self.bind(expr)?,
+                };
+                cast::cast(operand, data_type, *kind == CastKind::TryCast)
+            }
             Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
                 cast::cast(self.literal(value)?, data_type, false)
             }

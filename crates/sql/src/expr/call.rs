@@ -13,7 +13,21 @@ use super::types::Type;
 use crate::{SqlError, functions};
 
 /// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
-const VARIADIC: [&str; 6] = ["coalesce", "nullif", "greatest", "least", "concat", "concat_ws"];
+const VARIADIC: [&str; 13] = [
+    "coalesce",
+    "ifnull",
+    "if",
+    "nullif",
+    "greatest",
+    "least",
+    "concat",
+    "concat_ws",
+    "format",
+    "json_build_array",
+    "json_build_object",
+    "jsonb_build_array",
+    "jsonb_build_object",
+];
 const AGGREGATES: [&str; 6] = ["count", "sum", "avg", "min", "max", "stddev"];
 const CLOCKS: [&str; 7] =
     ["now", "current_timestamp", "current_date", "current_time", "localtime", "localtimestamp", "clock_timestamp"];
@@ -33,14 +47,30 @@ impl Binder<'_> {
         if registered.is_none() && !VARIADIC.contains(&&*name) && !functions::names().any(|known| known == name) {
             return Err(self.unknown(&name, ident));
         }
-        let args = self.bind_all(arguments(function, &name, span)?)?;
+        let written = arguments(function, &name, span)?;
+        let args = match (name.as_str(), written.split_first()) {
+            // The unit is a keyword, as in `timestampdiff(MINUTE, a, b)`.
+            ("timestampdiff" | "timestampadd", Some((Ast::Identifier(unit), rest))) if registered.is_none() => {
+                let unit = Operand::constant(unit.value.as_str(), Type::Text, unit.span);
+                [unit].into_iter().chain(self.bind_all(rest.iter().copied())?).collect()
+            }
+            _ => self.bind_all(written)?,
+        };
         match (registered, name.as_str()) {
             (Some(function), _) => function.call(args, span),
             (None, "nullif") => logic::nullif(args, span),
+            (None, "json_build_array" | "jsonb_build_array") => functions::build_json(args, false, span),
+            (None, "json_build_object" | "jsonb_build_object") => functions::build_json(args, true, span),
+            (None, "if") => match <[_; 3]>::try_from(args) {
+                Ok([condition, then, otherwise]) => logic::case(None, vec![condition], vec![then, otherwise], span),
+                Err(_) => Err(SqlError::new("`if` needs a condition and two results", span)),
+            },
+            (None, "ifnull") if args.len() != 2 => Err(SqlError::new("`ifnull` needs two arguments", span)),
             (None, _) if args.is_empty() && VARIADIC.contains(&&*name) => {
                 Err(SqlError::new(format!("`{name}` needs at least one argument"), span))
             }
-            (None, "coalesce") => logic::coalesce(args, span),
+            (None, "format") => functions::format(args, span),
+            (None, "coalesce" | "ifnull") => logic::coalesce(args, span),
             (None, "greatest" | "least") => logic::extreme(args, name == "greatest", span),
             (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
             (None, _) => functions::call(&name, args, span),

@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{self, DateTimeField, Spanned};
 use sqlparser::tokenizer::Span;
-use squall_types::Value;
+use squall_types::{Decimal, Value};
 
 use super::bind::{Binder, unsupported};
 use super::cast;
@@ -76,8 +76,26 @@ pub(super) fn interval_literal(text: &str, span: Span) -> Result<Operand, SqlErr
     Ok(Operand::constant(parsed.into_value(), ty, span))
 }
 
+/// Returns the text of a number literal.
+pub(super) fn digits(expr: &ast::Expr) -> Option<String> {
+    match expr {
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. }) => {
+            Some(digits.replace('_', ""))
+        }
+        ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } if matches!(**expr, ast::Expr::Value(_)) => {
+            Some(format!("-{}", digits(expr)?))
+        }
+        ast::Expr::Nested(inner) => digits(inner),
+        _ => None,
+    }
+}
+
 pub(super) fn number(digits: &str, span: Span) -> Result<Operand, SqlError> {
-    let ty = if digits.contains(['.', 'e', 'E']) { Type::Float } else { Type::Int };
-    let value = cast::parse(&digits.replace('_', ""), ty).map_err(|error| error.at(span))?;
-    Ok(Operand::constant(value, ty, span))
+    let digits = digits.replace('_', "");
+    let ty = match digits.parse::<i64>() {
+        _ if digits.contains(['.', 'e', 'E']) => Type::Float,
+        Ok(_) => Type::Int,
+        Err(_) => Type::decimal(Decimal::MAX_DIGITS, 0),
+    };
+    Ok(Operand::constant(cast::parse(&digits, ty).map_err(|error| error.at(span))?, ty, span))
 }

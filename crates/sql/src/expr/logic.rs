@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use sqlparser::ast::BinaryOperator;
 use sqlparser::tokenizer::Span;
-use squall_types::Value;
+use squall_types::{Decimal, FromValue as _, Value};
 
 use super::bind::Bound;
 use super::node::{Eval, Node, Operand, column, mismatch};
@@ -59,12 +59,15 @@ fn order(a: &Value, b: &Value) -> Option<Ordering> {
 }
 
 /// Differs from `Value::cmp` in that `1` equals `1.0`, as in JSON, and NULL sorts last in a list.
-fn total_order(a: &Value, b: &Value) -> Ordering {
+pub(crate) fn total_order(a: &Value, b: &Value) -> Ordering {
     let first_difference = |ordering: &Ordering| ordering.is_ne();
     match (a, b) {
         (Value::Int(a), Value::Float(_)) => Value::Float(*a as f64).cmp(b),
         (Value::Float(_), Value::Int(b)) => a.cmp(&Value::Float(*b as f64)),
         (Value::Null, _) | (_, Value::Null) => a.is_null().cmp(&b.is_null()),
+        (Value::Bytes(_), Value::Int(_) | Value::Float(_)) | (Value::Int(_) | Value::Float(_), Value::Bytes(_)) => {
+            Decimal::from_value(a).zip(Decimal::from_value(b)).map_or_else(|| a.cmp(b), |(a, b)| a.cmp(&b))
+        }
         (Value::List(a), Value::List(b)) => {
             let items = a.iter().zip(b.iter()).map(|(a, b)| total_order(a, b)).find(first_difference);
             items.unwrap_or(a.len().cmp(&b.len()))
@@ -202,7 +205,8 @@ pub(super) fn in_list(mut operands: Vec<Operand>, span: Span) -> Bound {
 
 /// Compiles `value op ANY(list)` and `value op ALL(list)`.
 pub(super) fn quantified(value: Operand, comparison: Comparison, list: Operand, any: bool, span: Span) -> Bound {
-    Ok(condition(vec![value.coerce(Type::Text)?, list.coerce(Type::List)?], span, move |nodes, row| {
+    let [list, value] = crate::functions::list::with_item(list, value)?;
+    Ok(condition(vec![value, list], span, move |nodes, row| {
         let value = nodes[0].get(row)?;
         match &*nodes[1].get(row)? {
             Value::Null => Ok(None),

@@ -2,6 +2,8 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use md5::Md5;
+use sha2::{Digest as _, Sha256};
 
 use super::Builtin;
 use super::param::{Bytes, Compile, Compiled, Text, check_size};
@@ -21,6 +23,11 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
         Encoding::Hex => from_hex(text),
         Encoding::Base64 => from_base64(text),
     }),
+    builtin!("md5", Text, |text: Text| hex(&Md5::digest(text))),
+    builtin!("md5", Text, |data: Bytes| hex(&Md5::digest(data))),
+    // PostgreSQL takes and returns bytes. Flink and DuckDB take text, and return hex digits.
+    builtin!("sha256", Bytes, |data: Bytes| Sha256::digest(data).to_vec()),
+    builtin!("sha256", Text, |text: Text| hex(&Sha256::digest(text))),
     builtin!("convert_to", Bytes, |text: Text, charset: Compiled<Utf8>| charset.encode(text)),
     builtin!("convert_from", Text, |data: Bytes, charset: Compiled<Utf8>| charset.decode(data)),
 ];

@@ -16,7 +16,7 @@ use crate::expr::node::Eval;
 pub(super) const SECOND: i64 = 1_000_000;
 pub(super) const MINUTE: i64 = 60 * SECOND;
 pub(super) const HOUR: i64 = 60 * MINUTE;
-pub(super) const DAY: i64 = 24 * HOUR;
+pub(crate) const DAY: i64 = 24 * HOUR;
 /// From 0001-01-01 to the end of 9999-12-31.
 const RANGE: std::ops::Range<i64> = -719_162 * DAY..2_932_897 * DAY;
 /// The calendar repeats after 400 years.
@@ -171,6 +171,12 @@ pub(super) fn date(year: i64, month: i64, day: i64) -> Option<Timestamp> {
 pub(super) fn time_of_day(hour: i64, minute: i64, micros: i64) -> Option<i64> {
     let valid = (0..=24).contains(&hour) && (0..60).contains(&minute) && (0..=MINUTE).contains(&micros);
     valid.then(|| hour * HOUR + minute * MINUTE + micros).filter(|total| *total <= DAY)
+}
+
+/// Rounds to the nearest multiple of `unit` microseconds.
+pub(crate) fn round(at: Timestamp, unit: i64) -> Eval<Timestamp> {
+    let later = at.micros().checked_add(unit / 2);
+    checked(later.map(|later| later - later.rem_euclid(unit)))
 }
 
 pub(crate) fn midnight(at: Timestamp) -> Timestamp {

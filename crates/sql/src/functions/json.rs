@@ -1,17 +1,17 @@
 //! JSON operators and functions. They follow PostgreSQL's `jsonb`, except that JSON's `null` is SQL's NULL.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
 use compact_str::CompactString;
+use jiter::{Jiter, Peek};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, Str, Value, json_fits};
 
 use super::Builtin;
-use super::param::{Bool, Float, Int, IntoValue, Json, List, Text, Time, check_size, collect_list};
+use super::param::{Int, IntoValue, Json, List, Text, check_size, collect_list};
 use crate::EvalError;
-use crate::expr::cast;
 use crate::expr::node::Eval;
-use crate::expr::types::Type;
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("->", Json, |doc: Json, key: Text| field(doc, key)),
@@ -28,12 +28,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("json_array_length", Int, |doc: Json| items(doc)?.len()),
     builtin!("jsonb_array_length", Int, |doc: Json| items(doc)?.len()),
     builtin!("to_jsonb", Json, |value: Text| value),
-    builtin!("to_jsonb", Json, |value: Bool| value),
-    builtin!("to_jsonb", Json, |value: Int| value),
-    builtin!("to_jsonb", Json, |value: Float| float(value)),
-    builtin!("to_jsonb", Json, |value: Time| value.to_string()),
-    builtin!("to_jsonb", Json, |value: List| value.to_vec()),
-    builtin!("to_jsonb", Json, |value: Json| value),
+    builtin!("to_json", Json, |value: Text| value),
 ];
 
 fn field<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
@@ -67,20 +62,15 @@ fn type_name(doc: &Value) -> &'static str {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
         Value::Int(_) | Value::Float(_) => "number",
+        Value::Bytes(_) if doc.as_f64().is_some() => "number",
         Value::Str(_) | Value::Bytes(_) | Value::Timestamp(_) => "string",
         Value::List(_) => "array",
         Value::Map(_) => "object",
     }
 }
 
-fn items(doc: &Value) -> Eval<&[Value]> {
+pub(crate) fn items(doc: &Value) -> Eval<&[Value]> {
     doc.as_list().ok_or_else(|| EvalError::new(format!("expected a JSON array, found {}", type_name(doc))))
-}
-
-/// JSON has no NaN or infinity, so they become strings.
-fn float(number: f64) -> Eval<Value> {
-    let value = Value::Float(number);
-    if number.is_finite() { Ok(value) } else { cast::format(&value, Type::Float).into_value() }
 }
 
 /// Returns a string without its quotes, and any other value as JSON text.
@@ -101,25 +91,47 @@ pub(crate) fn parse(text: &str) -> Eval<Value> {
         let limit = MAX_JSON_MEMORY >> 20;
         return Err(EvalError::new(format!("the JSON value would take more than {limit} MiB of memory")));
     }
-    convert(serde_json::from_str(text).map_err(|_| EvalError::invalid("JSON", text))?, 1)
+    let (mut parser, mut is_too_deep) = (Jiter::new(text.as_bytes()), false);
+    let doc = parser.peek().ok().and_then(|peek| convert(&mut parser, peek, 1, &mut is_too_deep));
+    let invalid = || if is_too_deep { too_deep() } else { EvalError::invalid("JSON", text) };
+    doc.filter(|_| parser.finish().is_ok()).ok_or_else(invalid)
 }
 
-/// `Value`'s own deserializer is not used, because it gives keys such as `$bytes` a special meaning.
-fn convert(doc: serde_json::Value, depth: usize) -> Eval<Value> {
+pub(super) fn too_deep() -> EvalError {
+    EvalError::new(format!("the JSON value is more than {MAX_DEPTH} levels deep"))
+}
+
+/// `Value`'s own deserializer is not used, because it rounds numbers and gives keys such as `$bytes` a special meaning.
+fn convert(parser: &mut Jiter<'_>, peek: Peek, depth: usize, is_too_deep: &mut bool) -> Option<Value> {
     if depth > MAX_DEPTH {
-        return Err(EvalError::new(format!("the JSON value is more than {MAX_DEPTH} levels deep")));
+        *is_too_deep = true;
+        return None;
     }
-    Ok(match doc {
-        serde_json::Value::Null => Value::Null,
-        serde_json::Value::Bool(truth) => Value::Bool(truth),
-        serde_json::Value::Number(n) => n.as_i64().map(Value::Int).or(n.as_f64().map(Value::Float)).unwrap_or_default(),
-        serde_json::Value::String(text) => Value::Str(text.into()),
-        serde_json::Value::Array(items) => {
-            Value::List(items.into_iter().map(|item| convert(item, depth + 1)).collect::<Eval<_>>()?)
+    Some(match peek {
+        Peek::Null => parser.known_null().ok().map(|()| Value::Null)?,
+        Peek::True | Peek::False => Value::Bool(parser.known_bool(peek).ok()?),
+        Peek::String => parser.known_str().ok()?.into(),
+        Peek::Array => {
+            let (mut items, mut next) = (Vec::new(), parser.known_array().ok()?);
+            while let Some(peek) = next {
+                items.push(convert(parser, peek, depth + 1, is_too_deep)?);
+                next = parser.array_step().ok()?;
+            }
+            Value::List(items.into())
         }
-        serde_json::Value::Object(entries) => {
-            let entries = entries.into_iter().map(|(key, item)| Ok((Str::from(key), convert(item, depth + 1)?)));
-            Value::Map(Arc::new(entries.collect::<Eval<_>>()?))
+        Peek::Object => {
+            let (mut entries, mut next) = (BTreeMap::new(), parser.known_object().ok()?.map(Str::new));
+            while let Some(key) = next {
+                let peek = parser.peek().ok()?;
+                entries.insert(key, convert(parser, peek, depth + 1, is_too_deep)?);
+                next = parser.next_key().ok()?.map(Str::new);
+            }
+            Value::Map(Arc::new(entries))
+        }
+        _ => {
+            let start = parser.current_index();
+            parser.known_skip(peek).ok()?;
+            Value::from_json_number(str::from_utf8(parser.slice_to_current(start)).ok()?)?
         }
     })
 }
@@ -137,6 +149,7 @@ fn write(doc: &Value, out: &mut CompactString) {
     // Writing to a string cannot fail.
     let _ = match doc {
         Value::Null | Value::Bool(_) | Value::Int(_) => write!(out, "{doc}"),
+        Value::Bytes(_) if doc.as_f64().is_some() => write!(out, "{doc}"),
         Value::Float(number) if number.is_finite() => write!(out, "{}", number + 0.0),
         Value::List(items) => {
             out.push('[');

@@ -1,4 +1,6 @@
-//! Functions on lists of text, which follow PostgreSQL's one-dimensional `text[]`.
+//! Functions on lists, which follow PostgreSQL's one-dimensional arrays.
+//!
+//! The table declares them for text. [`call_generic`] applies the same code to lists of other types.
 
 use compact_str::CompactString;
 use sqlparser::tokenizer::Span;
@@ -6,10 +8,11 @@ use squall_types::Value;
 
 use super::param::{Int, IntoValue, List, Param, Text, collect_list};
 use super::text::push;
-use super::{Builtin, hashtags, with_nulls};
+use super::{Builtin, hashtags, json_edit, with_nulls};
+use crate::expr::cast;
 use crate::expr::logic::combine;
 use crate::expr::node::{Eval, Node, Operand};
-use crate::expr::types::Type;
+use crate::expr::types::{Type, unify};
 use crate::{EvalError, SqlError};
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
@@ -39,11 +42,62 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     },
 ];
 
+/// Compiles a call that takes any type: `to_jsonb`, or a function of a list that does not hold text.
+pub(super) fn call_generic(name: &str, args: &[Operand], span: Span) -> Option<Result<Operand, SqlError>> {
+    let retyped = |operand: &Operand, ty| Operand { ty, ..operand.clone() };
+    let call = |args, ty: Option<Type>| {
+        super::call(name, args, span).map(|result| Operand { ty: ty.unwrap_or(result.ty), ..result })
+    };
+    Some(match (name, args) {
+        ("to_jsonb" | "to_json", [value @ Operand { ty, .. }]) if *ty != Type::Calendar => {
+            let ty = *ty;
+            Ok(Operand { span, ..value.clone().map(Type::Json, move |value| json_edit::to_json(value, ty)) })
+        }
+        _ if !args.iter().any(|arg| matches!(arg.ty, Type::Array(_))) => return None,
+        ("cardinality" | "array_length" | "[]", [list, rest @ ..]) => {
+            let item = list.ty.item()?;
+            call([&[retyped(list, Type::List)], rest].concat(), Some(item).filter(|_| name == "[]"))
+        }
+        ("@>" | "<@" | "&&" | "||", [_, _]) => {
+            let mut lists = args.to_vec();
+            unify(&mut lists, &format!("`{name}`")).and_then(|ty| {
+                call(lists.iter().map(|list| retyped(list, Type::List)).collect(), Some(ty).filter(|_| name == "||"))
+            })
+        }
+        ("array_position", [list, item]) => with_item(list.clone(), item.clone())
+            .and_then(|[list, item]| call(vec![retyped(&list, Type::List), retyped(&item, Type::Text)], None)),
+        ("array_to_string", [list, separator]) => {
+            let item = list.ty.item()?;
+            let texts = list.clone().map(Type::List, move |list| map(list, |value| cast::output(value, item)));
+            call(vec![texts, separator.clone()], None)
+        }
+        _ => return None,
+    })
+}
+
+/// Converts a list and a value that is compared with its items to a common item type.
+pub(crate) fn with_item(list: Operand, value: Operand) -> Result<[Operand; 2], SqlError> {
+    let item = match list.ty {
+        Type::Unknown => Type::Unknown,
+        ty => ty.item().unwrap_or(Type::Text),
+    };
+    let mut both = [Operand::constant(Value::Null, item, list.span), value];
+    let ty = unify(&mut both, "a comparison with the items of a list")?.list().unwrap_or(Type::List);
+    let [_, value] = both;
+    Ok([list.coerce(ty)?, value.coerce(ty.item().unwrap_or(Type::Text))?])
+}
+
+/// Converts the items of a list that are not NULL.
+pub(crate) fn map(list: &Value, convert: impl Fn(&Value) -> Eval<Value>) -> Eval<Value> {
+    let items = List::read(&(), list)?.iter();
+    collect_list(items.map(|item| if item.is_null() { Ok(Value::Null) } else { convert(item) })).into_value()
+}
+
 /// Compiles `ARRAY[...]`.
-pub(crate) fn array(items: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
-    let items = items.into_iter().map(|item| item.coerce(Type::Text)).collect::<Result<_, _>>();
-    let items = items.map_err(|error| error.help("lists hold only text; to test other types, use `x IN (1, 2)`"))?;
-    Ok(combine(items, Type::List, span, |nodes| {
+pub(crate) fn array(mut items: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+    let item = unify(&mut items, "ARRAY")?;
+    let refuse = || SqlError::new(format!("a list cannot hold {item}"), span).help("use jsonb_build_array(...)");
+    Ok(combine(items, item.list().ok_or_else(refuse)?, span, |nodes| {
         Node::call(move |row| collect_list(nodes.iter().map(|node| node.eval(row))).into_value())
     }))
 }

@@ -144,7 +144,7 @@ fn defined(name: &str, a: f64, function: impl Fn(f64) -> f64) -> Eval<f64> {
 ///
 /// Works on the first 15 significant decimal digits, like PostgreSQL's cast to `numeric`. So 2.675 rounds to 2.68
 /// although the nearest float is slightly smaller.
-pub(crate) fn round_decimal(number: f64, places: i64, round: bool) -> Eval<f64> {
+fn round_decimal(number: f64, places: i64, round: bool) -> Eval<f64> {
     if !number.is_finite() {
         return Ok(number);
     }

@@ -29,29 +29,34 @@ macro_rules! builtin {
 pub(crate) mod bytes;
 pub(crate) mod calendar;
 mod concat;
+pub(crate) mod decimal;
 mod hashtags;
 pub(crate) mod interval;
 pub(crate) mod json;
+pub(crate) mod json_edit;
 mod like;
 pub(crate) mod list;
 pub(crate) mod math;
+mod other_time;
 pub(crate) mod param;
 mod regexp;
 mod registry;
 mod template;
 mod text;
 mod time;
+mod url;
 
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
 
-pub(crate) use self::concat::{concat, concatenate};
+pub(crate) use self::concat::{concat, concatenate, format};
 pub use self::hashtags::hashtags;
+pub(crate) use self::json_edit::build_json;
 pub(crate) use self::list::array;
 pub use self::registry::Functions;
 use crate::SqlError;
 use crate::expr::node::{Node, Operand};
-use crate::expr::types::{JSON_HELP, Type};
+use crate::expr::types::{JSON_HELP, Type, adopt_literals};
 
 /// One overload of a function or an operator.
 struct Builtin {
@@ -66,6 +71,7 @@ fn builtins() -> impl Iterator<Item = &'static Builtin> {
     let tables = [
         math::OPERATORS,
         math::FUNCTIONS,
+        decimal::FUNCTIONS,
         text::FUNCTIONS,
         concat::OPERATORS,
         bytes::FUNCTIONS,
@@ -75,6 +81,9 @@ fn builtins() -> impl Iterator<Item = &'static Builtin> {
         time::FUNCTIONS,
         json::FUNCTIONS,
         list::FUNCTIONS,
+        json_edit::FUNCTIONS,
+        other_time::FUNCTIONS,
+        url::FUNCTIONS,
     ];
     tables.into_iter().flatten()
 }
@@ -92,15 +101,23 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
 ///
 /// If several are equally good because of untyped literals, the first one that can parse them wins. So `$a / $b`
 /// divides ints if both parameters are ints, whether they were given as numbers or as text.
-pub(crate) fn call(name: &str, args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+pub(crate) fn call(name: &str, mut args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+    if let Some(result) = list::call_generic(name, &args, span) {
+        return result;
+    }
+    adopt_literals(&mut args);
     let overloads = || builtins().filter(|builtin| builtin.name == name);
     let best = overloads().filter_map(|builtin| cost(builtin, &args)).min();
     let mut first_error = None;
     for builtin in overloads().filter(|builtin| best.is_some() && cost(builtin, &args) == best) {
         match args.iter().zip(builtin.params).map(|(arg, ty)| arg.clone().coerce(*ty)).collect::<Result<Vec<_>, _>>() {
-            Ok(args) => {
-                let constant = args.iter().all(Operand::is_constant);
-                return Ok(Operand { node: (builtin.build)(args)?.fold(constant), ty: builtin.result, span });
+            Ok(coerced) => {
+                let constant = coerced.iter().all(Operand::is_constant);
+                let (node, ty) = match builtin.result {
+                    Type::Numeric => (decimal::build(builtin, coerced)?, decimal::result_type(name, &args)),
+                    ty => ((builtin.build)(coerced)?, ty),
+                };
+                return Ok(Operand { node: node.fold(constant), ty, span });
             }
             Err(error) => first_error = first_error.or(Some(error)),
         }
@@ -112,10 +129,25 @@ fn cost(builtin: &Builtin, args: &[Operand]) -> Option<usize> {
     if builtin.params.len() != args.len() {
         return None;
     }
+    let has = |ty: Type| {
+        args.iter().any(|arg| {
+            arg.ty == ty || ty == Type::Numeric && arg.ty.is_decimal() || (arg.ty, ty) == (Type::Date, Type::Local)
+        })
+    };
+    // Rounding an int must not lose digits. Elsewhere, an int prefers to be a float unless it meets a decimal.
+    let is_exact = has(Type::Numeric) || matches!((builtin.name, args.len()), ("round" | "trunc", 2));
     let cost = |(arg, &param): (&Operand, &Type)| match arg.ty {
         ty if ty == param => Some(0),
+        Type::Int | Type::Days if param == Type::Numeric => Some(if is_exact { 0 } else { 2 }),
+        ty if matches!(
+            (ty, param),
+            (Type::Decimal(..), Type::Numeric) | (Type::Date, Type::Local) | (Type::Days, Type::Int)
+        ) =>
+        {
+            Some(0)
+        }
         // As in PostgreSQL, a literal prefers the type of another argument, and then text.
-        Type::Unknown if args.iter().any(|other| other.ty == param) => Some(0),
+        Type::Unknown if has(param) => Some(0),
         Type::Unknown => Some(if param == Type::Text { 1 } else { 2 }),
         ty => ty.widens_to(param).then_some(1),
     };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::marker::PhantomData;
 
 use compact_str::CompactString;
-use squall_types::{Str, Timestamp, Value};
+use squall_types::{Decimal, FromValue as _, Str, Timestamp, Value};
 
 use crate::expr::node::{Eval, Node, Operand, mismatch};
 use crate::expr::types::Type;
@@ -13,7 +13,7 @@ use crate::{EvalError, SqlError};
 /// The largest text or byte string that a function returns.
 pub(crate) const MAX_BYTES: usize = 16 << 20;
 /// The longest list that a function returns.
-const MAX_ITEMS: usize = 1_000_000;
+pub(crate) const MAX_ITEMS: usize = 1_000_000;
 
 /// The type of a parameter of a built-in function.
 pub(crate) trait Param {
@@ -51,6 +51,8 @@ params! {
     Bool: Bool => bool, Value::as_bool;
     Int: Int => i64, Value::as_i64;
     Float: Float => f64, Value::as_f64;
+    Exact: Numeric => Decimal, Decimal::from_value;
+    Day: Date => Timestamp, Value::as_timestamp;
     Text: Text => &'a str, Value::as_str;
     Bytes: Bytes => &'a [u8], Value::as_bytes;
     Time: Timestamp => Timestamp, Value::as_timestamp;
@@ -155,6 +157,7 @@ results! {
     i64, |number| Value::Int(number);
     usize, |count| Value::Int(count as i64);
     f64, |number| Value::Float(number);
+    Decimal, |number| number.into();
     Timestamp, |at| Value::Timestamp(at);
     &str, |text| Value::Str(Str::new(text));
     Str, |text| Value::Str(text);

@@ -5,7 +5,7 @@ use regex::{Match, Regex, RegexBuilder};
 use squall_types::Value;
 
 use super::Builtin;
-use super::param::{Compile, Compiled, IntoValue, Text, collect_list};
+use super::param::{Compile, Compiled, Int, IntoValue, Text, collect_list};
 use super::text::push;
 use crate::expr::node::{Eval, Node, Operand};
 use crate::expr::types::Type;
@@ -22,6 +22,8 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("regexp_like", Bool, |s: Text, re: Re| re.0.is_match(s)),
     builtin!("regexp_count", Int, |s: Text, re: Re| matches(&re.0, s).count()),
     builtin!("regexp_substr", Text, |s: Text, re: Re| re.0.find(s).map(|found| found.as_str())),
+    builtin!("regexp_extract", Text, |s: Text, re: Re| group(&re.0, s, 0)),
+    builtin!("regexp_extract", Text, |s: Text, re: Re, index: Int| group(&re.0, s, index)),
     builtin!("substring", Text, |s: Text, re: Re| first_group(&re.0, s)),
     builtin!("regexp_match", List, |s: Text, re: Re| groups(&re.0, s)),
     builtin!("regexp_split_to_array", List, |s: Text, re: Re| split(&re.0, s)),
@@ -112,6 +114,12 @@ fn matches<'a>(regex: &Regex, text: &'a str) -> impl Iterator<Item = Match<'a>> 
 
 fn first_group<'a>(regex: &Regex, text: &'a str) -> Option<&'a str> {
     Some(regex.captures(text)?.get(usize::from(regex.captures_len() > 1))?.as_str())
+}
+
+fn group<'a>(regex: &Regex, text: &'a str, index: i64) -> Eval<Option<&'a str>> {
+    let found = usize::try_from(index).ok().filter(|index| *index < regex.captures_len());
+    let index = found.ok_or_else(|| EvalError::new(format!("the regular expression has no group {index}")))?;
+    Ok(regex.captures(text).and_then(|captures| Some(captures.get(index)?.as_str())))
 }
 
 fn groups(regex: &Regex, text: &str) -> Option<Eval<Vec<Value>>> {

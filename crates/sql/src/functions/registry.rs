@@ -7,6 +7,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
+use super::param::{Exact, IntoValue as _, Param as _};
 use crate::expr::node::{Eval, Node, Operand};
 use crate::expr::types::Type;
 use crate::{EvalError, SqlError};
@@ -91,6 +92,9 @@ impl Function {
         match (self.result, &value) {
             (_, Value::Null) | (Type::Text, Value::Str(_)) | (Type::Json, _) => Ok(value),
             (expected, _) if expected == Type::of(&value) => Ok(value),
+            (Type::Date, Value::Timestamp(at)) => Ok(super::calendar::midnight(*at).into()),
+            (Type::Array(_), Value::List(_)) => Ok(value),
+            (expected, _) if expected.is_decimal() && value.as_f64().is_some() => Exact::read(&(), &value).into_value(),
             (expected, _) => {
                 Err(EvalError::new(format!("{} returned {} instead of {expected}", self.name, value.type_name())))
             }

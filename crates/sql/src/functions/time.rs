@@ -6,13 +6,17 @@ use super::Builtin;
 use super::calendar::{self, DAY, HOUR, MINUTE, SECOND, Unit, Zone, checked, civil, out_of_range, shift};
 use super::interval::{self, Interval, round};
 use super::math::{division_by_zero, to_int};
-use super::param::{Calendar, Compile, Compiled, Float, Int, Local, Micros, Text, Time};
+use super::param::{Calendar, Compile, Compiled, Day, Float, Int, Local, Micros, Text, Time};
 use super::template::{Reader, Template};
 use crate::EvalError;
 use crate::error::excerpt;
 use crate::expr::node::Eval;
 
 pub(super) const OPERATORS: &[Builtin] = &[
+    builtin!("+", Date, |day: Day, days: Int| shift(day, days.saturating_mul(DAY))),
+    builtin!("+", Date, |days: Int, day: Day| shift(day, days.saturating_mul(DAY))),
+    builtin!("-", Date, |day: Day, days: Int| shift(day, days.saturating_mul(-DAY))),
+    builtin!("-", Days, |a: Day, b: Day| a.micros().div_euclid(DAY) - b.micros().div_euclid(DAY)),
     builtin!("+", Timestamp, |at: Time, by: Calendar| add(at, by)),
     builtin!("+", Timestamp, |by: Calendar, at: Time| add(at, by)),
     builtin!("-", Timestamp, |at: Time, by: Calendar| add(at, by.times(-1)?)),
@@ -49,9 +53,11 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("date_part", Float, |field: Compiled<IntervalField>, micros: Micros| field.extract(micros)),
     builtin!("to_timestamp", Timestamp, |seconds: Float| from_epoch(seconds)),
     builtin!("to_timestamp", Timestamp, |text: Text, format: Compiled<Reader>| format.read(text, true)),
-    builtin!("to_date", Local, |text: Text, format: Compiled<Reader>| calendar::midnight(format.read(text, false)?)),
+    builtin!("to_date", Date, |text: Text, format: Compiled<Reader>| calendar::midnight(format.read(text, false)?)),
     builtin!("to_char", Text, |at: Time, format: Compiled<Template>| format.write(at, true)),
     builtin!("to_char", Text, |at: Local, format: Compiled<Template>| format.write(at, false)),
+    builtin!("make_date", Date, |year: Int, month: Int, day: Int| calendar::date(year, month, day)
+        .ok_or_else(|| EvalError::new("make_date: a field is out of range"))),
     builtin!("make_timestamp", Local, |year: Int, month: Int, day: Int, hour: Int, minute: Int, second: Float| {
         let fields = calendar::date(year, month, day).zip(calendar::time_of_day(hour, minute, round(second * 1e6)?));
         let (day, time) = fields.ok_or_else(|| EvalError::new("make_timestamp: a field is out of range"))?;
@@ -65,7 +71,7 @@ fn length(micros: Option<i64>) -> Eval<i64> {
 
 /// Adds the months first. A day that the resulting month lacks becomes its last day.
 #[inline]
-fn add(mut at: Timestamp, by: Interval) -> Eval<Timestamp> {
+pub(super) fn add(mut at: Timestamp, by: Interval) -> Eval<Timestamp> {
     if by.months != 0 {
         let date = civil(at)?.date();
         let months = jiff::Span::new().try_months(by.months).map_err(|_| out_of_range())?;
@@ -75,7 +81,7 @@ fn add(mut at: Timestamp, by: Interval) -> Eval<Timestamp> {
     shift(at, by.micros)
 }
 
-fn from_epoch(seconds: f64) -> Eval<Timestamp> {
+pub(super) fn from_epoch(seconds: f64) -> Eval<Timestamp> {
     // The fraction is scaled separately, so that a large number of seconds loses no microseconds.
     let whole = to_int(seconds.trunc()).ok().and_then(|whole| whole.checked_mul(SECOND));
     checked(whole.and_then(|whole| whole.checked_add((seconds.fract() * 1e6).round_ties_even() as i64)))

@@ -1,12 +1,14 @@
 //! Binds the call of an aggregate function.
 
 use sqlparser::ast::{self, Spanned};
+use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
 use super::clauses::{self, positional};
+use super::over::sort_order;
 use super::planner::error;
-use super::stage::Item;
-use crate::aggregate::{Aggregate, Function};
+use super::stage::{Item, SortOrder};
+use crate::aggregate::{Aggregate, Collect, Function, Order};
 use crate::{Environment, Scope, SqlError};
 
 /// Returns `count(x)`.
@@ -14,47 +16,200 @@ pub(super) fn count() -> Aggregate {
     Aggregate::new(Function::Count, false)
 }
 
-/// Returns the aggregate, its argument and the type of its result. `scope` resolves the names in the arguments.
+/// A function, its argument and the type of its result.
+type Resolved = (Function, Item, DataType);
+
+/// The parts of one call.
+struct Binder<'a> {
+    name: &'a str,
+    span: Span,
+    distinct: bool,
+    /// The `ORDER BY` after the arguments, or in `WITHIN GROUP`.
+    order_by: Vec<ast::OrderByExpr>,
+    scope: &'a mut dyn Scope,
+    env: &'a Environment,
+}
+
+/// Returns the aggregate, its argument and the type of its result. `scope` resolves the names in the arguments, and
+/// `time` is its column with the event time.
 pub(super) fn bind(
     function: &ast::Function,
     name: &str,
-    scope: &mut dyn Scope,
+    (scope, time): (&mut dyn Scope, Option<usize>),
     env: &Environment,
 ) -> Result<(Aggregate, Item, DataType), SqlError> {
-    let (call, span) = (clauses::call(function)?, function.span());
-    let (argument, quantile) = match (name, call.arguments) {
-        ("count", [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)]) if !call.distinct => (None, 0.0),
-        ("approx_quantile", [value, rank]) => (Some(value), quantile(rank, scope, env)?),
-        ("approx_quantile", _) => return Err(error("expected approx_quantile(value, fraction)", span)),
-        (_, [value]) => (Some(value), 0.0),
-        _ => return Err(error(format!("{name} takes one argument"), span)),
-    };
-    let (mut item, argument_type) = match argument.map(positional) {
-        None => (Item::Constant(Value::Bool(true)), DataType::Bool),
-        Some(None) => return Err(error(format!("the argument of {name} must be an expression"), span)),
-        Some(Some(value)) => {
-            let bound = crate::bind(value, scope, env)?;
-            let data_type = bound.data_type();
-            (bound.into(), data_type)
+    let (span, mut function) = (function.span(), function.clone());
+    let mut order_by = Vec::new();
+    match (name, &mut function.args) {
+        ("percentile_cont" | "percentile_disc", _) => order_by = std::mem::take(&mut function.within_group),
+        (
+            "array_agg" | "string_agg" | "json_agg" | "jsonb_agg" | "first_value" | "last_value",
+            ast::FunctionArguments::List(list),
+        ) => list.clauses.retain_mut(|clause| match clause {
+            ast::FunctionArgumentClause::OrderBy(keys) => {
+                order_by.append(keys);
+                false
+            }
+            _ => true,
+        }),
+        _ => {}
+    }
+    let call = clauses::call(&function)?;
+    let mut binder = Binder { name, span, distinct: call.distinct, order_by, scope, env };
+    let (resolved, mut item, data_type) = match call.arguments {
+        [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)] if name == "count" && !call.distinct => {
+            (Function::Count, Item::Constant(Value::Bool(true)), DataType::Int)
+        }
+        arguments => {
+            let arguments = arguments.iter().map(positional).collect::<Option<Vec<_>>>();
+            let arguments =
+                arguments.ok_or_else(|| error(format!("the argument of {name} must be an expression"), span))?;
+            binder.resolve(&arguments, time)?
         }
     };
-    let Some((resolved, data_type)) = Function::resolve(name, argument_type, quantile) else {
-        return Err(error(format!("{name} does not accept {argument_type}"), span).help("cast the argument"));
-    };
-    if resolved.is_numeric() {
-        item = Item::Number(argument_type, Box::new(item));
-    } else if call.distinct && argument_type == DataType::Json {
-        item = Item::Json(Box::new(item));
-    }
     if let Some(filter) = call.filter {
-        item = Item::Filtered(crate::bind_as(filter, scope, env, DataType::Bool)?, Box::new(item));
+        item = Item::Filtered(crate::bind_as(filter, binder.scope, env, DataType::Bool)?, Box::new(item));
     }
     Ok((Aggregate::new(resolved, call.distinct), item, data_type))
 }
 
-fn quantile(argument: &ast::FunctionArg, scope: &mut dyn Scope, env: &Environment) -> Result<f64, SqlError> {
-    let invalid = || error("the fraction must be a constant from 0 to 1", argument.span());
-    let bound = crate::bind_as(positional(argument).ok_or_else(invalid)?, scope, env, DataType::Float)?;
-    let value = bound.columns().is_empty().then(|| bound.eval(&[]).ok()?.as_f64()).flatten();
-    value.filter(|rank| (0.0..=1.0).contains(rank)).ok_or_else(invalid)
+impl Binder<'_> {
+    fn resolve(&mut self, arguments: &[&ast::Expr], time: Option<usize>) -> Result<Resolved, SqlError> {
+        let (name, span) = (self.name, self.span);
+        let expected = |form: &str| Err(error(format!("expected {name}{form}"), span));
+        match (name, arguments) {
+            ("approx_quantile", [value, rank]) => {
+                let rank = self.fraction(rank)?;
+                self.simple(value, rank)
+            }
+            ("approx_quantile", _) => expected("(value, fraction)"),
+            ("percentile_cont" | "percentile_disc", [rank]) if self.order_by.len() == 1 => {
+                let (rank, key) = (self.fraction(rank)?, self.order_by[0].clone());
+                self.percentile(&key.expr, rank, sort_order(&key)?.descending)
+            }
+            ("percentile_cont" | "percentile_disc", _) => expected("(fraction) WITHIN GROUP (ORDER BY value)"),
+            ("median", [value]) => self.percentile(value, 0.5, false),
+            ("count_if", [condition]) => {
+                let condition = crate::bind_as(condition, self.scope, self.env, DataType::Bool)?;
+                Ok((Function::Count, Item::Filtered(condition, Box::new(Item::Constant(true.into()))), DataType::Int))
+            }
+            ("arg_min" | "arg_max" | "min_by" | "max_by", [value, key]) => {
+                let ((value, data_type), key) = (self.value(value)?, self.sort_key(key)?);
+                let order = Order::default().then(name.contains("max"), false).unwrap_or_default();
+                Ok((Function::Pick { order, is_last: false }, Item::Packed(vec![value, key], 2), data_type))
+            }
+            ("arg_min" | "arg_max" | "min_by" | "max_by", _) => expected("(value, key)"),
+            ("first_value" | "last_value", [value]) => {
+                let (value, data_type) = self.value(value)?;
+                let (mut order, mut items) = self.with_keys(vec![value])?;
+                if let Some(time) = time.filter(|_| items.len() == 1) {
+                    order = order.then(false, false).unwrap_or_default();
+                    items.push(Item::Column(time));
+                }
+                Ok((Function::Pick { order, is_last: name == "last_value" }, Item::Packed(items, 1), data_type))
+            }
+            ("array_agg", [value]) => {
+                let (value, item_type) = self.value(value)?;
+                let list = DataType::list_of(item_type).ok_or_else(|| self.refuse(item_type).help("use jsonb_agg"))?;
+                self.collect(Collect::List, vec![value], 0, list)
+            }
+            ("json_agg" | "jsonb_agg", [value]) => {
+                let (value, from) = self.value(value)?;
+                let value = Item::Converted(from, DataType::Json, Box::new(value));
+                self.collect(Collect::JsonArray, vec![value], 0, DataType::Json)
+            }
+            ("string_agg", [value, separator]) => {
+                let mut text = |expr| crate::bind_as(expr, self.scope, self.env, DataType::Text).map(Item::from);
+                let items = vec![text(value)?, text(separator)?];
+                self.collect(Collect::Text, items, 1, DataType::Text)
+            }
+            ("string_agg", _) => expected("(text, separator)"),
+            _ => match (Function::of_pairs(name), arguments) {
+                (Some((function, data_type)), [y, x]) => {
+                    Ok((function, Item::Packed(vec![self.number(y)?, self.number(x)?], 2), data_type))
+                }
+                (Some(_), _) => expected("(y, x)"),
+                (None, [value]) => self.simple(value, 0.0),
+                (None, _) => Err(error(format!("{name} takes one argument"), span)),
+            },
+        }
+    }
+
+    fn refuse(&self, found: DataType) -> SqlError {
+        error(format!("{} does not accept {found}", self.name), self.span).help("cast the argument")
+    }
+
+    fn value(&mut self, expr: &ast::Expr) -> Result<(Item, DataType), SqlError> {
+        let bound = crate::bind(expr, self.scope, self.env)?;
+        let (data_type, item) = (bound.data_type(), Item::from(bound));
+        Ok((if self.distinct && data_type == DataType::Json { Item::Json(Box::new(item)) } else { item }, data_type))
+    }
+
+    fn number(&mut self, expr: &ast::Expr) -> Result<Item, SqlError> {
+        match self.value(expr)? {
+            (item, found) if matches!(found.base(), DataType::Int | DataType::Float) => {
+                Ok(Item::Number(found, Box::new(item)))
+            }
+            (_, found) => Err(self.refuse(found)),
+        }
+    }
+
+    fn sort_key(&mut self, expr: &ast::Expr) -> Result<Item, SqlError> {
+        match self.value(expr)? {
+            (_, DataType::Json) => Err(error("JSON values have no order", expr.span()).help("cast the key")),
+            (item, _) => Ok(item),
+        }
+    }
+
+    fn fraction(&mut self, expr: &ast::Expr) -> Result<f64, SqlError> {
+        let bound = crate::bind_as(expr, self.scope, self.env, DataType::Float)?;
+        let value = bound.columns().is_empty().then(|| bound.eval(&[]).ok()?.as_f64()).flatten();
+        let invalid = || error("the fraction must be a constant from 0 to 1", expr.span());
+        value.filter(|rank| (0.0..=1.0).contains(rank)).ok_or_else(invalid)
+    }
+
+    /// Binds a function of one value whose order does not matter.
+    fn simple(&mut self, expr: &ast::Expr, quantile: f64) -> Result<Resolved, SqlError> {
+        let (item, found) = self.value(expr)?;
+        let (function, data_type) = Function::resolve(self.name, found, quantile).ok_or_else(|| self.refuse(found))?;
+        Ok((function, if function.is_numeric() { Item::Number(found, Box::new(item)) } else { item }, data_type))
+    }
+
+    fn percentile(&mut self, expr: &ast::Expr, rank: f64, descending: bool) -> Result<Resolved, SqlError> {
+        let (kind, item, data_type) = match self.name {
+            "percentile_disc" => (Collect::Nearest(rank), self.sort_key(expr)?, self.value(expr)?.1),
+            _ => (Collect::Interpolated(rank), self.number(expr)?, DataType::Float),
+        };
+        // The value is its own key.
+        let order = Order::default().then(descending, false).unwrap_or_default();
+        Ok((Function::Collect(kind, order), Item::Packed(vec![item], 1), data_type))
+    }
+
+    /// Appends the keys of `ORDER BY` to the arguments.
+    fn with_keys(&mut self, mut items: Vec<Item>) -> Result<(Order, Vec<Item>), SqlError> {
+        let mut order = Order::default();
+        for key in std::mem::take(&mut self.order_by) {
+            let item = self.sort_key(&key.expr)?;
+            if self.distinct && (item.columns() != items[0].columns() || item.describe(&[]) != items[0].describe(&[])) {
+                return Err(error("with DISTINCT, an aggregate can be ordered only by its argument", key.expr.span()));
+            }
+            let SortOrder { descending, nulls_first } = sort_order(&key)?;
+            let longer = order.then(descending, nulls_first);
+            order = longer.ok_or_else(|| error("an aggregate can be ordered by at most 8 keys", self.span))?;
+            items.push(item);
+        }
+        Ok((order, items))
+    }
+
+    /// A row is left out if one of the first `required` items is null.
+    fn collect(
+        &mut self,
+        kind: Collect,
+        items: Vec<Item>,
+        required: usize,
+        result: DataType,
+    ) -> Result<Resolved, SqlError> {
+        let (order, items) = self.with_keys(items)?;
+        Ok((Function::Collect(kind, order), Item::Packed(items, required), result))
+    }
 }

@@ -316,8 +316,8 @@ impl Planner<'_> {
     fn add_elements(&mut self, rows: &mut Rows, list: &ast::Expr, qualifier: &str, name: String) -> Option<()> {
         let bound = self.check(crate::bind(list, &mut rows.relation, &self.catalog.env))?;
         let element = match bound.data_type() {
-            DataType::TextList => DataType::Text,
             DataType::Json => DataType::Json,
+            list @ (DataType::TextList | DataType::List(_)) => list.item()?,
             other => return self.fail(error(format!("UNNEST needs a list or a JSON array, not {other}"), list.span())),
         };
         rows.extend(Step::Unnest(bound), vec![Field::new(qualifier, Column::new(name, element))]);

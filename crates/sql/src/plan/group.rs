@@ -155,7 +155,8 @@ impl Scope for Groups<'_> {
             return Ok(self.keys.iter().position(|key| key.text == text).map(|key| (key, self.keys[key].data_type)));
         };
         // A repeated call is bound too, so that its errors are reported.
-        let (aggregate, item, data_type) = calls::bind(function, &name, &mut self.input, self.env)?;
+        let time = self.input.fields.iter().position(|field| field.time.is_event_time());
+        let (aggregate, item, data_type) = calls::bind(function, &name, (&mut self.input, time), self.env)?;
         let text = self.input.canonical(expr);
         let position = self.aggregates.iter().position(|(_, known)| known.text == text).unwrap_or_else(|| {
             self.aggregates.push((aggregate, Operand { text, label: expr.to_string(), item, data_type }));

@@ -146,8 +146,8 @@ fn function(
                 data_type,
             ))
         }
-        _ if aggregate::NAMES.contains(&name) => {
-            let (aggregate, argument, data_type) = calls::bind(call, name, context, env)?;
+        _ if aggregate::is_aggregate(name) => {
+            let (aggregate, argument, data_type) = calls::bind(call, name, (context, None), env)?;
             Ok((OverCall::Aggregate(aggregate, frame, argument), data_type))
         }
         _ => Err(unsupported(&format!("{name} with OVER"), span)
@@ -214,8 +214,8 @@ impl Planner<'_> {
             let mut keys = keys.into_iter().collect::<Option<Vec<_>>>()?;
             let order = keys.split_off(partition_by.len());
             let fits = |is_interval: bool| match order.as_slice() {
-                [key] if is_interval => key.data_type() == DataType::Timestamp,
-                [key] => matches!(key.data_type(), DataType::Int | DataType::Float),
+                [key] if is_interval => key.data_type().base() == DataType::Timestamp,
+                [key] => matches!(key.data_type().base(), DataType::Int | DataType::Float),
                 _ => false,
             };
             if !call.range.is_none_or(fits) {

@@ -1,4 +1,4 @@
-//! Resolves `proctime()` to the column that holds a stream's arrival time.
+//! Resolves `proctime()` and `now()` to the column that holds a stream's arrival time.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,17 +10,19 @@ use super::planner::error;
 use super::{Catalog, names};
 use crate::SqlError;
 
-const NAME: &str = "proctime";
+const NAMES: [&str; 2] = ["proctime", "now"];
 
-fn is_call(expr: &ast::Expr) -> bool {
-    let ast::Expr::Function(function) = expr else { return false };
-    function_name(function).is_some_and(|name| name == NAME)
-        && clauses::call(function).is_ok_and(|call| call.arguments.is_empty() && call.over.is_none())
+/// Returns the name of the function if the expression is such a call.
+fn call_name(expr: &ast::Expr) -> Option<String> {
+    let ast::Expr::Function(function) = expr else { return None };
+    let is_plain = || clauses::call(function).is_ok_and(|call| call.arguments.is_empty() && call.over.is_none());
+    function_name(function).filter(|name| NAMES.contains(&name.as_str()) && is_plain())
 }
 
-/// Returns `true` if the text is a query that calls `proctime()`.
+/// Returns `true` if the text is a query that calls `proctime()` or `now()`.
 pub fn uses_proctime(sql: &str) -> bool {
-    let find = |expr: &ast::Expr| if is_call(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
+    let find =
+        |expr: &ast::Expr| if call_name(expr).is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     clauses::parse_query(sql).is_ok_and(|query| ast::visit_expressions(&query, find).is_break())
 }
 
@@ -30,9 +32,9 @@ fn name_columns(body: &mut ast::SetExpr) {
         ast::SetExpr::Select(select) => {
             for item in &mut select.projection {
                 if let ast::SelectItem::UnnamedExpr(expr) = item
-                    && is_call(expr)
+                    && let Some(name) = call_name(expr)
                 {
-                    let alias = Ident::with_span(expr.span(), NAME);
+                    let alias = Ident::with_span(expr.span(), name);
                     *item = ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias };
                 }
             }
@@ -47,6 +49,10 @@ pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), S
     let streams = names::mentioned(query).into_iter().filter_map(|name| name.find_in(&catalog.streams).map(|it| it.1));
     let names: BTreeSet<_> = streams.filter_map(|schema| Some(&schema.columns[schema.arrival_time?].name)).collect();
     name_columns(&mut query.body);
+    // A function that was registered from Rust keeps its name.
+    let is_call = |expr: &ast::Expr| {
+        call_name(expr).is_some_and(|name| name != "now" || catalog.env.functions.get(&name).is_none())
+    };
     let replace = |expr: &mut ast::Expr| match (is_call(expr), names.first()) {
         (false, _) => ControlFlow::Continue(()),
         (true, Some(name)) if names.len() == 1 => {

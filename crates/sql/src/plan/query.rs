@@ -13,6 +13,7 @@ use super::stage::{Item, Step};
 use super::tree::{self, Aggregation, Grouping, Kind, Operand, Plan};
 use super::{calls, rules};
 use crate::SqlError;
+use crate::expr::types::common_type;
 
 /// Returns the position of the result that an `ORDER BY` or `DISTINCT ON` key names, if it names one.
 pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option<usize>, SqlError> {
@@ -186,7 +187,7 @@ impl Planner<'_> {
 
 /// Converts a value to the type that [`widen`] has chosen.
 fn convert(item: Item, from: DataType, to: DataType) -> Item {
-    if (from, to) == (DataType::Int, DataType::Float) { Item::Float(Box::new(item)) } else { item }
+    item.widened(from, to)
 }
 
 /// Widens a column so that it can also hold values of the type `found`.
@@ -200,8 +201,9 @@ fn widen(
     match (column.data_type, found) {
         _ if source.untyped => {}
         _ if output.untyped => (column.data_type, output.untyped) = (found, false),
-        (DataType::Int, DataType::Float) | (DataType::Float, DataType::Int) => column.data_type = DataType::Float,
-        (expected, found) if expected == found => {}
+        (expected, found) if common_type(expected, found).is_some() => {
+            column.data_type = common_type(expected, found).unwrap_or(expected);
+        }
         (expected, found) => {
             let message = format!("{context} cannot combine {expected} and {found} in column {:?}", column.name);
             return Err(error(message, source.span).help("cast one of them"));

@@ -80,9 +80,7 @@ pub(super) fn span_of(name: &[Ident]) -> Span {
 pub(super) fn as_aggregate(expr: &ast::Expr) -> Option<(&ast::Function, String)> {
     let ast::Expr::Function(function) = expr else { return None };
     let is_call = function.over.is_none() && function.args != ast::FunctionArguments::None;
-    function_name(function)
-        .filter(|name| is_call && aggregate::NAMES.contains(&name.as_str()))
-        .map(|name| (function, name))
+    function_name(function).filter(|name| is_call && aggregate::is_aggregate(name)).map(|name| (function, name))
 }
 
 pub(super) fn is_over(expr: &ast::Expr) -> bool {
@@ -121,7 +119,7 @@ impl Relation {
 
     /// Describes a column independently of aliases and of the other columns' positions.
     pub fn describe(&self, index: usize) -> String {
-        format!("{}:{}", self.unique_name(index), self.fields[index].column.data_type)
+        format!("{}:{}", self.unique_name(index), self.fields[index].column.data_type.base())
     }
 
     /// Returns the position in [`WINDOW_COLUMNS`] if the name is a column of an aggregated window.

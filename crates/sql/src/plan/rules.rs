@@ -7,6 +7,7 @@ use super::predicate::{Predicate, Shifted};
 use super::stage::{Edge, Item, JoinKind, Limit, MAX_FAN_OUT, OverCall, OverMode, Ranking, SortOrder};
 use super::tree::{Aggregation, Grouping, Join, Kind, Node, Operand, Over, Plan, Strategy};
 use crate::Expr;
+use crate::expr::types::common_type;
 
 /// Filters a plan. `whole` is the conjunction of `predicates`, if the query states it as one expression.
 pub(super) fn filter(input: Plan, predicates: Vec<Predicate>, whole: Option<Expr>) -> Plan {
@@ -161,14 +162,14 @@ fn as_key(predicate: &Predicate, width: usize, takes_json: bool) -> Option<(Item
         !expr.columns().is_empty() && expr.columns().iter().all(|column| (*column < width) == is_left)
     };
     let (left, right) = [(a, b), (b, a)].into_iter().find(|(a, b)| is_side(&a.0, true) && is_side(&b.0, false))?;
-    let wrap: fn(Box<Item>) -> Item = match (left.0.data_type(), right.0.data_type()) {
-        (DataType::Int, DataType::Float) | (DataType::Float, DataType::Int | DataType::Float) => Item::Float,
-        (DataType::Json, DataType::Json) if takes_json => Item::Json,
-        (a, b) if a == b && a != DataType::Json => |item| *item,
-        _ => return None,
-    };
-    let [left_key, right_key] =
-        [left.0.clone(), right.0.remap(&|column| column - width)].map(|key| wrap(Box::new(key.into())));
+    let common =
+        common_type(left.0.data_type(), right.0.data_type()).filter(|it| takes_json || *it != DataType::Json)?;
+    let [left_key, right_key] = [left.0.clone(), right.0.remap(&|column| column - width)].map(|key| match common {
+        DataType::Json => Item::Json(Box::new(key.into())),
+        // A Rust component can emit ints in a float column.
+        DataType::Float => Item::Float(Box::new(key.into())),
+        _ => Item::from(key.clone()).widened(key.data_type(), common),
+    });
     Some((left_key, right_key, format!("{} = {}", left.1, right.1)))
 }
 

@@ -11,6 +11,8 @@ pub use super::spans::Spans;
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
 use crate::Expr;
 pub use crate::aggregate::{Accumulator, Aggregate, AggregateError};
+use crate::expr::types::convert;
+use crate::functions::json_edit;
 
 /// The last field of a row that has a weight.
 pub const WEIGHT: &str = "squall.weight";
@@ -292,6 +294,10 @@ pub enum Item {
     Shifted(Box<Item>, i64),
     /// A JSON value in which whole numbers are ints, so that `1` and `1.0` are the same key.
     Json(Box<Item>),
+    /// A value of the first type as the second, which is JSON or needs no cast.
+    Converted(DataType, DataType, Box<Item>),
+    /// A list of the items, or null if one of the first so many is null. It is the argument of some aggregates.
+    Packed(Vec<Item>, usize),
 }
 
 impl From<Expr> for Item {
@@ -300,22 +306,19 @@ impl From<Expr> for Item {
     }
 }
 
-/// Replaces the whole floats in a JSON value with ints.
-fn json_key(value: &Value) -> Value {
-    match value {
-        Value::Float(number) if number.fract() == 0.0 && number.abs() < i64::MAX as f64 => Value::Int(*number as i64),
-        Value::List(items) => Value::List(items.iter().map(json_key).collect()),
-        Value::Map(entries) => {
-            Value::Map(std::sync::Arc::new(entries.iter().map(|(key, value)| (key.clone(), json_key(value))).collect()))
-        }
-        other => other.clone(),
-    }
-}
-
 impl Item {
     /// Returns the position of the column, if the item is one.
     pub fn as_column(&self) -> Option<usize> {
         if let Self::Column(column) = self { Some(*column) } else { None }
+    }
+
+    /// Converts the item to a type to which its own widens.
+    pub(super) fn widened(self, from: DataType, to: DataType) -> Self {
+        match (from, to) {
+            _ if from == to || from.base() == DataType::Timestamp || from.is_decimal() && to.is_decimal() => self,
+            (_, DataType::Float) => Self::Float(Box::new(self)),
+            _ => Self::Converted(from, to, Box::new(self)),
+        }
     }
 
     /// Returns the columns that the item reads.
@@ -346,6 +349,10 @@ impl Item {
             Self::Number(data_type, item) => Self::Number(*data_type, Box::new(item.rewrite(leaf))),
             Self::Shifted(item, offset) => Self::Shifted(Box::new(item.rewrite(leaf)), *offset),
             Self::Json(item) => Self::Json(Box::new(item.rewrite(leaf))),
+            Self::Converted(from, to, item) => Self::Converted(*from, *to, Box::new(item.rewrite(leaf))),
+            Self::Packed(items, required) => {
+                Self::Packed(items.iter().map(|item| item.rewrite(leaf)).collect(), *required)
+            }
         }
     }
 
@@ -392,13 +399,21 @@ impl Item {
             }
             Self::Number(expected, item) => match (item.eval(row)?, expected) {
                 (value @ (Value::Null | Value::Int(_)), _) | (value @ Value::Float(_), DataType::Float) => Ok(value),
+                (value, _) if expected.is_decimal() && value.as_f64().is_some() => Ok(value),
                 (value, _) => Err(format!("an aggregate expected {expected}, but found {}", value.type_name())),
             },
             Self::Shifted(item, offset) => item.eval(row).map(|value| match value {
                 Value::Timestamp(at) => Value::Timestamp(Timestamp::from_micros(at.micros().saturating_add(*offset))),
                 other => other,
             }),
-            Self::Json(item) => item.eval(row).map(|value| json_key(&value)),
+            Self::Json(item) => item.eval(row).map(|value| json_edit::canonical(&value)),
+            Self::Converted(from, to, item) => {
+                convert(item.eval(row)?, (*from).into(), (*to).into()).map_err(|error| error.to_string())
+            }
+            Self::Packed(items, required) => {
+                let values = items.iter().map(|item| item.eval(row)).collect::<Result<std::sync::Arc<[_]>, _>>()?;
+                Ok(if values.iter().take(*required).any(Value::is_null) { Value::Null } else { Value::List(values) })
+            }
         }
     }
 }

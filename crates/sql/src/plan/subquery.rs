@@ -113,7 +113,7 @@ impl Subquery {
             Test::Value => {
                 let keys = rules::with_keys(width, JoinKind::Left, Strategy::Regular, predicates.clone()).keys;
                 let columns = keys.iter().filter_map(|(_, key, _)| match key {
-                    Item::Float(key) | Item::Json(key) => key.as_column(),
+                    Item::Float(key) | Item::Json(key) | Item::Converted(_, _, key) => key.as_column(),
                     key => key.as_column(),
                 });
                 if !right.is_identified_by(&columns.collect::<Vec<_>>()) {

@@ -94,7 +94,7 @@ pub(super) struct Operand {
 impl Operand {
     pub fn of_column(plan: &Node, column: usize) -> Self {
         let Column { name, data_type, .. } = plan.columns[column].clone();
-        Self { text: format!("{name}:{data_type}"), label: name, item: Item::Column(column), data_type }
+        Self { text: format!("{name}:{}", data_type.base()), label: name, item: Item::Column(column), data_type }
     }
 
     fn column(&self) -> Column {

@@ -2,6 +2,7 @@
 
 mod binary;
 mod convert;
+mod decimal;
 mod json;
 mod memory;
 mod octets;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use convert::TypeMismatch;
+pub use decimal::{Decimal, DecimalError};
 pub use memory::{MAX_JSON_MEMORY, json_fits, json_memory};
 pub use octets::Bytes;
 pub use serial::MAX_DEPTH;
@@ -30,7 +32,8 @@ pub type Map = Arc<BTreeMap<Str, Value>>;
 ///
 /// Values are totally ordered. Different types sort in variant order: null, bool, int, float, string, bytes, timestamp,
 /// list, map. An int never equals a float, because they are different keys. Floats sort numerically; `-0.0 == 0.0`, and
-/// NaN equals itself and sorts last. Lists and maps compare item by item.
+/// NaN equals itself and sorts last. Lists and maps compare item by item. Bytes that hold a wide [`Decimal`] sort among
+/// the floats.
 ///
 /// # Serialization
 ///
@@ -89,12 +92,13 @@ impl Value {
         matches!(self, Self::Null)
     }
 
-    /// Returns the number if the value is a float or an int. An int beyond 2⁵³ is rounded.
+    /// Returns the number if the value is a float, an int or a [`Decimal`]. Digits that a float cannot hold are rounded.
     #[inline]
     pub fn as_f64(&self) -> Option<f64> {
         match self {
             Self::Float(number) => Some(*number),
             Self::Int(number) => Some(*number as f64),
+            Self::Bytes(_) => Decimal::from_wide(self).map(Decimal::to_f64),
             _ => None,
         }
     }

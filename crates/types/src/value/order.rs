@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
-use super::Value;
+use super::{Decimal, Value};
 
 /// The float that stands for all floats equal to this one: one zero, and one NaN that `total_cmp` puts last.
 #[inline]
@@ -32,6 +32,20 @@ impl Value {
             Self::Map(_) => 8,
         }
     }
+
+    /// Compares two values of which at least one is bytes, and so may be a wide decimal.
+    fn cmp_with_bytes(&self, other: &Self) -> Ordering {
+        let among_floats = |wide: Decimal, other: &Self| {
+            let (nearest, side, _) = wide.sort_key();
+            if let Self::Bytes(_) = other { Ordering::Less } else { Self::Float(nearest).cmp(other).then(side) }
+        };
+        match (Decimal::from_wide(self), Decimal::from_wide(other)) {
+            (Some(a), Some(b)) => a.cmp(&b),
+            (Some(wide), None) => among_floats(wide, other),
+            (None, Some(wide)) => among_floats(wide, self).reverse(),
+            (None, None) => (self.rank(), self.as_bytes()).cmp(&(other.rank(), other.as_bytes())),
+        }
+    }
 }
 
 impl Ord for Value {
@@ -41,10 +55,10 @@ impl Ord for Value {
             (Self::Int(a), Self::Int(b)) => a.cmp(b),
             (Self::Float(a), Self::Float(b)) => canonical(*a).total_cmp(&canonical(*b)),
             (Self::Str(a), Self::Str(b)) => a.cmp(b),
-            (Self::Bytes(a), Self::Bytes(b)) => a.cmp(b),
             (Self::Timestamp(a), Self::Timestamp(b)) => a.cmp(b),
             (Self::List(a), Self::List(b)) => a.cmp(b),
             (Self::Map(a), Self::Map(b)) => a.cmp(b),
+            (Self::Bytes(_), _) | (_, Self::Bytes(_)) => self.cmp_with_bytes(other),
             _ => self.rank().cmp(&other.rank()),
         }
     }

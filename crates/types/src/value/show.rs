@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Str, Value};
+use super::{Decimal, Str, Value};
 
 struct ByteString<'a>(&'a [u8]);
 
@@ -21,7 +21,10 @@ impl fmt::Debug for Value {
             Self::Int(number) => write!(f, "{number}"),
             Self::Float(number) => write!(f, "{number:?}"),
             Self::Str(text) => fmt::Debug::fmt(text, f),
-            Self::Bytes(bytes) => ByteString(bytes).fmt(f),
+            Self::Bytes(bytes) => match Decimal::from_wide(self) {
+                Some(number) => write!(f, "{number}"),
+                None => ByteString(bytes).fmt(f),
+            },
             Self::Timestamp(instant) => fmt::Display::fmt(instant, f),
             Self::List(items) => f.debug_list().entries(items.iter()).finish(),
             Self::Map(entries) => f.debug_map().entries(entries.iter()).finish(),

@@ -77,7 +77,8 @@ impl Watchdog {
             Step::WriteMarker => unanswered("a commit of offsets", ""),
             Step::Verify => format!(
                 "Kafka at {brokers} has not answered whether a commit is visible; check the brokers, and whether \
-                 another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`)"
+                 another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`); \
+                 if the sink has just been given fewer tasks, restore their number once"
             ),
             Step::EndTransaction => unanswered("the end of a transaction", ""),
         }

@@ -34,6 +34,7 @@ fn sink_and_tables() {
         sink::a_batch_may_have_more_values_than_a_statement_has_parameters,
         sink::numeric_is_exact_and_other_columns_keep_their_defaults,
         table::loads_every_type,
+        table::decimals_dates_and_lists_are_written_and_loaded,
         table::errors_name_their_cause,
     );
     tls::sslmode_decides_what_is_verified(&server);

@@ -5,7 +5,7 @@ use squall::{Timestamp, Value};
 use squall_connectors::postgres::load_table;
 use squall_test_servers::Postgres;
 
-use crate::job::with;
+use crate::job::{Job, with};
 
 pub fn load(url: &str, options: serde_json::Value) -> Result<Vec<Vec<Value>>, String> {
     load_table(&serde_json::from_value(with(json!({ "url": url }), options)).unwrap())
@@ -38,6 +38,38 @@ pub fn loads_every_type(server: &Postgres) {
             [[Value::Int(8)]]
         );
     }
+}
+
+pub fn decimals_dates_and_lists_are_written_and_loaded(server: &Postgres) {
+    let fields = json!({
+        "a": "decimal(30, 2)", "b": "decimal(3, 2)", "c": "date", "d": "date[]", "e": "bytes[]", "f": "json", "g": "decimal[]",
+    });
+    let values = [
+        "12345678901234567890.1",
+        "5",
+        "\"2026-03-04\"",
+        "[\"2026-03-04\",null]",
+        "[\"AP8=\"]",
+        "[18446744073709551616]",
+        "[0.1]",
+    ];
+    let names = || fields.as_object().unwrap().iter();
+    let members = Vec::from_iter(names().zip(values).map(|((name, _), value)| format!("\"{name}\":{value}")));
+    server.psql("CREATE TABLE typed (a numeric, b int, c timestamptz, d date[], e bytea[], f jsonb, g numeric[])");
+    let mut job = Job::writing(fields.clone(), json!({ "type": "postgres", "url": server.url(), "table": "typed" }));
+    job.feed(&format!("{{{}}}\n{{}}\n", members.join(",")));
+    job.run().unwrap();
+    assert_eq!(
+        server.psql("SELECT a, b, d, f FROM typed WHERE b = 5"),
+        "12345678901234567890.10|5|{2026-03-04,NULL}|[18446744073709551616]"
+    );
+
+    let parse = |((_, kind), json): ((_, &serde_json::Value), _)| {
+        let kind: squall_formats::FieldType = serde_json::from_value(kind.clone()).unwrap();
+        squall_formats::parse_json(json, kind.into()).unwrap()
+    };
+    let rows = load(&server.url(), json!({ "table": "typed", "fields": fields })).unwrap();
+    assert_eq!(rows, [names().zip(values).map(parse).collect(), vec![Value::Null; 7]]);
 }
 
 pub fn errors_name_their_cause(server: &Postgres) {

@@ -26,6 +26,28 @@ fn duckdb_reads_every_type() {
 }
 
 #[test]
+fn decimals_dates_and_lists_keep_their_types() {
+    let fields = json!({ "a": "decimal(30, 2)", "b": "decimal", "c": "date", "d": "int[]", "e": "decimal(3, 1)[]" });
+    let row = r#"{"a":-12345678901234567890.10,"b":0.125,"c":"1969-12-31","d":[1,null],"e":[2.0]}"#;
+    let mut writer = Job::writing(fields.clone(), json!({ "type": "file", "path": "out/", "format": "parquet" }));
+    writer.feed(&format!("{row}\n{{\"b\":1e20}}\n"));
+    writer.run().unwrap();
+    assert!(writer.rejected()[0]["reason"].as_str().unwrap().contains("decimal(38, 18)"));
+    let types = duckdb(&writer.path("out"), "SELECT string_agg(column_type, ' ') FROM (DESCRIBE '*.parquet')");
+    assert_eq!(types, "DECIMAL(30,2) DECIMAL(38,18) DATE BIGINT[] DECIMAL(3,1)[]");
+    assert_eq!(
+        duckdb(&writer.path("out"), "SELECT a::text, c FROM '*.parquet'"),
+        "-12345678901234567890.10|1969-12-31"
+    );
+
+    let mut reader = reading(fields);
+    (reader.spec.source["path"], reader.spec.source["timezone"]) =
+        (json!(writer.path("out/*.parquet")), "Asia/Tokyo".into());
+    reader.run().unwrap();
+    assert_eq!(std::fs::read_to_string(reader.path("out.json")).unwrap().trim_end(), row);
+}
+
+#[test]
 fn the_source_reads_duckdbs_types_and_compressions() {
     let uuid = "00112233-4455-6677-8899-aabbccddeeff";
     let columns = [

@@ -100,7 +100,7 @@ pub fn a_wrong_setup_is_fatal(server: &S3) {
     let untrusted = json!({ "endpoint": server.tls_endpoint(), "ca_file": server.certificates().other_ca });
     for (more, cause) in [
         (untrusted.clone(), "invalid peer certificate"),
-        (with(untrusted, json!({ "ca_file": "missing.pem" })), "cannot read `ca_file` missing.pem"),
+        (with(untrusted, json!({ "ca_file": "missing.pem" })), "cannot read `ca_file` \"missing.pem\""),
         (json!({ "access_key_id": "unknown" }), "authentication failed"),
         (json!({ "secret_access_key": { "file": "missing" } }), "`secret_access_key`"),
         (json!({ "url": "s3://missing/a/" }), "does not exist"),

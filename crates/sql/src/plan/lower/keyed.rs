@@ -23,7 +23,7 @@ fn shifted((column, offset): Shifted) -> Item {
 /// Describes columns independently of aliases.
 fn describe(plan: &Node, columns: impl IntoIterator<Item = usize>) -> Vec<String> {
     let names = unique_names(&plan.columns);
-    columns.into_iter().map(|column| format!("{}:{}", names[column], plan.columns[column].data_type)).collect()
+    columns.into_iter().map(|column| format!("{}:{}", names[column], plan.columns[column].data_type.base())).collect()
 }
 
 impl Lowering<'_> {

@@ -5,6 +5,7 @@ mod grammar;
 mod hashtags;
 mod limits;
 mod oracle;
+mod types;
 
 use squall_sql::sqlparser::ast::Ident;
 use squall_sql::{Environment, Expr, Scope, SqlError, bind, parse_expr};

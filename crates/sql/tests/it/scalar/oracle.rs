@@ -103,6 +103,7 @@ fn random_expressions_match_postgres() {
             }
         }
     }
+    differences.extend(super::types::differences(&postgres, &mut random));
     differences.sort_by_key(String::len);
     let shortest = differences[..differences.len().min(25)].join("\n");
     assert!(differences.is_empty(), "{} differences with seed {seed}:\n{shortest}", differences.len());

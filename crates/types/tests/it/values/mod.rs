@@ -2,6 +2,7 @@
 
 mod binary;
 mod convert;
+mod decimal;
 mod depth;
 mod embedded;
 mod json;

@@ -1,0 +1,106 @@
+//! Aggregates that depend on an order. Their argument is a list of the value and its sort keys.
+
+use std::cmp::Ordering;
+
+use compact_str::CompactString;
+use serde::{Deserialize, Serialize};
+use squall_types::Value;
+
+use super::AggregateError;
+use crate::functions::json_edit;
+use crate::functions::param::{MAX_BYTES, MAX_ITEMS};
+
+/// The directions of the sort keys, with one bit for each key. This type is stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Order {
+    keys: u8,
+    descending: u8,
+    nulls_first: u8,
+}
+
+impl Order {
+    /// Appends a key. Returns `None` beyond eight.
+    pub(crate) fn then(self, descending: bool, nulls_first: bool) -> Option<Self> {
+        let bit = 1u8.checked_shl(self.keys.into())?;
+        Some(Self {
+            keys: self.keys + 1,
+            descending: self.descending | (bit * u8::from(descending)),
+            nulls_first: self.nulls_first | (bit * u8::from(nulls_first)),
+        })
+    }
+
+    /// Compares two arguments by their last items. The other items break ties, so that the order of the rows does not
+    /// matter. Without keys, all arguments are equal.
+    pub(super) fn compare(self, a: &Value, b: &Value) -> Ordering {
+        let keys = |argument| {
+            let items = Value::as_list(argument).unwrap_or_default();
+            &items[items.len().saturating_sub(self.keys.into())..]
+        };
+        let by_key = |(index, (a, b)): (usize, (&Value, &Value))| {
+            let (ordering, is_reversed) = match a.is_null() || b.is_null() {
+                true => (a.is_null().cmp(&b.is_null()), self.nulls_first),
+                false => (a.cmp(b), self.descending),
+            };
+            if is_reversed >> index & 1 == 1 { ordering.reverse() } else { ordering }
+        };
+        let difference = keys(a).iter().zip(keys(b)).enumerate().map(by_key).find(|ordering| ordering.is_ne());
+        difference.unwrap_or_else(|| if self.keys == 0 { Ordering::Equal } else { a.cmp(b) })
+    }
+}
+
+/// Returns item `index` of an argument.
+pub(super) fn part(argument: &Value, index: usize) -> &Value {
+    argument.as_list().and_then(|items| items.get(index)).unwrap_or(&Value::Null)
+}
+
+/// The result that is built from all values of a group.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Collect {
+    List,
+    JsonArray,
+    /// Each argument has its separator after the value.
+    Text,
+    /// `percentile_cont`, with its fraction.
+    Interpolated(f64),
+    /// `percentile_disc`, with its fraction.
+    Nearest(f64),
+}
+
+impl Collect {
+    pub(super) fn finish(self, arguments: &[Value], order: Order) -> Result<Value, AggregateError> {
+        if arguments.is_empty() {
+            return Ok(Value::Null);
+        }
+        let mut sorted: Vec<&Value> = arguments.iter().collect();
+        sorted.sort_by(|a, b| order.compare(a, b));
+        let values = || sorted.iter().map(|argument| part(argument, 0));
+        let is_too_large = |bytes: usize| sorted.len() > MAX_ITEMS || bytes > MAX_BYTES;
+        match self {
+            Self::Interpolated(fraction) => {
+                let place = fraction * (sorted.len() - 1) as f64;
+                let number = |index: f64| part(sorted[index as usize], 0).as_f64().unwrap_or(f64::NAN);
+                let (low, high) = (number(place.floor()), number(place.ceil()));
+                Ok(Value::Float(if low == high { low } else { low + place.fract() * (high - low) }))
+            }
+            Self::Nearest(fraction) => {
+                Ok(part(sorted[((fraction * sorted.len() as f64).ceil() as usize).saturating_sub(1)], 0).clone())
+            }
+            _ if is_too_large(values().map(Value::payload_bytes).sum()) => Err(AggregateError::TooLarge),
+            Self::List => Ok(Value::List(values().cloned().collect())),
+            Self::JsonArray => {
+                json_edit::checked(Value::List(values().cloned().collect())).map_err(|_| AggregateError::TooLarge)
+            }
+            Self::Text => {
+                let mut text = CompactString::default();
+                for (index, argument) in sorted.iter().enumerate() {
+                    text.push_str(part(argument, 1).as_str().filter(|_| index > 0).unwrap_or(""));
+                    text.push_str(part(argument, 0).as_str().unwrap_or(""));
+                    if is_too_large(text.len()) {
+                        return Err(AggregateError::TooLarge);
+                    }
+                }
+                Ok(text.as_str().into())
+            }
+        }
+    }
+}

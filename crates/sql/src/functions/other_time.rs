@@ -1,0 +1,129 @@
+//! The time functions of Flink and MySQL.
+
+use compact_str::CompactString;
+use squall_types::Timestamp;
+
+use super::Builtin;
+use super::calendar::{self, DAY, Unit, Zone, civil};
+use super::interval::{self, Interval};
+use super::param::{Compile, Compiled, Float, Int, Text, Time};
+use super::template::Template;
+use super::time::{add, from_epoch};
+use crate::EvalError;
+use crate::error::excerpt;
+use crate::expr::node::Eval;
+
+pub(super) const FUNCTIONS: &[Builtin] = &[
+    builtin!("date_format", Text, |at: Time, format: Compiled<JavaPattern>| format.write(at)),
+    builtin!("from_unixtime", Timestamp, |seconds: Float| from_epoch(seconds)),
+    builtin!("from_unixtime", Text, |seconds: Float, format: Compiled<JavaPattern>| format.write(from_epoch(seconds)?)),
+    builtin!("to_timestamp", Timestamp, |at: Time| at),
+    builtin!("timestampdiff", Int, |unit: Compiled<Length>, from: Time, to: Time| unit.between(from, to)),
+    builtin!("timestampadd", Timestamp, |unit: Compiled<Length>, count: Int, at: Time| add(at, unit.0.times(count)?)),
+    builtin!("convert_tz", Local, |at: Time, from: Compiled<Zone>, to: Compiled<Zone>| to
+        .to_local(from.to_instant(at)?)),
+    builtin!("convert_tz", Text, |at: Text, from: Compiled<Zone>, to: Compiled<Zone>| {
+        calendar::format(to.to_local(from.to_instant(calendar::parse(at.trim_ascii())?)?)?, false)
+    }),
+];
+
+/// A unit that has a length.
+#[derive(Clone)]
+struct Length(Interval);
+
+impl Compile for Length {
+    fn compile(name: &str) -> Eval<Self> {
+        let error = || EvalError::new(format!("{} is not a length of time; use one such as MINUTE", excerpt(name)));
+        Unit::compile(name)?.length().map(Self).ok_or_else(error)
+    }
+}
+
+impl Length {
+    /// Counts the whole units between two times.
+    fn between(&self, from: Timestamp, to: Timestamp) -> Eval<i64> {
+        if self.0.months == 0 {
+            return Ok(to.micros().checked_sub(from.micros()).ok_or_else(interval::out_of_range)? / self.0.micros);
+        }
+        let place = |at: Timestamp| {
+            let time = civil(at)?;
+            Ok((i64::from(time.year()) * 12 + i64::from(time.month()), (time.day(), at.micros().rem_euclid(DAY))))
+        };
+        let (first, last): (Eval<_>, Eval<_>) = (place(from.min(to)), place(from.max(to)));
+        let (first, last) = (first?, last?);
+        let months = last.0 - first.0 - i64::from(last.1 < first.1);
+        Ok(months / self.0.months * if from <= to { 1 } else { -1 })
+    }
+}
+
+/// A pattern of Java's `DateTimeFormatter`, as the equivalent template of `to_char`.
+#[derive(Clone)]
+struct JavaPattern(Template);
+
+impl JavaPattern {
+    fn write(&self, at: Timestamp) -> Eval<CompactString> {
+        self.0.write(at, true)
+    }
+}
+
+fn template_of(letters: &str) -> Option<&'static str> {
+    Some(match letters {
+        "yyyy" | "uuuu" | "y" => "YYYY",
+        "yy" => "YY",
+        "MMMM" => "FMMonth",
+        "MMM" => "Mon",
+        "MM" => "MM",
+        "M" => "FMMM",
+        "dd" => "DD",
+        "d" => "FMDD",
+        "DDD" => "DDD",
+        "EEEE" => "FMDay",
+        "E" | "EE" | "EEE" => "Dy",
+        "HH" => "HH24",
+        "H" => "FMHH24",
+        "hh" => "HH12",
+        "h" => "FMHH12",
+        "a" => "AM",
+        "mm" => "MI",
+        "m" => "FMMI",
+        "ss" => "SS",
+        "s" => "FMSS",
+        _ => {
+            return ["FF1", "FF2", "FF3", "FF4", "FF5", "FF6"]
+                .get(letters.len() - 1)
+                .copied()
+                .filter(|_| letters.starts_with('S'));
+        }
+    })
+}
+
+impl Compile for JavaPattern {
+    fn compile(pattern: &str) -> Eval<Self> {
+        super::regexp::check_length(pattern)?;
+        let (mut template, mut rest, mut is_quoted) = (String::from('"'), pattern, false);
+        while let Some(first) = rest.chars().next() {
+            let mut length = first.len_utf8();
+            match first {
+                '\'' if rest.starts_with("''") => {
+                    template.push('\'');
+                    length = 2;
+                }
+                '\'' => is_quoted = !is_quoted,
+                '%' if !is_quoted => return Err(EvalError::new("write the pattern as in Java, such as 'yyyy-MM-dd'")),
+                _ if first.is_ascii_alphabetic() && !is_quoted => {
+                    length = rest.len() - rest.trim_start_matches(first).len();
+                    let unknown = || {
+                        let letters = excerpt(&rest[..length]);
+                        EvalError::new(format!(
+                            "unsupported pattern {letters}; write one such as 'yyyy-MM-dd HH:mm:ss'"
+                        ))
+                    };
+                    template.extend(["\"", template_of(&rest[..length]).ok_or_else(unknown)?, "\""]);
+                }
+                '"' => return Err(EvalError::new("a pattern cannot contain a double quote; add it with `||`")),
+                _ => template.push(first),
+            }
+            rest = &rest[length..];
+        }
+        Template::compile(&(template + "\"")).map(Self)
+    }
+}

@@ -1,0 +1,122 @@
+//! Decimals, dates, lists and JSON, compared with PostgreSQL, and the functions of other systems.
+
+use squall_sql::Environment;
+use squall_test_servers::Postgres;
+
+use super::{Random, compile, eval};
+
+/// Expressions that have the same text, or fail, in both systems.
+const SAME: &str = r#"1234567890123456::numeric(20,0) ; round(1234567890123456, 0) ; floor(19.99::numeric(10,2) * 100)
+    12345678901234567890.125::numeric(30,2) ; '1.005'::numeric(4,2) ; 99.995::numeric(4,2) ; 1250::numeric(3,-2)
+    0.10::numeric(4,2) + 0.2 ; 0.1::numeric(4,2) * 3 = 0.3 ; 2.675::float8::numeric(5,2) ; 'x'::numeric ; 0.01::numeric(1,2)
+    (-2.5)::numeric(2,1)::bigint ; 9223372036854775808 - 1 ; 9223372036854775808::bigint ; 1.5::numeric(3,2)::float8
+    ceil(-1.5::numeric(3,1)) ; floor(-1.5::numeric(3,1)) ; abs(-1.5::numeric(4,2)) ; trunc(1.999::numeric(5,3), 2)
+    div(7.5::numeric(3,1), 2) ; 1.5::numeric(3,1) / 0 ; 1.5::numeric(3,1) IN (1, 1.5) ; greatest(1.5::numeric(3,1), 1)
+    12345678901234567.1::numeric > 12345678901234567::numeric ; 12345678901234567::numeric > 1e17::numeric
+    'NaN'::numeric + 1 ; round('NaN'::float8::numeric(4,2), 1) ; '-Infinity'::numeric < 0 ; 'inf'::float8::numeric(4,2)
+    DATE '2024-02-28' + 2 ; DATE '2024-03-01' - DATE '2023-03-01' ; DATE '2024-01-31' + INTERVAL '1 month'
+    TIMESTAMPTZ '2024-03-01 23:59:00+00'::date ; make_date(2024, 2, 30) ; DATE '2024-03-01' - 1 < DATE '2024-03-01'
+    TIMESTAMP '2024-03-01 10:00:00.1236'::timestamp(3) ; 0.1::real ; to_date('03/2024', 'MM/YYYY')
+    ARRAY[1, NULL, 3] ; ARRAY[1, 2] || ARRAY[3] ; (ARRAY[1.5::numeric(3,2)])[1] ; 2 = ANY(ARRAY[1, 2]) ; 3 > ALL('{1,2}')
+    '{1,2.55}'::numeric(3,1)[] ; '{1,x}'::bigint[] ; ARRAY[DATE '2024-01-02'] ; ARRAY[true, false] ; ARRAY[1, 2] @> '{2}'
+    array_position(ARRAY[4, 5], 5) ; array_to_string(ARRAY[1, NULL, 2], '-') ; cardinality(ARRAY[0.5::float8])
+    ARRAY['1', '2']::bigint[] ; ARRAY[1, 2]::text[] ; to_jsonb(ARRAY[1, 2]) ; ARRAY[1, 2] < ARRAY[1, 3]
+    '[12345678901234567890.123456789, 18446744073709551616]'::jsonb ; '{"a": 1}'::jsonb = '{"a": 1.0}'
+    ('{"a": 0.12345678901234567891}'::jsonb -> 'a')::numeric ; jsonb_typeof('18446744073709551616'::jsonb)
+    jsonb_build_object('a', 1, 'b', NULL, 3, ARRAY['x'], 'd', DATE '2024-01-02') ; jsonb_build_object(NULL, 1)
+    jsonb_build_array() ; jsonb_build_array(1, 'a', true, 1.5::numeric) ; '{"a": 1}'::jsonb || '{"a": 2, "b": 3}'
+    '[1]'::jsonb || '2' ; '{"a": 1, "b": 2}'::jsonb - 'a' ; '["a", "b"]'::jsonb - 'a' ; '[1, 2]'::jsonb - -1
+    '1'::jsonb - 'a' ; '{"a": {"b": [1, 2]}}'::jsonb #- '{a,b,0}' ; jsonb_set('{"a": [1]}', '{a,5}', '2')
+    jsonb_set('{"a": [1]}', '{a,-5}', '2') ; jsonb_set('{}', '{a,b}', '2') ; jsonb_set('{}', '{a}', '2', false)
+    jsonb_strip_nulls('{"a": null, "b": [null, {"c": null}]}') ; '{"a": [1, 2], "b": 3}'::jsonb @> '{"a": [2.0]}'
+    '[1, 2]'::jsonb @> '1' ; '{"a": [1]}'::jsonb @> '{"a": 1}' ; md5('Zoë') ; sha256('abc'::bytea)
+    format('%s is %L, %2$-4s|%4s|%%', true, 'it''s', 'x') ; format('%L %s', NULL, NULL) ; format('%s %s', 1)"#;
+
+fn text(sql: &str) -> Option<String> {
+    eval(&format!("({sql})::text")).ok().map(|value| value.to_string())
+}
+
+/// Returns arithmetic whose exact result has at most 38 digits.
+fn arithmetic(random: &mut Random) -> String {
+    let mut number = || {
+        let (whole, scale) = (1 + random.below(12), random.below(7));
+        let mut digits = |count| String::from_iter((0..count).map(|_| random.pick(&['0', '0', '1', '5', '9', '9'])));
+        let (whole, fraction) = (digits(whole), digits(scale));
+        format!("'{}{whole}.{fraction}'::numeric(18, {scale})", random.pick(&["", "-"]))
+    };
+    let (a, b) = (number(), number());
+    match random.pick(&["+", "-", "*", "%", "<", "/", "round"]) {
+        "/" => format!("round({a} / {b}, 6)"),
+        "round" => format!("round({a}, {})", random.pick(&[-2, 0, 1, 8])),
+        operator => format!("{a} {operator} {b}"),
+    }
+}
+
+/// Returns a description of each expression whose result differs.
+pub(super) fn differences(postgres: &Postgres, random: &mut Random) -> Vec<String> {
+    let fixed = SAME.lines().flat_map(|line| line.split(" ; ")).map(|sql| sql.trim().to_owned());
+    let all: Vec<_> = fixed.chain((0..300).map(|_| arithmetic(random))).collect();
+    let quoted: Vec<_> = all.iter().map(|sql| format!("$q${sql}$q$")).collect();
+    let output = postgres.psql(&format!(
+        "CREATE FUNCTION outcome(expression text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE result text; BEGIN \
+         EXECUTE 'SELECT (' || expression || ')::text' INTO result; RETURN result; \
+         EXCEPTION WHEN data_exception THEN RETURN 'error'; END $$; SELECT outcome(unnest(ARRAY[{}]))",
+        quoted.join(", ")
+    ));
+    let expected: Vec<_> = output.lines().filter(|line| *line != "CREATE FUNCTION").collect();
+    assert_eq!(expected.len(), all.len());
+    let differs = |(sql, expected): (&String, &str)| {
+        (text(sql).as_deref().unwrap_or("error") != expected)
+            .then(|| format!("{sql}\n  {:?}, not {expected}", eval(sql)))
+    };
+    all.iter().zip(expected).filter_map(differs).collect()
+}
+
+#[test]
+fn a_literal_is_a_float_unless_it_meets_a_decimal() {
+    for (sql, expected) in [
+        ("0.9 * 2", "float"),
+        ("0.9 * 2::numeric(10, 2)", "decimal(11, 3)"),
+        ("coalesce(1::numeric(10, 2), 0)", "decimal(10, 2)"),
+        ("1::numeric(10, 2) / 3", "decimal"),
+        ("sqrt(4::numeric)", "float"),
+        ("floor(5)", "float"),
+        ("DATE '2024-01-02' - DATE '2024-01-01'", "int"),
+        ("ARRAY[1, 0.5]", "float[]"),
+    ] {
+        assert_eq!(compile(sql, &[], &Environment::default()).unwrap().data_type().to_string(), expected, "{sql}");
+    }
+}
+
+#[test]
+fn functions_and_limits_that_postgres_lacks() {
+    for (sql, expected) in [
+        ("1::numeric / 3", Some("0.33333333333333333333")),
+        ("1e37::numeric * 10", None),
+        ("1e36::numeric + 0.25", Some("1000000000000000000000000000000000000.3")),
+        ("1e30::numeric / 7e-7::numeric", Some("1428571428571428571428571428571428571.4")),
+        ("extract(epoch FROM DATE '2024-01-02' - DATE '2024-01-01')", Some("86400")),
+        ("'[1, 2.5]'::jsonb::numeric[]", Some("{1,2.5}")),
+        ("if(1 > 2, 1 / 0, ifnull(NULL, 7))", Some("7")),
+        ("CAST(CAST(1 AS double) AS string)", Some("1")),
+        ("sha256('')", Some("e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855")),
+        ("regexp_extract('id=42', '([a-z]+)=([0-9]+)', 2)", Some("42")),
+        ("regexp_extract('id=42', '[0-9]', 1)", None),
+        (
+            "date_format(from_unixtime(86400.25), 'EEE d MMM yyyy ''at'' HH:mm:ss.SSS')",
+            Some("Fri 2 Jan 1970 at 00:00:00.250"),
+        ),
+        ("date_format(from_unixtime(0), '%Y')", None),
+        ("from_unixtime(0, 'yyyyMMdd')", Some("19700101")),
+        ("timestampdiff(MINUTE, from_unixtime(0), from_unixtime(-179))", Some("-2")),
+        ("timestampdiff(MONTH, DATE '2024-01-31', DATE '2024-03-30')", Some("1")),
+        ("timestampadd(DAY, 1, from_unixtime(0))", Some("1970-01-02 00:00:00+00")),
+        ("convert_tz('2024-07-01 12:00:00', 'Europe/Paris', 'Asia/Tokyo')", Some("2024-07-01 19:00:00")),
+        ("parse_url('https://me:pw@[::1]:8080/a?x=1#top', 'HOST')", Some("[::1]")),
+        ("parse_url('/search?q=a%20b&page=2#q=no', 'QUERY', 'page')", Some("2")),
+        ("parse_url('http://example.org?x', 'path')", Some("")),
+        ("url_decode(url_encode('a+b é') || '+')", Some("a+b é ")),
+    ] {
+        assert_eq!(text(sql).as_deref(), expected, "{sql}: {:?}", eval(sql));
+    }
+}
