@@ -16,6 +16,8 @@ pub enum Step {
     Kafka,
     /// A million files in a followed folder.
     Files,
+    /// Ten thousand random queries, compared with PostgreSQL.
+    Queries,
     /// Fresh seeds of both simulations.
     Seeds,
     /// Injected bugs, which the simulations must detect.
@@ -32,8 +34,8 @@ fn checkpoints() -> Result<(), Error> {
     tests.args(["--run-ignored=all", "--no-capture", "pipelines::soak::"]).run()
 }
 
-fn connector(filter: &str) -> Result<(), Error> {
-    let tests = tools::nextest()?.args(["--package=squall-connectors", SHARED_FEATURES, "--test=it", "--profile=soak"]);
+fn soak_tests(package: &str, filter: &str) -> Result<(), Error> {
+    let tests = tools::nextest()?.args(["--package", package, SHARED_FEATURES, "--test=it", "--profile=soak"]);
     tests.args(["--no-capture", filter]).run()
 }
 
@@ -56,10 +58,13 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         }
     }
     if wanted(Step::Kafka) {
-        steps.run("kafka", || connector("kafka::soak::"));
+        steps.run("kafka", || soak_tests("squall-connectors", "kafka::soak::"));
     }
     if wanted(Step::Files) {
-        steps.run("files", || connector("file::many::soak::"));
+        steps.run("files", || soak_tests("squall-connectors", "file::many::soak::"));
+    }
+    if wanted(Step::Queries) {
+        steps.run("queries", || soak_tests("squall-operators", "random::soak::"));
     }
     if wanted(Step::Seeds) {
         steps.run("fresh seeds", sim::run_fresh_seeds);
