@@ -4,15 +4,13 @@ use clap::{Parser, Subcommand};
 
 use crate::plant::Plant;
 
-/// What to simulate.
+/// Runs a deterministic simulation.
 #[derive(Parser)]
 pub struct Cli {
-    /// How.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What to do.
 #[derive(Subcommand)]
 pub enum Command {
     /// Simulate one seed.
@@ -22,24 +20,24 @@ pub enum Command {
         /// Print everything that happens.
         #[arg(long)]
         trace: bool,
-        /// Plant a bug first.
+        /// Inject a bug.
         #[arg(long, value_enum, default_value_t = Plant::None)]
         plant: Plant,
     },
     /// Simulate many seeds.
     Many {
-        /// The first of them.
+        /// The first seed.
         #[arg(long)]
         from: u64,
-        /// How many.
+        /// The number of seeds.
         #[arg(long)]
         seeds: u64,
     },
-    /// See that planted bugs are found: each, or this one.
+    /// Check that injected bugs are detected.
     Hunt {
-        /// The bug.
+        /// The bug to inject [default: each in turn].
         bug: Option<Plant>,
-        /// The most seeds that it may take.
+        /// The most seeds to try for each bug.
         #[arg(long, default_value_t = 800)]
         seeds: u64,
     },

@@ -8,38 +8,39 @@ use squall_raft::store::{Batch, Log};
 use squall_raft::{Contents, Disk, Pause, StorageError};
 use squall_tests::Rng;
 
-/// How long a write takes at most, in milliseconds: at most times, and while the disk is slow.
+/// The longest write in milliseconds, normally and while the disk is slow.
 const QUICK: usize = 3;
 const SLOW: usize = 250;
 
-/// The disk. Its clones are the same.
+/// A simulated disk. Clones share it.
 #[derive(Clone, Default)]
 pub struct Platter(Arc<Mutex<Sides>>);
 
 #[derive(Default)]
 struct Sides {
-    /// What the running master has written.
+    /// The contents that the running master has written.
     written: Contents,
-    /// What is there after a crash; none: all of that.
+    /// The contents that survive a crash, or `None` if all writes are synced.
     synced: Option<Contents>,
     writes: u64,
     slow: bool,
-    /// The disks that were lost, by their lives.
+    /// The contents of lost disks, by Raft id.
     lost: BTreeMap<u64, Contents>,
 }
 
 impl Platter {
-    /// What the master finds when it starts.
+    /// Returns the contents that a starting master finds.
     pub fn contents(&self) -> Contents {
         self.lock().written.clone()
     }
 
-    /// The life of this disk, if it has one yet.
+    /// Returns the disk's Raft id, if it has one yet.
     pub fn id(&self) -> Option<u64> {
         self.lock().written.identity.as_ref().map(|identity| identity.id.get())
     }
 
-    /// The term of an entry that would be there after a crash, or was when this disk was lost; 0, if a snapshot has taken its place.
+    /// Returns the term of an entry that is durable on the disk with this Raft id, or was when it was lost. Returns 0
+    /// if a snapshot has replaced the entry.
     pub fn term_at(&self, disk: u64, index: u64) -> Option<u64> {
         let id = self.id();
         let sides = self.lock();
@@ -50,13 +51,13 @@ impl Platter {
         entry.or_else(|| (index <= log.snapshot.index).then_some(0))
     }
 
-    /// The power goes: what was not synced is forgotten.
+    /// Discards the unsynced writes, as a power loss would.
     pub fn crash(&self) {
         let mut sides = self.lock();
         sides.written = sides.synced.take().unwrap_or_else(|| std::mem::take(&mut sides.written));
     }
 
-    /// The disk is lost, and an empty one takes its place.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&self) {
         let id = self.id();
         let mut sides = self.lock();
@@ -65,17 +66,17 @@ impl Platter {
         sides.lost = lost;
     }
 
-    /// It takes long over each write, from now on or no more.
+    /// Makes writes slow, or fast again.
     pub fn slow(&self, slow: bool) {
         self.lock().slow = slow;
     }
 
-    /// For the master that starts now; `lazy`: it says that it has synced, and mostly hasn't.
+    /// Returns the disk interface for a starting master. If `lazy` is set, it skips most syncs and reports success.
     pub fn writer(&self, lazy: bool) -> impl Disk + use<> {
         Head { platter: self.clone(), lazy }
     }
 
-    /// How long each write takes.
+    /// Returns the source of write latencies.
     pub fn pace(&self, mut dice: Rng) -> Pause {
         let platter = self.clone();
         Box::new(move || {
@@ -109,7 +110,7 @@ impl Disk for Head {
     }
 }
 
-/// What a batch makes of a disk's contents.
+/// Applies a batch to a disk's contents.
 fn store(contents: &mut Contents, batch: Batch) {
     let Batch { identity, hard, entries, snapshot, first, clear } = batch;
     contents.identity = identity.or(contents.identity.take());

@@ -30,7 +30,7 @@ use cli::{Cli, Command};
 use plant::Plant;
 use report::Report;
 
-/// A tenth of a seed's time would go to the system's.
+/// The system allocator would take a tenth of a seed's time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -43,7 +43,8 @@ fn main() -> ExitCode {
 }
 
 fn one(seed: u64, trace: bool, plant: Plant) -> ExitCode {
-    // A panic in one task would be one in whatever is dropped after it, and end in no words at all.
+    // Report the first panic and exit. Unwinding would cause further panics in destructors, and abort without a
+    // message.
     std::panic::set_hook(Box::new(move |panic| {
         println!("{}", Report::of_panic(seed, &panic.to_string()).line());
         #[expect(clippy::exit, reason = "unwinding would panic again in other tasks and hide the report")]
@@ -103,7 +104,7 @@ fn hunt(bug: Option<Plant>, seeds: u64) -> ExitCode {
 mod tests {
     use std::path::Path;
 
-    /// What was found, each with its test: a line each, `FILE  TEST  what was found`.
+    /// The bugs that were found, one per line: `FILE  TEST  description`.
     const FOUND: &str = include_str!("../found.txt");
 
     #[test]

@@ -13,14 +13,15 @@ use crate::report::Report;
 use crate::run::STEPS;
 use crate::scenario::Kind;
 
-/// From so many seeds on, a kind of fault, or a step, that was never seen is a failure: rarer than once in a million runs by chance.
+/// With this many seeds, a missing kind of fault or step is a failure. By chance, that happens less than once in a
+/// million runs.
 const ENOUGH: usize = 50;
 
-/// Runs each seed with this bug planted, as many at once as there are cores; up to the first violation, if that is enough. Returns what
-/// came of them, in the order of the seeds.
+/// Runs the seeds with an injected bug, one per core, and returns their reports in order. If `first` is set, stops at
+/// the first violation.
 ///
 /// # Errors
-/// If this program can't be started again.
+/// Fails if a child process cannot be started.
 pub fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
     let program = std::env::current_exe()?;
     let next = AtomicUsize::new(0);
@@ -52,7 +53,7 @@ pub fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> 
     Ok(reports.into_inner().expect("no thread panics").into_values().collect())
 }
 
-/// What is wrong with the whole, in words.
+/// Describes the violations, and the kinds of fault that never occurred.
 pub fn judge(reports: &[Report]) -> Vec<String> {
     let broken = reports.iter().filter(|it| it.violation.is_some());
     let mut wrong: Vec<_> = broken.map(|it| format!("seed {} is violated", it.seed)).collect();
@@ -63,7 +64,7 @@ pub fn judge(reports: &[Report]) -> Vec<String> {
     wrong
 }
 
-/// What many seeds are to have.
+/// Returns the kinds of fault and the steps that a large run must cover.
 fn wanted() -> impl Iterator<Item = &'static str> {
     Kind::all().map(Kind::name).chain(STEPS)
 }

@@ -18,14 +18,14 @@ use crate::scenario::Scenario;
 use crate::shelf::Shelf;
 use crate::surroundings::{Machine, Watch};
 
-/// Where masters listen.
 pub const PORT: u16 = 7400;
 /// The feature level before this build's.
 const BEFORE: u32 = Supported::NEWEST.get() as u32 - 1;
-/// The whole state is hashed once in so many revisions, for it takes as long as all else; and whenever it comes to rest.
+/// The number of revisions between hashes of the whole state, which cost as much as everything else. An idle state is
+/// also hashed.
 const HASHED: u64 = 8;
 
-/// One master's place, whatever lives there. Its clones are the same place.
+/// The host of one master, which outlives its processes. Clones share it.
 #[derive(Clone)]
 pub struct Site {
     place: usize,
@@ -36,18 +36,18 @@ pub struct Site {
     now: Arc<Mutex<Now>>,
 }
 
-/// What lives there now.
+/// The host's current process.
 struct Now {
     life: u64,
     dice: Rng,
     running: Option<Arc<Node>>,
-    /// Up to where its state was looked at.
+    /// The revision up to which the state has been inspected.
     looked: Revision,
     stopped: Option<String>,
 }
 
 impl Site {
-    /// The places of all masters, with empty disks.
+    /// Creates the hosts of all masters, with empty disks.
     pub fn all(scenario: &Scenario, breaks: &Breaks, plant: Plant) -> Vec<Self> {
         let dice = Rng::new(scenario.seed).fork(100);
         let new = |place: usize| {
@@ -71,25 +71,24 @@ impl Site {
         (0..scenario.masters).map(new).collect()
     }
 
-    /// Its number.
+    /// Returns the master's index.
     pub const fn place(&self) -> usize {
         self.place
     }
 
-    /// What it lives on.
     pub const fn machine(&self) -> &Machine {
         &self.machine
     }
 
-    /// The life of the disk that is there now.
+    /// Returns the Raft id of the current disk.
     pub fn disk(&self) -> Option<u64> {
         self.machine.log.id()
     }
 
-    /// The master's program.
+    /// Runs the master.
     ///
     /// # Errors
-    /// Never: one that stops by itself is seen by [`Site::stopped`].
+    /// Never fails. [`Site::stopped`] reports a master that stops by itself.
     pub async fn run(self) -> turmoil::Result {
         let dice = {
             let mut now = self.lock();
@@ -128,24 +127,24 @@ impl Site {
         config
     }
 
-    /// Why it has ended by itself, if it has.
+    /// Returns the master's error, if it has stopped by itself.
     pub fn stopped(&self) -> Option<String> {
         self.lock().stopped.clone()
     }
 
-    /// It dies, and with it what it had not synced.
+    /// Kills the master, and discards its unsynced writes.
     pub fn crash(&self) {
         let mut now = self.lock();
         (now.running, now.stopped) = (None, None);
         self.machine.crash();
     }
 
-    /// Its disks are lost.
+    /// Replaces the master's disks with empty ones.
     pub fn wipe(&self) {
         self.machine.wipe();
     }
 
-    /// What it shows of itself, while it runs and has a cluster; all but what is fresh.
+    /// Returns a snapshot without the state's changes, if the master is running and has a cluster.
     pub fn glance(&self) -> Option<Seen> {
         let now = self.lock();
         let node = now.running.clone()?;
@@ -165,7 +164,7 @@ impl Site {
         })
     }
 
-    /// The same, with what is new in its state since this was asked last.
+    /// Like [`glance`](Self::glance), with the changes since the last call.
     pub fn seen(&self) -> Option<Seen> {
         let seen = self.glance()?;
         let fresh = self.read(|state| {
@@ -175,19 +174,19 @@ impl Site {
         Some(Seen { fresh: fresh.flatten(), ..seen })
     }
 
-    /// Its term, while it runs and has a cluster.
+    /// Returns the term, if the master is running and has a cluster.
     pub fn term(&self) -> Option<u64> {
         let node = self.lock().running.clone()?;
         node.log().map(|status| status.term.get())
     }
 
-    /// Reads its state, while it runs and has a cluster.
+    /// Reads the state, if the master is running and has a cluster.
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
         let node = self.lock().running.clone()?;
         node.read(read)
     }
 
-    /// Whether it leads, and finds all these workers in order.
+    /// Returns `true` if the master is the leader, and sees this many open workers.
     pub fn finds_open(&self, workers: usize) -> bool {
         let node = self.lock().running.clone();
         let standings = node.and_then(|node| node.workers()).unwrap_or_default();
@@ -200,7 +199,7 @@ impl Site {
     }
 }
 
-/// What is new in a state since it was looked at.
+/// Returns the changes to a state after the revision `looked`.
 fn fresh(state: &State, looked: Revision) -> Fresh {
     let revision = state.revision().get();
     let events = state.events_since(looked.next()).map(|events| events.cloned().collect());
@@ -216,7 +215,7 @@ fn fresh(state: &State, looked: Revision) -> Fresh {
     }
 }
 
-/// An error and its causes.
+/// Formats an error with its causes.
 fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     std::iter::once(error.to_string()).chain(causes.map(ToString::to_string)).collect::<Vec<_>>().join(": ")

@@ -17,14 +17,14 @@ use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint, Uri};
 use turmoil::net::{TcpListener, TcpStream};
 
-/// After what silence a connection is asked whether it lives, and how long it may take to say so.
+/// The idle time before a keepalive ping, and the time allowed for its answer.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// Ends connections. Its clones end the same.
+/// Breaks connections. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Breaks(watch::Sender<Broken>);
 
-/// How often the connections between two hosts were ended.
+/// The number of breaks between each pair of hosts.
 type Broken = BTreeMap<(IpAddr, IpAddr), u64>;
 
 impl Default for Breaks {
@@ -34,15 +34,15 @@ impl Default for Breaks {
 }
 
 impl Breaks {
-    /// Ends all connections between two hosts, at both ends.
+    /// Breaks all connections between two hosts, at both ends.
     pub fn between(&self, one: IpAddr, other: IpAddr) {
         self.0.send_modify(|broken| *broken.entry(pair(one, other)).or_default() += 1);
     }
 
-    /// What comes in at a port of the host that calls this.
+    /// Accepts connections on a port of the calling host.
     ///
     /// # Errors
-    /// If the port is taken.
+    /// Fails if the port is in use.
     pub async fn listen(
         &self,
         port: u16,
@@ -58,12 +58,12 @@ impl Breaks {
     /// Connects to a host's port.
     ///
     /// # Errors
-    /// If nobody listens there.
+    /// Fails if nothing listens there.
     pub async fn connect(&self, to: &str) -> io::Result<Stream> {
         self.watch(TcpStream::connect(to).await?)
     }
 
-    /// A channel to a host's port, connected when it is first used.
+    /// Returns a channel to a host's port, which connects on first use.
     pub fn channel(&self, to: &str) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{to}")).expect("a host's name and a port are an address");
         let breaks = self.clone();
@@ -78,17 +78,17 @@ impl Breaks {
         }))
     }
 
-    /// A connection that ends when it is to be ended.
+    /// Wraps a connection so that it can be broken.
     ///
     /// # Errors
-    /// If it has ended.
+    /// Fails if it is already closed.
     pub fn watch(&self, stream: TcpStream) -> io::Result<Stream> {
         let ends = pair(stream.local_addr()?.ip(), stream.peer_addr()?.ip());
         let mut broken = self.0.subscribe();
         let count = move |broken: &Broken| broken.get(&ends).copied().unwrap_or_default();
         let now = count(&broken.borrow());
         let end = Box::pin(async move {
-            // The sender goes with the simulation.
+            // The sender is dropped only at the end of the simulation.
             let _ = broken.wait_for(|broken| count(broken) > now).await;
         });
         Ok(Stream { stream, end, ended: false })
@@ -153,7 +153,7 @@ mod tests {
 
     use super::*;
 
-    /// Answers one call.
+    /// A service with one method.
     struct Identifies;
 
     #[tonic::async_trait]

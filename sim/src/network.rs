@@ -8,20 +8,19 @@ use turmoil::Sim;
 use crate::net::Breaks;
 use crate::scenario::{Fault, Kind, Scenario};
 
-/// Hosts that don't hear each other.
+/// Pairs of hosts that cannot reach each other.
 type Pairs = Vec<(String, String)>;
 
-/// The name of a master's host.
+/// Returns the name of a master's host.
 pub fn master(place: usize) -> String {
     format!("m{place}")
 }
 
-/// The name of a worker's host.
+/// Returns the name of a worker's host.
 pub fn worker(number: usize) -> String {
     format!("w{number}")
 }
 
-/// Where something listens on a host.
 pub fn address(host: &str, port: u16) -> String {
     format!("{host}:{port}")
 }
@@ -29,7 +28,7 @@ pub fn address(host: &str, port: u16) -> String {
 /// The host of all clients.
 pub const CLIENTS: &str = "clients";
 
-/// The faults of the network that there are now: at most one of a kind.
+/// The active network faults, at most one of each kind.
 pub struct Network {
     masters: usize,
     workers: usize,
@@ -38,25 +37,26 @@ pub struct Network {
     now: Vec<Active>,
 }
 
-/// A fault, and whom it is between.
+/// An active fault and the hosts that it affects.
 struct Active {
     kind: Kind,
     pairs: Vec<(String, String)>,
     dice: Rng,
-    /// For [`Kind::Loss`]: the pair that can't be used right now.
+    /// For [`Kind::Loss`]: the pair that is currently disconnected.
     lost: Option<(String, String)>,
-    /// For [`Kind::Swing`]: the pairs that can be used once the victim has gone over; then those of now can't be.
+    /// For [`Kind::Swing`]: the pairs that are connected when the victim switches sides, in exchange for the current
+    /// ones.
     other_side: Vec<(String, String)>,
 }
 
 impl Network {
-    /// A whole network.
+    /// Creates a network without faults.
     pub fn new(scenario: &Scenario, breaks: Breaks) -> Self {
         let Scenario { masters, workers, latency, .. } = *scenario;
         Self { masters, workers, latency, breaks, now: Vec::new() }
     }
 
-    /// A fault begins, with this master as its first victim. Returns what it is, in words.
+    /// Starts a fault with this master as its first victim, and returns its description.
     pub fn begin(&mut self, sim: &Sim<'_>, fault: &Fault, victim: usize) -> String {
         let mut dice = Rng::new(fault.dice);
         let pairs = self.pairs(fault.kind, victim, &mut dice);
@@ -82,19 +82,20 @@ impl Network {
         words
     }
 
-    /// The pairs that are cut, with those between the one in the middle and the side that it doesn't hear first, and those of the other side.
+    /// For [`Kind::Swing`]: returns the pairs that are cut at first, and those that are cut after the victim switches
+    /// sides.
     fn sides_of(&self, victim: usize, between: Pairs) -> (Pairs, Pairs) {
         let (near, far) = self.sides(victim);
         let to = |side: Vec<usize>| side.into_iter().map(|it| (master(victim), master(it))).collect::<Vec<_>>();
         (between.into_iter().chain(to(far)).collect(), to(near))
     }
 
-    /// Whether one is on the side that the one in the middle hears first.
+    /// Returns `true` if `other` is on the side that the victim reaches first.
     pub fn is_near(&self, victim: usize, other: usize) -> bool {
         self.sides(victim).0.contains(&other)
     }
 
-    /// Who stands in the middle of [`Kind::Swing`] goes over to the other side.
+    /// Moves the victim of [`Kind::Swing`] to the other side.
     pub fn swing(&mut self, sim: &Sim<'_>, victim: usize) {
         let Some(fault) = self.now.iter_mut().find(|fault| fault.kind == Kind::Swing) else { return };
         let own = master(victim);
@@ -108,7 +109,7 @@ impl Network {
         }
     }
 
-    /// The fault of this kind ends.
+    /// Ends the fault of this kind.
     pub fn end(&mut self, sim: &Sim<'_>, kind: Kind) {
         let Some(at) = self.now.iter().position(|fault| fault.kind == kind) else { return };
         let fault = self.now.swap_remove(at);
@@ -128,7 +129,7 @@ impl Network {
         }
     }
 
-    /// Between steps: where connections break here and there, one more may.
+    /// Runs between steps, and may break another connection during [`Kind::Loss`].
     pub fn step(&mut self, sim: &Sim<'_>) {
         let Some(fault) = self.now.iter_mut().find(|fault| fault.kind == Kind::Loss) else { return };
         if let Some((from, to)) = &fault.lost {
@@ -150,13 +151,13 @@ impl Network {
         self.breaks.between(sim.lookup(one), sim.lookup(other));
     }
 
-    /// The two halves of the others, for one in the middle.
+    /// Splits the masters other than the victim into two sides.
     fn sides(&self, victim: usize) -> (Vec<usize>, Vec<usize>) {
         let others = (0..self.masters).filter(|it| *it != victim);
         others.partition(|place| (place + self.masters - victim) % self.masters * 2 > self.masters)
     }
 
-    /// A worker and all masters, and as many of the other workers.
+    /// Pairs a worker with all masters, and with the other workers among the first `workers`.
     fn apart(&self, one: &str, workers: usize) -> Vec<(String, String)> {
         let others = (0..self.masters).map(master).chain((0..workers).map(worker));
         others.filter(|other| other != one).map(|other| (one.to_owned(), other)).collect()
@@ -192,7 +193,7 @@ impl Network {
     }
 }
 
-/// The longest that a message takes on a slow network.
+/// The highest latency of a slow network.
 const SLOW: Duration = Duration::from_millis(250);
 
 fn cut(sim: &Sim<'_>, pairs: &[(String, String)]) {

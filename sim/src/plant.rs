@@ -3,30 +3,30 @@
 use squall_master::Planted;
 use squall_raft::Planted as InLog;
 
-/// One planted bug.
+/// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Plant {
-    /// None.
+    /// No bug.
     None,
-    /// The disk says that it has synced, and hasn't.
+    /// The disk reports a sync that it has skipped.
     SkippedSync,
-    /// Votes are not written down.
+    /// Votes are not stored.
     VoteNotStored,
-    /// A change is made though what it changes is not as the caller has seen it.
+    /// A command is applied although its expected revision is stale.
     StaleVersionAccepted,
-    /// A read is answered without asking whether there is a newer leader.
+    /// A read is served without confirming leadership.
     ReadWithoutQuorum,
-    /// A snapshot is taken without who the voters are.
+    /// A snapshot omits the voters.
     SnapshotWithoutMembers,
-    /// A snapshot is taken without which requests were run.
+    /// A snapshot omits the record of applied requests.
     SnapshotWithoutRequests,
-    /// Entries are forgotten that a follower lacks and no snapshot holds.
+    /// The log drops entries that a follower lacks and no snapshot holds.
     LogCutPastFollower,
     /// A learner's disk counts towards a majority.
     LearnerCounted,
     /// A wiped disk comes back under its old id.
     WipedDiskVotes,
-    /// Applying a command looks at the clock.
+    /// Applying a command reads the clock.
     ClockInApply,
 }
 
@@ -45,7 +45,7 @@ impl Plant {
         Self::ClockInApply,
     ];
 
-    /// What the master has to do wrong; none, if it is the simulation that does.
+    /// Returns the bug to inject into the master, or `None` if the simulation injects it itself.
     pub const fn in_master(self) -> Option<Planted> {
         Some(match self {
             Self::None | Self::SkippedSync => return None,

@@ -8,20 +8,17 @@ use crate::scenario::Kind;
 /// A seed's result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
-    /// The faults that it had, and the steps of moves and upgrades.
+    /// The kinds of fault, and the migration and upgrade steps, that occurred.
     pub kinds: Vec<String>,
-    /// How many there were.
+    /// The number of faults.
     pub faults: usize,
-    /// Changes that were acknowledged.
+    /// The number of acknowledged changes.
     pub commands: usize,
-    /// What did not hold.
     pub violation: Option<String>,
 }
 
 impl Report {
-    /// Of an outcome.
     pub fn of(seed: u64, outcome: &Outcome) -> Self {
         let kinds = outcome.kinds.iter().copied().map(Kind::name).chain(outcome.steps.iter().copied());
         let kinds = kinds.map(str::to_owned).collect();
@@ -29,18 +26,18 @@ impl Report {
         Self { seed, kinds, faults: *faults, commands: *commands, violation: violation.clone() }
     }
 
-    /// Of a seed that made something panic.
+    /// Returns the report of a seed that panicked.
     pub fn of_panic(seed: u64, panic: &str) -> Self {
         let violation = Some(panic.split_whitespace().collect::<Vec<_>>().join(" "));
         Self { seed, kinds: Vec::new(), faults: 0, commands: 0, violation }
     }
 
-    /// As it is printed.
+    /// Encodes the report as one line.
     pub fn line(&self) -> String {
         serde_json::to_string(self).expect("plain data is written as JSON")
     }
 
-    /// From what a process printed.
+    /// Parses the report in a process's output.
     pub fn parse(seed: u64, text: &str) -> Self {
         let last = text.lines().last().unwrap_or_default();
         let nothing = || Self::of_panic(seed, "the simulation ended without a word; see stderr");

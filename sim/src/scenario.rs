@@ -4,73 +4,73 @@ use std::time::Duration;
 
 use squall_tests::Rng;
 
-/// How long clients work and faults happen.
+/// The time during which clients run and faults occur.
 pub const SPAN: Duration = Duration::from_secs(60);
-/// The first faults may come while masters are still looking for each other.
+/// The time of the earliest fault, at which the cluster may still be forming.
 const FIRST: Duration = Duration::from_millis(200);
-/// The fewest faults of each lane: three lanes make at least nine.
+/// The minimum number of faults in each of the three lanes.
 const FEWEST: usize = 3;
 
-/// What goes wrong. What is done about it is done at its end.
+/// A kind of fault. It is repaired when it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Some masters and the others can't hear each other.
+    /// The masters are split into two groups.
     Partition,
-    /// One master isn't heard by another, but hears it.
+    /// Messages from one master to another are lost in one direction.
     OneWay,
-    /// What two masters send each other is late, and comes all at once.
+    /// Messages between two masters are held, and then delivered at once.
     Hold,
-    /// Connections break here and there.
+    /// Random connections break.
     Loss,
-    /// Messages take long.
+    /// Latency is high.
     Slow,
-    /// A master can be reached by no client, but by the others.
+    /// Clients cannot reach one master, but the other masters can.
     CutOff,
-    /// Two sides hear one master and not each other, and that one dies whenever it may have voted, and is back at once.
+    /// Two sides reach only one master between them, which restarts whenever it may have voted.
     Bridge,
-    /// Two sides that never hear each other, and one master that hears one of them at a time: it goes over to the other whenever it may have
-    /// voted, and dies on the way.
+    /// One master reaches one of two separated sides at a time. Whenever it may have voted, it restarts and switches
+    /// sides.
     Swing,
-    /// A master dies, with what it had not synced, and comes back.
+    /// A master crashes, loses its unsynced writes, and restarts.
     Crash,
-    /// All masters die at once, and come back.
+    /// All masters crash at once, and restart.
     CrashAll,
-    /// Masters die again and again, and are back at once.
+    /// Masters crash repeatedly, and restart at once.
     Flicker,
-    /// A master's disk takes long over each write; it may die with much of it undone.
+    /// A master's disk is slow, and the master may crash with many writes pending.
     SlowDisk,
-    /// A master dies and its disk is lost; it is replaced.
+    /// A master crashes and loses its disk, and is replaced.
     Wipe,
-    /// A master is removed from the cluster, and comes back with an empty disk.
+    /// A master is removed from the cluster, and returns with an empty disk.
     Remove,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
-    /// A worker dies, and comes back.
+    /// A worker crashes and restarts.
     WorkerCrash,
-    /// A worker's daemon hangs; its slots work on.
+    /// A worker's daemon hangs, and its slots keep running.
     WorkerHang,
-    /// A worker and the masters can't hear each other.
+    /// A worker cannot reach the masters.
     WorkerCut,
-    /// A worker and all others can't hear each other.
+    /// A worker cannot reach any other host.
     WorkerGone,
-    /// A master's clock is wrong by some seconds.
+    /// A master's clock is wrong by a few seconds.
     Clock,
 }
 
 impl Kind {
-    /// Those of the network between masters and clients.
+    /// Faults of the network between masters and clients.
     pub const NETWORK: [Self; 8] =
         [Self::Partition, Self::OneWay, Self::Hold, Self::Loss, Self::Slow, Self::CutOff, Self::Bridge, Self::Swing];
-    /// Those of masters' processes, disks and members.
+    /// Faults of the masters' processes, disks and membership.
     pub const PROCESS: [Self; 7] =
         [Self::Crash, Self::CrashAll, Self::Flicker, Self::SlowDisk, Self::Wipe, Self::Remove, Self::Transfer];
-    /// Those that change who the members are. Each seed has one.
+    /// Faults that change the membership. Each seed has one.
     pub const MEMBERS: [Self; 2] = [Self::Wipe, Self::Remove];
-    /// Those of workers, and of what nobody sees.
+    /// Faults of workers and clocks.
     pub const WORKERS: [Self; 5] =
         [Self::WorkerCrash, Self::WorkerHang, Self::WorkerCut, Self::WorkerGone, Self::Clock];
 
-    /// Its name in traces and tables.
+    /// Returns the name in traces and reports.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Partition => "partition",
@@ -96,7 +96,6 @@ impl Kind {
         }
     }
 
-    /// All of them.
     pub fn all() -> impl Iterator<Item = Self> {
         Self::NETWORK.into_iter().chain(Self::PROCESS).chain(Self::WORKERS)
     }
@@ -104,7 +103,7 @@ impl Kind {
     fn longest(self) -> Duration {
         match self {
             Self::CrashAll | Self::Flicker | Self::Loss => Duration::from_secs(3),
-            // Longer than it takes until a worker is declared dead.
+            // This is long enough for a worker to be declared dead.
             kind if Self::WORKERS.contains(&kind) => Duration::from_secs(10),
             _ => Duration::from_secs(5),
         }
@@ -114,48 +113,41 @@ impl Kind {
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What goes wrong.
     pub kind: Kind,
-    /// When it begins.
     pub from: Duration,
-    /// When it ends.
     pub to: Duration,
-    /// Who is hit first: `None` is whoever leads then.
+    /// The first victim, or `None` for the leader at that time.
     pub victim: Option<usize>,
-    /// For further choices while it is carried out.
+    /// The seed for further choices during the fault.
     pub dice: u64,
 }
 
 impl Fault {
-    /// The same, as it comes to begin now.
+    /// Returns the same fault, postponed to start at `now`.
     pub fn later(self, now: Duration) -> Self {
         Self { to: now + (self.to - self.from), from: now, ..self }
     }
 }
 
-/// All that a seed decides.
+/// Everything that a seed determines in advance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// The seed.
     pub seed: u64,
-    /// How many masters there are.
     pub masters: usize,
-    /// How many workers.
     pub workers: usize,
-    /// How many clients.
     pub clients: usize,
-    /// How many topologies they fight over.
+    /// The number of topologies that the clients change concurrently.
     pub topologies: usize,
-    /// The longest that a message takes while nothing is wrong.
+    /// The highest latency without faults.
     pub latency: Duration,
-    /// Whether masters behave as those of the level before do until they are started again: so they are upgraded one by one.
+    /// Whether masters run at the previous feature level until they restart, which simulates a rolling upgrade.
     pub upgrade: bool,
-    /// What goes wrong, by when it begins.
+    /// The faults, by start time.
     pub faults: Vec<Fault>,
 }
 
 impl Scenario {
-    /// The one of this seed.
+    /// Generates a seed's scenario.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed).fork(1);
         let masters = *rng.pick(&[3, 3, 3, 3, 5]);
@@ -181,7 +173,7 @@ impl Scenario {
     }
 }
 
-/// One fault after the other.
+/// Generates a sequence of faults that do not overlap.
 fn lane(rng: &mut Rng, kinds: &[Kind], masters: usize) -> Vec<Fault> {
     let wanted = FEWEST + rng.below(3);
     let share = (SPAN - FIRST) / u32::try_from(wanted).expect("a handful");

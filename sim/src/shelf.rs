@@ -9,7 +9,7 @@ use bytes::Bytes;
 use squall_master::blobs::{BlobDisk, DiskFuture};
 use squall_tests::Rng;
 
-/// The folder. Its clones are the same.
+/// A simulated package directory. Clones share it.
 #[derive(Clone)]
 pub struct Shelf(Arc<Mutex<Files>>);
 
@@ -24,17 +24,17 @@ struct File {
 }
 
 impl Shelf {
-    /// An empty one. `dice` decide what a crash leaves.
+    /// Creates an empty directory. `dice` determines the data that survives a crash.
     pub fn new(dice: Rng) -> Self {
         Self(Arc::new(Mutex::new(Files { files: BTreeMap::new(), dice })))
     }
 
-    /// Whether a file of this name would be there after a crash.
+    /// Returns `true` if the file would survive a crash.
     pub fn keeps(&self, name: &str) -> bool {
         self.lock().files.get(name).is_some_and(|file| file.synced)
     }
 
-    /// The power goes: of what was not synced some is lost, and some may be anything.
+    /// Simulates a power loss, in which unsynced data may be lost or corrupted.
     pub fn crash(&self) {
         let mut files = self.lock();
         let Files { files, dice } = &mut *files;
@@ -46,7 +46,7 @@ impl Shelf {
         }
     }
 
-    /// The disk is lost, and an empty one takes its place.
+    /// Replaces the disk with an empty one.
     pub fn wipe(&self) {
         self.lock().files.clear();
     }

@@ -18,21 +18,21 @@ use crate::net::Breaks;
 use crate::plant::Plant;
 use crate::shelf::Shelf;
 
-/// Small, so that a minute sees many snapshots; what is kept before one is less than a master misses that is away for some seconds.
+/// Small limits, so that a run has many snapshots, and a master that is down for a few seconds needs one.
 const KEEPING: Keeping = Keeping { snapshot_every: 60, tail: 10, bytes: 16 << 10 };
 
-/// The wall time, as simulated.
+/// Returns the simulated wall time.
 pub fn now() -> UnixMillis {
     let since = turmoil::since_epoch().unwrap_or_default();
     UnixMillis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// A machine's clock: it may be wrong by some milliseconds. Its clones are the same.
+/// A machine's clock, which may have an offset. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Watch(Arc<AtomicI64>);
 
 impl Watch {
-    /// From now on it is wrong by so much.
+    /// Sets the clock's offset.
     pub fn wrong_by(&self, millis: i64) {
         self.0.store(millis, Ordering::Relaxed);
     }
@@ -44,7 +44,7 @@ impl Clock for Watch {
     }
 }
 
-/// The dice of one life of a master.
+/// The random number generator of one master process.
 pub struct Dice(Mutex<Rng>);
 
 impl Random for Dice {
@@ -97,21 +97,17 @@ impl Disks for Drives {
     }
 }
 
-/// A machine that masters live on.
+/// A simulated machine for a master.
 #[derive(Clone)]
 pub struct Machine {
-    /// The network.
     pub breaks: Breaks,
-    /// The clock.
     pub watch: Watch,
-    /// Where the log is.
     pub log: Platter,
-    /// Where packages are.
     pub packages: Shelf,
 }
 
 impl Machine {
-    /// What a master takes from it, in a life with dice of its own.
+    /// Returns the environment for a new master process.
     pub fn env(&self, dice: &Rng, plant: Plant) -> Env {
         let Self { breaks, watch, log, packages } = self.clone();
         Env {
@@ -125,13 +121,13 @@ impl Machine {
         }
     }
 
-    /// The power goes.
+    /// Simulates a power loss.
     pub fn crash(&self) {
         self.log.crash();
         self.packages.crash();
     }
 
-    /// The disks are lost.
+    /// Replaces the disks with empty ones.
     pub fn wipe(&self) {
         self.log.wipe();
         self.packages.wipe();

@@ -5,18 +5,17 @@ use std::fmt::{self, Write as _};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The record. Its clones write to the same.
+/// A trace. Clones append to the same one.
 #[derive(Clone, Debug, Default)]
 pub struct Trace(Rc<RefCell<String>>);
 
 impl Trace {
-    /// Something happened then.
+    /// Appends a line.
     pub fn note(&self, at: Duration, what: fmt::Arguments<'_>) {
         let mut text = self.0.borrow_mut();
         writeln!(text, "{:>6}.{:03} {what}", at.as_secs(), at.subsec_millis()).expect("a String takes everything");
     }
 
-    /// All of it.
     pub fn text(&self) -> String {
         self.0.borrow().clone()
     }

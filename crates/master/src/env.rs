@@ -11,55 +11,55 @@ use squall_types::cluster::MasterName;
 
 use crate::stores::blobs::{BlobDisk, FileDisk};
 
-/// Where a master keeps its log and its packages.
+/// The storage for a master's log and packages.
 pub trait Disks: Send + Sync + 'static {
-    /// Opens a master's log, makes it where there is none, and says what it holds.
+    /// Opens or creates a master's log, and returns its contents.
     ///
     /// # Errors
-    /// If what it holds can't be trusted, or the disk refuses.
+    /// Fails if the log is damaged, or on a disk error.
     fn open(&self, file: &Path, name: &MasterName) -> Result<(Box<dyn Disk>, Contents), StorageError>;
 
-    /// Who waits for the disk.
+    /// Returns the writer that performs the log's disk I/O.
     fn writer(&self, disk: Box<dyn Disk>) -> Writer;
 
-    /// Opens the folder of a master's packages, and makes it where there is none.
+    /// Opens or creates the directory of a master's packages.
     ///
     /// # Errors
-    /// If the disk refuses.
+    /// Fails on a disk error.
     fn packages(&self, folder: &Path) -> std::io::Result<Arc<dyn BlobDisk>>;
 }
 
-/// Where plans are made: for thousands of workers one takes seconds, and waits for nothing.
+/// The thread on which CPU-heavy work runs. For thousands of workers, a plan takes seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planning {
-    /// On threads of their own, so that the log and its heartbeats don't wait for them.
+    /// The blocking pool, so that the work does not delay Raft and its heartbeats.
     Aside,
-    /// Where they are asked for: on the one thread of a simulation.
+    /// The calling thread, which is the only one in a simulation.
     Here,
 }
 
-/// Everything that isn't decided by configuration, calls or the log. Cheap to clone.
+/// A master's dependencies on its surroundings. It is cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     /// The wall clock.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The source of randomness.
     pub random: Arc<dyn Random>,
     /// The network.
     pub network: Arc<dyn Network>,
-    /// Disks.
+    /// The disks.
     pub disks: Arc<dyn Disks>,
-    /// How much of the log is kept.
+    /// The retention of the Raft log.
     pub keeping: Keeping,
-    /// Where plans are made.
+    /// The thread for CPU-heavy work.
     pub planning: Planning,
-    /// A bug to plant.
+    /// A bug to inject.
     #[cfg(feature = "simulation")]
     pub planted: Option<crate::injected_bugs::Planted>,
 }
 
 impl Env {
-    /// The machine that this process runs on.
+    /// Returns the real environment of this process.
     pub fn machine() -> Self {
         Self {
             clock: Arc::new(Machine),
@@ -75,7 +75,7 @@ impl Env {
 }
 
 impl Env {
-    /// Makes a plan, or whatever else takes long and waits for nothing.
+    /// Runs CPU-heavy work, such as planning.
     pub(crate) async fn aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match self.planning {
             Planning::Here => work(),
@@ -83,7 +83,7 @@ impl Env {
                 Ok(done) => done,
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => std::panic::resume_unwind(panic),
-                    // The runtime ends, and with it whoever waits here.
+                    // The runtime is shutting down, and will drop this task.
                     Err(_) => std::future::pending().await,
                 },
             },
@@ -107,7 +107,8 @@ impl Disks for Machine {
     }
 }
 
-/// Only the master's own user may read its log: topologies' settings have secrets. The folder isn't touched, for it may be others' too.
+/// Makes the log readable only by the master's user, because topology settings hold secrets. The directory may be
+/// shared, so it stays as it is.
 fn close(file: &Path) {
     if let Err(error) = std::fs::set_permissions(file, Permissions::from_mode(0o600)) {
         let file = file.display();
@@ -126,7 +127,7 @@ mod tests {
         let mode = || std::fs::metadata(&file).unwrap().permissions().mode() & 0o777;
         drop(Machine.open(&file, &"a".parse().unwrap()).unwrap());
         assert_eq!(mode(), 0o600);
-        // As an earlier release has left it.
+        // Earlier releases left the file readable by all.
         std::fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
         drop(Machine.open(&file, &"a".parse().unwrap()).unwrap());
         assert_eq!(mode(), 0o600);

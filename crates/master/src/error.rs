@@ -9,53 +9,53 @@ use squall_types::cluster::ClusterId;
 use squall_types::{Code, codes};
 use tokio::task::JoinError;
 
-/// Why a master doesn't start, or doesn't go on.
+/// The reason why a master fails to start, or stops.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeError {
-    /// It can't listen.
+    /// The master cannot listen on its address.
     #[error("cannot listen on {address}")]
     Listen {
-        /// Where.
+        /// The address.
         address: SocketAddr,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: Arc<std::io::Error>,
     },
-    /// Its log stopped.
+    /// The Raft log has stopped.
     #[error("the Raft log has stopped")]
     Log(#[source] Arc<StopReason>),
-    /// A part of it ended that never should.
+    /// A task that should run forever has ended.
     #[error("{part} stopped unexpectedly{}", if *.panicked { ": it panicked" } else { "" })]
     Part {
-        /// Which.
+        /// The task.
         part: &'static str,
-        /// Whether by a panic, which is a defect.
+        /// Whether it panicked, which is a bug.
         panicked: bool,
     },
-    /// Its packages can't be reached.
+    /// The package store cannot be opened.
     #[error("cannot open this master's package store")]
     Packages(#[source] Arc<crate::stores::blobs::BlobError>),
-    /// Its disk is none of its cluster.
+    /// The disk belongs to another cluster than the listed masters.
     #[error("the data directory belongs to cluster {ours}, but the listed masters belong to cluster {theirs}")]
     Stray {
         /// The cluster on the disk.
         ours: ClusterId,
-        /// The cluster of the others.
+        /// The other masters' cluster.
         theirs: ClusterId,
     },
-    /// Its certificate is no use.
+    /// The certificate cannot be used.
     #[error("cannot use this master's certificate")]
     Certificate(#[source] Arc<crate::certs::MaterialError>),
-    /// Monitoring can't be served.
+    /// The HTTP server failed.
     #[error("cannot serve the monitoring endpoints")]
     Monitoring(#[source] Arc<crate::http::NotServed>),
-    /// What it serves calls with failed.
+    /// The gRPC server failed.
     #[error("the gRPC server failed")]
     Serve(#[source] Arc<tonic::transport::Error>),
 }
 
 impl NodeError {
-    /// What an operator looks up.
+    /// Returns the error's code.
     pub fn code(&self) -> Code {
         match self {
             Self::Listen { .. } => codes::CANT_LISTEN,
@@ -68,7 +68,7 @@ impl NodeError {
         }
     }
 
-    /// What to do about it.
+    /// Returns the advice for an operator.
     pub fn next_step(&self) -> String {
         match self {
             Self::Listen { .. } => {

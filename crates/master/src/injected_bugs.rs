@@ -7,20 +7,20 @@ use squall_types::cluster::{MasterName, RaftId};
 
 use crate::env::{Clock, Env};
 
-/// A bug.
+/// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// One of the log's own.
+    /// A bug in the Raft host.
     Log(squall_raft::Planted),
-    /// A change is made though what it changes is not as the caller has seen it.
+    /// A command is applied although its expected revision is stale.
     StaleVersionAccepted,
-    /// A snapshot leaves out which requests were run.
+    /// A snapshot omits the record of applied requests.
     SnapshotWithoutRequests,
-    /// Applying a command looks at the clock.
+    /// Applying a command reads the clock.
     ClockInApply,
 }
 
-/// The bugs of the state machine.
+/// The bugs in the state machine.
 pub(crate) struct MachineBugs {
     bug: Option<Planted>,
     clock: Arc<dyn Clock>,
@@ -49,7 +49,7 @@ impl MachineBugs {
     }
 }
 
-/// The id of a disk that has been there before, as its master sees it.
+/// Returns the Raft id that this bug makes a wiped disk reuse.
 pub(crate) fn used_id(env: &Env, name: &MasterName) -> Option<RaftId> {
     let votes = env.planted == Some(Planted::Log(squall_raft::Planted::WipedDiskVotes));
     votes.then(|| name.as_str().bytes().fold(1, |sum: u64, byte| (sum << 8) | u64::from(byte))).and_then(RaftId::new)

@@ -4,40 +4,38 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Numbers that look random. Clones go on from each other.
+/// A pseudo-random number generator. Clones share one sequence.
 #[derive(Clone, Debug)]
 pub struct Dice(Rc<Cell<u64>>);
 
 impl Dice {
-    /// As this seed has it.
     pub fn new(seed: u64) -> Self {
         Self(Rc::new(Cell::new(seed)))
     }
 
-    /// Any number.
+    /// Returns the next number.
     pub fn roll(&self) -> u64 {
         let next = self.0.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.0.set(next);
         mix(next)
     }
 
-    /// One below this.
+    /// Returns a number below `end`.
     pub fn below(&self, end: u64) -> u64 {
         self.roll() % end.max(1)
     }
 }
 
-/// The same where several may hold it, as the network does.
+/// A thread-safe generator, for the network.
 #[derive(Debug)]
 pub struct SharedDice(AtomicU64);
 
 impl SharedDice {
-    /// As this seed has it.
     pub fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }
 
-    /// Any number.
+    /// Returns the next number.
     pub fn roll(&self) -> u64 {
         mix(self.0.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed))
     }

@@ -13,52 +13,51 @@ use crate::operator::Moment;
 pub enum Kind {
     /// A slot's process is killed.
     SlotKilled,
-    /// A slot's process says nothing any more, and is reached by nobody.
+    /// A slot's process hangs, and is unreachable.
     SlotHangs,
-    /// A worker's daemon is killed and started again after a while.
+    /// A worker's daemon is killed, and restarts later.
     DaemonKilled,
-    /// A machine loses its power for a while.
+    /// A machine loses power for a while.
     MachineDies,
-    /// The same, and its disk is lost.
+    /// A machine loses power and its disk.
     MachineWiped,
     /// There is no leader for a while.
     MastersGone,
-    /// A worker and the masters can't reach each other.
+    /// A worker and the masters cannot reach each other.
     CutFromMasters,
-    /// Nobody can reach a machine.
+    /// A machine is unreachable.
     Isolated,
-    /// Two machines can't reach each other.
+    /// Two machines cannot reach each other.
     LineCut,
-    /// What was between two machines is lost, and new lines may be dialled at once.
+    /// The connections between two machines break, and can be reopened at once.
     LineBroken,
-    /// Parcels take long.
+    /// Latency is high.
     SlowLines,
-    /// What a master has said comes again, late.
+    /// A desired state is delivered again, late.
     LateState,
-    /// A hello comes again, late.
+    /// A handshake is delivered again, late.
     LateHello,
     /// A task panics.
     TaskKilled,
-    /// A task panics, and once more a little later.
+    /// A task panics twice in quick succession.
     TaskKilledTwice,
     /// A worker is drained for a while.
     Drained,
-    /// An operator asks for an even spread.
+    /// An operator requests an even spread.
     Evenly,
-    /// An operator asks for other numbers of executors.
+    /// An operator changes the parallelism.
     Reshaped,
     /// Spouts are stopped for a while.
     Deactivated,
-    /// The topology is given a new version.
+    /// The topology is upgraded.
     Upgraded,
-    /// The same, and the new version crashes.
+    /// The topology is upgraded to a version that crashes.
     UpgradedBadly,
-    /// An operator has an upgrade undone, if there is one.
+    /// An operator rolls back the upgrade in progress, if there is one.
     RolledBack,
 }
 
 impl Kind {
-    /// All kinds.
     pub const ALL: [Self; 22] = [
         Self::SlotKilled,
         Self::SlotHangs,
@@ -84,7 +83,7 @@ impl Kind {
         Self::RolledBack,
     ];
 
-    /// How long it lasts, in milliseconds: from this to that.
+    /// Returns the shortest and longest duration, in milliseconds.
     const fn lasts(self) -> (u64, u64) {
         match self {
             Self::DaemonKilled | Self::TaskKilledTwice => (300, 4_000),
@@ -101,15 +100,15 @@ pub struct Fault {
     pub kind: Kind,
     pub begins: Duration,
     pub ends: Duration,
-    /// Whom it hits: machines and more, whichever these numbers come to.
+    /// Random numbers that select the affected machines, slots or tasks.
     pub hits: [u64; 3],
 }
 
-/// The first fault, and the time from which on nothing is wrong any more.
+/// The times of the first fault and of the end of all faults, in milliseconds.
 pub const FROM: u64 = 3_000;
 pub const HEALED: u64 = 36_000;
 
-/// What a seed has: at least ten faults, of which some are at the same time.
+/// Generates at least ten faults, some of which overlap.
 pub fn scenario(dice: &Dice) -> Vec<Fault> {
     let count = 10 + dice.below(8);
     let mut faults: Vec<_> = (0..count).map(|_| fault(dice)).collect();
@@ -130,19 +129,18 @@ fn fault(dice: &Dice) -> Fault {
     }
 }
 
-/// A death at a step of a move or of an upgrade: there are such until one is at it.
+/// A crash at a specific step of a migration or upgrade. The operator starts such changes until one reaches that step.
 #[derive(Clone, Debug)]
 pub struct Ambush {
     pub begins: Duration,
-    /// What dies, and when.
     pub strikes: Strike,
-    /// For how many steps of the world it is at it by then.
+    /// The number of simulation steps to wait once the change has reached that step.
     pub waits: u64,
     pub lasts: Duration,
     pub hits: [u64; 3],
 }
 
-/// Who dies at which step.
+/// The kind of crash, and the step at which it occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Strike {
     pub dies: Kind,
@@ -160,7 +158,7 @@ impl Strike {
         Moment::Upgrade(Stage::Wait),
     ];
 
-    /// What a seed has: all there are take turns.
+    /// Returns a seed's combination. Consecutive seeds cycle through all of them.
     pub fn of(seed: u64) -> Self {
         let turn = usize::try_from(seed % 24).unwrap_or(0);
         Self { dies: Self::DEATHS[turn % 4], at: Self::MOMENTS[turn / 4] }
@@ -173,7 +171,7 @@ impl std::fmt::Display for Strike {
     }
 }
 
-/// What a seed has besides its faults.
+/// Generates a seed's crash during a change.
 pub fn ambush(seed: u64, dice: &Dice) -> Ambush {
     Ambush {
         begins: Duration::from_millis(FROM + dice.below(HEALED - FROM - 15_000)),

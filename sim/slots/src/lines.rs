@@ -22,7 +22,7 @@ use crate::dice::SharedDice;
 use crate::oracle::{self, Oracle, Process};
 use crate::topology::ROW;
 
-/// Who listens where, and who has said hello to whom.
+/// The listeners, and the handshakes sent so far.
 #[derive(Clone)]
 pub struct Lines {
     pub network: Network,
@@ -35,12 +35,11 @@ pub struct Lines {
 struct Record {
     acceptors: BTreeMap<String, (Process, Arc<dyn Acceptor>)>,
     hellos: Vec<(String, Hello)>,
-    /// The longest time on the way, in microseconds.
+    /// The highest latency, in microseconds.
     slowest: u64,
 }
 
 impl Lines {
-    /// Nobody listens yet.
     pub fn new(oracle: &Oracle, seed: u64) -> Self {
         let record = Record { slowest: 3_000, ..Record::default() };
         let (oracle, dice) = (oracle.clone(), Arc::new(SharedDice::new(seed)));
@@ -51,14 +50,14 @@ impl Lines {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A process lets others in at this address.
+    /// Makes a process accept connections at this address.
     pub fn listen(&self, address: &str, process: Process, acceptor: Arc<dyn Acceptor>) {
         let door = Arc::new(Door { acceptor, lines: self.clone(), process, latest: Mutex::default() });
         self.record().acceptors.insert(address.to_owned(), (process, door.clone()));
         self.network.listen(address, door);
     }
 
-    /// A process is gone: nobody listens there any more, unless another does by now.
+    /// Removes a dead process's listener, unless another process has taken over the address.
     pub fn vanish(&self, address: &str, process: Process) {
         let mut record = self.record();
         if record.acceptors.get(address).is_none_or(|(listens, _)| *listens == process) {
@@ -68,17 +67,17 @@ impl Lines {
         }
     }
 
-    /// What a process reaches others with.
+    /// Returns the transport for the process at this address.
     pub fn transport(&self, address: &str) -> Arc<dyn Transport> {
         Arc::new(Dialler { lines: self.clone(), inner: self.network.transport(address) })
     }
 
-    /// How long parcels are on their way, at the most.
+    /// Sets the highest latency.
     pub fn slow_down(&self, slowest: Duration) {
         self.record().slowest = u64::try_from(slowest.as_micros()).unwrap_or(u64::MAX);
     }
 
-    /// A hello that was said some time ago comes once more, late: whichever this number comes to.
+    /// Delivers an earlier handshake again. `which` selects it.
     pub fn repeat_hello(&self, which: u64) {
         let (acceptor, hello) = {
             let record = self.record();
@@ -105,13 +104,13 @@ impl Lines {
 
     fn on_the_way(&self) -> Duration {
         let slowest = self.record().slowest;
-        // Half of all parcels come at once, so that there is no order but that of a channel.
+        // Half of all messages have no delay, so that only the order within a channel is preserved.
         let roll = self.dice.roll();
         if roll.is_multiple_of(2) { Duration::ZERO } else { Duration::from_micros((roll >> 8) % slowest.max(1)) }
     }
 }
 
-/// The numbers of a batch's rows.
+/// Returns the IDs of a batch's rows.
 fn rows(batch: &Batch) -> impl Iterator<Item = i64> + '_ {
     let values = batch.values.chunks(usize::from(batch.width.max(1)));
     values.filter_map(|row| match row.get(ROW) {
@@ -213,12 +212,12 @@ impl Drop for Sending {
     }
 }
 
-/// A process's door, with a witness.
+/// A process's acceptor, with an observer.
 struct Door {
     acceptor: Arc<dyn Acceptor>,
     lines: Lines,
     process: Process,
-    /// The latest life of each slot that was let in.
+    /// The latest accepted incarnation of each slot.
     latest: Mutex<BTreeMap<SlotId, SlotIncarnation>>,
 }
 
@@ -276,7 +275,7 @@ impl Inbound for Receiving {
                 Incoming::Rows(batch) => rows(batch).collect(),
                 _ => Vec::new(),
             };
-            // Before they are taken: they may be executed before this goes on.
+            // Record the rows first, because they may be executed before the call returns.
             carried.iter().for_each(|row| self.lines.oracle.arrives(*row, self.process));
             let mut waiting = Waiting { oracle: &self.lines.oracle, rows: carried };
             let taken = self.inner.deliver(parcel).await;
@@ -293,7 +292,7 @@ impl Inbound for Receiving {
     }
 }
 
-/// Rows that wait to be let in: if nobody waits any more, they weren't.
+/// Rows that are waiting to be accepted. If this is dropped first, they were refused.
 struct Waiting<'a> {
     oracle: &'a Oracle,
     rows: Vec<i64>,

@@ -17,15 +17,15 @@ use crate::lines::Lines;
 use crate::oracle::Oracle;
 use crate::process::{Parts, Process, Told};
 
-/// Slots of each worker.
+/// The number of slots on each worker.
 pub const SLOTS: u16 = 3;
-/// How often the daemon looks at the time, and a process is heard.
+/// The intervals of the daemon's timer and of a process's heartbeats, in milliseconds.
 const TICK: u64 = 100;
 const BEAT: u64 = 100;
-/// What the wall clock shows where simulated time begins, in milliseconds.
+/// The wall time at the start of the simulation, in milliseconds.
 pub const EPOCH_MS: u64 = 1_800_000_000_000;
 
-/// What all machines have in common.
+/// The state that all machines share.
 #[derive(Clone)]
 pub struct Common {
     pub oracle: Oracle,
@@ -40,19 +40,19 @@ pub struct Common {
 pub struct Machine {
     pub name: WorkerName,
     common: Common,
-    /// The daemon, while it lives.
+    /// The daemon, while it is running.
     pub core: Option<Core>,
-    /// The disk.
+    /// The daemon's data on disk.
     memory: PersistedState,
-    /// By slot. More than one is what must never be.
+    /// The processes of each slot. More than one is a violation.
     pub processes: BTreeMap<u16, Vec<Process>>,
-    /// What is under way to the daemon, by when it comes.
+    /// The events in transit to the daemon, by arrival time.
     coming: BTreeMap<(Duration, u64), Event>,
     sent: u64,
 }
 
 impl Machine {
-    /// A machine with nothing on its disk, and its daemon.
+    /// Creates a machine with an empty disk, and starts its daemon.
     pub fn new(name: WorkerName, common: Common) -> Self {
         let (memory, processes) = (PersistedState::default(), BTreeMap::new());
         let mut machine = Self { name, common, core: None, memory, processes, coming: BTreeMap::new(), sent: 0 };
@@ -60,7 +60,7 @@ impl Machine {
         machine
     }
 
-    /// The daemon is started, and looks into each slot's folder.
+    /// Starts the daemon, which looks for processes to adopt.
     pub fn start_daemon(&mut self, now: Duration) {
         let folders = self.memory.wanted.keys().chain(self.processes.keys()).copied().collect();
         let now_ms = EPOCH_MS + u64::try_from(now.as_millis()).unwrap_or(0);
@@ -73,14 +73,14 @@ impl Machine {
             let found = self.processes.get(&number).and_then(|all| all.last());
             let identity = found.filter(|process| !process.hung).and_then(|process| process.seen().identity);
             if identity.is_none() {
-                // It can't say who it is: who looks ends it.
+                // A process that cannot identify itself is killed.
                 self.processes.remove(&number);
             }
             self.send(now, Event::Found { number, found: identity.map(|identity| (1, identity)) });
         }
     }
 
-    /// How its daemon registers with masters, and what it says of its slots; nothing, without a daemon.
+    /// Returns the daemon's registration and slot reports, or `None` if it is not running.
     pub fn says(&self, now: Duration) -> Option<(Registration, Vec<v1::SlotReport>)> {
         let core = self.core.as_ref()?;
         let registration = Registration {
@@ -94,18 +94,18 @@ impl Machine {
         Some((registration, core.reports(now).iter().map(|report| wire::report(report, None)).collect()))
     }
 
-    /// Where its daemon listens.
+    /// Returns the daemon's address.
     pub fn address(&self) -> String {
         format!("{}:7500", self.name)
     }
 
-    /// The daemon is killed; what was under way to it is lost.
+    /// Kills the daemon, and drops the events in transit to it.
     pub fn kill_daemon(&mut self) {
         self.core = None;
         self.coming.clear();
     }
 
-    /// The power is gone, and with it all processes; maybe the disk too.
+    /// Simulates a power loss, which kills all processes and, if `wiped`, erases the disk.
     pub fn die(&mut self, wiped: bool) {
         self.kill_daemon();
         self.processes.clear();
@@ -114,7 +114,7 @@ impl Machine {
         }
     }
 
-    /// Something comes to the daemon after a while, in the order in which it was sent to it.
+    /// Delivers an event to the daemon after a delay, in order.
     fn send(&mut self, now: Duration, event: Event) {
         let last = self.coming.last_key_value().map_or(Duration::ZERO, |((at, _), _)| *at);
         let at = (now + Duration::from_millis(1 + self.common.dice.below(20))).max(last);
@@ -122,12 +122,12 @@ impl Machine {
         self.coming.insert((at, self.sent), event);
     }
 
-    /// A master's word has come.
+    /// Delivers a message from the leader.
     pub fn hear(&mut self, now: Duration, event: Event) {
         self.handle(now, event);
     }
 
-    /// Five milliseconds have passed.
+    /// Runs one step.
     pub fn step(&mut self, now: Duration) {
         self.see_ends(now);
         let ms = u64::try_from(now.as_millis()).unwrap_or(0);
@@ -149,7 +149,7 @@ impl Machine {
         }
     }
 
-    /// Processes that have ended by themselves, or failed.
+    /// Reports the processes that have exited or failed.
     fn see_ends(&mut self, now: Duration) {
         let mut gone = Vec::new();
         for (number, all) in &mut self.processes {
@@ -171,7 +171,7 @@ impl Machine {
         }
     }
 
-    /// A slot's process is killed.
+    /// Kills a slot's process.
     pub fn kill_slot(&mut self, now: Duration, number: u16) {
         for process in self.processes.remove(&number).into_iter().flatten() {
             let incarnation = process.incarnation;

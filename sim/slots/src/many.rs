@@ -13,28 +13,25 @@ use crate::fault::{Kind, Strike};
 use crate::plant::Plant;
 use crate::world::Outcome;
 
-/// From so many seeds on, a kind of fault that was never seen is a failure.
+/// With this many seeds, a kind of fault that never occurred is a failure.
 const ENOUGH: usize = 50;
 
-/// What a process says of the seed that it has simulated: a line of JSON.
+/// The result of one seed, which its process prints as a line of JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// The seed.
     pub seed: u64,
-    /// The kinds of faults that it had.
+    /// The kinds of fault that occurred.
     pub kinds: Vec<String>,
-    /// What died at a step of a move or an upgrade, if something did.
+    /// The crash during a migration or upgrade, if one occurred.
     pub struck: Option<String>,
-    /// How many faults there were.
+    /// The number of faults.
     pub faults: usize,
-    /// Roots that were opened, acked, and failed.
+    /// The numbers of emitted, acked and failed roots.
     pub roots: (u64, u64, u64),
-    /// What did not hold.
     pub violation: Option<String>,
 }
 
 impl Report {
-    /// Of an outcome.
     pub fn of(seed: u64, outcome: &Outcome) -> Self {
         let kinds = outcome.kinds.iter().map(|kind| format!("{kind:?}")).collect();
         let struck = outcome.struck.map(|it| it.to_string());
@@ -42,7 +39,7 @@ impl Report {
         Self { seed, kinds, struck, faults: *faults, roots: *roots, violation: violation.clone() }
     }
 
-    /// As it is printed.
+    /// Encodes the report as one line.
     pub fn line(&self) -> String {
         serde_json::to_string(self).expect("plain data is written as JSON")
     }
@@ -61,7 +58,7 @@ impl Report {
     }
 }
 
-/// Runs each seed with this bug planted, as many at once as there are cores; up to the first violation, if that is enough.
+/// Runs the seeds with an injected bug, one per core. If `first` is set, stops at the first violation.
 fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
     let program = std::env::current_exe()?;
     let next = AtomicUsize::new(0);
@@ -88,7 +85,7 @@ fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
     Ok(reports.into_inner().expect("no thread panics").into_values().collect())
 }
 
-/// Runs many seeds. Whether all hold.
+/// Runs many seeds, and returns `true` if all pass.
 pub fn many(from: u64, seeds: u64) -> bool {
     let all: Vec<_> = (from..from + seeds).collect();
     let reports = match run(&all, Plant::None, false) {
@@ -105,7 +102,7 @@ pub fn many(from: u64, seeds: u64) -> bool {
     wrong.is_empty()
 }
 
-/// Plants each bug, or this one. Whether all are found.
+/// Injects each bug, or the given one, and returns `true` if all are detected.
 pub fn hunt(bug: Option<Plant>, seeds: u64) -> bool {
     let all: Vec<_> = (1..).take(usize::try_from(seeds).unwrap_or(usize::MAX)).collect();
     let mut found = true;
@@ -122,7 +119,7 @@ pub fn hunt(bug: Option<Plant>, seeds: u64) -> bool {
     found
 }
 
-/// What is wrong with the whole, in words.
+/// Describes the violations, and the kinds of fault that never occurred.
 fn judge(reports: &[Report]) -> Vec<String> {
     let broken = reports.iter().filter_map(|it| Some(format!("seed {}: {}", it.seed, it.violation.as_ref()?)));
     let mut wrong: Vec<_> = broken.collect();

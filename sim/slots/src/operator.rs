@@ -10,14 +10,14 @@ use squall_types::topology::Checked;
 
 use crate::masters::Masters;
 
-/// The package of a version that doesn't stay up.
+/// The package of a version that keeps crashing.
 pub const CRASHES: BlobId = BlobId::from_bytes([0xCC; 32]);
 
-/// An operator, and the topology that is looked after.
+/// An operator and its topology.
 pub struct Operator {
     pub name: TopologyName,
     checked: Checked,
-    /// How many packages there have been.
+    /// The number of packages created so far.
     packages: u8,
 }
 
@@ -31,7 +31,7 @@ impl Operator {
         operator
     }
 
-    /// The same topology, in a program that is another.
+    /// Returns a submission of the same topology with a new package.
     fn next_version(&mut self, masters: &mut Masters) -> Submit {
         self.packages += 1;
         let package = BlobId::from_bytes([self.packages; 32]);
@@ -58,24 +58,24 @@ impl Operator {
         self.checked = topology.validate().expect("there are more key groups than tasks");
     }
 
-    /// Asks for a worker to be emptied, or opens it again.
+    /// Drains or undrains a worker.
     pub fn drain(&self, masters: &mut Masters, worker: &WorkerName, drains: bool) {
         let worker = worker.clone();
         masters.apply(if drains { Command::Drain(worker) } else { Command::Undrain(worker) });
     }
 
-    /// Has spouts stop, or emit again.
+    /// Activates or deactivates the topology.
     pub fn activate(&self, masters: &mut Masters, active: bool) {
         let name = self.name.clone();
         masters.apply(if active { Command::Activate(name) } else { Command::Deactivate(name) });
     }
 
-    /// Asks for an even spread.
+    /// Requests an even spread.
     pub fn spread(&self, masters: &mut Masters) {
         self.rebalance(masters, BTreeMap::new(), true);
     }
 
-    /// Asks for other numbers of executors, whichever this number comes to.
+    /// Changes the parallelism, as `which` decides.
     pub fn reshape(&self, masters: &mut Masters, which: u64) {
         let mut rest = which;
         let mut executors = |tasks: u32| {
@@ -92,7 +92,7 @@ impl Operator {
         masters.apply(Command::Rebalance(rebalance));
     }
 
-    /// Has a new version started beside the one that runs, perhaps one that crashes. The old one waits so long.
+    /// Starts an upgrade with this standby period, optionally to a version that crashes.
     pub fn upgrade(&mut self, masters: &mut Masters, crashes: bool, keeps: Duration) {
         if masters.state().beside(&self.name).is_some() {
             return;
@@ -104,7 +104,7 @@ impl Operator {
         masters.upgrade(Upgrade { name: self.name.clone(), to: Target::Submitted(submit), assignment: None, keeps });
     }
 
-    /// Has the upgrade that is under way undone.
+    /// Rolls back the upgrade in progress.
     pub fn roll_back(&self, masters: &mut Masters) {
         if let Some(since) = masters.state().beside(&self.name).map(squall_control::StandbyVersion::since) {
             let to = UpgradeStep::Undo(RollbackReason::ByHand);
@@ -112,14 +112,14 @@ impl Operator {
         }
     }
 
-    /// What is under way with the topology.
+    /// Returns the current step of the topology's migration or upgrade.
     pub fn moment(&self, state: &State) -> Option<Moment> {
         let moves = state.change(&self.name).map(|change| Moment::Move(change.step));
         moves.or_else(|| state.beside(&self.name).map(|beside| Moment::Upgrade(beside.stage())))
     }
 }
 
-/// A step of a move, or a stage of an upgrade.
+/// A step of a migration, or a stage of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     Move(Step),

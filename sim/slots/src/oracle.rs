@@ -17,11 +17,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_types::cluster::{AssignmentVersion, TopologyVersion};
 
-/// A process of a slot, never used twice.
+/// A slot process's unique ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process(pub u32);
 
-/// A channel between two slots, never used twice.
+/// The unique ID of a channel between two slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Channel(pub u32);
 
@@ -29,7 +29,7 @@ pub struct Channel(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instance(pub u32);
 
-/// How many rows a root comes to at the sink.
+/// The number of rows that each root produces at the sink.
 pub const LEGS: i64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ struct Root {
     message: (u16, u64),
     instance: Instance,
     fate: Fate,
-    /// The rows of it that were at the sink.
+    /// The root's rows that have reached the sink.
     legs: BTreeSet<i64>,
 }
 
@@ -55,11 +55,11 @@ struct Row {
     executed: bool,
 }
 
-/// A spout task's source: messages that are there until they are acked.
+/// A spout task's source, which keeps each message until it is acked.
 #[derive(Default)]
 struct Source {
     next: u64,
-    /// To be emitted, again.
+    /// The messages to replay.
     again: BTreeSet<u64>,
     /// Emitted, and neither acked nor failed.
     pending: BTreeSet<u64>,
@@ -77,7 +77,7 @@ impl Source {
 struct Opened {
     task: u16,
     at: Process,
-    /// The assignment that its process knew.
+    /// The assignment that its process knew when it opened.
     by: AssignmentVersion,
 }
 
@@ -85,7 +85,8 @@ struct Opened {
 #[derive(Clone)]
 struct Group {
     count: i64,
-    /// The newest assignment by which one was counted. Who still goes by an earlier one has lost the group, and has nothing to say.
+    /// The newest assignment under which a row was counted. A process with an earlier one has lost the group, and is
+    /// ignored.
     version: AssignmentVersion,
 }
 
@@ -96,35 +97,35 @@ struct State {
     sources: BTreeMap<u16, Source>,
     /// The latest watermark of each task's latest instance.
     watermarks: BTreeMap<u16, i64>,
-    /// Of which task each instance is, and where.
+    /// The task and process of each spout instance.
     instances: BTreeMap<Instance, Opened>,
-    /// How far event time has come, as each instance has said last.
+    /// The last watermark that each spout instance has emitted.
     said: BTreeMap<Instance, i64>,
     gone: BTreeSet<Process>,
-    /// The newest assignment, and those that were it when something was lost that may have had keyed state.
+    /// The newest assignment, and those that were current when keyed state may have been lost.
     assigned: AssignmentVersion,
     losses: BTreeSet<AssignmentVersion>,
     groups: BTreeMap<u16, Group>,
-    /// The same when a new version was switched to.
+    /// The key groups at the switch to a new version.
     at_switch: BTreeMap<u16, Group>,
-    /// Versions that were undone: what they count is for nobody.
+    /// The versions that were rolled back, whose counts are ignored.
     undone: BTreeSet<TopologyVersion>,
-    /// A key group has begun anew, or gone back; and the cluster has said that such a thing was lost.
+    /// Whether a key group has restarted or reverted, and whether the cluster has reported a loss.
     began_anew: bool,
     said_so: bool,
-    /// The assignment by which each process has counted last.
+    /// The newest assignment under which each process has counted.
     goes_by: BTreeMap<Process, AssignmentVersion>,
     ended: BTreeSet<Channel>,
     channels: u32,
     processes: u32,
-    /// The topology's version that each process runs.
+    /// The topology version that each process runs.
     versions: BTreeMap<Process, TopologyVersion>,
     acked: u64,
     failed: u64,
     violation: Option<String>,
 }
 
-/// The record. Clones write to the same.
+/// The record of a run. Clones share it.
 #[derive(Clone, Default)]
 pub struct Oracle(Arc<Mutex<State>>);
 
@@ -133,23 +134,22 @@ impl Oracle {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Something doesn't hold. The first word counts.
+    /// Records a violation. Only the first is kept.
     pub fn violated(&self, what: String) {
         self.lock().violated(what);
     }
 
-    /// What didn't hold.
     pub fn violation(&self) -> Option<String> {
         self.lock().violation.clone()
     }
 
-    /// How many roots were opened, acked, and failed.
+    /// Returns the numbers of emitted, acked and failed roots.
     pub fn counts(&self) -> (u64, u64, u64) {
         let state = self.lock();
         (state.roots.len() as u64, state.acked, state.failed)
     }
 
-    /// The first messages that no spout was told of, each with its root and how many of its rows were at the sink.
+    /// Describes the first roots that have had no callback, each with the number of its rows at the sink.
     pub fn untold(&self) -> String {
         let state = self.lock();
         let pending = state.roots.iter().enumerate().filter(|(_, root)| root.fate == Fate::Pending);
@@ -164,24 +164,24 @@ impl Oracle {
         words.collect::<Vec<_>>().join("; ")
     }
 
-    /// A process begins.
+    /// Registers a new process.
     pub fn begins(&self) -> Process {
         let mut state = self.lock();
         state.processes += 1;
         Process(state.processes)
     }
 
-    /// A process runs this version of the topology.
+    /// Records the topology version that a process runs.
     pub fn is_of(&self, process: Process, version: TopologyVersion) {
         self.lock().versions.insert(process, version);
     }
 
-    /// A process is gone. What it read from goes back to the latest instance that lives: a task may have been opened elsewhere before it
-    /// panicked here for a last time.
+    /// Records a process's death. Each of its sources returns to the task's latest live instance, because a task may
+    /// have been opened elsewhere before its last restart here.
     pub fn gone(&self, process: Process) {
         let mut guard = self.lock();
         guard.lose();
-        // Who is cut off may have known less, and so does who begins anew in its place.
+        // A process that was cut off may know only an older assignment, and so may its replacement.
         let by = guard.goes_by.get(&process).copied();
         guard.losses.extend(by);
         let State { gone, instances, sources, .. } = &mut *guard;
@@ -194,41 +194,41 @@ impl Oracle {
         }
     }
 
-    /// An assignment holds from now on.
+    /// Records the current assignment.
     pub fn assigned(&self, version: AssignmentVersion) {
         self.lock().assigned = version;
     }
 
-    /// What a slot ran begins anew elsewhere, as it is taken for dead.
+    /// Records that a slot is considered dead, and its executors restart elsewhere.
     pub fn given_up(&self) {
         self.lock().lose();
     }
 
-    /// A new version of the topology runs from now on.
+    /// Records the switch to a new version.
     pub fn switches(&self) {
         let mut state = self.lock();
         state.at_switch = state.groups.clone();
     }
 
-    /// The version before goes on, from what it had then.
+    /// Records a rollback, after which the old version resumes from its state at the switch.
     pub fn goes_back(&self, undone: TopologyVersion) {
         let mut state = self.lock();
         state.undone.insert(undone);
         state.groups = std::mem::take(&mut state.at_switch);
     }
 
-    /// The cluster says that keyed state is lost, or that a version goes on from where it was.
+    /// Records that the cluster has reported a loss of keyed state, or a rollback that discards state.
     pub fn owns_up(&self) {
         self.lock().said_so = true;
     }
 
-    /// A row is counted in the keyed state of its group, and is the so-manieth there, in a process that goes by this assignment.
+    /// Checks a key group's new count, made in this process under this assignment.
     pub fn counted(&self, number: u16, count: i64, (at, by): (Process, AssignmentVersion)) {
         let mut state = self.lock();
         if state.versions.get(&at).is_some_and(|version| state.undone.contains(version)) {
             return;
         }
-        // Each task says by which assignment it came; one that was handed over is ahead of the others.
+        // Each task reports the assignment that started it, so one that has migrated here is ahead of the others.
         let latest = state.goes_by.entry(at).or_insert(by);
         *latest = by.max(*latest);
         let before = state.groups.insert(number, Group { count, version: by });
@@ -237,7 +237,7 @@ impl Oracle {
             state.groups.insert(number, before);
             return;
         }
-        // Who had it may be lost: it begins anew, or with what the one before has handed over and still keeps.
+        // After a loss, a group may restart empty, or from the copy that its previous owner still keeps.
         state.began_anew |= count <= before.count;
         let was_lost = || state.losses.range(before.version..).next().is_some();
         if count != before.count + 1 && !(count <= before.count && was_lost()) {
@@ -249,19 +249,19 @@ impl Oracle {
         }
     }
 
-    /// A channel is opened.
+    /// Registers a new channel.
     pub fn opens(&self) -> Channel {
         let mut state = self.lock();
         state.channels += 1;
         Channel(state.channels)
     }
 
-    /// A channel has ended.
+    /// Records that a channel has closed.
     pub fn ended(&self, channel: Channel) {
         self.lock().ended.insert(channel);
     }
 
-    /// A spout task has a new instance: whatever wasn't acked is to be emitted again.
+    /// Registers a new instance of a spout task, which replays all unacked messages.
     pub fn spout_opens(&self, task: u16, (at, by): (Process, AssignmentVersion)) -> Instance {
         let mut state = self.lock();
         let instance = Instance(u32::try_from(state.instances.len()).unwrap_or(u32::MAX));
@@ -270,7 +270,7 @@ impl Oracle {
         instance
     }
 
-    /// The next message's root. None, if another instance has the source by now.
+    /// Returns the root for the next message, or `None` if another instance has taken over the source.
     pub fn root(&self, instance: Instance) -> Option<i64> {
         let mut state = self.lock();
         let task = state.instances[&instance].task;
@@ -284,29 +284,29 @@ impl Oracle {
         i64::try_from(number).ok()
     }
 
-    /// A row is emitted. Its number.
+    /// Registers an emitted row, and returns its ID.
     pub fn emits(&self, process: Process) -> i64 {
         let mut state = self.lock();
         state.rows.push(Row { emitted_by: process, channel: None, arrived_at: None, executed: false });
         i64::try_from(state.rows.len() - 1).unwrap_or(i64::MAX)
     }
 
-    /// A row is put on a channel.
+    /// Records that a row was sent on a channel.
     pub fn leaves(&self, row: i64, channel: Channel) {
         self.lock().row(row, |row| row.channel = Some(channel));
     }
 
-    /// A row was taken from a channel.
+    /// Records that a row was received from a channel.
     pub fn arrives(&self, row: i64, at: Process) {
         self.lock().row(row, |row| row.arrived_at = Some(at));
     }
 
-    /// A row that came from a channel was not let in, and the channel has ended with it.
+    /// Records that a received row was refused, which has closed its channel.
     pub fn turned_away(&self, row: i64) {
         self.lock().row(row, |row| row.arrived_at = None);
     }
 
-    /// A row is executed.
+    /// Checks that a row is executed once, in the process that received it, and in the version that emitted it.
     pub fn executes(&self, row: i64, at: Process) {
         let mut state = self.lock();
         let mut again = false;
@@ -328,16 +328,16 @@ impl Oracle {
         }
     }
 
-    /// An instance of a spout says how far event time has come.
+    /// Records a watermark that a spout instance has emitted.
     pub fn says(&self, instance: Instance, watermark: i64) {
         self.lock().said.insert(instance, watermark);
     }
 
-    /// A row of a root comes behind a watermark that is later than its time.
+    /// Checks a row that arrives behind a watermark. Only an earlier instance of its spout may have caused that.
     pub fn late(&self, root: i64, (row, at): (i64, i64), watermark: i64) {
         let mut state = self.lock();
         let Some(it) = usize::try_from(root).ok().and_then(|root| state.roots.get(root)) else { return };
-        // One that was opened later, by an assignment from before, was so by a daemon that was cut off.
+        // A daemon that was cut off may open an instance later, under an older assignment.
         let age = |instance: &Instance| (state.instances[instance].by, *instance);
         let (task, own) = (it.message.0, age(&it.instance));
         let mut before = state.instances.iter().filter(|(instance, it)| it.task == task && age(instance) < own);
@@ -346,17 +346,17 @@ impl Oracle {
         }
     }
 
-    /// A task begins, and has heard nothing of event time.
+    /// Records that a task has started, and has no watermark yet.
     pub fn prepared(&self, task: u16) {
         self.lock().watermarks.insert(task, i64::MIN);
     }
 
-    /// A task hears of event time.
+    /// Records a watermark that a task has received.
     pub fn hears(&self, task: u16, watermark: i64) {
         self.lock().watermarks.insert(task, watermark);
     }
 
-    /// A row of a root is at the sink.
+    /// Records that a root's row has reached the sink.
     pub fn sinks(&self, root: i64, leg: i64) {
         let mut state = self.lock();
         match usize::try_from(root).ok().and_then(|root| state.roots.get_mut(root)) {
@@ -365,7 +365,7 @@ impl Oracle {
         }
     }
 
-    /// A spout is told that a root is done, or failed in this way.
+    /// Checks a spout's ack callback, or its fail callback with this reason.
     pub fn settles(&self, root: i64, told: Instance, failed: Option<&str>) {
         let mut guard = self.lock();
         let state = &mut *guard;
@@ -395,8 +395,8 @@ impl Oracle {
         state.failed += u64::from(failed.is_some());
     }
 
-    /// Everything rests, and no spout emits: what was emitted and never executed was lost for a reason. `lost` says how many rows each process
-    /// that lives has counted as lost before they went anywhere.
+    /// Checks, once all slots are idle, that each row that was never executed was lost for a reason. `lost` holds the
+    /// number of rows that each live process has counted as lost before sending them.
     pub fn accounts(&self, lost: &BTreeMap<Process, u64>) {
         let mut state = self.lock();
         let mut unsent: BTreeMap<Process, u64> = BTreeMap::new();
@@ -422,7 +422,7 @@ impl Oracle {
             wrong.push("keyed state was lost, and no event says so".to_owned());
         }
         wrong.into_iter().for_each(|what| state.violated(what));
-        // Spouts speak every 10 ms, and all at once end.
+        // Spouts emit a watermark every 10 ms, and all end at the same time.
         let last = state.watermarks.values().max().map_or(i64::MIN, |last| last.saturating_sub(1_000_000));
         let late = state.watermarks.iter().find(|(_, at)| **at < last).map(|(task, at)| (*task, *at));
         if let Some((task, at)) = late {
@@ -436,7 +436,7 @@ impl Oracle {
 }
 
 impl State {
-    /// Something is lost that may have had keyed state.
+    /// Records that keyed state may have been lost.
     fn lose(&mut self) {
         self.losses.insert(self.assigned);
     }
@@ -485,7 +485,7 @@ mod tests {
         assert!(counted(&[(1, 1), (2, 2), (1, 3)], Some(1)).is_some(), "that was lost before");
     }
 
-    /// A root of spout task 1 with both of its rows at the sink, and the instance that emitted it.
+    /// Returns a root of spout task 1 with both its rows at the sink, and the instance that emitted it.
     fn done() -> (Oracle, i64, Instance) {
         let oracle = Oracle::default();
         let instance = oracle.spout_opens(1, (Process(1), AssignmentVersion::ZERO));

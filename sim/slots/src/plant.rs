@@ -3,30 +3,30 @@
 use squall_engine::planted::Planted as InSlot;
 use squall_worker::core::Planted as InWorker;
 
-/// One planted bug.
+/// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Plant {
-    /// None.
+    /// No bug.
     None,
-    /// A slot's earlier life is let in though a later one has been.
+    /// A slot accepts an earlier incarnation of a peer after a later one.
     StaleLifeLetIn,
-    /// An ack of a root of a spout's earlier life counts.
+    /// An ack for a root of a spout's earlier incarnation is counted.
     EarlierAckCounted,
-    /// A mark comes before the rows that it closes.
+    /// A mark overtakes the rows that it closes.
     MarkOvertakes,
-    /// Rows for a task that is nowhere are dropped.
+    /// Rows for an unplaced task are dropped.
     HeldRowsDropped,
     /// Roots that were lost with a slot are left to their timeout.
     LostRootsLeft,
-    /// A worker obeys a state that is older than the one it has obeyed.
+    /// A worker applies a desired state that is older than its current one.
     OlderStateObeyed,
-    /// A new daemon starts a process beside the one that it finds.
+    /// A new daemon starts a second process in a slot that it should adopt.
     AdoptedTwice,
-    /// Who comes again on another line finds its credit gone.
+    /// A sender that reconnects loses its credit.
     CreditLost,
-    /// A worker that is cut off from the masters alone counts as dead.
+    /// A worker that only the masters cannot reach is treated as dead.
     CutOffMoved,
-    /// A lane hands over what its tasks hold before the last mark of the routes that lead there is in.
+    /// A lane transfers its tasks' state before the last mark of the old routes has arrived.
     HandedEarly,
 }
 
@@ -45,7 +45,7 @@ impl Plant {
         Self::HandedEarly,
     ];
 
-    /// What slots have to do wrong.
+    /// Returns the bug to inject into slots.
     pub const fn in_slots(self) -> Option<InSlot> {
         Some(match self {
             Self::StaleLifeLetIn => InSlot::StaleLifeLetIn,
@@ -59,7 +59,7 @@ impl Plant {
         })
     }
 
-    /// What workers have to do wrong.
+    /// Returns the bug to inject into workers.
     pub const fn in_workers(self) -> Option<InWorker> {
         match self {
             Self::OlderStateObeyed => Some(InWorker::OlderStateObeyed),

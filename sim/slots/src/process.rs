@@ -23,47 +23,47 @@ use crate::operator::CRASHES;
 use crate::oracle::{Oracle, Process as Number};
 use crate::topology::{Seat, program};
 
-/// What a process is told.
+/// A command to a process.
 #[derive(Clone, Debug)]
 pub enum Told {
-    /// What to run.
+    /// Run these orders.
     Order(Box<Orders>),
-    /// To end, and how long what is in flight may take.
+    /// Stop, after at most this much time for the tuples in flight.
     Stop(Duration),
-    /// That its spouts are to end.
+    /// End the spouts.
     EndSpouts,
-    /// That one of its tasks panics, whichever this number comes to.
+    /// Make one task panic. The number selects it.
     KillTask(u64),
 }
 
-/// What can be seen of a process.
+/// The observable state of a process.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     pub identity: Option<Identity>,
-    /// What it said of itself last.
+    /// Its latest heartbeat.
     pub beat: Option<internal::Beat>,
-    /// The assignment that it runs by, of this version of the topology.
+    /// The topology version and assignment that it runs.
     pub version: Option<(TopologyVersion, AssignmentVersion)>,
     pub executors: BTreeSet<ExecutorId>,
     pub look: Option<Look>,
     /// The coordinator's statistics, if the topology has checkpoints.
     pub checkpoints: Option<v1::CheckpointStats>,
-    /// Rows that it has counted as lost before they went anywhere.
+    /// The rows that it has counted as lost before sending them.
     pub rows_lost: u64,
-    /// It has ended by itself.
+    /// Whether it has exited by itself.
     pub ended: bool,
-    /// It couldn't do what it was told.
+    /// The error from a command that failed.
     pub failure: Option<String>,
 }
 
 impl Seen {
-    /// Whether the topology runs there.
+    /// Returns `true` if the process is running the topology.
     pub fn runs(&self) -> bool {
         self.version.is_some() && !self.ended
     }
 }
 
-/// What a process is made of.
+/// The inputs for starting a process.
 pub struct Parts {
     pub slot: SlotId,
     pub incarnation: SlotIncarnation,
@@ -72,16 +72,16 @@ pub struct Parts {
     pub audit: Option<Audit>,
     pub lines: Lines,
     pub seed: u64,
-    /// What the clock shows where simulated time begins, and when that was.
+    /// The wall time and the instant at the start of the simulation.
     pub epoch: (Timestamp, Instant),
 }
 
-/// A process.
+/// A simulated slot process.
 pub struct Process {
     pub number: Number,
     pub incarnation: SlotIncarnation,
     pub address: String,
-    /// It runs, and is cut off from everything.
+    /// Whether it is hung: still running, but cut off from everything.
     pub hung: bool,
     oracle: Oracle,
     lines: Lines,
@@ -91,7 +91,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts one that waits for its orders.
+    /// Starts a process, which waits for its orders.
     pub fn start(parts: Parts) -> Self {
         let number = parts.oracle.begins();
         let address = format!("{}-{}:1", parts.slot.worker, parts.slot.number);
@@ -104,19 +104,18 @@ impl Process {
         Self { number, incarnation, address, hung: false, oracle, lines, told, seen, task }
     }
 
-    /// Tells it something; one that has ended hears nothing.
+    /// Sends a command. A process that has exited ignores it.
     pub fn tell(&self, told: Told) {
         let _ = self.told.send(told);
     }
 
-    /// What can be seen of it.
     pub fn seen(&self) -> Seen {
         self.seen.borrow().clone()
     }
 }
 
 impl Drop for Process {
-    /// It is killed.
+    /// Kills the process.
     fn drop(&mut self) {
         self.task.abort();
         self.oracle.gone(self.number);
@@ -130,7 +129,7 @@ struct Host {
     address: String,
     seen: Rc<RefCell<Seen>>,
     controller: SlotController,
-    /// Its spouts are to end as soon as there is somebody to tell.
+    /// Whether to end the spouts as soon as they have started.
     spouts_end: bool,
 }
 
@@ -175,7 +174,7 @@ impl Host {
         &self.parts.lines
     }
 
-    /// Whether the process ends with it.
+    /// Handles a command, and returns `true` if the process must exit.
     fn take(&mut self, told: Told) -> bool {
         match told {
             Told::Order(_) if self.parts.package == CRASHES => return true,
@@ -250,7 +249,7 @@ impl Host {
     fn look(&mut self) {
         let beat = self.controller.says();
         let mut seen = self.seen.borrow_mut();
-        // Where it is found is known once others are let in.
+        // The process reports its address only once it accepts connections.
         let address = if self.controller.slot().is_some() || seen.version.is_some() {
             self.address.clone()
         } else {

@@ -19,19 +19,19 @@ use squall_types::cluster::AssignmentVersion;
 use crate::oracle::{Instance, LEGS, Oracle, Process};
 
 const FIELDS: [&str; 4] = ["root", "leg", "row", "at"];
-/// Which of a row's values is its number.
+/// The index of the field that holds a row's ID.
 pub const ROW: usize = 2;
-/// How long roots may stay pending: whatever is left to this is never told within a run.
+/// The message timeout. It is longer than a run, so a root that depends on it never gets its callback.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Where components run, and to whom they tell what they see.
+/// The process in which components run, and the oracle that they report to.
 #[derive(Clone)]
 pub struct Seat {
     pub oracle: Oracle,
     pub process: Process,
 }
 
-/// The topology with its code, for one process.
+/// Returns the topology's program for one process.
 pub fn program(seat: &Seat) -> Program {
     let mut topology = TopologyBuilder::new("oracle");
     topology.message_timeout(TIMEOUT).max_spout_pending(2_000);
@@ -93,17 +93,17 @@ impl Spout for Numbers {
     }
 }
 
-/// The newest assignment that the process knows: the greater half of the token that it fences by.
+/// Returns the newest assignment that the process knows, which is the upper half of its fencing token.
 fn known(fencing: &Fencing) -> AssignmentVersion {
     AssignmentVersion::new(u64::try_from(fencing.token().number() >> 64).expect("half of it"))
 }
 
-/// A row's root, leg, number and time.
+/// Returns a row's root, leg, ID and time.
 fn read(tuple: &Tuple<'_>) -> Result<(i64, i64, i64, i64)> {
     Ok((tuple.get(0)?, tuple.get(1)?, tuple.get(2)?, tuple.get(3)?))
 }
 
-/// A row's own time must not lie before the watermark.
+/// Checks that a row's time is not behind the watermark.
 fn follows(seat: &Seat, watermark: Option<Timestamp>, root: i64, (row, at): (i64, i64)) {
     if let Some(watermark) = watermark.filter(|watermark| at < watermark.micros()) {
         seat.oracle.late(root, (row, at), watermark.micros());
@@ -130,10 +130,10 @@ impl Bolt for Split {
 struct Hold {
     seat: Seat,
     task: u16,
-    /// Tokens, each with how many ticks it is still kept.
+    /// The held tokens, each with its remaining number of ticks.
     held: Vec<(u32, Token)>,
     watermark: Option<Timestamp>,
-    /// By key group, under the only key that there is.
+    /// One count for each key group.
     counts: Option<StateHandle<(), i64>>,
     fencing: Option<Fencing>,
 }

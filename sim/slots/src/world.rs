@@ -31,15 +31,15 @@ use crate::plant::Plant;
 use crate::process::{Seen, Told};
 use crate::topology::{Seat, program};
 
-/// How far one step goes.
+/// The duration of a step.
 pub const STEP: Duration = Duration::from_millis(5);
-/// When spouts end: everything has been well for so long that everything runs.
+/// The time at which spouts end. By then, everything has recovered from the faults.
 const ENDS: u64 = HEALED + 15_000;
-/// When everything must rest.
+/// The time by which all slots must be idle.
 const RESTS: u64 = ENDS + 30_000;
-/// How long a fault excuses what is decided about whom it has hit.
+/// The time for which a fault justifies moving executors off the affected machine or slot.
 const EXCUSED: Duration = Duration::from_secs(12);
-/// How long parcels take at the most, in fair weather and foul.
+/// The highest latency, normally and on a slow network.
 const FAIR: Duration = Duration::from_millis(3);
 const FOUL: Duration = Duration::from_millis(120);
 
@@ -50,18 +50,18 @@ pub enum Guarantee {
     Checkpoints,
 }
 
-/// What came of a seed.
+/// The result of one seed.
 pub struct Outcome {
     pub trace: String,
     pub kinds: BTreeSet<Kind>,
-    /// What has died at a step of a move or an upgrade.
+    /// The crash during a migration or upgrade, if one occurred.
     pub struck: Option<Strike>,
     pub faults: usize,
     pub roots: (u64, u64, u64),
     pub violation: Option<String>,
 }
 
-/// Everything.
+/// The whole simulation.
 pub struct World {
     oracle: Oracle,
     /// Set if the topology has checkpoints.
@@ -71,7 +71,7 @@ pub struct World {
     machines: Vec<Machine>,
     masters: Masters,
     operator: Operator,
-    /// The first event that nobody has looked at.
+    /// The first revision whose events have not been checked.
     unseen: Revision,
     faults: Vec<Fault>,
     under_way: Vec<Fault>,
@@ -82,7 +82,7 @@ pub struct World {
     cut_from_masters: BTreeSet<WorkerName>,
     isolated: BTreeSet<WorkerName>,
     cut: BTreeSet<(WorkerName, WorkerName)>,
-    /// When whatever has hit a machine, or a slot, was last seen.
+    /// The last time at which a fault affected each machine and each slot.
     excuses: BTreeMap<WorkerName, Duration>,
     slot_excuses: BTreeMap<SlotId, Duration>,
     /// The intact streams to the leader, each with the last desired state sent on it and that state's arrival time.
@@ -96,12 +96,12 @@ pub struct World {
     plan_request: Option<Box<PlanRequest>>,
     sent: u64,
     trace: String,
-    /// Since when nothing has moved.
+    /// The time since which the slots' counters have been unchanged, and those counters.
     rested: Option<(Duration, Vec<(u64, u64)>)>,
 }
 
 impl World {
-    /// As a seed has it.
+    /// Creates a seed's world.
     pub fn new(seed: u64, plant: Plant, guarantee: Guarantee, began: Instant) -> Self {
         let (oracle, dice) = (Oracle::default(), Dice::new(seed));
         squall_engine::planted::plant(plant.in_slots());
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Runs until everything rests, or something doesn't hold.
+    /// Runs until all slots are idle, or an invariant is violated.
     pub async fn run(mut self, began: Instant) -> Outcome {
         let mut now = Duration::ZERO;
         let faults = self.faults.len();
@@ -178,7 +178,7 @@ impl World {
             .expect("a String takes everything");
     }
 
-    /// One step. Whether all is over.
+    /// Runs one step, and returns `true` once the run is over.
     fn step(&mut self, now: Duration) -> bool {
         let ms = u64::try_from(now.as_millis()).unwrap_or(0);
         self.play(now);
@@ -212,7 +212,7 @@ impl World {
         self.machines.iter().flat_map(|it| it.processes.values().flatten()).for_each(|it| it.tell(told()));
     }
 
-    // What goes wrong.
+    // Faults.
 
     fn play(&mut self, now: Duration) {
         while self.faults.first().is_some_and(|fault| fault.begins <= now) {
@@ -231,7 +231,7 @@ impl World {
         self.under_way.push(fault);
     }
 
-    /// Has something die at a step of a move or an upgrade. There are such until one is at it.
+    /// Injects the seed's crash once a migration or upgrade reaches its step, and starts such changes until one does.
     fn lie_in_wait(&mut self, now: Duration, ms: u64) {
         let Some(mut ambush) = self.ambush.take_if(|it| it.begins <= now) else { return };
         let Ambush { strikes: Strike { dies, at }, lasts, hits, .. } = ambush;
@@ -256,7 +256,7 @@ impl World {
         usize::try_from(fault.hits[which] % self.machines.len() as u64).unwrap_or(0)
     }
 
-    /// One of the slots that a machine has a process in, if it has any.
+    /// Selects one of the machine's slots that has a process, or slot 0 if none has.
     fn slot_hit(&self, machine: usize, fault: &Fault) -> u16 {
         let numbers: Vec<u16> = self.machines[machine].processes.keys().copied().collect();
         let which = usize::try_from(fault.hits[2] % numbers.len().max(1) as u64).unwrap_or(0);
@@ -308,7 +308,7 @@ impl World {
             Kind::LateHello => self.lines.repeat_hello(fault.hits[1]),
             Kind::TaskKilled => self.kill_task(one, slot, fault.hits[1]),
             Kind::TaskKilledTwice => self.kill_task(one, slot, 0),
-            // Nobody answers an operator without a leader.
+            // Without a leader, the operator's requests fail.
             _ if !self.masters.has_leader() => {}
             Kind::Drained => self.operator.drain(&mut self.masters, &name, true),
             Kind::Evenly => self.operator.spread(&mut self.masters),
@@ -340,7 +340,7 @@ impl World {
                 self.lay_lines();
             }
             Kind::SlotHangs => {
-                // Who hangs is killed by its daemon; nobody is to be cut off at that address afterwards.
+                // The daemon kills the hung process. Its address must be reachable again afterwards.
                 self.machines[one].kill_slot(now, slot);
                 self.slot_excuses.insert(SlotId { worker: name, number: slot }, now);
                 self.lay_lines();
@@ -391,7 +391,7 @@ impl World {
         (one.min(other).clone(), one.max(other).clone())
     }
 
-    /// The addresses of a machine's slots, or of all.
+    /// Returns the addresses of one machine's slots, or of all slots.
     fn addresses(&self, of: Option<&WorkerName>) -> Vec<String> {
         let machines = self.machines.iter().filter(|it| of.is_none_or(|of| it.name == *of));
         machines.flat_map(|it| (0..SLOTS).map(|slot| format!("{}-{slot}:1", it.name))).collect()
@@ -414,7 +414,7 @@ impl World {
         processes.filter(|it| it.hung).map(|it| it.address.clone()).collect()
     }
 
-    /// Has slots reach each other as their machines do.
+    /// Connects and disconnects slots to match the reachability of their machines.
     fn lay_lines(&self) {
         let hung = self.hung_addresses();
         for one in &self.machines {
@@ -431,7 +431,7 @@ impl World {
         }
     }
 
-    /// Whoever is hit now has an excuse.
+    /// Records the machines and slots that a fault currently affects.
     fn excuse(&mut self, now: Duration) {
         let cut = self.cut.iter().flat_map(|(one, other)| [one, other]);
         let workers = self.masters.state().workers().iter();
@@ -443,7 +443,7 @@ impl World {
             for number in 0..SLOTS {
                 let all = machine.processes.get(&number).into_iter().flatten();
                 let slot = SlotId { worker: machine.name.clone(), number };
-                // Nobody can be asked at an address that only a dead daemon knows.
+                // The leader cannot probe a slot whose address only a dead daemon knew.
                 let unknown = machine.core.is_none() && !self.masters.knows_address(&slot);
                 if unknown || all.filter(|process| !process.hung).count() == 0 {
                     self.slot_excuses.insert(slot, now);
@@ -452,7 +452,7 @@ impl World {
         }
     }
 
-    // What must hold.
+    // Invariants.
 
     fn seen(&self) -> impl Iterator<Item = (SlotId, crate::oracle::Process, Seen)> + '_ {
         let machines =
@@ -495,7 +495,7 @@ impl World {
         }
     }
 
-    /// What slots do that don't rest.
+    /// Describes the slots that are not idle.
     fn restless(&self) -> Vec<String> {
         let word = |(slot, _, seen): (SlotId, _, Seen)| {
             let look = seen.look.filter(|look| !look.rests || look.pending > 0)?;

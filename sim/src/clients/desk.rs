@@ -7,20 +7,20 @@ use std::rc::Rc;
 use squall_proto::v1;
 use squall_tests::linear::Recorder;
 
-/// What the operator has to do.
+/// A job for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Job {
-    /// A master's disk is lost.
+    /// Replace a master whose disk is lost.
     Replace(usize),
-    /// A master is to leave; it is wiped then, and comes in again.
+    /// Remove a master. It is then wiped and added again.
     Remove(usize),
-    /// A master with an empty disk is to come in.
+    /// Add a master that has an empty disk.
     Add(usize),
-    /// Another master is to lead.
+    /// Transfer leadership.
     Transfer,
 }
 
-/// The desk. Its clones are the same.
+/// The shared state. Clones share it.
 #[derive(Clone, Default)]
 pub struct Desk {
     jobs: Rc<RefCell<VecDeque<Job>>>,
@@ -31,89 +31,89 @@ pub struct Desk {
     closing: Rc<Cell<bool>>,
     finished: Rc<Cell<usize>>,
     watched: Rc<RefCell<Vec<v1::Event>>>,
-    /// What clients did.
+    /// The history of the clients' operations.
     pub recorder: Recorder,
 }
 
 impl Desk {
-    /// One more thing for the operator.
+    /// Queues a job for the operator.
     pub fn order(&self, job: Job) {
         self.jobs.borrow_mut().push_back(job);
     }
 
-    /// Whether the operator has nothing to do.
+    /// Returns `true` if the operator has no jobs.
     pub fn idle(&self) -> bool {
         self.jobs.borrow().is_empty()
     }
 
-    /// What the operator has to do next.
+    /// Returns the operator's next job.
     pub fn next(&self) -> Option<Job> {
         self.jobs.borrow().front().cloned()
     }
 
-    /// That is done.
+    /// Marks a job as completed.
     pub fn did(&self, job: Job) {
         self.jobs.borrow_mut().pop_front();
         self.done.borrow_mut().push(job);
     }
 
-    /// What the operator has done since this was asked last.
+    /// Returns the jobs completed since the last call.
     pub fn done(&self) -> Vec<Job> {
         self.done.take()
     }
 
-    /// A client was told that its change stands here.
+    /// Records that a client's change was acknowledged at this revision.
     pub fn acknowledge(&self, revision: u64) {
         self.acknowledged.borrow_mut().push(revision);
         self.commands.set(self.commands.get() + 1);
     }
 
-    /// The revisions that clients were told of since this was asked last.
+    /// Returns the revisions acknowledged since the last call.
     pub fn acknowledged(&self) -> Vec<u64> {
         self.acknowledged.take()
     }
 
-    /// How many changes were acknowledged so far.
+    /// Returns the number of acknowledged changes.
     pub fn commands(&self) -> usize {
         self.commands.get()
     }
 
-    /// Something went wrong at a client.
+    /// Records a violation that a client has observed.
     pub fn complain(&self, trouble: String) {
         self.trouble.borrow_mut().get_or_insert(trouble);
     }
 
-    /// What went wrong at a client, if anything did.
+    /// Returns the violation that a client has observed, if any.
     pub fn trouble(&self) -> Option<String> {
         self.trouble.borrow().clone()
     }
 
-    /// A watcher was sent this.
+    /// Records an event that the watcher has received.
     pub fn watch(&self, event: v1::Event) {
         self.watched.borrow_mut().push(event);
     }
 
-    /// All that the watcher was sent, in its order.
+    /// Returns the events that the watcher has received, in order.
     pub fn watched(&self) -> Vec<v1::Event> {
         self.watched.borrow().clone()
     }
 
-    /// Clients are to read everything once more and end.
+    /// Tells the clients to make their final reads and stop.
     pub fn close(&self) {
         self.closing.set(true);
     }
 
-    /// Whether they are to.
+    /// Returns `true` once the clients must stop.
     pub fn closing(&self) -> bool {
         self.closing.get()
     }
 
-    /// A client has ended.
+    /// Records that a client has stopped.
     pub fn finish(&self) {
         self.finished.set(self.finished.get() + 1);
     }
 
-    /// Whether so many clients have ended.
+    /// Returns `true` once this many clients have stopped.
     pub fn closed(&self, clients: usize) -> bool {
         self.finished.get() == clients
     }

@@ -10,12 +10,13 @@ use tonic::transport::Channel;
 use super::{Desk, PATIENCE, SPAN};
 use crate::surroundings::now;
 
-/// What it changes; nobody else does.
+/// The topology that only this client changes.
 const TOPOLOGY: &str = "doubted";
-/// How long a master may take to answer a question: longer than it takes where nothing is wrong.
+/// The timeout of a read, which is longer than a read takes without faults.
 const QUICK: Duration = Duration::from_millis(400);
 
-/// Changes and asks until the desk closes. In the record it is client `number`, and at each master one of those that follow.
+/// Writes and reads until the clients stop. In the history it writes as client `number`, and reads as one further
+/// client for each master.
 pub async fn run(masters: Vec<Channel>, mut rng: Rng, number: u32, desk: Desk) {
     let record = desk.recorder.clone();
     let mut writer = Client::new(masters.clone(), rng.fork(1), PATIENCE, now);

@@ -23,22 +23,22 @@ use crate::run::COMMANDS;
 use crate::scenario::{SPAN, Scenario};
 use crate::surroundings::now;
 
-/// How long a client waits for an answer at most.
+/// The timeout of a client's call.
 const PATIENCE: Duration = Duration::from_millis(2_500);
 
-/// The doubter's number: more than there are others.
+/// The client number of the read checker, which is above all others.
 const DOUBTER: u32 = 100;
 
-/// Channels to all masters.
+/// Returns channels to all masters.
 fn channels(masters: usize, breaks: &Breaks) -> Vec<Channel> {
     (0..masters).map(|place| breaks.channel(&network::address(&network::master(place), PORT))).collect()
 }
 
-/// Runs all clients and the operator, for ever.
+/// Runs all clients and the operator forever.
 pub async fn run(scenario: Scenario, breaks: Breaks, sites: Vec<Site>, desk: Desk) -> turmoil::Result {
     let topologies: Vec<_> = (0..scenario.topologies).map(|number| format!("t-{number}")).collect();
     let (values, rng) = (Values::default(), Rng::new(scenario.seed).fork(2));
-    // All share the connections: those that rest cost more than those that are used.
+    // The clients share connections, because idle ones cost more simulation time than busy ones.
     let channels = channels(scenario.masters, &breaks);
     let channels = || channels.clone();
     for number in 0..scenario.clients {

@@ -17,14 +17,14 @@ use super::{Desk, SPAN};
 use crate::network;
 use crate::surroundings::now;
 
-/// Its topology; nobody else changes it.
+/// The topology that only this client changes.
 const TOPOLOGY: &str = "moved";
-/// What that runs.
+/// The topology's program.
 const PACKAGE: &[u8] = b"a program";
-/// How long it waits for an answer.
+/// The timeout of a call.
 const CALL: Duration = Duration::from_secs(2);
 
-/// What it has done.
+/// A change to request.
 #[derive(Clone, Copy, Debug)]
 enum Wish {
     Drain(usize),
@@ -34,13 +34,13 @@ enum Wish {
     Kill,
 }
 
-/// Has one thing after the other done; in the end, that all workers work again.
+/// Requests one change after another, and finally undrains all workers.
 pub async fn run(masters: Vec<Channel>, workers: usize, mut rng: Rng, desk: Desk) {
     let mut turns = 0;
     while !desk.closing() {
         let over = turmoil::sim_elapsed().is_some_and(|elapsed| elapsed > SPAN);
         let wish = match rng.below(100) {
-            // A call that nobody waits for any more may be carried out late.
+            // Keep undraining, because a drain that timed out may still be applied late.
             _ if over => Wish::Open(turns % workers),
             _ if turns == 0 => Wish::Submit { keep_old_ms: 0 },
             0..30 => Wish::Drain(rng.below(workers)),
@@ -52,7 +52,7 @@ pub async fn run(masters: Vec<Channel>, workers: usize, mut rng: Rng, desk: Desk
         turns += 1;
         let master = rng.pick(&masters).clone();
         let request = RequestId::new(now(), u128::from(rng.draw()) << 64 | u128::from(rng.draw()));
-        // Whatever comes of it: there may be no room, or no leader, or something is under way.
+        // Ignore errors: there may be no capacity or no leader, or another change may be in progress.
         let _ = tokio::time::timeout(CALL, carry_out(wish, master, request)).await;
         let pause = if over { Duration::from_millis(250) } else { Duration::from_secs(2) };
         tokio::time::sleep(rng.between(Duration::from_millis(200), pause)).await;

@@ -14,12 +14,11 @@ use crate::master::{PORT, Site};
 use crate::network;
 use crate::surroundings::now;
 
-/// How long the operator waits for an answer.
+/// The timeout of a call.
 const CALL: Duration = Duration::from_secs(3);
-/// Between two looks.
+/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The operator.
 pub struct Operator {
     masters: Vec<Channel>,
     rng: Rng,
@@ -28,24 +27,23 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Of these masters.
     pub fn new(masters: Vec<Channel>, rng: Rng, sites: Vec<Site>, desk: Desk) -> Self {
         Self { masters, rng, sites, desk }
     }
 
-    /// Does what there is to do, for ever.
+    /// Performs the queued jobs forever.
     pub async fn run(mut self) {
         loop {
             tokio::time::sleep(PAUSE).await;
             let Some(job) = self.desk.next() else { continue };
-            // Whoever answers an error, or nothing, is asked again: or another is.
+            // After an error or a timeout, the job is retried on a random master.
             if let Ok(Ok(true)) = tokio::time::timeout(CALL, self.carry_out(&job)).await {
                 self.desk.did(job);
             }
         }
     }
 
-    /// Takes the next step towards what is to be; whether it is so.
+    /// Takes a job's next step. Returns `true` once the job is complete.
     async fn carry_out(&mut self, job: &Job) -> Result<bool, Status> {
         let master = self.rng.pick(&self.masters).clone();
         let mut cluster = ClusterClient::new(master);
@@ -84,7 +82,7 @@ impl Operator {
         Ok(false)
     }
 
-    /// Whether a master's disk is the one that it has now.
+    /// Returns `true` if `raft_id` is that of the master's current disk.
     fn is_new(&self, place: usize, raft_id: &str) -> bool {
         self.sites[place].disk().is_some_and(|id| format!("{id:016x}") == raft_id)
     }

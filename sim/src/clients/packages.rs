@@ -15,15 +15,15 @@ use tonic::transport::Channel;
 
 use super::{Desk, SPAN};
 
-/// How long an upload may take.
+/// The timeout of an upload.
 const CALL: Duration = Duration::from_secs(3);
-/// Between two attempts to fetch one.
+/// The pause between download attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The largest package, in bytes, and how much of it goes into a message.
+/// The size of the largest package, and of one chunk, in bytes.
 const LARGEST: usize = 40_000;
 const CHUNK: usize = 8_000;
 
-/// Uploads one after the other, until the desk closes.
+/// Uploads packages until the clients stop.
 pub async fn run(masters: Vec<Channel>, mut rng: Rng, desk: Desk) {
     let mut there: Vec<Bytes> = Vec::new();
     while !desk.closing() {
@@ -35,7 +35,7 @@ pub async fn run(masters: Vec<Channel>, mut rng: Rng, desk: Desk) {
         rng.fill(&mut package);
         let package = Bytes::from(package);
         let master = rng.pick(&masters).clone();
-        // Whoever isn't told that it is there knows nothing of it.
+        // Only an acknowledged upload must be available later.
         if let Ok(Ok(())) = tokio::time::timeout(CALL, put(master, &package)).await {
             there.push(package);
         }
@@ -66,7 +66,7 @@ async fn put(master: Channel, package: &Bytes) -> Result<(), Status> {
     BlobsClient::new(master).put(tokio_stream::iter(parts)).await.map(|_| ())
 }
 
-/// The first call over a connection that broke meanwhile fails, and makes a new one.
+/// Downloads a package with retries, because the first call on a broken connection fails.
 async fn get_in_time(master: &Channel, package: &[u8]) -> Result<Vec<u8>, Status> {
     let until = Instant::now() + CALL;
     loop {

@@ -10,13 +10,13 @@ use tonic::transport::Channel;
 
 use super::Desk;
 
-/// How long it stays at one master, and how long it waits for a word.
+/// The time after which the watcher switches to another master.
 const STAY: Duration = Duration::from_secs(7);
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Watches for ever.
+/// Watches forever.
 pub async fn run(masters: Vec<Channel>, mut rng: Rng, desk: Desk) {
-    // Events of one revision come together, but a stream may break between them.
+    // A stream may break between the events of one revision, so they are held until the revision is complete.
     let mut together: Vec<v1::Event> = Vec::new();
     let mut next = 1;
     loop {
@@ -29,7 +29,7 @@ pub async fn run(masters: Vec<Channel>, mut rng: Rng, desk: Desk) {
             }
             together.push(event);
         });
-        // However it ends, it goes on elsewhere.
+        // However the stream ends, the watch resumes on another master.
         let _ = tokio::time::timeout(STAY, watching).await;
         tokio::time::sleep(PAUSE).await;
     }

@@ -6,17 +6,16 @@ use squall_control::Event;
 
 use super::{Fresh, Violation};
 
-/// All masters have the same state at the same revision, and the same events, for ever.
 #[derive(Debug, Default)]
 pub struct Agreement {
     digests: BTreeMap<u64, (u64, usize)>,
-    /// Of each revision, and who had them first. Each revision up to `known` is here that has any.
+    /// The events of each revision up to `known` that has any, with the master that had them first.
     events: BTreeMap<u64, (Vec<Event>, usize)>,
     known: u64,
 }
 
 impl Agreement {
-    /// Looks at what is new at one master.
+    /// Checks one master's new state.
     pub fn see(&mut self, master: usize, fresh: &Fresh) -> Result<(), Violation> {
         if let Some(digest) = fresh.digest {
             let revision = fresh.revision;
@@ -49,7 +48,7 @@ impl Agreement {
         Ok(())
     }
 
-    /// All that has happened, in order.
+    /// Returns all events, in order.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.events.values().flat_map(|(events, _)| events)
     }

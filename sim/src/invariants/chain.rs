@@ -8,17 +8,17 @@ use squall_types::cluster::{AssignmentVersion, TopologyName};
 
 use super::{Fresh, Violation};
 
-/// Assignments are a chain: each has the one before as its parent, none is left out, and none ever changes.
+/// Each assignment has the previous one as its parent, none is skipped, and none ever changes.
 #[derive(Debug, Default)]
 pub struct Chain {
     assignments: BTreeMap<(TopologyName, AssignmentVersion), (Arc<Assignment>, usize)>,
-    /// Up to which revision events were read.
+    /// The last revision whose events have been read.
     read: u64,
     newest: BTreeMap<TopologyName, AssignmentVersion>,
 }
 
 impl Chain {
-    /// Looks at what is new at one master.
+    /// Checks one master's new state.
     pub fn see(&mut self, master: usize, fresh: &Fresh) -> Result<(), Violation> {
         for event in fresh.events.iter().filter(|event| event.revision.get() > self.read) {
             match &event.what {
@@ -28,7 +28,7 @@ impl Chain {
                         return Err(format!("{name}'s assignment {version} came after {before}"));
                     }
                 }
-                // What takes its place counts on from the highest that anybody has had.
+                // A later topology of the same name continues from the highest version of any removed one.
                 EventKind::TopologyForgotten(name)
                 | EventKind::TopologyUpgrading { name, to: Some(UpgradeStep::Switch | UpgradeStep::Undo(_)), .. } => {
                     self.newest.remove(name);

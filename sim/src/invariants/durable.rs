@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use super::{Seen, Violation};
 
-/// What a leader calls committed is on the disks of a majority of those that vote.
+/// Each entry that a leader reports as committed is on the disks of a majority of voters.
 #[derive(Debug, Default)]
 pub struct Durable {
-    /// By master: its life, its commit, and who voted, when it was looked at last.
+    /// Each master's incarnation, commit index and voters at its last check.
     last: BTreeMap<usize, (u64, u64, Vec<u64>)>,
 }
 
 impl Durable {
-    /// Looks at one master. `term_at` tells the term of an entry on a disk; 0, if a snapshot has taken its place; none, if it isn't there.
+    /// Checks one master. `term_at` returns an entry's term on a disk, 0 if a snapshot has replaced it, or `None` if it
+    /// is missing.
     pub fn see(&mut self, seen: &Seen, term_at: impl Fn(u64, u64) -> Option<u64>) -> Result<(), Violation> {
         let now = (seen.life, seen.commit, seen.voters.clone());
         let before = self.last.insert(seen.master, now).filter(|(life, ..)| *life == seen.life);
@@ -20,7 +21,7 @@ impl Durable {
         if !seen.leads || seen.commit == commit {
             return Ok(());
         }
-        // Who votes may have changed since it was committed.
+        // The voters may have changed since the entry was committed.
         let is_on_most = |voters: &[u64]| {
             let terms: Vec<_> = voters.iter().filter_map(|disk| term_at(*disk, seen.commit)).collect();
             let same = |term: &u64| terms.iter().filter(|it| **it == 0 || *it == term).count();

@@ -8,49 +8,49 @@ use squall_types::cluster::WorkerName;
 
 use super::{Seen, Violation};
 
-/// How long a worker may be silent, as masters are configured.
+/// The masters' configured timeout for workers.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
-/// How long what a leader was told may lie in its inbox.
+/// The time for which a message may wait in a leader's inbox.
 const UNREAD: Duration = Duration::from_millis(200);
-/// How long after a fault a worker may take to be heard again.
+/// The time that a worker may need to reconnect after a fault.
 const RECOVERY: Duration = Duration::from_millis(1_500);
 
-/// No worker is declared dead that answered a probe, as the leader was told; nor one with which nothing was wrong for long enough.
+/// No worker is declared dead if the leader knew that it answered a probe, or if it had no recent fault.
 #[derive(Debug, Default)]
 pub struct Life {
     told: BTreeMap<WorkerName, Vec<Told>>,
     disturbed: BTreeMap<WorkerName, Duration>,
-    /// By master: its life and term, and how it found workers last.
+    /// Each master's incarnation, term and worker statuses at its last check.
     found: BTreeMap<usize, (u64, u64, BTreeMap<WorkerName, WorkerStatus>)>,
 }
 
-/// A leader has been told that a worker answers.
+/// A successful probe that was reported to a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// Who answers.
+    /// The worker that answered.
     pub worker: WorkerName,
-    /// In which term the leader leads.
+    /// The leader's term.
     pub term: u64,
-    /// When the answer was there.
+    /// The time of the answer.
     pub answered: Duration,
-    /// When it was certain that the leader had it.
+    /// The time by which the leader had certainly received the report.
     pub known: Duration,
 }
 
 impl Life {
-    /// A leader was told.
+    /// Records a successful probe.
     pub fn told(&mut self, told: Told) {
         let all = self.told.entry(told.worker.clone()).or_default();
         all.retain(|it| it.answered + DEAD_AFTER > told.answered);
         all.push(told);
     }
 
-    /// Something is wrong with a worker.
+    /// Records that a fault affects a worker.
     pub fn disturbed(&mut self, now: Duration, worker: &WorkerName) {
         self.disturbed.insert(worker.clone(), now);
     }
 
-    /// Looks at one master.
+    /// Checks one master.
     pub fn see(&mut self, now: Duration, seen: &Seen) -> Result<(), Violation> {
         let Some(workers) = &seen.workers else {
             self.found.remove(&seen.master);

@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use super::{Seen, Violation};
 
-/// One cluster; one leader a term; commit and apply never go back within a life; what is applied is committed; what is acknowledged is committed.
+/// There is one cluster, and one leader per term. Commit and applied indexes never decrease within an incarnation.
+/// Applied and acknowledged entries are committed.
 #[derive(Debug, Default)]
 pub struct Log {
     leaders: BTreeMap<u64, u64>,
     cluster: Option<u64>,
-    /// The last term in which each disk's life has led.
+    /// The last term in which each Raft id was the leader.
     led: BTreeMap<u64, u64>,
-    /// By master and life: the last term, commit and applied.
+    /// Each master's incarnation, term, commit index and applied index at its last check.
     last: BTreeMap<usize, Last>,
     committed: u64,
 }
@@ -25,7 +26,7 @@ struct Last {
 }
 
 impl Log {
-    /// Looks at one master.
+    /// Checks one master.
     pub fn see(&mut self, seen: &Seen) -> Result<(), Violation> {
         let &Seen { master, life, raft_id, term, leads, commit, applied, .. } = seen;
         let cluster = *self.cluster.get_or_insert(seen.cluster);
@@ -44,7 +45,7 @@ impl Log {
         self.committed = self.committed.max(commit);
         let now = Last { life, term, commit, applied };
         match self.last.insert(master, now) {
-            // A term that it had not written down yet is forgotten in a crash; but not one in which it has led.
+            // A crash may lose a term that was not stored yet, but never one in which the master was the leader.
             Some(last) if last.life == life && last.term > term || self.led.get(&raft_id) > Some(&term) => {
                 Err(format!("master {master}'s term went from {} to {term}", last.term))
             }
@@ -56,7 +57,7 @@ impl Log {
         }
     }
 
-    /// A client was told that its change stands here.
+    /// Checks that an acknowledged revision is committed.
     pub fn acknowledged(&self, revision: u64) -> Result<(), Violation> {
         if revision <= self.committed {
             return Ok(());

@@ -26,54 +26,47 @@ use self::log::Log;
 pub use self::packages::packages;
 use self::steps::Steps;
 
-/// What one running master shows of itself.
+/// A snapshot of one running master.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Seen {
-    /// Its host's place.
+    /// The master's index.
     pub master: usize,
-    /// Which of its processes: one more at each start.
+    /// The incarnation of its process, which rises at each start.
     pub life: u64,
-    /// Its cluster.
     pub cluster: u64,
-    /// Its disk's life, as Raft knows it.
     pub raft_id: u64,
-    /// Its term.
     pub term: u64,
-    /// Whether it leads.
     pub leads: bool,
-    /// What it knows to be committed.
     pub commit: u64,
-    /// What it has applied.
     pub applied: u64,
-    /// Whose vote counts, as it knows: lives of disks.
+    /// The Raft ids of the voters that it knows.
     pub voters: Vec<u64>,
-    /// How it finds workers, if it leads.
+    /// The workers' statuses, if it is the leader.
     pub workers: Option<BTreeMap<WorkerName, WorkerStatus>>,
-    /// What is new in its state; none, if nothing is.
+    /// The changes to its state since the last snapshot, if there are any.
     pub fresh: Option<Fresh>,
 }
 
-/// What is new in a state since it was looked at last.
+/// The changes to a master's state since it was last inspected.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Fresh {
-    /// The last command in it.
     pub revision: u64,
-    /// The hash of the whole state, if it was taken.
+    /// The hash of the whole state, if it was computed.
     pub digest: Option<u64>,
-    /// What has happened since.
+    /// The new events.
     pub events: Vec<Event>,
-    /// Each topology's assignment now.
+    /// Each topology's current assignment.
     pub assignments: Vec<(TopologyName, Arc<Assignment>)>,
-    /// Where executors will be, or were, of topologies whose executors move.
+    /// The migrations in progress.
     pub changes: Vec<(TopologyName, Change)>,
-    /// Who is said to have each package.
+    /// The masters that the index lists for each package.
     pub packages: Vec<(BlobId, BTreeSet<RaftId>)>,
 }
 
-/// An invariant that doesn't hold, in words.
+/// The description of a violated invariant.
 pub type Violation = String;
 
-/// All invariants over masters.
+/// All invariants of the masters.
 #[derive(Debug, Default)]
 pub struct Invariants {
     log: Log,
@@ -84,10 +77,10 @@ pub struct Invariants {
 }
 
 impl Invariants {
-    /// Looks at all running masters after a step.
+    /// Checks all running masters after a step.
     ///
     /// # Errors
-    /// Names what doesn't hold.
+    /// Returns the first violation.
     pub fn step(&mut self, now: Duration, masters: &[Seen]) -> Result<(), Violation> {
         masters.iter().try_for_each(|seen| {
             self.log.see(seen)?;
@@ -100,27 +93,27 @@ impl Invariants {
         })
     }
 
-    /// A client was told that its change stands at this revision.
+    /// Checks a revision at which a client's change was acknowledged.
     pub fn acknowledged(&mut self, revision: u64) -> Result<(), Violation> {
         self.log.acknowledged(revision)
     }
 
-    /// A leader was told that a worker answers.
+    /// Records a successful probe that was reported to a leader.
     pub fn told(&mut self, told: Told) {
         self.life.told(told);
     }
 
-    /// A slot has taken the step that is this assignment.
+    /// Records that a slot has completed the step of this assignment.
     pub fn taken(&mut self, slot: SlotId, topology: TopologyName, version: AssignmentVersion) {
         self.steps.taken(slot, topology, version);
     }
 
-    /// Something is wrong with a worker, or between it and others.
+    /// Records that a fault affects a worker or its network.
     pub fn disturbed(&mut self, now: Duration, worker: &WorkerName) {
         self.life.disturbed(now, worker);
     }
 
-    /// All that has happened, in order.
+    /// Returns all events, in order.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.agreement.events()
     }

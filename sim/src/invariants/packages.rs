@@ -6,7 +6,7 @@ use squall_types::cluster::{BlobId, RaftId};
 
 use super::Violation;
 
-/// Who is said to have a package has it, whatever crashes. `keeps` tells it of a disk's life and a file; none, if that disk is lost.
+/// `keeps` returns whether a file is durable on the disk with a Raft id, or `None` if that disk is lost.
 pub fn packages(
     said: &[(BlobId, BTreeSet<RaftId>)],
     keeps: impl Fn(RaftId, &str) -> Option<bool>,

@@ -7,21 +7,21 @@ use squall_types::cluster::{AssignmentVersion, SlotId, TopologyName};
 
 use super::{Fresh, Violation};
 
-/// No executor is open anywhere else before all slots have said that they are ready for it.
+/// No executor starts in its new slot before all slots have reported that they are ready.
 #[derive(Debug, Default)]
 pub struct Steps {
-    /// The newest assignment that each slot has done what it is to do for.
+    /// The newest assignment whose step each slot has completed.
     taken: BTreeMap<(SlotId, TopologyName), AssignmentVersion>,
 }
 
 impl Steps {
-    /// A slot has taken the step that is this assignment.
+    /// Records that a slot has completed the step of this assignment.
     pub fn taken(&mut self, slot: SlotId, topology: TopologyName, version: AssignmentVersion) {
         let newest = self.taken.entry((slot, topology)).or_default();
         *newest = version.max(*newest);
     }
 
-    /// Looks at what is new at one master.
+    /// Checks one master's new state.
     pub fn see(&self, fresh: &Fresh) -> Result<(), Violation> {
         for event in &fresh.events {
             let EventKind::TopologyMoving { name, version, to: Some(Advance::Switch), .. } = &event.what else {

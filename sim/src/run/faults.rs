@@ -10,12 +10,13 @@ use crate::master::Site;
 use crate::network;
 use crate::scenario::{Fault, Kind};
 
-/// After how long the one between two sides goes over: so long a vote may take to the disk, and to whom it was given.
+/// The delay before the victim of a swing switches sides, in which its vote may reach the disk and the candidate.
 const SOON: Duration = Duration::from_millis(5);
 const LATER: Duration = Duration::from_millis(100);
 
 impl World {
-    /// The one that both sides hear dies when it has begun a new term, for then it may have voted; and now and then whoever leads does.
+    /// Crashes the master between two sides whenever its term rises, because it may have voted. Occasionally crashes
+    /// the leader too.
     pub(super) fn bridge(&mut self) {
         let Some((place, before)) = self.bridge else { return };
         let Some(seen) = self.sites[place].term() else { return };
@@ -25,7 +26,7 @@ impl World {
         }
     }
 
-    /// The one between two sides goes over a little after it has begun a new term: its vote may be on its way then, or counted.
+    /// Moves the master between two sides shortly after its term rises, when its vote may be in transit or counted.
     pub(super) fn swing(&mut self) {
         let now = self.sim.elapsed();
         let Some(swing) = &mut self.swing else { return };
@@ -41,7 +42,7 @@ impl World {
         }
     }
 
-    /// Now the leader, so that there is an election, now one of those that have just voted.
+    /// Crashes either the leader, to cause an election, or a master that has just voted.
     pub(super) fn flicker(&mut self) {
         let Some(dice) = &mut self.flicker else { return };
         let leads = self.sites.iter().filter_map(Site::glance).find(|seen| seen.leads).map(|seen| seen.master);
@@ -53,7 +54,7 @@ impl World {
         self.blink(place);
     }
 
-    /// Dies, and is back at once; unless it is down for longer.
+    /// Crashes and restarts a master at once, unless it is already down.
     fn blink(&mut self, place: usize) {
         if self.sim.is_host_running(network::master(place).as_str()) {
             self.crash(place);
@@ -61,7 +62,8 @@ impl World {
         }
     }
 
-    /// Whether there is room for it now: while a disk is lost the others are needed, and changes of the members come one after the other.
+    /// Returns `true` if a fault may start now. While a disk is lost the others are needed, and membership changes
+    /// happen one at a time.
     pub(super) fn has_room_for(&self, kind: Kind) -> bool {
         !Kind::MEMBERS.contains(&kind) || self.desk.idle() && self.wiped.is_empty() && self.formed()
     }
@@ -107,7 +109,7 @@ impl World {
         self.faults += 1;
     }
 
-    /// So that there is an election, it begins on the side where nobody leads.
+    /// Starts the victim on the side without a leader, to cause an election.
     fn begin_to_swing(&mut self, fault: &Fault, victim: usize) -> Swing {
         self.blink(victim);
         let leader = self.leader.map(|(_, place)| place);
@@ -128,7 +130,7 @@ impl World {
             Kind::CrashAll => (0..self.sites.len()).for_each(|place| self.restart(place)),
             Kind::Flicker => self.flicker = None,
             Kind::SlowDisk => {
-                // With whatever it had not written yet.
+                // The crash loses the writes that are still pending.
                 self.crash(victim);
                 self.sites[victim].machine().log.slow(false);
                 self.restart(victim);
@@ -170,13 +172,13 @@ impl World {
         self.disturbed.remove(&number);
     }
 
-    /// Whether all masters are in a cluster, and one of them leads.
+    /// Returns `true` if all masters have a cluster, and one is the leader.
     fn formed(&self) -> bool {
         let masters: Vec<_> = self.sites.iter().filter_map(Site::glance).collect();
         masters.len() == self.sites.len() && masters.iter().any(|it| it.leads)
     }
 
-    /// What follows from what the operator has done.
+    /// Reacts to a job that the operator has completed.
     pub(super) fn done(&mut self, job: &Job) {
         match *job {
             Job::Remove(place) => {

@@ -12,15 +12,15 @@ use crate::master::Site;
 use crate::scenario::{Fault, Kind};
 use crate::workers::Hand;
 
-/// How long masters may take to be one again once nothing is wrong any more.
+/// The time that the masters have to converge after the last fault.
 const HEALING: Duration = Duration::from_secs(40);
-/// Clients that are waited for besides those that change topologies: who uploads packages.
+/// The number of clients to wait for that do not change topologies: the package uploader.
 const OTHERS: usize = 1;
-/// The most states that the search for an order may look at for one topology.
+/// The most states that the linearizability check may visit for one topology.
 const LIMIT: usize = 300_000;
 
 impl World {
-    /// Nothing is wrong any more: all must come to the same, and nothing acknowledged may be missing.
+    /// Checks that, without faults, all masters converge and no acknowledged change is missing.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         self.note(format_args!("healed"));
         let deadline = self.sim.elapsed() + HEALING;
@@ -38,7 +38,7 @@ impl World {
         linear::check(&self.desk.recorder.history(), LIMIT)
     }
 
-    /// If no change of the members has found room, there is one now.
+    /// Forces a membership change if the scenario had no opportunity for one.
     fn change_members(&mut self, deadline: Duration) -> Result<Duration, Violation> {
         if self.changed > 0 {
             return Ok(deadline);
@@ -52,14 +52,15 @@ impl World {
         Ok(deadline)
     }
 
-    /// Whether the watcher was sent all but what happened last, which it keeps until it is sure that it has all of it.
+    /// Returns `true` if the watcher has all events but those of the last revision, which it holds until that is
+    /// complete.
     fn all_is_watched(&self) -> bool {
         let last = self.invariants.events().last().map(|event| event.revision);
         let before = self.invariants.events().filter(|event| Some(event.revision) < last).count();
         self.desk.watched().len() >= before
     }
 
-    /// The watcher has seen what has happened, in order, without a gap.
+    /// Checks that the watcher has received the events in order and without gaps.
     fn see_watched(&self) -> Result<(), Violation> {
         for (event, seen) in self.invariants.events().zip(self.desk.watched()) {
             let (revision, subject) = (event.revision.get(), event.subject().to_string());
@@ -90,7 +91,7 @@ impl World {
         all_there && level && self.sites[leader].finds_open(self.hands.len()) && self.carried_out(leader)
     }
 
-    /// Whether what was decided is what is: all is planned, workers run it, and every master has every package.
+    /// Returns `true` if all topologies are planned, workers run their assignments, and every master has every package.
     fn carried_out(&self, leader: usize) -> bool {
         let done = self.sites[leader].read(|state| {
             let at_rest = state.changes().next().is_none() && state.upgrades().next().is_none();
@@ -107,7 +108,7 @@ impl World {
     }
 }
 
-/// Whether a worker runs what was decided.
+/// Returns `true` if a worker runs its assignments.
 fn obeyed(state: &State, hand: &Hand) -> bool {
     let version = |name| state.topology(name).and_then(|it| it.assignment()).map_or(0, |it| it.version.get());
     let worker = hand.name();

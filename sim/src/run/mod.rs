@@ -22,35 +22,33 @@ use crate::scenario::{Fault, Kind, SPAN, Scenario};
 use crate::trace::Trace;
 use crate::workers::Hand;
 
-/// How much time passes in a step.
+/// The duration of a step.
 const TICK: Duration = Duration::from_millis(10);
-/// How often masters are looked at for the trace.
+/// The interval between the trace's progress lines, in milliseconds.
 const LOOK: u128 = 1_000;
-/// The fewest changes that clients get through: they go on for longer where faults have let fewer pass.
+/// The minimum number of acknowledged changes. Clients run for longer if faults have allowed fewer.
 pub const COMMANDS: usize = 200;
 
-/// Steps of moves and upgrades that seeds are to see.
+/// The migration and upgrade steps that seeds must cover.
 pub const STEPS: [&str; 6] =
     ["move-prepared", "move-switched", "move-finished", "upgrade-switched", "upgrade-finished", "upgrade-undone"];
 
-/// What came of a seed.
+/// The result of one seed.
 #[derive(Debug)]
 pub struct Outcome {
-    /// Everything that happened.
     pub trace: String,
-    /// Faults that happened.
+    /// The kinds of fault that occurred.
     pub kinds: BTreeSet<Kind>,
-    /// How many there were.
+    /// The number of faults.
     pub faults: usize,
-    /// Those of [`STEPS`] that were taken.
+    /// The [`STEPS`] that occurred.
     pub steps: BTreeSet<&'static str>,
-    /// Changes that were acknowledged.
+    /// The number of acknowledged changes.
     pub commands: usize,
-    /// What did not hold.
     pub violation: Option<Violation>,
 }
 
-/// Simulates a seed to its end, or to the first violation, with a bug planted or none.
+/// Simulates a seed until its end or its first violation.
 pub fn simulate(seed: u64, plant: Plant) -> Outcome {
     let mut world = World::new(Scenario::of(seed), plant);
     let violation = world.run().err();
@@ -62,12 +60,12 @@ pub fn simulate(seed: u64, plant: Plant) -> Outcome {
     Outcome { trace: trace.text(), kinds, faults, steps, commands: desk.commands(), violation }
 }
 
-/// A master between two sides.
+/// The master between the two sides of a [`Kind::Swing`].
 struct Swing {
     place: usize,
-    /// The last term that it was seen in.
+    /// Its last observed term.
     term: u64,
-    /// When it goes over, if its term has risen.
+    /// The time at which it switches sides, once its term has risen.
     due: Option<Duration>,
     dice: Rng,
 }
@@ -78,28 +76,28 @@ struct World {
     network: Network,
     sites: Vec<Site>,
     hands: Vec<Hand>,
-    /// In which term somebody leads, if nobody else claims to.
+    /// The leader's term, while exactly one master claims to be the leader.
     reigns: watch::Sender<Option<u64>>,
     desk: Desk,
     invariants: Invariants,
     durable: Durable,
-    /// Up to which revision it was seen that who is said to have a package has it.
+    /// The revision up to which the copies of packages have been checked.
     shelved: u64,
     trace: Trace,
     kinds: BTreeSet<Kind>,
     faults: usize,
-    /// Masters whose disk is lost and that the operator has not brought back.
+    /// The masters whose disk is lost, and that the operator has not replaced yet.
     wiped: BTreeSet<usize>,
     leader: Option<(u64, usize)>,
-    /// Draws who dies next, while masters die again and again.
+    /// Chooses the next victim during a [`Kind::Flicker`].
     flicker: Option<Rng>,
-    /// Who dies whenever its term rises, and the last that it was seen in.
+    /// The master that crashes whenever its term rises, and its last observed term.
     bridge: Option<(usize, u64)>,
-    /// Who goes over to the other side whenever its term has risen.
+    /// The master that switches sides whenever its term rises.
     swing: Option<Swing>,
-    /// Changes of the members that were carried out.
+    /// The number of completed membership changes.
     changed: usize,
-    /// Workers with which something is wrong.
+    /// The workers that a fault affects.
     disturbed: BTreeMap<usize, Kind>,
 }
 
@@ -182,7 +180,7 @@ impl World {
         self.heal()
     }
 
-    /// One step, and all that must hold after it.
+    /// Runs one step, and checks all invariants.
     fn step(&mut self) -> Result<(), Violation> {
         self.network.step(&self.sim);
         self.flicker();
@@ -217,30 +215,30 @@ impl World {
         Ok(())
     }
 
-    /// What is committed is on most disks; and who is said to have a package has it.
+    /// Checks that committed entries are on a majority of disks, and that indexed packages are on theirs.
     fn see_disks(&mut self, masters: &[Seen]) -> Result<(), Violation> {
         let sites = &self.sites;
-        // Who has said that it has an entry may lose its disk before that is heard.
+        // A master may lose its disk before its acknowledgement of an entry arrives.
         let term_at = |disk: u64, index: u64| sites.iter().find_map(|site| site.machine().log.term_at(disk, index));
         masters.iter().try_for_each(|seen| self.durable.see(seen, term_at))?;
         let keeps = |id: RaftId, file: &str| {
             let site = self.sites.iter().find(|site| site.disk() == Some(id.get()))?;
             Some(site.machine().packages.keeps(file))
         };
-        // The same revision says the same on all masters.
+        // All masters have the same state at one revision, so the newest suffices.
         let newest = masters.iter().filter_map(|seen| seen.fresh.as_ref()).max_by_key(|fresh| fresh.revision);
         let Some(fresh) = newest.filter(|fresh| fresh.revision > self.shelved) else { return Ok(()) };
         self.shelved = fresh.revision;
         invariants::packages(&fresh.packages, keeps)
     }
 
-    /// A master that has ended by itself has met what can't be.
+    /// Checks that no master has stopped by itself, which it does only on an impossible state.
     fn see_stops(&self) -> Result<(), Violation> {
         let stopped = self.sites.iter().find_map(|site| site.stopped().map(|why| (site.place(), why)));
         stopped.map_or(Ok(()), |(place, why)| Err(format!("master {place} has stopped: {why}")))
     }
 
-    /// Writes down who leads, and once a second how far everybody is.
+    /// Traces changes of leader, and once a second each master's progress.
     fn look(&mut self, masters: &[Seen], now: Duration) {
         let leads = masters.iter().filter(|it| it.leads).map(|it| (it.term, it.master)).max();
         if leads.is_some() && leads != self.leader {

@@ -24,21 +24,21 @@ use crate::invariants::Told;
 use crate::master::PORT;
 use crate::network;
 
-/// How often it beats.
+/// The interval between heartbeats.
 const BEAT: Duration = Duration::from_millis(500);
-/// How long a master may take to let it in.
+/// The time that a master has to send its welcome.
 const WELCOME: Duration = Duration::from_secs(1);
-/// Between two attempts.
+/// The pause between connection attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// A daemon's life, as masters see it.
+/// One daemon incarnation's connection to the masters.
 pub struct Link {
     hand: Hand,
     incarnation: u64,
     masters: Vec<Channel>,
     dice: Rng,
     beats: u64,
-    /// Answers that it has reported, each with the number of the first beat after it.
+    /// The successful probes that were reported, each with the number of the first heartbeat after it.
     reported: Rc<RefCell<Vec<(u64, Told)>>>,
 }
 
@@ -49,7 +49,7 @@ impl Link {
         Self { hand, incarnation, masters, dice, beats: 0, reported: Rc::default() }
     }
 
-    /// Keeps a stream to whichever master takes it, until it is dropped.
+    /// Keeps a stream open through any master, until it is dropped.
     pub async fn keep(mut self) {
         loop {
             let master = self.dice.pick(&self.masters).clone();
@@ -58,7 +58,7 @@ impl Link {
         }
     }
 
-    /// One stream, for as long as it is answered.
+    /// Runs one stream until the master stops responding.
     async fn stream(&mut self, master: Channel) -> Option<()> {
         let (up, upward) = mpsc::channel(64);
         up.send(said(Up::Hello(self.hand.hello(self.incarnation)))).await.ok()?;
@@ -89,7 +89,7 @@ impl Link {
         }
     }
 
-    /// Tells what came of a probe.
+    /// Reports a probe's result.
     async fn report(&self, up: &mpsc::Sender<v1::WorkerMessage>, asked: Asked) -> Option<()> {
         let Asked { id, worker, answered } = asked;
         up.send(said(Up::ProbeResult(v1::ProbeResult { id, answered: answered.is_some() }))).await.ok()?;
@@ -101,7 +101,7 @@ impl Link {
         Some(())
     }
 
-    /// A beat was answered: what was said before it has arrived.
+    /// Handles a heartbeat's response, which proves that all earlier messages have arrived.
     fn heard(&self, number: u64) {
         let reign = *self.hand.reigns.borrow();
         let known = turmoil::sim_elapsed().unwrap_or_default();
@@ -115,17 +115,17 @@ impl Link {
     }
 }
 
-/// What a master says next; none, if it says nothing until then.
+/// Returns the master's next message, or `None` if none arrives before `until`.
 async fn next(down: &mut Streaming<v1::MasterMessage>, until: Instant) -> Option<Down> {
     let message = tokio::time::timeout_at(until, down.message()).await;
     message.ok()?.ok()??.kind
 }
 
-/// What came of a probe.
+/// A probe's result.
 struct Asked {
     id: u64,
     worker: Option<WorkerName>,
-    /// When it was answered, if it was.
+    /// The time of the answer, if there was one.
     answered: Option<Duration>,
 }
 

@@ -24,14 +24,14 @@ use crate::net::Breaks;
 use crate::network;
 use crate::scenario::Scenario;
 
-/// Where a worker's daemon is probed, and where its slots are.
+/// The ports on which a worker's daemon and its slots answer probes.
 const DAEMON: u16 = 7500;
 const SLOTS: u16 = 7501;
 
-/// What workers know of masters beside the protocol: in which term somebody leads whose leadership nobody else claims.
+/// The leader's term, while exactly one master claims to be the leader. Workers learn it outside the protocol.
 pub type Reigns = watch::Receiver<Option<u64>>;
 
-/// One worker's place. Its clones are the same place.
+/// The host of one worker. Clones share it.
 #[derive(Clone)]
 pub struct Hand {
     number: usize,
@@ -39,11 +39,11 @@ pub struct Hand {
     breaks: Breaks,
     reigns: Reigns,
     now: Arc<Mutex<Now>>,
-    /// Whether its daemon answers; its slots do as long as the machine runs.
+    /// Whether the daemon answers probes. Slots answer as long as the machine runs.
     daemon: watch::Sender<bool>,
 }
 
-/// What lives there, and what outlives it.
+/// The host's current process, and the data that outlives it.
 struct Now {
     dice: Rng,
     incarnation: u64,
@@ -54,7 +54,7 @@ struct Now {
 }
 
 impl Hand {
-    /// All workers of a scenario.
+    /// Creates all workers of a scenario.
     pub fn all(scenario: &Scenario, breaks: &Breaks, reigns: &Reigns) -> Vec<Self> {
         let dice = Rng::new(scenario.seed).fork(200);
         let new = |number: usize| Self {
@@ -75,20 +75,18 @@ impl Hand {
         (0..scenario.workers).map(new).collect()
     }
 
-    /// Its name.
     pub fn name(&self) -> WorkerName {
         self.host().parse().expect("a letter and a digit")
     }
 
-    /// Its host's name.
     pub fn host(&self) -> String {
         network::worker(self.number)
     }
 
-    /// The worker's program.
+    /// Runs the worker.
     ///
     /// # Errors
-    /// If it can't listen.
+    /// Fails if it cannot listen.
     pub async fn run(self) -> turmoil::Result {
         self.boot();
         let always = watch::Sender::new(true);
@@ -96,7 +94,7 @@ impl Hand {
         self.answer(SLOTS, always.subscribe()).await?;
         let mut daemon = self.daemon.subscribe();
         loop {
-            // Its receiver is here, so its sender is.
+            // This cannot fail, because `self` holds the sender.
             let _ = daemon.wait_for(|runs| *runs).await;
             let link = self.link();
             tokio::select! {
@@ -106,7 +104,7 @@ impl Hand {
         }
     }
 
-    /// Whatever ran before is gone; what was wanted last runs anew.
+    /// Discards the old processes, and restarts those in the last desired state.
     fn boot(&self) {
         let now = &mut *self.lock();
         now.slots.die();
@@ -127,17 +125,17 @@ impl Hand {
         Ok(())
     }
 
-    /// Its daemon hangs, or works again: with a new life.
+    /// Hangs the daemon, or restarts it with a new incarnation.
     pub fn hang(&self, hangs: bool) {
         self.daemon.send_replace(!hangs);
     }
 
-    /// Which leaders it has told of whom since this was asked last.
+    /// Returns the successful probes reported to leaders since the last call.
     pub fn told(&self) -> Vec<Told> {
         std::mem::take(&mut self.lock().told)
     }
 
-    /// Which steps its slots have taken since this was asked last.
+    /// Returns the steps that slots have completed since the last call.
     pub fn taken(&self) -> Vec<(SlotId, TopologyName, AssignmentVersion)> {
         let taken = self.lock().slots.taken().into_iter();
         let typed = |(number, topology, version): (u32, String, u64)| {
@@ -148,14 +146,13 @@ impl Hand {
         taken.map(typed).collect()
     }
 
-    /// The slots that it is to run, as it was told last, each with its topology and the assignment's version.
+    /// Returns the topology and assignment version of each slot in the last desired state.
     pub fn runs(&self) -> BTreeMap<u32, (String, u64)> {
         let now = self.lock();
         let slots = now.desired.slots.iter();
         slots.map(|slot| (slot.number, (slot.topology.clone(), slot.assignment_version))).collect()
     }
 
-    /// What it says when it comes.
     fn hello(&self, incarnation: u64) -> v1::Hello {
         let now = self.lock();
         v1::Hello {
@@ -183,7 +180,7 @@ impl Hand {
         now.slots.reports(&network::address(&self.host(), SLOTS))
     }
 
-    /// Does what it is told, unless that is older than what it does.
+    /// Applies a desired state, unless it is older than the current one.
     fn obey(&self, desired: v1::DesiredState) {
         let mut now = self.lock();
         let order = |it: &v1::DesiredState| (it.epoch, it.revision);
@@ -206,5 +203,5 @@ impl Hand {
     }
 }
 
-/// How long it takes until nothing is heard.
+/// The time without a response after which a stream counts as dead.
 const SILENCE: Duration = Duration::from_millis(1_500);

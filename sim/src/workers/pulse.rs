@@ -6,7 +6,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// Answers while it runs; a program that hangs answers nothing, though its machine takes connections.
+/// Answers while the process runs. A hung process does not answer, although its machine accepts connections.
 pub struct Pulse(pub watch::Receiver<bool>);
 
 type Never = futures_util::stream::Pending<Result<HealthCheckResponse, Status>>;

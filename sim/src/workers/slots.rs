@@ -5,38 +5,38 @@ use std::collections::BTreeMap;
 use squall_proto::v1;
 use squall_tests::Rng;
 
-/// How many in a hundred of the slots that have something to do have done it by the next beat.
+/// The percentage of slots that complete a pending step by the next heartbeat.
 const QUICK: usize = 70;
 
 /// The slots of one worker.
 #[derive(Debug, Default)]
 pub struct Slots {
-    /// How many processes there were so far.
+    /// The number of processes started so far.
     lives: u64,
     running: BTreeMap<u32, Slot>,
-    /// Steps that were taken since that was asked last.
+    /// The steps completed since the last call of `taken`.
     taken: Vec<(u32, String, u64)>,
 }
 
-/// What one process has come to.
+/// One process and its progress.
 #[derive(Debug)]
 struct Slot {
     topology: String,
     version: u64,
     life: u64,
-    /// The newest assignment that it was told of, and the newest whose step it has taken.
+    /// The newest assignment that the process knows, and the newest whose step it has completed.
     known: u64,
     done: u64,
     upgraded: u64,
 }
 
 impl Slots {
-    /// The machine dies, and all of them.
+    /// Kills all processes.
     pub fn die(&mut self) {
         self.running.clear();
     }
 
-    /// Starts what is to run and doesn't, and ends what isn't to.
+    /// Starts and stops processes to match a desired state.
     pub fn obey(&mut self, worker: &str, desired: &v1::DesiredState) {
         let is_wanted = |number: &u32, slot: &mut Slot| {
             let same = |it: &v1::DesiredSlot| (&it.topology, it.topology_version) == (&slot.topology, slot.version);
@@ -54,7 +54,7 @@ impl Slots {
         }
     }
 
-    /// Some time passes: most of them have done by now what they were told.
+    /// Lets most processes complete their pending step.
     pub fn work(&mut self, desired: &v1::DesiredState, dice: &mut Rng) {
         for told in &desired.slots {
             let Some(slot) = self.running.get_mut(&told.number) else { continue };
@@ -66,12 +66,12 @@ impl Slots {
         }
     }
 
-    /// Which steps slots have taken since this was asked last: by slot, the topology and the assignment.
+    /// Returns the slot, topology and assignment of each step completed since the last call.
     pub fn taken(&mut self) -> Vec<(u32, String, u64)> {
         std::mem::take(&mut self.taken)
     }
 
-    /// What they say of themselves, who are reached there.
+    /// Returns the slots' reports, with this address.
     pub fn reports(&self, address: &str) -> Vec<v1::SlotReport> {
         let report = |(number, slot): (&u32, &Slot)| v1::SlotReport {
             number: *number,
@@ -89,7 +89,7 @@ impl Slots {
     }
 }
 
-/// Which of a slot's lives may go on: all from this one on.
+/// Returns the lowest incarnation of a slot that is not fenced.
 fn latest(worker: &str, desired: &v1::DesiredSlot) -> u64 {
     let is_itself = |peer: &&v1::Peer| {
         peer.slot.as_ref().is_some_and(|slot| slot.worker == worker && slot.number == desired.number)

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// What the simulation of a seed says is violated with this bug planted.
+/// Returns the violation that a seed reports with this bug injected.
 fn violation(seed: u64, bug: &str) -> Option<String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_squall-sim"));
     let output = command.args(["run", &seed.to_string(), "--plant", bug]).output().unwrap();
@@ -11,7 +11,7 @@ fn violation(seed: u64, bug: &str) -> Option<String> {
     report["violation"].as_str().map(str::to_owned)
 }
 
-/// One of so many seeds is enough, from the one that found it last on: what is simulated changes, and with it what a seed means.
+/// Tries 200 seeds, starting with the one that last detected the bug. A seed's meaning changes with the simulation.
 fn finds(bug: &str, last: u64) {
     assert!((last..last + 200).any(|seed| violation(seed, bug).is_some()), "{bug} was not found");
 }

@@ -31,8 +31,8 @@ mod soak {
     }
 }
 
-/// 3000053, 3000062, 3000279: nobody waited for a dead slot where executors were dealt anew, and the invariant didn't know that this is right.
-/// 3000326: nor that a disk may be lost after it has said that it has an entry.
+/// These seeds once made an invariant fail wrongly. In the first three, a rebalance rightly does not wait for a dead
+/// slot. In the last, a disk is lost after it has acknowledged an entry.
 #[test]
 fn seeds_that_have_found_something_hold() {
     for seed in [3_000_053, 3_000_062, 3_000_279, 3_000_326] {

@@ -10,51 +10,51 @@ use std::time::Duration;
 use squall_control::Line;
 use squall_types::cluster::{RequestId, UnixMillis, UserName};
 
-/// The most that wait, and that are taken at once.
+/// The capacity of the buffer, and the largest burst that is accepted.
 const MOST: usize = 32;
-/// How often there is room for one more, once so many have come.
+/// The interval at which one more denial is accepted after a burst.
 const ONE_MORE: Duration = Duration::from_secs(300);
-/// For how long the same from the same place is not taken again.
+/// The time for which repeats of a call from the same host are ignored.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Places that are remembered for that.
+/// The number of hosts and calls that are remembered to detect repeats.
 const PLACES: usize = 256;
-/// How long one is offered: within this its request id is good.
+/// The time for which a denial is offered to the leader. Its request id stays valid that long.
 const OFFERED: Duration = Duration::from_secs(110);
 
-/// A call that was turned away.
+/// A denied call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Denial {
-    /// Under which it gets on record, once.
+    /// The request id, which makes sure that the denial is recorded once.
     pub request: RequestId,
-    /// The call, and the code of why not.
+    /// The method and the error code.
     pub call: Line,
-    /// Who called, if that is known.
+    /// The caller, if it is known.
     pub actor: Option<UserName>,
-    /// Where from.
+    /// The caller's address.
     pub origin: Line,
 }
 
-/// Those that are not on record yet.
+/// The denials that are not recorded yet.
 #[derive(Default)]
 pub(crate) struct Denials(Mutex<Buffer>);
 
 #[derive(Default)]
 struct Buffer {
     waiting: VecDeque<Denial>,
-    /// How many were taken that no time has made up for yet.
+    /// The part of the burst allowance that is in use.
     taken: u64,
     since: UnixMillis,
-    /// When the same was taken last, by place and call.
+    /// The time of the last accepted denial, by host and call.
     recent: BTreeMap<(String, String), UnixMillis>,
 }
 
 impl Denials {
-    /// Takes a denial to be put on record, unless there are too many, or the same was taken just before.
+    /// Buffers a denial, unless it is a repeat or exceeds the rate limit.
     pub(crate) fn take(&self, now: UnixMillis, denial: Denial) {
         self.book().take(now, denial);
     }
 
-    /// Those that are to be put on record; `is_known` says which are.
+    /// Returns the denials to record, and drops those for which `is_known` returns `true`.
     pub(crate) fn waiting(&self, now: UnixMillis, is_known: impl Fn(RequestId) -> bool) -> Vec<Denial> {
         let mut book = self.book();
         let offered = |it: &Denial| now.since(it.request.made_at()) < OFFERED;
@@ -63,7 +63,7 @@ impl Denials {
     }
 
     fn book(&self) -> MutexGuard<'_, Buffer> {
-        // Whoever panicked holding it left at most one denial out.
+        // A panic while the lock is held loses at most one denial.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -87,7 +87,7 @@ impl Buffer {
     }
 }
 
-/// An address without its port, which is another for each connection.
+/// Strips the port, which differs for each connection.
 fn host(origin: &str) -> &str {
     origin.rsplit_once(':').map_or(origin, |(host, _)| host)
 }
@@ -132,7 +132,7 @@ mod tests {
             let origin = format!("10.0.{}.{}:1", second / 250, second % 250);
             denials.take(at(second), denial(second, second.into(), &origin, "Cluster/Drain (SQ6202)"));
             recorded += denials.waiting(at(second), |_| false).len();
-            // The leader puts all on record at once.
+            // The leader records all of them at once.
             denials.waiting(at(second), |_| true);
         }
         assert!((32..=32 + 86_400 / 300).contains(&recorded), "{recorded} in a day");

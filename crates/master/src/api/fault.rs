@@ -6,11 +6,11 @@ use squall_proto::Failure;
 use squall_types::{Code, Retry, codes};
 use tonic::Status;
 
-/// Why a call was not answered. Boxed: it is rare, and large.
+/// The error of a failed call. It is boxed, because it is rare and large.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault(Box<Failure>);
 
-/// What a call comes to.
+/// The result of a call.
 pub(crate) type Answer<T> = Result<T, Fault>;
 
 impl Fault {
@@ -23,7 +23,7 @@ impl Fault {
         Self(Box::new(Failure { grpc, code, cause, next_step, retry, leader: None }))
     }
 
-    /// A field of the request can't be read.
+    /// Returns the error for an invalid request field.
     pub(crate) fn field(field: &str, why: impl ToString) -> Self {
         let cause = format!("{field}: {}", why.to_string());
         Self::new(
@@ -53,7 +53,7 @@ impl Fault {
     }
 }
 
-/// What fits into the headers of an answer, and onto a screen: a caller's own words may be as long as it likes.
+/// Truncates text to fit into response headers and onto a screen. It may quote a caller's input of any length.
 fn short(mut text: String) -> String {
     const LONGEST: usize = 1_500;
     if text.len() > LONGEST {

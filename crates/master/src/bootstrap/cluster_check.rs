@@ -15,11 +15,11 @@ use super::search::ask;
 use crate::core::Core;
 use crate::error::NodeError;
 
-/// How often all are asked, while no leader of this master's cluster is known.
+/// The polling interval while this master has no leader.
 const ROUND: Duration = Duration::from_secs(2);
-/// How often, while there is one.
+/// The polling interval while it has one.
 const LED: Duration = Duration::from_secs(5);
-/// So many have to say the same: of two that differ, neither can tell which is the stray.
+/// The number of masters that must agree. If only two masters differ, neither can tell which is misplaced.
 const FEWEST: usize = 2;
 
 /// Polls the other masters and follows those that have moved. Returns if the listed masters belong to another cluster.
@@ -36,7 +36,7 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
             return std::future::pending().await;
         }
         follow_moves(core, &answers).await;
-        // With a leader there is nothing to doubt.
+        // A master with a leader is in the right cluster.
         let led = core.log.status().borrow().leader.is_some();
         let listed = me.listed.iter().filter(|at| **at != me.address).count();
         let of_listed = answers.into_iter().filter(|(at, _)| me.listed.contains(at)).map(|(_, it)| it);
@@ -66,7 +66,7 @@ fn others(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
     members.chain(dialled.map(str::to_owned)).chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
 }
 
-/// Who is of a later life of this cluster, and which. A master that has yet to learn its cluster's state knows of no life.
+/// Finds a master in a later epoch of this cluster. A master that has no state yet knows no epoch, and finds none.
 fn newer_life(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Epoch)> {
     let ours = {
         let state = core.read();
@@ -76,7 +76,7 @@ fn newer_life(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Ep
     answers.iter().find(|(_, it)| newer(it)).map(|(at, it)| (at.clone(), it.epoch))
 }
 
-/// The cluster that most of the others belong to, if it isn't this one and none belongs to this one.
+/// Returns the cluster of most other masters, if none of them belongs to `ours`.
 fn another(ours: ClusterId, others: usize, answers: &[Identity]) -> Option<ClusterId> {
     let mut known = answers.iter().filter_map(|it| it.cluster);
     let theirs = known.clone().next()?;
@@ -95,7 +95,7 @@ mod tests {
         ClusterId::new(number).unwrap()
     }
 
-    /// What masters with these clusters answer; 0 is none.
+    /// Returns the identities of masters in these clusters. 0 means no cluster.
     fn answers(clusters: &[u64]) -> Vec<Identity> {
         let identity = |(at, number): (usize, &u64)| Identity {
             id: RaftId::new(at as u64 + 1).unwrap(),

@@ -12,52 +12,45 @@ use std::collections::BTreeMap;
 
 use squall_types::cluster::{ClusterId, Epoch, FeatureLevel, MasterName, RaftId};
 
-/// A master that is to found a cluster, or has.
+/// A founding member of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Founder {
-    /// The life of its disk.
     pub id: RaftId,
-    /// What it is called.
     pub name: MasterName,
-    /// Where the others reach it, as the list has it.
+    /// Its address, as configured in the list of masters.
     pub address: String,
 }
 
-/// What a master says of itself when it is asked.
+/// A master's response to an identity request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// The life of its disk.
     pub id: RaftId,
-    /// What it is called.
     pub name: MasterName,
-    /// The cluster that its disk holds, if it holds one.
+    /// The cluster on its disk, if there is one.
     pub cluster: Option<ClusterId>,
-    /// The life of that cluster, as far as it knows.
+    /// The latest epoch of that cluster that it knows.
     pub epoch: Epoch,
-    /// Whether the one who asked is a member of that cluster.
+    /// Whether the requester is a member of that cluster.
     pub knows_asker: bool,
-    /// Whether nothing was ever decided in that cluster.
+    /// Whether that cluster has committed nothing yet.
     pub undecided: bool,
-    /// The member that its cluster has where the one who asked listens.
+    /// The member that is registered at the requester's address.
     pub member_there: Option<MasterName>,
-    /// The list that it was given.
+    /// Its configured list of masters.
     pub listed: Vec<String>,
-    /// The commands that it understands.
+    /// The highest feature level that it supports.
     pub level: FeatureLevel,
 }
 
-/// What the founders of a cluster start from.
+/// The identity and the members of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Seed {
-    /// The new cluster.
     pub cluster: ClusterId,
-    /// All of them; each has a vote.
+    /// The initial voters.
     pub founders: Vec<Founder>,
 }
 
-/// An empty master in search of its cluster.
-///
-/// The list it was given is kept without repetitions, in its order.
+/// The bootstrap state of a master with an empty disk. It keeps the list of masters in order, without duplicates.
 #[derive(Clone, Debug)]
 pub(crate) struct Formation {
     me: RaftId,
@@ -66,88 +59,59 @@ pub(crate) struct Formation {
     heard: BTreeMap<String, Identity>,
 }
 
-/// What is to be done next.
+/// The next step of the bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
-    /// This one founds the cluster, with these.
+    /// Found a cluster with these members.
     Found(Vec<Founder>),
-    /// There is a cluster, and this disk is a member of it.
+    /// Join the cluster that lists this disk as a member.
     Join(ClusterId),
-    /// Ask again in a while.
+    /// Poll again later.
     Wait(Waiting),
 }
 
-/// What an empty master waits for.
+/// The reason why an empty master waits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Waiting {
-    /// Some haven't answered.
+    /// These masters have not responded.
     #[error("{} of the listed masters did not respond: {}", .0.len(), .0.join(", "))]
     Silent(Vec<String>),
-    /// All are empty; the first of the list is to form the cluster.
+    /// All disks are empty, and the first listed master must found the cluster.
     #[error("waiting for {first}, the first listed master, to form the cluster")]
-    First {
-        /// Its address.
-        first: String,
-    },
-    /// Another was given another list.
+    First { first: String },
+    /// The master at `at` has a different list.
     #[error("{at} has a different list of masters: {}", listed.join(", "))]
-    OtherList {
-        /// Whose list differs.
-        at: String,
-        /// That list.
-        listed: Vec<String>,
-    },
-    /// None of the listed is this one.
+    OtherList { at: String, listed: Vec<String> },
+    /// This master is not in its own list.
     #[error("this master is not in its list of masters, and no listed master belongs to a cluster")]
     NotListed,
-    /// Two of the listed are the same.
+    /// Two listed addresses lead to the same master.
     #[error("{one} and {other} are the same master")]
-    Twice {
-        /// One of its addresses.
-        one: String,
-        /// The other.
-        other: String,
-    },
-    /// Two of the listed have the same name.
+    Twice { one: String, other: String },
+    /// Two listed masters have the same name.
     #[error("{one} and {other} are both named {name}")]
-    Namesakes {
-        /// One of them.
-        one: String,
-        /// The other.
-        other: String,
-        /// What both are called.
-        name: MasterName,
-    },
-    /// A cluster is being founded, with this one.
+    Namesakes { one: String, other: String, name: MasterName },
+    /// This master is a founder, and the master at `at` has the seed.
     #[error("{at} formed a cluster that includes this master; waiting for the initial state")]
-    Seed {
-        /// Who has it.
-        at: String,
-    },
-    /// There is a cluster, and this disk is no member of it: it is a new master, or one that has lost its disk.
+    Seed { at: String },
+    /// A cluster exists, and this disk is not a member: the master is new, or has lost its disk.
     #[error("{at} belongs to cluster {cluster}, but this master is not a member")]
     Stranger {
-        /// Who knows it.
+        /// The master that reported the cluster.
         at: String,
-        /// The cluster.
         cluster: ClusterId,
-        /// Where this one is reached.
+        /// This master's address.
         address: String,
-        /// The member that is reached there: then this is that one, and has lost its disk.
+        /// The member that is registered at that address. If there is one, this master has lost its disk.
         lost: Option<MasterName>,
     },
     /// The listed masters belong to different clusters.
     #[error("{one} and {other} belong to different clusters")]
-    TwoClusters {
-        /// One of them.
-        one: String,
-        /// Another.
-        other: String,
-    },
+    TwoClusters { one: String, other: String },
 }
 
 impl Waiting {
-    /// What an operator can do about it.
+    /// Returns the advice for an operator.
     pub(crate) fn next_step(&self) -> String {
         match self {
             Self::Silent(_) => "start those masters and check that they are reachable".to_owned(),
@@ -166,16 +130,16 @@ impl Waiting {
     }
 }
 
-/// Why a master doesn't take a seed.
+/// The reason why a master refuses a seed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SeedRefused {
-    /// It names other disks.
+    /// The seed does not list this disk.
     #[error("the seed does not include this master's Raft id {0}")]
     NotNamed(RaftId),
 }
 
 impl Formation {
-    /// A master with an empty disk. An empty list means that it is alone.
+    /// Starts the bootstrap. An empty list means a cluster of one.
     pub(crate) fn new(id: RaftId, address: String, listed: Vec<String>) -> Self {
         let mut each: Vec<String> = Vec::new();
         for at in if listed.is_empty() { vec![address.clone()] } else { listed } {
@@ -186,43 +150,43 @@ impl Formation {
         Self { me: id, address, listed: each, heard: BTreeMap::new() }
     }
 
-    /// Whom to ask: all that are listed, itself too if it is.
+    /// Returns the addresses to poll, which may include this master's own.
     pub(crate) fn listed(&self) -> &[String] {
         &self.listed
     }
 
-    /// A new round of questions begins. What was answered before is not taken for true any more.
+    /// Starts a new round, and discards the responses of the previous one.
     pub(crate) fn ask_anew(&mut self) {
         self.heard.clear();
     }
 
-    /// One of the listed has answered.
+    /// Records a listed master's response.
     pub(crate) fn heard(&mut self, at: &str, identity: Identity) {
         if self.listed.iter().any(|listed| listed == at) {
             self.heard.insert(at.to_owned(), identity);
         }
     }
 
-    /// The highest level that all who have answered understand.
+    /// Returns the highest feature level that all responding masters support.
     pub(crate) fn level(&self) -> FeatureLevel {
         self.heard.values().map(|it| it.level).min().unwrap_or(FeatureLevel::ZERO)
     }
 
-    /// What follows from the answers of this round.
+    /// Decides from the responses of this round.
     pub(crate) fn decide(&self) -> Decision {
         self.cluster().or_else(|| self.obstacle().map(Decision::Wait)).unwrap_or_else(|| self.all_are_empty())
     }
 
-    /// Whether a seed is for this master, as long as its disk is empty.
+    /// Checks that this master may accept a seed.
     ///
     /// # Errors
-    /// If it names other disks.
+    /// Fails if the seed does not list this disk.
     pub(crate) fn accept(&self, seed: &Seed) -> Result<(), SeedRefused> {
         let named = seed.founders.iter().any(|founder| founder.id == self.me);
         if named { Ok(()) } else { Err(SeedRefused::NotNamed(self.me)) }
     }
 
-    /// What the clusters that were heard of mean for this one.
+    /// Decides from the existing clusters in the responses, if there are any.
     fn cluster(&self) -> Option<Decision> {
         let known = self.heard.iter().filter_map(|(at, it)| Some((at, it.cluster?, it)));
         let (at, cluster, _) = known.clone().next()?;

@@ -26,8 +26,8 @@ pub(crate) use wire::seed;
 pub(crate) struct LocalMaster {
     pub id: RaftId,
     pub name: MasterName,
-    /// Where the others reach it.
+    /// The advertised address.
     pub address: String,
-    /// The masters that it was told of, each once.
+    /// The configured masters, without duplicates.
     pub listed: Vec<String>,
 }

@@ -16,31 +16,31 @@ use crate::certs::{End, TlsFault};
 use crate::http::Readiness;
 use squall_daemon::Peers;
 
-/// How often all are asked.
+/// The polling interval.
 pub(super) const ROUND: Duration = Duration::from_millis(200);
-/// How long one may take to answer.
+/// The time that a master has to respond.
 pub(super) const ANSWER: Duration = Duration::from_secs(1);
-/// How often it is told again what is waited for, if it stays the same.
+/// The interval at which an unchanged reason for waiting is logged again.
 const REMIND: Duration = Duration::from_secs(30);
 
 /// A seed that another master offers.
 pub(crate) struct Offer {
     pub request: internal::SeedRequest,
-    /// Answered once it is on disk, or why it isn't.
+    /// Completed once the seed is on disk, or with the reason for refusing it.
     pub answer: oneshot::Sender<Result<(), String>>,
 }
 
-/// What was found.
+/// The way in which a master got its cluster.
 pub(crate) enum Found {
-    /// All are empty, and this one is the first: a new cluster, with its first state.
+    /// This master founded it, because it is listed first and all disks were empty.
     Founded { seed: Seed, state: State },
-    /// Another has founded one.
+    /// Another master founded it and sent the seed.
     Seeded { seed: Seed, state: State, answer: oneshot::Sender<Result<(), String>> },
-    /// This one was let in.
+    /// This master was added to an existing cluster.
     Joined(ClusterId),
 }
 
-/// Searches until there is a cluster.
+/// An empty master's search for its cluster.
 pub(crate) struct Search<'a> {
     pub me: &'a LocalMaster,
     pub formation: Formation,
@@ -48,12 +48,12 @@ pub(crate) struct Search<'a> {
     pub offers: mpsc::Receiver<Offer>,
     pub readiness: &'a watch::Sender<Readiness>,
     pub supported: Supported,
-    /// Why those that were asked last didn't answer, where that can be told.
+    /// The TLS errors of the masters that did not respond in the last round.
     pub faults: BTreeMap<String, TlsFault>,
 }
 
 impl Search<'_> {
-    /// `cluster` is the id of a new cluster, if this master founds one; `now` is when it would be founded.
+    /// Polls until this master has a cluster. If it founds one, `cluster` is its id and `now` gives its start time.
     pub(crate) async fn run(mut self, cluster: ClusterId, now: impl Fn() -> UnixMillis) -> Found {
         let mut rounds = tokio::time::interval(ROUND);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -89,7 +89,7 @@ impl Search<'_> {
         match seed.and_then(|seed| Ok((seed, state?))) {
             Ok((seed, state)) if state.cluster() == seed.cluster => Some(Found::Seeded { seed, state, answer }),
             Ok(_) => {
-                // Whoever offered it may have gone; nothing depends on the answer.
+                // It does not matter whether the sender is still waiting.
                 let _ = answer.send(Err("the seed's state belongs to another cluster".to_owned()));
                 None
             }
@@ -130,7 +130,7 @@ impl Search<'_> {
     }
 }
 
-/// What a master says of itself; or why it doesn't, if that lies with how the two speak to each other.
+/// Requests a master's identity. On failure, returns the TLS error if there was one.
 pub(super) async fn ask(peers: &Peers, at: &str, me: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
     let mut client = FormationClient::new(peers.channel(at));
     let request = internal::IdentifyRequest { address: me.address.clone(), raft_id: me.id.get() };

@@ -9,7 +9,7 @@ use super::search::{ANSWER, ROUND, ask};
 use super::{LocalMaster, wire};
 use crate::core::Core;
 
-/// Goes on until something is decided: from then on who hasn't got it may join, and is sent what there is by the leader.
+/// Runs until the cluster has committed an entry. From then on, the remaining founders can join and get a snapshot.
 pub(crate) async fn distribute_seed(core: &Core, me: &LocalMaster) {
     while let Some((seed, request)) = first_state(core) {
         let others = seed.founders.iter().filter(|founder| founder.id != me.id);
@@ -18,8 +18,8 @@ pub(crate) async fn distribute_seed(core: &Core, me: &LocalMaster) {
     }
 }
 
-/// What this master's cluster began with, if there is no more to it yet. After a restart, too: the log's host has restored the state before it
-/// is there to be asked.
+/// Returns the cluster's seed, unless it has committed an entry. This also works after a restart, because the Raft host
+/// restores the state before it becomes available.
 fn first_state(core: &Core) -> Option<(Seed, SeedRequest)> {
     let state = core.read();
     let is_first = state.revision() == Revision::ZERO && !state.members().is_empty();
@@ -40,7 +40,7 @@ fn seed_of(state: &State) -> Seed {
     Seed { cluster: state.cluster(), founders: state.members().iter().map(founder).collect() }
 }
 
-/// Offers it to one that has no cluster, if its disk is still the one that the seed names. Whether it was taken shows when it is asked again.
+/// Offers the seed to a founder that has no cluster and still has the listed disk. The next poll shows the result.
 async fn bring(core: &Core, me: &LocalMaster, founder: &Founder, request: &SeedRequest) {
     let Ok(identity) = ask(&core.peers, &founder.address, me).await else { return };
     if identity.id == founder.id && identity.cluster.is_none() {

@@ -13,13 +13,13 @@ use super::search::Offer;
 use crate::core::{Core, Leader};
 use crate::leader::pending_reports::PendingReports;
 
-/// Answers other masters before there is a cluster, and afterwards.
+/// The `Formation` service, which is available before the master has a cluster.
 #[derive(Clone)]
 pub(crate) struct FormationService {
     pub me: Arc<LocalMaster>,
     pub supported: Supported,
     pub offers: mpsc::Sender<Offer>,
-    /// There once this master has a cluster.
+    /// Set once this master has a cluster.
     pub formed: Arc<OnceLock<Arc<Core>>>,
 }
 

@@ -166,29 +166,29 @@ fn a_seed_is_for_those_whose_disk_it_names() {
     assert_eq!(formation(2, list(2)).accept(&seed), Err(SeedRefused::NotNamed(id(2))));
 }
 
-/// One master: what its disk holds, and its process's memory.
+/// One master's disk and process.
 #[derive(Debug)]
 struct Node {
     life: u64,
     formation: Formation,
-    /// What its disk holds.
+    /// The cluster on its disk.
     cluster: Option<ClusterId>,
-    /// The first state, if it is there: who has joined is sent what there is by the leader, some time.
+    /// The seed on its disk. A master that has joined has none until the leader sends it a snapshot.
     seed: Option<Seed>,
 }
 
-/// Everything that can happen: who does it, and which of its messages get through.
+/// One action of a master, with the messages that are delivered.
 #[derive(Clone, Debug)]
 enum Step {
-    /// Asks all, and does what follows; a bit for each question and for each seed sent.
+    /// The master polls all others and acts on the result. Each bit delivers one response or one seed.
     Round { node: usize, answers: u8, seeds: u8 },
-    /// Its process ends and starts again.
+    /// The master's process restarts.
     Restart { node: usize },
-    /// A seed of before arrives, late.
+    /// An earlier seed arrives late.
     Late { seed: usize, to: usize },
-    /// Its disk is replaced by an empty one.
+    /// The master's disk is replaced by an empty one.
     Wipe { node: usize },
-    /// Who has what it takes decides something.
+    /// Each cluster that has a quorum commits an entry.
     Decide,
 }
 
@@ -207,7 +207,7 @@ fn steps(wipes: bool) -> impl Strategy<Value = Vec<Step>> {
 struct World {
     nodes: Vec<Node>,
     sent: Vec<Seed>,
-    /// Clusters in which something was decided.
+    /// The clusters that have committed an entry.
     decided: BTreeSet<ClusterId>,
     lives: u64,
 }
@@ -295,12 +295,12 @@ impl World {
                 let fresh = self.fresh(node % count, count);
                 self.nodes[node % count] = fresh;
             }
-            // A majority has to have the first state before it follows a leader.
+            // A majority must have the seed before it can elect a leader.
             Step::Decide => self.decided.extend(self.seeded()),
         }
     }
 
-    /// Clusters whose first state is on the disks of most of their founders.
+    /// Returns the clusters whose seed is on a majority of their founders' disks.
     fn seeded(&self) -> Vec<ClusterId> {
         let has = |seed: &Seed| {
             let named = |node: &&Node| seed.founders.iter().any(|it| it.id.get() == node.life);
@@ -314,7 +314,7 @@ impl World {
         self.nodes.iter().filter_map(|node| node.cluster).collect()
     }
 
-    /// Clusters that a majority of their founders' disks holds: those that can decide anything.
+    /// Counts the clusters that a majority of their founders belongs to, and that can therefore commit.
     fn alive(&self) -> usize {
         let holds = |seed: &&Seed| {
             let held = |node: &&Node| {

@@ -13,7 +13,7 @@ pub(crate) struct InvalidMessage(&'static str);
 /// The most masters that a list or a seed may have.
 const MOST: usize = 64;
 
-/// What a master says of itself.
+/// Decodes a master's identity.
 pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, InvalidMessage> {
     if answer.listed.len() > MOST {
         return Err(InvalidMessage("list"));

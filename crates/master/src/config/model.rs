@@ -9,39 +9,39 @@ use squall_types::cluster::{FeatureLevel, MasterName, Role};
 
 use super::{HostPort, Http, Log, LogFormat, LogLevel, Size, Tls, TlsFiles, name_of};
 
-/// The port that masters listen on unless told otherwise.
+/// The default port of masters.
 pub const PORT: u16 = 7400;
 
-/// All that a master is told.
+/// A master's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterConfig {
-    /// What it is called; unset, it is called after where it is reached.
+    /// The master's name. The default is derived from its advertised address.
     pub name: Option<MasterName>,
-    /// Where it listens for gRPC.
+    /// The address to listen on for gRPC.
     pub listen: SocketAddr,
-    /// Where others reach it; unset, where it listens.
+    /// The address at which others reach the master. The default is the one that it listens on.
     pub advertise: Option<HostPort>,
-    /// The masters that form the cluster, itself too; empty, it is a cluster of one.
+    /// The masters that form the cluster, including this one. An empty list means a cluster of one.
     pub masters: Vec<HostPort>,
-    /// Where it keeps what must survive it.
+    /// The directory for persistent data.
     pub data_dir: PathBuf,
-    /// Whether it may be reached from other machines in plain text and without tokens.
+    /// Whether other machines may connect in plain text and without tokens.
     pub insecure: bool,
-    /// The highest feature level that it takes part in; unset, the newest that it knows.
+    /// The highest feature level to use. The default is the newest that this release supports.
     pub hold_level: Option<u32>,
-    /// For monitoring.
+    /// The HTTP port, for monitoring.
     pub http: Http,
     /// The dashboard, which is served on the HTTP port.
     pub dashboard: Dashboard,
-    /// Its certificate.
+    /// The master's certificate.
     pub tls: Tls,
-    /// Who may call it.
+    /// Authentication of callers.
     pub tokens: Tokens,
-    /// How it watches over workers.
+    /// Monitoring of workers.
     pub workers: Workers,
-    /// What a client may ask for at most.
+    /// Limits on clients.
     pub limits: Limits,
-    /// What it says, and how.
+    /// Logging.
     pub log: Log,
 }
 
@@ -52,10 +52,10 @@ pub struct Dashboard {
     pub hosts: Vec<String>,
 }
 
-/// Whether callers must show who they are.
+/// The authentication settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tokens {
-    /// Unset: off loopback they must, unless `insecure` is set.
+    /// Whether callers must authenticate. By default they must off loopback, unless `insecure` is set.
     pub required: Option<bool>,
     /// Whether the `read` role may see the values of settings and download attachments.
     pub read_settings: bool,
@@ -68,19 +68,19 @@ impl Tokens {
     }
 }
 
-/// How workers are watched over.
+/// The settings for monitoring workers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Workers {
-    /// How often a worker beats, and is answered.
+    /// The interval between a worker's heartbeats.
     pub heartbeat: Duration,
-    /// How long a worker may be silent before it counts as dead.
+    /// The time without a heartbeat before a worker may be declared dead.
     pub dead_after: Duration,
 }
 
-/// What one client may ask for, so that it harms only itself.
+/// Limits that keep one client from harming the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The longest message.
+    /// The largest message.
     pub message: Size,
     /// The largest package.
     pub package: Size,
@@ -88,12 +88,12 @@ pub struct Limits {
     pub checkpoints: Size,
     /// The most calls open at once on one connection.
     pub streams: u32,
-    /// The most requests under way at once, of all clients.
+    /// The most requests in flight, over all clients.
     pub in_flight: u32,
 }
 
 impl MasterConfig {
-    /// The defaults, with this place for data.
+    /// Returns the defaults, with this data directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
         Self {
             name: None,
@@ -119,7 +119,7 @@ impl MasterConfig {
         }
     }
 
-    /// Where others reach it, given the address that it got when it bound [`MasterConfig::listen`].
+    /// Returns the advertised address, given the address that [`MasterConfig::listen`] was bound to.
     pub fn advertised(&self, bound: SocketAddr) -> HostPort {
         // `listen = "localhost:7400"` is read as an IP address, but `masters` keeps the name.
         let is_own =
@@ -128,7 +128,7 @@ impl MasterConfig {
         self.advertise.as_ref().or(by_name).cloned().unwrap_or_else(|| bound.into())
     }
 
-    /// What it is called: unless it is given, the host where others reach it, with the port if that isn't the usual one.
+    /// Returns the master's name. The default is its advertised host, with the port unless that is the default.
     pub fn called(&self, bound: SocketAddr) -> MasterName {
         self.name.clone().unwrap_or_else(|| {
             let name = name_of(&self.advertised(bound), PORT);
@@ -143,40 +143,40 @@ impl MasterConfig {
         self.name.is_none() && !self.masters.is_empty() && !is_listed
     }
 
-    /// The feature level that it takes part in.
+    /// Returns the highest feature level to use.
     pub fn supported(&self) -> Supported {
         self.hold_level.map_or_else(Supported::newest, |level| Supported::level(FeatureLevel::new(level.into())))
     }
 
-    /// Whether callers must show a token or a certificate.
+    /// Returns `true` if callers must present a token or a certificate.
     pub fn wants_tokens(&self) -> bool {
         self.tokens.required.unwrap_or(!self.insecure && !self.is_loopback())
     }
 
-    /// The certificate's files, if TLS is spoken.
+    /// Returns the certificate's files, if TLS is configured.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         self.tls.files()
     }
 
-    /// Whether only this machine can reach it.
+    /// Returns `true` if only this machine can reach the master.
     pub fn is_loopback(&self) -> bool {
         self.listen.ip().is_loopback() && self.http.listen.is_none_or(|http| http.ip().is_loopback())
     }
 }
 
-/// Where the data is, for what is kept there.
+/// Paths in the data directory.
 impl MasterConfig {
-    /// The Raft log and the replicated state.
+    /// Returns the path of the Raft log, which holds the replicated state.
     pub fn log_file(&self) -> PathBuf {
         self.data_dir.join("raft.redb")
     }
 
-    /// The packages.
+    /// Returns the directory of the packages.
     pub fn blobs_dir(&self) -> PathBuf {
         self.data_dir.join("blobs")
     }
 
-    /// The folder itself.
+    /// Returns the data directory.
     pub fn data_dir(&self) -> &Path {
         &self.data_dir
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Exposure, MasterConfig, Violation, partial};
 
 impl MasterConfig {
-    /// All rules that it breaks.
+    /// Returns all constraints that the configuration violates.
     pub(super) fn breaks(&self) -> Vec<Violation> {
         let tokenless = self.tokens.required == Some(false);
         let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokenless };
@@ -34,7 +34,7 @@ impl MasterConfig {
         if let Some(at) = repeated {
             return Some(Violation::RepeatedMaster { address: self.masters[at].to_string() });
         }
-        // Which port the system will choose isn't known yet.
+        // A port that the kernel chooses is not known yet.
         let own = self.advertised(self.listen);
         let known = self.advertise.is_some() || (self.listen.port() != 0 && !self.listen.ip().is_unspecified());
         let listed = self.masters.is_empty() || self.masters.contains(&own);

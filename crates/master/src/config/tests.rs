@@ -16,7 +16,7 @@ fn loaded(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> E
     load(&layers(file, environment, flags), Some("/data".into())).unwrap()
 }
 
-/// Each error as an operator reads it: what, why, what next.
+/// Loads a configuration, and returns each error with its cause and next step.
 fn refused(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Vec<String> {
     let errors = load::<MasterConfig>(&layers(file, environment, flags), Some("/data".into())).unwrap_err();
     let said = |error: &ConfigError| {
@@ -78,7 +78,7 @@ fn every_example_in_the_commented_file_is_taken() {
     assert_eq!(effective.config.data_dir(), Path::new("/var/lib/squall/master"));
 }
 
-/// `# key = value` without its `#`.
+/// Turns `# key = value` into `key = value`.
 fn uncomment(line: &str) -> String {
     let setting =
         line.strip_prefix("# ").filter(|rest| rest.split_once(" = ").is_some_and(|(key, _)| !key.contains(' ')));

@@ -37,7 +37,7 @@ fn reporting(name: &str, mut view: View) -> View {
     view
 }
 
-/// Everything that is said: how bad, about what, under which code.
+/// Returns the severity, subject and code of each health issue.
 fn said(history: &History, raft: &Status, view: Option<&View>, stale: bool) -> Vec<(v1::Health, String, String)> {
     let me = me();
     let status = ClusterSnapshot { me: &me, state: &history.state, raft, view, stale, now: history.now }.status();

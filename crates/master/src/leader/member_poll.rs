@@ -15,15 +15,15 @@ use crate::bootstrap::{self, Identity};
 use crate::core::{Core, Me, ProposalMeta};
 use crate::leader::pending_reports::{MOST_LOST, PendingReports};
 
-/// How often all are asked.
+/// The polling interval.
 const ROUND: Duration = Duration::from_secs(1);
-/// How long one may take to answer.
+/// The time that a member has to respond.
 const ANSWER: Duration = Duration::from_millis(500);
 
-/// The most that are put on record for one member in one round.
+/// The most denials that are recorded for one member in one round.
 const MOST_DENIALS: usize = 8;
 
-/// Calls the roll until it is dropped.
+/// Polls until it is dropped.
 pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -32,7 +32,7 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
         let others: Vec<_> = {
             let (state, status) = (core.read(), core.log.status().borrow().clone());
             let others = state.members().iter().filter(|(id, _)| **id != core.me.id);
-            // One that has moved is on record where it was before.
+            // Prefer Raft's address, because the state still has the old one of a member that has moved.
             let reached = |id: RaftId, seat: &RaftMember| {
                 status.address(id).map_or_else(|| seat.address.to_string(), str::to_owned)
             };
@@ -53,7 +53,7 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
     }
 }
 
-/// A member that has answered.
+/// A member's response.
 struct Present {
     id: RaftId,
     name: MasterName,
@@ -62,7 +62,7 @@ struct Present {
     waiting: PendingReports,
 }
 
-/// This master needs no network to be asked.
+/// Returns this master's own response, without using the network.
 fn myself(core: &Core, supported: Supported) -> Present {
     let Me { id, name, address, .. } = core.me.clone();
     Present { id, name, address, level: supported.get(), waiting: PendingReports::of(core) }
@@ -85,11 +85,11 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
     if found == id {
         core.shared.clocks.masters.record(&name, now_ms);
     }
-    // Another disk may be there now under the same address.
+    // A master with another disk may have taken over the address.
     (found == id).then_some(Present { id, name, address, level, waiting })
 }
 
-/// What is to be decided of what a member says.
+/// Returns the commands that a member's response calls for.
 fn commands(core: &Core, present: Present) -> Vec<(ProposalMeta, Command)> {
     let Present { id, name, address, level, waiting: PendingReports { denials, wanted, lost } } = present;
     let lost = (!lost.is_empty()).then(|| Command::LoseBlobs { master: id, ids: lost.into_iter().collect() });
@@ -100,7 +100,7 @@ fn commands(core: &Core, present: Present) -> Vec<(ProposalMeta, Command)> {
     own.chain(denied).chain(token).collect()
 }
 
-/// What is to be put on record of a call that a member has turned away.
+/// Returns the command that records a call which a member has denied.
 fn denied(core: &Core, denial: internal::Denial) -> Option<(ProposalMeta, Command)> {
     let actor = Some(denial.actor).filter(|actor| !actor.is_empty());
     let meta = ProposalMeta {
@@ -113,7 +113,7 @@ fn denied(core: &Core, denial: internal::Denial) -> Option<(ProposalMeta, Comman
     Some((meta, Command::Audit(Audit::AccessDenied { call: Line::lossy(&denial.call) })))
 }
 
-/// The token that a member's data directory asks for, unless it is there.
+/// Returns the command that creates the token requested in a member's data directory, unless it exists.
 fn token(core: &Core, of: &MasterName, wanted: internal::WantedToken) -> Option<(ProposalMeta, Command)> {
     let id = TokenId::new(wanted.id);
     if core.read().tokens().any(|(known, _)| known == id) {
@@ -125,7 +125,7 @@ fn token(core: &Core, of: &MasterName, wanted: internal::WantedToken) -> Option<
     Some((ProposalMeta { origin, ..core.own() }, Command::CreateToken(token)))
 }
 
-/// What is to be put on record, if a member isn't what is known of it.
+/// Returns the command that updates a member's name, address or feature level, if any has changed.
 fn report(state: &State, id: RaftId, name: &MasterName, address: &Line, level: FeatureLevel) -> Option<Command> {
     let Member { seat, level: known } = state.members().get(&id)?;
     if (&seat.name, &seat.address, *known) == (name, address, level) {

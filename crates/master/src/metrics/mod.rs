@@ -18,40 +18,40 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 
-/// One of the public API's methods.
+/// The label of a public API method.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Method {
-    /// As `Topologies/Submit`.
+    /// The method, such as `Topologies/Submit`.
     pub method: &'static str,
 }
 
-/// A method and how it went.
+/// The labels of a finished request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Answer {
-    /// As `Topologies/Submit`.
+    /// The method, such as `Topologies/Submit`.
     pub method: &'static str,
-    /// As gRPC names it: `OK`, `NOT_FOUND`, ….
+    /// The gRPC status, such as `OK` or `NOT_FOUND`.
     pub code: &'static str,
 }
 
-/// A kind of something.
+/// A `kind` label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub struct Kind {
-    /// Which.
+    /// The label's value.
     pub kind: &'static str,
 }
 
-/// What a master counts. Each is a handle: cloning shares it.
+/// A master's metrics. Clones share them.
 #[derive(Clone)]
 pub struct Metrics {
     registry: Arc<Registry>,
-    /// 1 while it leads.
+    /// 1 while this master is the leader.
     pub leader: Gauge,
     /// Raft's term.
     pub term: Gauge,
-    /// The last entry that a majority has.
+    /// The last committed log entry.
     pub committed: Gauge,
-    /// The last entry in its state.
+    /// The last applied log entry.
     pub applied: Gauge,
     /// Masters, by whether they are `alive` or `silent`, as the leader sees them.
     pub masters: Family<Kind, Gauge>,
@@ -63,25 +63,25 @@ pub struct Metrics {
     pub executors: Family<Kind, Gauge>,
     /// Packages on this disk.
     pub blobs: Gauge,
-    /// Their bytes.
+    /// Their total size.
     pub blob_bytes: Gauge,
-    /// Packages that the cluster has and this disk doesn't.
+    /// Packages that the cluster has and this disk lacks.
     pub blobs_missing: Gauge,
     /// Connections refused before a request, by port: `api`, `monitoring`.
     pub refused: Family<Kind, Counter>,
     /// The expiry times of the `certificate` and its `ca`.
     pub certificate_expiry: Family<Kind, Gauge>,
-    /// Requests, by how they went.
+    /// Requests, by method and status.
     pub requests: Family<Answer, Counter>,
-    /// How long requests took.
+    /// The duration of requests.
     pub request_seconds: Family<Method, Histogram>,
-    /// Requests under way.
+    /// Requests in flight.
     pub in_flight: Gauge,
-    /// Plans, by what became of them: `committed`, `unchanged`, `refused` by the checker, `stale`.
+    /// Plans, by outcome: `committed`, `unchanged`, `refused` by the checker, or `stale`.
     pub plans: Family<Kind, Counter>,
-    /// How long planning took.
+    /// The duration of planning.
     pub plan_seconds: Histogram,
-    /// How often the leader noticed that it had stalled itself.
+    /// The number of times that the leader has stalled.
     pub stalls: Counter,
     /// Health and metrics by topology and component.
     pub(crate) by_topology: topologies::Exported,
@@ -92,7 +92,7 @@ fn latency() -> Histogram {
 }
 
 impl Metrics {
-    /// A node's own, at zero.
+    /// Creates a registry for one node.
     pub fn new(version: &'static str) -> Self {
         let mut metrics = Self {
             registry: Arc::default(),
@@ -164,7 +164,7 @@ impl Metrics {
         all
     }
 
-    /// All of it, as Prometheus reads it (OpenMetrics 1.0).
+    /// Encodes all metrics as OpenMetrics 1.0.
     pub fn text(&self) -> String {
         let mut text = String::new();
         encode(&mut text, &self.registry).expect("writing to a string cannot fail");

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// One of each, so that all families show.
+/// Returns metrics with one series in each family, so that all families are exported.
 fn filled() -> Metrics {
     let metrics = Metrics::new("1.2.3");
     for family in [&metrics.masters, &metrics.workers, &metrics.topologies, &metrics.executors] {

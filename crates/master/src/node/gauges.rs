@@ -18,10 +18,10 @@ use crate::http::Readiness;
 use crate::metrics::{Kind, Metrics};
 use crate::soft_state::{SlotMetrics, View};
 
-/// How often.
+/// The interval between updates.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Keeps gauges until it is dropped.
+/// Updates the gauges until it is dropped.
 pub(super) async fn keep(core: Arc<Core>, metrics: Metrics) {
     let mut rounds = tokio::time::interval(ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -110,7 +110,7 @@ fn whole(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Says whether calls are answered: once somebody leads a cluster that this master belongs to.
+/// Publishes the master's readiness. It is ready while it is a member of a cluster that has a leader.
 pub(super) async fn tell_readiness(core: Arc<Core>, readiness: watch::Sender<Readiness>, health: HealthReporter) {
     let (mut leader, mut status) = (core.leader.clone(), core.log.status());
     let mut was_removed = false;
@@ -127,7 +127,7 @@ pub(super) async fn tell_readiness(core: Arc<Core>, readiness: watch::Sender<Rea
             Leader::Nobody => not_ready("the masters have no leader"),
         };
         let serves = if now == Readiness::Ready { ServingStatus::Serving } else { ServingStatus::NotServing };
-        // First: who has waited until it is ready finds it serving.
+        // Update gRPC health first, so that a caller that waits for readiness finds the master serving.
         health.set_service_status("", serves).await;
         readiness.send_replace(now);
         let still = |status: &Status| (status.role == Role::Removed) == removed;

@@ -10,17 +10,17 @@ use squall_types::cluster::WorkerName;
 use super::Node;
 
 impl Node {
-    /// What its log knows of itself and of the others; none before there is a cluster.
+    /// Returns the Raft status, or `None` before the master has a cluster.
     pub fn log(&self) -> Option<Status> {
         self.formed.get().map(|core| core.log.status().borrow().clone())
     }
 
-    /// Reads the replicated state; none before there is a cluster.
+    /// Reads the replicated state, or returns `None` before the master has a cluster.
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> Option<T> {
         self.formed.get().map(|core| read(&core.read()))
     }
 
-    /// How workers stand as this master sees them; none if it doesn't lead.
+    /// Returns each worker's liveness status, or `None` if this master is not the leader.
     pub fn workers(&self) -> Option<BTreeMap<WorkerName, WorkerStatus>> {
         let leading = self.formed.get()?.leading.borrow().clone()?;
         let workers = leading.liveness.borrow();

@@ -71,7 +71,7 @@ pub(super) struct Lifecycle {
     pub stop: CancellationToken,
 }
 
-/// The packages on this master's disk.
+/// Opens this master's package store.
 pub(crate) async fn blobs(config: &MasterConfig, env: &Env) -> Result<BlobStore, NodeError> {
     let failed = |error| NodeError::Packages(Arc::new(error));
     let disk = env.disks.packages(&config.blobs_dir()).map_err(|error| failed(BlobError::Disk(error)))?;
@@ -129,14 +129,14 @@ impl Lifecycle {
             }
             () = stop.cancelled() => return Ok(()),
         };
-        // The log is stopped before the rest is: that is no failure.
+        // In a shutdown the log stops before the other tasks, which is not a failure.
         if ended.is_ok() {
             stop.cancelled().await;
         }
         ended
     }
 
-    /// Comes to a cluster: to the one that the disk belongs to, or to one that is looked for.
+    /// Returns the cluster on the disk, or searches for one if the disk is empty.
     async fn come(&mut self) -> Result<Joined, NodeError> {
         if let Some(cluster) = self.store.cluster() {
             return Ok(Joined { cluster, state: empty(cluster) });
@@ -148,7 +148,7 @@ impl Lifecycle {
             }
             Found::Seeded { seed, state, answer } => {
                 self.store.seed(seed.cluster, &seed.founders, &state)?;
-                // Whoever offered it may be gone by now.
+                // The sender may no longer be waiting.
                 let _ = answer.send(Ok(()));
                 Ok(Joined { cluster: seed.cluster, state })
             }
@@ -178,13 +178,13 @@ impl Lifecycle {
     }
 }
 
-/// The way in which a master joined its cluster.
+/// The cluster that a master belongs to, and its initial state.
 struct Joined {
     cluster: ClusterId,
     state: State,
 }
 
-/// From now on calls are answered.
+/// Starts serving the cluster's API.
 fn open(
     middleware: &Middleware,
     limit: usize,
@@ -205,11 +205,11 @@ fn open(
         .add_service(FileReplicasServer::new(ReplicaService(core.clone())))
         .add_service(PackagesServer::new(FetchService(core.clone())).max_decoding_message_size(limit));
     middleware.open(core.clone(), routes.routes());
-    // Set once: a master has one cluster.
+    // A master has only one cluster, so this is set once.
     let _ = formed.set(core.clone());
 }
 
-/// Sees how the log ends.
+/// Waits for the log to stop, and fails unless it was shut down.
 async fn log_ends(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), NodeError> {
     match ended.await {
         Ok(None) => Ok(()),
@@ -218,7 +218,7 @@ async fn log_ends(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), Node
     }
 }
 
-/// Ends where the disk turns out to be another cluster's.
+/// Fails once the disk turns out to belong to another cluster.
 async fn belongs(core: Arc<Core>, me: Arc<LocalMaster>) -> Result<(), NodeError> {
     Err(bootstrap::stray(&core, &me).await)
 }

@@ -34,7 +34,7 @@ pub use run::run;
 use squall_control::leader::Settings;
 use squall_daemon::{Peers, Prober};
 
-/// How long a master may take to hand over and end.
+/// The time that a master has to transfer leadership and stop its log.
 const FAREWELL: Duration = Duration::from_millis(1_500);
 
 /// A running master.
@@ -49,7 +49,7 @@ pub struct Node {
     supervisor: JoinHandle<Result<(), NodeError>>,
 }
 
-/// How a master's connections are protected.
+/// A master's TLS configuration.
 #[derive(Clone)]
 pub struct Secured {
     server: Server,
@@ -59,12 +59,12 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// Not at all.
+    /// Returns a configuration without TLS.
     pub const fn plain() -> Self {
         Self { server: Server::plain(), client: Client::plain(), probes: Client::plain(), certificate: None }
     }
 
-    /// How others are called.
+    /// Returns the configuration for calls to other masters.
     pub(crate) fn client(&self) -> Client {
         self.client.clone()
     }
@@ -76,10 +76,10 @@ impl Secured {
 }
 
 impl Node {
-    /// Starts a master. It answers calls once it has a cluster, which it looks for by itself.
+    /// Starts a master. It finds or forms its cluster in the background, and then serves calls.
     ///
     /// # Errors
-    /// If it can't listen, or what its disk holds is not to be trusted.
+    /// Fails if it cannot listen, or if the data on its disk is invalid.
     pub async fn start(config: MasterConfig, secured: Secured, env: Env) -> Result<Self, NodeError> {
         let listening = env.network.bind(config.listen).await;
         let (address, incoming) =
@@ -160,12 +160,12 @@ impl Node {
         Ok(Self { address, monitoring: monitored, dashboard, name, formed, readiness: is_ready, stop, supervisor })
     }
 
-    /// Where it listens for calls.
+    /// Returns the gRPC address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Where it serves `/metrics`, if it does.
+    /// Returns the HTTP address, unless that port is disabled.
     pub fn monitoring(&self) -> Option<SocketAddr> {
         self.monitoring
     }
@@ -175,42 +175,42 @@ impl Node {
         self.dashboard.as_deref()
     }
 
-    /// What it is called.
+    /// Returns the master's name.
     pub fn name(&self) -> &MasterName {
         &self.name
     }
 
-    /// Whether it answers calls, or why not.
+    /// Returns a watch of the master's readiness.
     pub fn readiness(&self) -> watch::Receiver<Readiness> {
         self.readiness.clone()
     }
 
-    /// Waits until it has a cluster with a leader, so that calls are answered; or until it has failed.
+    /// Waits until the master has a cluster with a leader, or has failed.
     pub async fn ready(&self) {
         let decided = |readiness: &Readiness| !matches!(readiness, Readiness::NotReady { .. });
-        // Once the master has ended nothing more is told.
+        // The channel closes when the master stops, which also ends the wait.
         let _ = self.readiness().wait_for(decided).await;
     }
 
-    /// Whether it leads now.
+    /// Returns `true` if this master is the leader.
     pub fn leads(&self) -> bool {
         self.formed.get().is_some_and(|core| *core.leader.borrow() == Leader::Here)
     }
 
-    /// Ends it at once, as a crash would: nothing is handed over.
+    /// Stops the master at once, as a crash would, without transferring leadership.
     pub async fn kill(self) {
         self.supervisor.abort();
         if let Some(core) = self.formed.get() {
             core.log.clone().halt().await;
         }
-        // That it was ended from outside is no news.
+        // The result can only be the cancellation.
         let _ = self.supervisor.await;
     }
 
-    /// Hands leadership over, if it leads, and stops: within 2 s.
+    /// Transfers leadership if this master has it, and stops within 2 s.
     ///
     /// # Errors
-    /// If it had failed before.
+    /// Returns the master's error if it had already failed.
     pub async fn shutdown(self) -> Result<(), NodeError> {
         if let Some(core) = self.formed.get() {
             let handed_over = core.log.clone().shutdown();
@@ -224,15 +224,15 @@ impl Node {
         self.ended().await
     }
 
-    /// Waits until it stops by itself, which it does only if it fails.
+    /// Waits until the master begins to stop, which it does by itself only if it fails.
     pub async fn over(&self) {
         self.stop.cancelled().await;
     }
 
-    /// Waits for its end.
+    /// Waits until the master has stopped.
     ///
     /// # Errors
-    /// If it failed.
+    /// Returns the master's error if it failed.
     pub async fn ended(self) -> Result<(), NodeError> {
         self.supervisor.await.unwrap_or_else(|error| Err(NodeError::part("the supervisor", Err(error))))
     }
@@ -265,7 +265,7 @@ fn myself(config: &MasterConfig, address: SocketAddr, name: &MasterName, id: Raf
     LocalMaster { id, name: name.clone(), listed, address: advertised }
 }
 
-/// Sees the end of each part; the first that fails ends all.
+/// Waits for all tasks. The first that ends stops the others, and the first failure is returned.
 async fn supervise(
     mut tasks: JoinSet<Result<(), NodeError>>,
     stop: CancellationToken,

@@ -19,17 +19,17 @@ use crate::http::{self, Monitoring, Readiness};
 use crate::metrics::{Kind, Metrics};
 use crate::tokens::{Caller, Denied};
 
-/// What is to be monitored.
+/// The inputs of the HTTP server.
 pub(super) struct Monitored {
     pub server: Server,
     pub metrics: Metrics,
     pub readiness: watch::Receiver<Readiness>,
     pub formed: Arc<OnceLock<Arc<Core>>>,
-    /// Whether callers must say who they are.
+    /// Whether callers must authenticate.
     pub tokens: bool,
 }
 
-/// It, with a port.
+/// The HTTP server, bound to its port.
 pub(super) struct Bound {
     listener: TcpListener,
     address: SocketAddr,
@@ -91,7 +91,7 @@ impl Bound {
     }
 }
 
-/// As for any call that only reads. Before there is a cluster there are no tokens: then a certificate has to do.
+/// Requires the `read` role. Before the master has a cluster there are no tokens, so only a certificate is accepted.
 fn allow(core: Option<&Arc<Core>>, authorization: Option<&str>, peer: &Peer, tokens: bool) -> Result<(), Denied> {
     let identity = &peer.identity;
     let caller = match core {

@@ -9,10 +9,10 @@ use crate::env::Env;
 use crate::error::NodeError;
 
 impl Secured {
-    /// As the configuration says: by certificates, or in plain text.
+    /// Loads the configured certificates, or returns a plain-text configuration if there are none.
     ///
     /// # Errors
-    /// If the certificate's files can't be read, don't belong together, or aren't good now.
+    /// Fails if the files cannot be read, do not match, or are not valid at this time.
     pub fn of(config: &MasterConfig, env: &Env) -> Result<Self, NodeError> {
         let Some(files) = config.tls_files() else { return Ok(Self::plain()) };
         let (advertised, warn_before) = (config.advertised(config.listen), config.tls.warn_before());
@@ -22,10 +22,10 @@ impl Secured {
     }
 }
 
-/// Runs a master on this machine until `stop` is there or it fails, and says to `started` when it listens.
+/// Runs a master until `stop` completes or the master fails. Calls `started` once it is listening.
 ///
 /// # Errors
-/// If it can't start, or fails.
+/// Fails if the master cannot start, or stops with an error.
 pub async fn run(
     config: MasterConfig,
     stop: impl Future<Output = ()>,

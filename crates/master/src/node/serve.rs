@@ -16,12 +16,12 @@ use crate::env::Incoming;
 use crate::error::NodeError;
 use crate::metrics::{Kind, Metrics};
 
-/// After what silence a client is asked whether it lives, and how long it may take to say so.
+/// The idle time before a keepalive ping, and the time that the client has to answer it.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// How long calls under way may take once the master stops.
+/// The time that calls in flight have to finish when the master stops.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// What is served.
+/// The inputs of the gRPC server.
 pub(super) struct Served {
     pub server: Server,
     pub middleware: Arc<Middleware>,

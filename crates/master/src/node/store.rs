@@ -15,7 +15,7 @@ use crate::error::NodeError;
 use crate::stores::machine::Machine;
 use squall_daemon::Peers;
 
-/// A master's log.
+/// A master's Raft log, before the Raft host runs on it.
 pub(super) struct Store {
     disk: Box<dyn Disk>,
     contents: Contents,
@@ -54,23 +54,23 @@ impl Store {
         Ok(store)
     }
 
-    /// The life of the disk.
+    /// Returns the disk's Raft id.
     pub(super) fn id(&self) -> RaftId {
         self.identity.id
     }
 
-    /// The cluster that the disk belongs to.
+    /// Returns the cluster that the disk belongs to.
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.identity.cluster
     }
 
-    /// The disk belongs to a cluster from now on, and has all of its log to learn.
+    /// Records that the disk belongs to a cluster. The leader then sends it the log.
     pub(super) fn join(&mut self, cluster: ClusterId) -> Result<(), NodeError> {
         self.identity.cluster = Some(cluster);
         self.write(Batch { identity: Some(self.identity.clone()), ..Batch::default() })
     }
 
-    /// The disk holds a new cluster's first state from now on.
+    /// Writes a new cluster's initial state to the disk.
     pub(super) fn seed(&mut self, cluster: ClusterId, founders: &[Founder], state: &State) -> Result<(), NodeError> {
         self.identity.cluster = Some(cluster);
         let voter = |it: &Founder| Member { id: it.id, name: it.name.clone(), address: it.address.clone() };
@@ -83,7 +83,7 @@ impl Store {
         Ok(())
     }
 
-    /// Hands it over to Raft's host.
+    /// Starts the Raft host on the log.
     pub(super) fn start(
         self,
         me: &LocalMaster,
@@ -112,7 +112,7 @@ fn failed(error: StorageError) -> NodeError {
     NodeError::Log(Arc::new(StopReason::Storage(error)))
 }
 
-/// The channels to other masters, as Raft's host asks for them.
+/// Provides the Raft host with channels to other masters.
 struct Dialled(Peers);
 
 impl Dial for Dialled {

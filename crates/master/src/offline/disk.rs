@@ -13,23 +13,23 @@ use super::{Offline, OfflineError};
 use crate::node::packages_of;
 use crate::stores::machine::{self, Machine};
 
-/// A disk that is held, so that no master starts on it meanwhile.
+/// A locked disk, on which no master can start.
 pub(super) struct OfflineDisk {
     disk: Box<dyn Disk>,
     contents: Contents,
 }
 
-/// The disk, if there is a log on it.
+/// Opens the disk, or returns `None` if it has no log.
 pub(super) fn existing(offline: &Offline<'_>) -> Result<Option<OfflineDisk>, OfflineError> {
     let file = offline.config.log_file();
     match std::fs::metadata(&file) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        // What else is wrong with it, opening it says better.
+        // Opening the log gives a better error for any other problem.
         _ => open(offline).map(Some),
     }
 }
 
-/// The disk, with a log on it that has nothing in it yet.
+/// Opens the disk, and creates an empty log if it has none.
 pub(super) fn made(offline: &Offline<'_>) -> Result<OfflineDisk, OfflineError> {
     let data_dir = &offline.config.data_dir;
     let failed = |source| OfflineError::NotMade { data_dir: data_dir.clone(), source };
@@ -45,7 +45,7 @@ fn open(offline: &Offline<'_>) -> Result<OfflineDisk, OfflineError> {
 }
 
 impl OfflineDisk {
-    /// Whether there is no cluster on it; a master may have waited here for one.
+    /// Checks that the disk has no cluster. It may have the log of a master that waited for one.
     pub(super) fn is_empty(&self, offline: &Offline<'_>) -> Result<(), OfflineError> {
         match self.contents.identity.as_ref().and_then(|identity| identity.cluster) {
             Some(cluster) => Err(OfflineError::NotEmpty { data_dir: offline.config.data_dir.clone(), cluster }),
@@ -53,7 +53,7 @@ impl OfflineDisk {
         }
     }
 
-    /// What its log comes to; none if there is none.
+    /// Replays the log, or returns `None` if it is empty.
     pub(super) fn replayed(&self) -> Result<Option<(Replayed, State)>, OfflineError> {
         let Some(cluster) = self.contents.identity.as_ref().and_then(|identity| identity.cluster) else {
             return Ok(None);
@@ -63,7 +63,7 @@ impl OfflineDisk {
         Ok(replayed.map(|replayed| (replayed, shared.read().clone())))
     }
 
-    /// Copies the log, so that what is to be done can be undone. Says where.
+    /// Copies the log so that the recovery can be undone, and returns the copy's path.
     pub(super) fn keep_aside(&self, offline: &Offline<'_>) -> Result<PathBuf, OfflineError> {
         let log = offline.config.log_file();
         let seconds = offline.env.clock.now().get() / 1_000;
@@ -78,13 +78,13 @@ impl OfflineDisk {
     }
 }
 
-/// Which of the cluster's packages are on this disk.
+/// The cluster's packages, by whether this disk has them.
 pub(super) struct Packages {
     pub here: BTreeSet<BlobId>,
     pub missing: Vec<BlobId>,
 }
 
-/// Looks for the cluster's packages on the disk. Their bytes are hashed when they are read.
+/// Looks for the cluster's packages on the disk. Their content is verified when they are first read.
 pub(super) async fn packages(offline: &Offline<'_>, state: &State) -> Result<Packages, OfflineError> {
     let store = packages_of(offline.config, offline.env).await?;
     let mut packages = Packages { here: BTreeSet::new(), missing: Vec::new() };

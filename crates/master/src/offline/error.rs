@@ -10,69 +10,69 @@ use squall_types::{Code, codes};
 
 use crate::error::NodeError;
 
-/// Why a cluster's next life isn't begun. Nothing has been changed.
+/// The reason why a cluster cannot be restored or recovered. Nothing has been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
-    /// The file is no backup that this build can read.
+    /// The file is not a backup that this release can read.
     #[error("the file is not a backup that this release can read")]
     NotABackup(#[source] DecodeError),
-    /// There is a cluster on the disk.
+    /// The disk already has a cluster.
     #[error("{} already belongs to cluster {cluster}; restoring a backup requires an empty data directory", data_dir.display())]
     NotEmpty {
-        /// Where.
+        /// The data directory.
         data_dir: PathBuf,
         /// The cluster.
         cluster: ClusterId,
     },
-    /// There is no cluster on the disk.
+    /// The disk has no cluster.
     #[error("{} contains no cluster state to recover", data_dir.display())]
     NothingToRecover {
-        /// Where.
+        /// The data directory.
         data_dir: PathBuf,
     },
-    /// The cluster has a leader.
+    /// The cluster still has a leader.
     #[error("cluster {cluster} is still running: the master at {at} reports {leader} as the leader")]
     Lives {
         /// The cluster.
         cluster: ClusterId,
-        /// Who said so.
+        /// The master that reported the leader.
         at: String,
-        /// Where the leader is.
+        /// The leader's address.
         leader: String,
     },
-    /// A master that is named belongs to another cluster.
+    /// A listed master belongs to another cluster.
     #[error("the master at {at} belongs to cluster {theirs}, not {ours}")]
     OtherCluster {
-        /// Which.
+        /// That master's address.
         at: String,
         /// Its cluster.
         theirs: ClusterId,
-        /// The one that it was to be.
+        /// The expected cluster.
         ours: ClusterId,
     },
-    /// The data directory can't be made.
+    /// The data directory cannot be created.
     #[error("cannot create {}", data_dir.display())]
     NotMade {
-        /// Where.
+        /// The data directory.
         data_dir: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The log as it was can't be kept.
+    /// The old log cannot be copied.
     #[error("cannot copy the existing Raft log to {}", to.display())]
     NotKept {
-        /// Where to.
+        /// The path of the copy.
         to: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The log that is there can't be trusted, or not be had.
+    /// The log is damaged or cannot be opened.
     #[error(transparent)]
     Disk(#[from] StorageError),
-    /// The log that is there can't be applied.
+    /// The log cannot be replayed.
     #[error(transparent)]
     Log(StopReason),
-    /// The packages that are there can't be seen.
+    /// The package store cannot be opened.
     #[error(transparent)]
     Packages(#[from] NodeError),
 }
@@ -87,7 +87,7 @@ impl From<StopReason> for OfflineError {
 }
 
 impl OfflineError {
-    /// What an operator looks up.
+    /// Returns the error's code.
     pub fn code(&self) -> Code {
         match self {
             Self::NotABackup(DecodeError::NewerFormat { .. } | DecodeError::NewerLevel { .. }) => {
@@ -105,7 +105,7 @@ impl OfflineError {
         }
     }
 
-    /// What to do about it.
+    /// Returns the advice for an operator.
     pub fn next_step(&self) -> String {
         match self {
             Self::NotABackup(DecodeError::NewerFormat { .. } | DecodeError::NewerLevel { .. }) => {

@@ -21,21 +21,21 @@ use disk::{OfflineDisk, packages};
 pub use error::OfflineError;
 pub use others::{Answers, Other};
 
-/// A master's disk, and what is needed to look around from there.
+/// A recovery operation on a stopped master.
 pub struct Offline<'a> {
-    /// What the master is configured with.
+    /// The master's configuration.
     pub config: &'a MasterConfig,
-    /// How it calls others.
+    /// The TLS configuration for calls to other masters.
     pub secured: &'a Secured,
-    /// The machine.
+    /// The clock, network and disks.
     pub env: &'a Env,
-    /// Who does it, if that is known.
+    /// The user that runs the operation, if known.
     pub actor: Option<UserName>,
-    /// Where.
+    /// The origin to record in the event.
     pub origin: Line,
 }
 
-/// A cluster's next life, as it has begun on a disk.
+/// The result of starting a new cluster epoch on a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Begun {
     /// The cluster.
@@ -44,50 +44,51 @@ pub struct Begun {
     pub epoch: Epoch,
     /// The state's revision.
     pub revision: Revision,
-    /// The one master.
+    /// The name of the only master.
     pub name: MasterName,
-    /// Where it is reached.
+    /// Its advertised address.
     pub address: String,
-    /// The time of the last decision that was taken over.
+    /// The time of the last command that was preserved.
     pub known_until: UnixMillis,
-    /// How much there is of everything.
+    /// The numbers of topologies, workers and other objects.
     pub counts: Counts,
-    /// Packages that the cluster lists and this disk hasn't.
+    /// The packages that the cluster lists and this disk lacks.
     pub missing: Vec<BlobId>,
-    /// Where the log that was there before is kept.
+    /// The path of the copy of the old log.
     pub kept: Option<PathBuf>,
 }
 
-/// What a disk holds that a cluster could go on from.
+/// A preview of a recovery from this disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survey {
     /// The cluster.
     pub cluster: ClusterId,
     /// Its epoch.
     pub epoch: Epoch,
-    /// The master whose disk it is.
+    /// The master that owns the disk.
     pub name: MasterName,
-    /// The last entry of its log, all of which would be taken over.
+    /// The last entry of the log. A recovery preserves all entries.
     pub last: Revision,
-    /// Up to where the disk knows entries to be committed.
+    /// The last entry that the disk knows to be committed.
     pub committed: Revision,
-    /// The newest term that it has seen.
+    /// The newest term on the disk.
     pub term: Term,
-    /// The time of the last decision in the log.
+    /// The time of the last command in the log.
     pub known_until: UnixMillis,
-    /// How much there is of everything.
+    /// The numbers of topologies, workers and other objects.
     pub counts: Counts,
-    /// Packages that the cluster lists and this disk hasn't.
+    /// The packages that the cluster lists and this disk lacks.
     pub missing: Vec<BlobId>,
-    /// The other members: their disks would be no part of the cluster any more.
+    /// The other members, which a recovery removes from the cluster.
     pub others: Vec<Other>,
 }
 
 impl Offline<'_> {
-    /// Makes a cluster of one out of a backup, on a disk that has no cluster yet.
+    /// Creates a cluster of one from a backup, on a disk without a cluster.
     ///
     /// # Errors
-    /// If the backup can't be read, the disk has a cluster, is in use or can't be trusted, or if masters of the cluster have a leader.
+    /// Fails if the backup cannot be read, if the disk has a cluster, is in use or is damaged, or if the cluster has a
+    /// leader.
     pub async fn restore(&self, backup: &[u8]) -> Result<Begun, OfflineError> {
         let state = State::decode(backup, Supported::newest()).map_err(OfflineError::NotABackup)?;
         let there = disk::existing(self)?;
@@ -107,18 +108,18 @@ impl Offline<'_> {
         self.begin(Found { disk, members, term: Term::new(1), state, heard }, RecoveryKind::Restored).await
     }
 
-    /// Looks at what a cluster could go on from, and at what it would lose; changes nothing.
+    /// Previews a recovery, and changes nothing.
     ///
     /// # Errors
-    /// If the disk has no cluster, is in use or can't be trusted, or if other members have a leader.
+    /// Fails if the disk has no cluster, is in use or is damaged, or if the other members have a leader.
     pub async fn survey(&self) -> Result<Survey, OfflineError> {
         Ok(self.look().await?.1)
     }
 
-    /// Makes a cluster of one out of what this disk holds. The log as it was is kept beside it.
+    /// Creates a cluster of one from this disk's data, and keeps a copy of the old log.
     ///
     /// # Errors
-    /// As [`survey`](Self::survey), and if the disk can't be written.
+    /// Fails as [`survey`](Self::survey) does, or if the disk cannot be written.
     pub async fn recover(&self) -> Result<Begun, OfflineError> {
         let (found, _) = self.look().await?;
         let kept = found.disk.keep_aside(self)?;
@@ -150,7 +151,7 @@ impl Offline<'_> {
         Ok((Found { disk, members: replayed.members, term: replayed.term, state, heard }, survey))
     }
 
-    /// Writes the new life's first state in place of whatever is there.
+    /// Replaces the disk's log with the initial state of the new epoch.
     async fn begin(&self, found: Found, by: RecoveryKind) -> Result<Begun, OfflineError> {
         let Found { disk, members: before, term, state, heard } = found;
         let (name, address) = (self.name(), self.address());
@@ -197,12 +198,12 @@ impl Offline<'_> {
     }
 }
 
-/// A disk, with what the new life follows on.
+/// A disk, and the state from which the new epoch starts.
 struct Found {
     disk: OfflineDisk,
     members: Members,
     term: Term,
     state: State,
-    /// The latest life that other masters know of.
+    /// The latest epoch that other masters know.
     heard: Epoch,
 }

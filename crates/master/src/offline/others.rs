@@ -12,7 +12,7 @@ use super::{Offline, OfflineError};
 use crate::config::HostPort;
 use squall_daemon::Peers;
 
-/// How long one may take to say who it is.
+/// The time that a master has to identify itself.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Another member of a cluster.
@@ -20,41 +20,41 @@ const PATIENCE: Duration = Duration::from_secs(2);
 pub struct Other {
     /// Its name.
     pub name: MasterName,
-    /// The life of its disk.
+    /// Its Raft id.
     pub raft_id: RaftId,
-    /// Where it listens.
+    /// Its address.
     pub address: String,
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// What is heard of it.
+    /// Its response.
     pub answers: Answers,
 }
 
-/// What is heard of a member.
+/// A member's response to an identity request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answers {
-    /// Nothing.
+    /// It did not respond.
     No,
-    /// It runs, and knows of no leader.
+    /// It is running, and has no leader.
     WithoutLeader,
-    /// Another disk answers there.
+    /// A master with another Raft id responded at its address.
     AsAnother,
 }
 
-/// What came back from an address.
+/// The response from one address.
 pub(super) struct Answer {
     pub address: String,
     pub identity: Option<internal::Identity>,
 }
 
-/// Whom to ask: all that the state lists and the configuration names, but not the master that this is about.
+/// Returns the addresses in the state and in the configuration, except this master's.
 pub(super) fn of(state: &State, me: &str, listed: &[HostPort]) -> Vec<String> {
     let members = state.members().values().map(|member| member.seat.address.to_string());
     let all: BTreeSet<_> = members.chain(listed.iter().map(ToString::to_string)).collect();
     all.into_iter().filter(|address| address != me).collect()
 }
 
-/// Asks them all at once.
+/// Queries all addresses concurrently.
 pub(super) async fn ask(offline: &Offline<'_>, addresses: Vec<String>) -> Vec<Answer> {
     let peers = Peers::new(offline.env.network.clone(), offline.secured.client());
     let request = IdentifyRequest { address: offline.address(), raft_id: 0 };
@@ -68,7 +68,7 @@ pub(super) async fn ask(offline: &Offline<'_>, addresses: Vec<String>) -> Vec<An
     futures_util::future::join_all(asked).await
 }
 
-/// Whether the cluster is without a leader, as far as can be heard from here.
+/// Checks that no response reports a leader or another cluster.
 pub(super) fn none_leads(ours: ClusterId, answers: &[Answer]) -> Result<(), OfflineError> {
     let heard = answers.iter().filter_map(|it| Some((&it.address, it.identity.as_ref()?)));
     for (at, identity) in heard {
@@ -83,13 +83,13 @@ pub(super) fn none_leads(ours: ClusterId, answers: &[Answer]) -> Result<(), Offl
     Ok(())
 }
 
-/// The latest life of the cluster that they know of; all that answer are of this cluster, or of none.
+/// Returns the latest epoch in the responses, each of which is from this cluster or from an empty disk.
 pub(super) fn latest(answers: &[Answer]) -> Epoch {
     let epochs = answers.iter().filter_map(|it| Some(it.identity.as_ref()?.epoch));
     Epoch::new(epochs.max().unwrap_or(0))
 }
 
-/// The members besides this one, with what was heard of each.
+/// Returns the other members, each with its response.
 pub(super) fn members(state: &State, me: &MasterName, answers: &[Answer]) -> Vec<Other> {
     let heard = |address: &str, id: RaftId| {
         let identity = answers.iter().find(|it| it.address == address).and_then(|it| it.identity.as_ref());

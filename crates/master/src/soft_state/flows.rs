@@ -166,7 +166,7 @@ mod tests {
         }
     }
 
-    /// `lines → pass → sink`, with how long `pass` has waited, how many calls it has had, and what is queued at `sink`.
+    /// Returns a sample of `lines → pass → sink`, given the blocked time and calls of `pass` and the queue of `sink`.
     fn slow(at_ns: u64, blocked_ns: u64, executed: u64, queued: u64) -> v1::SlotStats {
         let lines = v1::ComponentStats { is_spout: true, executed: at_ns, ..component("lines", "", 1, 0, 0) };
         let pass = v1::ComponentStats { executed, ..component("pass", "lines", at_ns / 100, blocked_ns, 3) };

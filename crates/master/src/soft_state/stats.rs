@@ -13,7 +13,7 @@ use super::progress::{SlotHistory, VersionProgress};
 use super::view::{CheckpointReport, ComponentReport, SlotMetrics};
 use crate::api::convert;
 
-/// Slots speak once a second: what one said that has been silent for so long says nothing of now.
+/// Slots report once a second, so older samples are ignored.
 const SILENT: Duration = Duration::from_secs(5);
 
 /// A slot's latest metrics.
@@ -21,19 +21,19 @@ const SILENT: Duration = Duration::from_secs(5);
 struct Sample {
     stats: v1::SlotStats,
     at: Instant,
-    /// Where its times stood when it had spoken before that.
+    /// The cumulative counts of the previous sample.
     before: Option<Mark>,
     /// The topology version that the slot runs.
     version: u64,
     history: SlotHistory,
 }
 
-/// The last figures of each slot that is reported.
+/// The latest metrics of each reported slot.
 #[derive(Debug, Default)]
 pub(crate) struct Stats(BTreeMap<SlotId, Sample>);
 
 impl Stats {
-    /// A slot of a worker has counted. Figures of a life that isn't the one reported are left out.
+    /// Adds a slot's sample, unless it is from another incarnation than the one that its worker reports.
     pub(crate) fn add(&mut self, at: Instant, worker: &WorkerName, stats: v1::SlotStats, reported: &SlotReports) {
         let number = stats.slot.as_ref().and_then(|slot| u16::try_from(slot.number).ok());
         let Some(slot) = number.map(|number| SlotId { worker: worker.clone(), number }) else { return };
@@ -47,7 +47,7 @@ impl Stats {
         }
     }
 
-    /// Forgets those of a worker's slots that aren't reported any more.
+    /// Forgets the metrics of slots that a worker no longer reports.
     pub(crate) fn retain_reported(&mut self, worker: &WorkerName, reported: &SlotReports) {
         let is_gone = |slot: &SlotId, heard: &mut Sample| {
             reported.at(slot).is_none_or(|report| report.topology != heard.stats.topology)
@@ -56,7 +56,7 @@ impl Stats {
         self.0.extract_if(at(0)..=at(u16::MAX), is_gone).for_each(drop);
     }
 
-    /// What became of each topology's roots between the last two words of its slots.
+    /// Returns the outcomes of each topology's roots between the last two samples of its slots.
     pub(crate) fn roots(&self, now: Instant) -> BTreeMap<String, Roots> {
         let mut roots: BTreeMap<_, Roots> = BTreeMap::new();
         for heard in self.0.values().filter(|it| now.duration_since(it.at) < SILENT) {
@@ -102,7 +102,7 @@ impl Stats {
         self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT).filter_map(report).collect()
     }
 
-    /// What these slots do now. Only they count: whatever else was heard is of a place that its topology has left.
+    /// Returns the metrics of these slots. Samples from slots that a topology has left are ignored.
     pub(crate) fn of<'s>(
         &self,
         now: Instant,
@@ -155,7 +155,7 @@ mod tests {
         v1::SlotStats { slot, incarnation, at_ns, topology: "forged".to_owned(), ..v1::SlotStats::default() }
     }
 
-    /// What is heard of these slots, and why nothing is heard of the others.
+    /// Returns the topology and time of each slot's sample, and the reason for each slot that has none.
     fn of(
         (stats, reported): (&Stats, &SlotReports),
         now: Instant,

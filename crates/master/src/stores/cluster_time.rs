@@ -13,9 +13,9 @@ use tokio::time::Instant;
 pub(crate) struct ClusterTime(Mutex<Option<(UnixMillis, Instant)>>);
 
 impl ClusterTime {
-    /// The time now, when the state's is `state`.
+    /// Returns the cluster time, given the replicated state's time.
     pub(crate) fn read(&self, state: UnixMillis, now: Instant) -> UnixMillis {
-        // Whoever panicked holding it left an earlier moment, which is as true.
+        // After a panic the lock holds an earlier reading, which is still valid.
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let passed = known.map(|(time, at)| time.plus(now.saturating_duration_since(at)));
         match passed {

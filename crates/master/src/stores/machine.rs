@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::stores::cluster_time::ClusterTime;
 use crate::stores::shared::Shared;
 
-/// What Raft's host applies commands to.
+/// The state machine to which the Raft host applies commands.
 pub(crate) struct Machine {
     state: Arc<RwLock<State>>,
     applied: watch::Sender<Revision>,
@@ -54,7 +54,7 @@ impl Machine {
             }
             (state.revision(), state.now(), done)
         };
-        // Also where this master follows: once it leads, it is to know how long ago that was.
+        // Followers also read the clock, so that a new leader knows how long ago the last command was applied.
         self.time.read(now, Instant::now());
         self.applied.send_replace(revision);
         done
@@ -99,13 +99,13 @@ impl StateMachine for Machine {
     }
 }
 
-/// What a log is applied to: nothing, since each begins with a snapshot of everything.
+/// Returns a placeholder state. Every log begins with a snapshot, which replaces it.
 pub(crate) fn empty(cluster: ClusterId) -> State {
     let members = BTreeMap::new();
     State::new(squall_control::Seed { cluster, at: UnixMillis::ZERO, level: Supported::OLDEST, members })
 }
 
-/// The members as the replicated state lists them.
+/// Converts Raft's members to those of the replicated state.
 pub(crate) fn seats(members: &Members) -> BTreeMap<RaftId, RaftMember> {
     let seat = |(member, standing): (&squall_raft::Member, Standing)| {
         let address = Line::lossy(&member.address);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::leader::clocks::Clocks;
 use crate::stores::cluster_time::ClusterTime;
 
-/// The state that all parts of a master read. Only Raft's host changes it.
+/// The replicated state, for reading. Only the Raft host changes it.
 #[derive(Clone)]
 pub(crate) struct Shared {
     state: Arc<RwLock<State>>,
@@ -26,24 +26,24 @@ impl Shared {
         Self { state, applied, time, clocks: Arc::default() }
     }
 
-    /// The state now. Never held across an await, nor while it is read again: a change that came to wait between the two would stop both
-    /// for good. Where debug assertions are on, the second panics, whether or not there is such a change.
+    /// Locks the state for reading. Never hold the guard across an await or a second read: a writer that arrives
+    /// between two reads would deadlock. With debug assertions, a nested read always panics.
     pub(crate) fn read(&self) -> Reading<'_> {
         Reading { _only: Only::new(), state: self.state.read().unwrap_or_else(PoisonError::into_inner) }
     }
 
-    /// What time it is for what the cluster itself wants. It reads the state, so it can't be asked while you do.
+    /// Returns the cluster time. This reads the state, so do not call it while holding a read guard.
     pub(crate) fn cluster_time(&self) -> UnixMillis {
         self.time.read(self.read().now(), Instant::now())
     }
 
-    /// The revision of the state, to wait for the next.
+    /// Returns a watch of the state's revision.
     pub(crate) fn applied(&self) -> watch::Receiver<Revision> {
         self.applied.clone()
     }
 }
 
-/// The state while it is read.
+/// A read guard of the state.
 pub(crate) struct Reading<'a> {
     state: RwLockReadGuard<'a, State>,
     _only: Only,
@@ -59,7 +59,7 @@ impl Deref for Reading<'_> {
 
 thread_local!(static READS: Cell<bool> = const { Cell::new(false) });
 
-/// That this thread reads the state once at a time.
+/// Detects nested reads on one thread.
 struct Only;
 
 impl Only {

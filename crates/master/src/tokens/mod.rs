@@ -22,12 +22,12 @@ use crate::certs::{Identity, NotAnIdentity, Shown};
 const PREFIX: &str = "sqt_";
 const DIGITS: usize = 64;
 
-/// A token as its holder has it: `sqt_` and 64 hexadecimal digits.
+/// A token's secret: `sqt_` and 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Secret {
-    /// A new one, of random bytes.
+    /// Creates a secret from random bytes.
     pub fn new(random: [u8; 32]) -> Self {
         let mut text = PREFIX.to_owned();
         for byte in random {
@@ -36,7 +36,7 @@ impl Secret {
         Self(text)
     }
 
-    /// Reads one.
+    /// Parses a secret.
     pub fn parse(text: &str) -> Option<Self> {
         let digits = text.strip_prefix(PREFIX)?;
         let legal = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -48,69 +48,69 @@ impl Secret {
         bearer(header).and_then(Self::parse)
     }
 
-    /// What the cluster keeps of it.
+    /// Returns the hash that the cluster stores.
     pub fn hash(&self) -> SecretHash {
         SecretHash::from_bytes(Sha256::of(self.0.as_bytes()))
     }
 
-    /// The secret itself, for the one answer that shows it and for the header of a call.
+    /// Returns the secret, for the one response that shows it and for request headers.
     pub fn reveal(&self) -> &str {
         &self.0
     }
 }
 
-/// Shows nothing of it.
+/// Hides the secret.
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Secret(sqt_…)")
     }
 }
 
-/// Why a caller may not do what it asks for.
+/// The reason why a call is denied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    /// It says nothing of who it is.
+    /// The caller presented no credentials.
     #[error("authentication required: no token or certificate was provided")]
     NoCredentials,
-    /// Its token is none, or not good any more.
+    /// The token is unknown, revoked or expired.
     #[error("invalid token: it is mistyped, expired or revoked")]
     Unknown,
-    /// Its certificate has expired since it connected.
+    /// The caller's certificate has expired since it connected.
     #[error("the client certificate has expired")]
     CertificateExpired,
-    /// Its certificate is the authority's, and names nobody.
+    /// The certificate is from the cluster's authority, but has no Squall identity.
     #[error("the certificate is signed by this cluster's CA but has no valid Squall identity")]
     Nameless(#[source] NotAnIdentity),
-    /// What it is may not do this.
+    /// The caller's role is insufficient.
     #[error("permission denied: {who} has the role {has}, but {needs} is required")]
     TooWeak {
-        /// Who calls.
+        /// The caller.
         who: String,
-        /// What it may.
+        /// Its role.
         has: Role,
-        /// What it would have to be.
+        /// The required role.
         needs: Role,
     },
-    /// It asks for a package of what others run.
+    /// A worker requested a package that its slots do not run.
     #[error("permission denied: {who} has no assignment that uses package {package}")]
     NotItsPackage {
-        /// Who calls.
+        /// The caller.
         who: String,
-        /// Which package.
+        /// The package.
         package: BlobId,
     },
-    /// Only a caller of another kind may.
+    /// The method requires another kind of caller.
     #[error("permission denied: {who} is not authenticated as {needs}")]
     NotA {
-        /// Who calls.
+        /// The caller.
         who: String,
-        /// What it would have to be.
+        /// The required kind.
         needs: String,
     },
 }
 
 impl Denied {
-    /// The error's stable code.
+    /// Returns the error's code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NoCredentials => codes::NO_CREDENTIALS,
@@ -121,7 +121,7 @@ impl Denied {
         }
     }
 
-    /// What to do next.
+    /// Returns the advice for the caller.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NoCredentials => "pass --token (or set SQUALL_TOKEN), or pass --cert and --key",
@@ -136,36 +136,36 @@ impl Denied {
         }
     }
 
-    /// Whether who calls is unknown, rather than known and not allowed: gRPC's `UNAUTHENTICATED` and `PERMISSION_DENIED`.
+    /// Returns `true` for gRPC's `UNAUTHENTICATED`, and `false` for `PERMISSION_DENIED`.
     pub const fn is_unknown_caller(&self) -> bool {
         matches!(self, Self::NoCredentials | Self::Unknown | Self::CertificateExpired | Self::Nameless(_))
     }
 }
 
-/// Who calls.
+/// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Nobody is asked here: the master is reached from its own machine alone, or insecure.
+    /// An anonymous caller of a master that requires no authentication: it listens only on loopback, or is insecure.
     Anyone,
     /// A person or a tool.
     User {
-        /// Its name.
+        /// The user's name.
         name: UserName,
-        /// What it may do.
+        /// The user's role.
         role: Role,
     },
-    /// A master, by its certificate.
+    /// A master, identified by its certificate.
     Master(MasterName),
-    /// A worker, by its certificate.
+    /// A worker, identified by its certificate.
     Worker(WorkerName),
 }
 
 impl Caller {
-    /// Finds out who calls, by the token of its call or else by the certificate of its connection. `authorization` is that header's value;
-    /// `required` whether callers must say who they are.
+    /// Identifies a caller by the token in its `authorization` header, or else by its connection's certificate.
     ///
     /// # Errors
-    /// If the token isn't good at `now`, the certificate names nobody, or nothing was shown and it is required.
+    /// Fails if the token is not valid at `now`, if the certificate has no identity, or if credentials are `required`
+    /// and missing.
     pub fn identify(
         authorization: Option<&str>,
         certificate: &Shown,
@@ -182,34 +182,35 @@ impl Caller {
             Ok(Some(Identity::Master(name))) => Ok(Self::Master(name.clone())),
             Ok(Some(Identity::Worker(name))) => Ok(Self::Worker(name.clone())),
             Ok(Some(Identity::User { name, role })) => Ok(Self::User { name: name.clone(), role: *role }),
-            // Also where nobody is asked: who shows a certificate means to be somebody.
+            // This applies even if authentication is optional, because a caller with a certificate does not mean to be
+            // anonymous.
             Err(nobody) => Err(Denied::Nameless(nobody.clone())),
             Ok(None) if required => Err(Denied::NoCredentials),
             Ok(None) => Ok(Self::Anyone),
         }
     }
 
-    /// Whether it may do what takes this role.
+    /// Checks that the caller has at least this role.
     ///
     /// # Errors
-    /// If it may not.
+    /// Fails if its role is lower, or if it is a worker.
     pub fn may(&self, needs: Role) -> Result<(), Denied> {
         let has = match self {
             Self::Anyone | Self::Master(_) => Role::Admin,
             Self::User { role, .. } => *role,
-            // It is told what to run, and asks for that alone.
+            // A worker needs only its stream and its packages.
             Self::Worker(_) => return Err(Denied::NotA { who: self.to_string(), needs: "user".to_owned() }),
         };
         if has >= needs { Ok(()) } else { Err(Denied::TooWeak { who: self.to_string(), has, needs }) }
     }
 
-    /// Whether it may speak as a worker of this name.
+    /// Checks that the caller may act as this worker.
     ///
     /// # Errors
-    /// If it is somebody else.
+    /// Fails if it is a user or another worker.
     pub fn may_be_worker(&self, worker: &WorkerName) -> Result<(), Denied> {
         match self {
-            // A master carries the streams of workers to the leader.
+            // Masters forward workers' streams to the leader.
             Self::Anyone | Self::Master(_) => Ok(()),
             Self::Worker(name) if name == worker => Ok(()),
             Self::Worker(_) | Self::User { .. } => {
@@ -218,10 +219,10 @@ impl Caller {
         }
     }
 
-    /// Whether it may speak as a master.
+    /// Checks that the caller may act as a master.
     ///
     /// # Errors
-    /// If it is none.
+    /// Fails if it is a user or a worker.
     pub fn may_be_master(&self) -> Result<(), Denied> {
         match self {
             Self::Anyone | Self::Master(_) => Ok(()),
@@ -231,7 +232,7 @@ impl Caller {
         }
     }
 
-    /// Who stands in the events for what it does; none: nobody was asked.
+    /// Returns the name to record in events, or `None` for an anonymous caller.
     pub fn actor(&self) -> Option<UserName> {
         match self {
             Self::User { name, .. } => Some(name.clone()),
@@ -251,7 +252,7 @@ impl fmt::Display for Caller {
     }
 }
 
-/// What stands after `Bearer`, in any case (RFC 6750).
+/// Returns the text after `Bearer`, which is case-insensitive (RFC 6750).
 fn bearer(header: &str) -> Option<&str> {
     let (scheme, rest) = header.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| rest.trim())

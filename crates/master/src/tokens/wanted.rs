@@ -18,15 +18,15 @@ use squall_types::cluster::UserName;
 use super::Secret;
 
 const FILE: &str = "wanted-token.json";
-/// The most bytes of it that are read.
+/// The size limit of the request file.
 const LONGEST: u64 = 4_096;
 
-/// A token that is asked for.
+/// A request for an admin token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Its public name.
+    /// The token's public id.
     pub id: TokenId,
-    /// Whose it is to be.
+    /// The token's user.
     pub user: UserName,
     /// The hash of its secret.
     pub hash: SecretHash,
@@ -39,21 +39,21 @@ struct Written {
     sha256: SecretHash,
 }
 
-/// Where it is asked for.
+/// Returns the path of the request file.
 pub fn file(data_dir: &Path) -> PathBuf {
     data_dir.join(FILE)
 }
 
 impl Wanted {
-    /// A token to be, and its secret. An earlier one that hasn't been made yet is no longer asked for.
+    /// Creates a request for a token with this secret.
     pub fn new(user: UserName, secret: &Secret, number: u64) -> Self {
         Self { id: TokenId::new(number), user, hash: secret.hash() }
     }
 
-    /// Asks for it, in the place of an earlier one that isn't there yet. The file belongs to whom the directory belongs.
+    /// Writes the request, replacing any pending one. The file gets the directory's owner.
     ///
     /// # Errors
-    /// If it can't be written.
+    /// Fails if the file cannot be written.
     pub fn ask(&self, data_dir: &Path) -> io::Result<()> {
         fs::create_dir_all(data_dir)?;
         let written = Written { id: self.id.to_string(), user: self.user.clone(), sha256: self.hash };
@@ -72,10 +72,10 @@ impl Wanted {
         put().inspect_err(|_| drop(fs::remove_file(&draft)))
     }
 
-    /// What is asked for; none, if nothing is.
+    /// Reads the pending request, if there is one.
     ///
     /// # Errors
-    /// If it can't be read, is none, or may be someone else's doing.
+    /// Fails if the file cannot be read or parsed, or if another user could have written it.
     pub fn read(data_dir: &Path) -> io::Result<Option<Self>> {
         let path = file(data_dir);
         let file = match File::open(&path) {
@@ -94,10 +94,10 @@ impl Wanted {
         Ok(Some(Self { id, user: written.user, hash: written.sha256 }))
     }
 
-    /// It is there: nothing is asked for any more.
+    /// Removes the request, once its token exists.
     ///
     /// # Errors
-    /// If the file can't be removed.
+    /// Fails if the file cannot be removed.
     pub fn is_there(data_dir: &Path) -> io::Result<()> {
         fs::remove_file(file(data_dir))
     }

@@ -25,7 +25,7 @@ fn with<T>(message: T, secret: &str) -> Request<T> {
     request
 }
 
-/// The first event of this kind.
+/// Returns the first event of this kind.
 async fn first(events: &mut Streaming<v1::Event>, kind: &str) -> v1::Event {
     loop {
         let event = within(events.message()).await.unwrap().unwrap();

@@ -40,11 +40,11 @@ async fn a_change_of_what_was_changed_meanwhile_is_refused() {
     assert_eq!((stale.code(), code(&stale).as_str()), (Code::FailedPrecondition, "SQ5004"));
 }
 
-/// Calls by path, with any message.
+/// Calls a method by its path, with a message of the wrong type.
 async fn raw(master: &Master, path: &'static str, encoding: Option<&'static str>) -> Status {
     let mut client = tonic::client::Grpc::new(master.channel());
     within(client.ready()).await.unwrap();
-    // A number where the services of this test expect text.
+    // This has a number where the called methods expect text.
     let mut request = tonic::Request::new(v1::MasterHeartbeat { number: 7, ..Default::default() });
     if let Some(encoding) = encoding {
         request.metadata_mut().insert("grpc-encoding", encoding.parse().unwrap());
@@ -186,7 +186,7 @@ async fn why_says_what_decided_in_words() {
     assert_eq!(within(master.cluster().why(request)).await.unwrap_err().code(), Code::NotFound);
 }
 
-/// A channel from this address of this machine.
+/// Opens a channel from this local address.
 async fn from(address: [u8; 4], master: &Master) -> tonic::transport::Channel {
     let to = master.node.address();
     let connector = tower::service_fn(move |_| async move {
@@ -207,7 +207,7 @@ async fn who_has_too_much_under_way_is_refused_and_the_others_are_not() {
     };
     let mut stuck = tokio::task::JoinSet::new();
     (0..3).for_each(|_| drop(stuck.spawn(submitting(greedy.clone()))));
-    // Two say nothing for as long as they may; the third has no room.
+    // Two calls stay silent for as long as they may, and the third exceeds the limit.
     let refused = within(stuck.join_next()).await.unwrap().unwrap();
     let failure = Failure::from_status(&refused).unwrap();
     assert_eq!((failure.grpc, failure.code), (Code::ResourceExhausted, codes::TOO_MANY_REQUESTS));

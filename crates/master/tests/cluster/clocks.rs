@@ -16,7 +16,7 @@ use crate::packages::{package, put};
 use crate::support::{Master, Worker, config, header, hello, mutation, now, said, submission, submit, until, within};
 use crate::three::Three;
 
-/// The machine's clock, so many milliseconds ahead.
+/// A clock that runs a number of milliseconds ahead.
 #[derive(Clone)]
 struct Ahead(Arc<AtomicU64>);
 
@@ -47,7 +47,7 @@ async fn what_a_leader_with_a_clock_a_year_ahead_does_leaves_the_next_one_s_requ
     within(master.node.shutdown()).await.unwrap();
 
     let wrong = start(&disk, Duration::from_secs(365 * 24 * 3_600)).await;
-    // Whatever is asked of it, and whatever it decides by itself: a worker comes, and gets work.
+    // Cover both client requests and the leader's own commands: a worker registers and gets work.
     let mut worker = Worker::attach(&wrong, hello("w1")).await.unwrap();
     worker.told(|desired| !desired.slots.is_empty()).await;
     let kill = v1::KillRequest { mutation: mutation(), name: "words".to_owned(), wait_ms: Some(600_000) };
@@ -72,7 +72,7 @@ async fn a_package_may_take_longer_to_come_than_request_ids_are_good_for() {
     parts.send(v1::PutBlobRequest { part: Some(Part::Header(begins)) }).await.unwrap();
     let begun = async { while put(&master, &id, 1_000, 0, &[]).await.unwrap_err().code() != Code::Aborted {} };
     within(begun).await;
-    // Three minutes on, as others see to.
+    // Three minutes pass, and another request advances the state's time.
     clock.0.store(180_000, Relaxed);
     let late = RequestId::new(clock.now(), 1).to_string();
     let late = v1::Mutation { request_id: late, expected_revision: None };

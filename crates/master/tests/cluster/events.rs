@@ -68,7 +68,7 @@ async fn what_there_is_up_to_a_revision_comes_and_then_the_end() {
     let some = all(v1::WatchRequest { from_revision: first, ..to(false, last) }).await;
     assert_eq!(some, events.into_iter().filter(|(revision, _)| *revision >= first).collect::<Vec<_>>());
     assert!(all(v1::WatchRequest { from_revision: last + 1, ..to(false, last) }).await.is_empty());
-    // Nobody of that name: the end comes all the same.
+    // The stream ends even if no event matches.
     assert!(all(v1::WatchRequest { subjects: vec!["topology nobody".to_owned()], ..to(true, last) }).await.is_empty());
 }
 

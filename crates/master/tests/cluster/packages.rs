@@ -57,12 +57,12 @@ async fn an_upload_that_broke_off_goes_on_where_it_was() {
     let master = alone().await;
     let (id, bytes) = package(2_500_000);
     put(&master, &id, bytes.len(), 0, &bytes[..1_000_000]).await.unwrap_err();
-    // Who would go on at the end is told how much is there.
+    // An upload that starts at the end is told how much is stored.
     let received = put(&master, &id, bytes.len(), bytes.len(), &[]).await.unwrap().received;
     assert_eq!(received, 1_000_000);
     put(&master, &id, bytes.len(), 1_000_000, &bytes[1_000_000..]).await.unwrap();
     assert_eq!(get(&master, &id, 0).await.unwrap(), bytes);
-    // What the cluster has needs no bytes.
+    // A stored package needs no content.
     assert_eq!(put(&master, &id, bytes.len(), bytes.len(), &[]).await.unwrap().received, 2_500_000);
 }
 
@@ -113,7 +113,7 @@ async fn a_package_that_is_not_there_is_not_found_and_says_so_with_its_code() {
     assert_eq!((failure.grpc, failure.code), (Code::NotFound, codes::UNKNOWN_BLOB));
     assert_eq!(failure.cause, format!("package {} not found", &id[..12]));
     assert!(failure.next_step.contains("squall blobs") && failure.retry == Retry::No, "{failure:?}");
-    // Half of one is none.
+    // A partial upload does not count.
     put(&master, &id, bytes.len(), 0, &bytes[..500]).await.unwrap_err();
     assert_eq!(get(&master, &id, 0).await.unwrap_err().code(), Code::NotFound);
     put(&master, &id, bytes.len(), 500, &bytes[500..]).await.unwrap();

@@ -61,7 +61,7 @@ async fn kinds_of_events(master: &Master) -> Vec<(String, String)> {
     }
 }
 
-/// Waits until a master says that it is no member any more.
+/// Waits until a master reports that it is no longer a member.
 async fn says_that_it_is_out(master: &Master) {
     let told = async {
         loop {
@@ -111,7 +111,7 @@ async fn a_backup_becomes_a_cluster_of_one_and_the_others_join_it_with_empty_dis
     assert!(status.concerns.iter().any(|it| it.next_step.contains("squall blobs put")), "{status:?}");
     let events = kinds_of_events(three.get(0)).await;
     assert_eq!(events.last().unwrap(), &("epoch-begun".to_owned(), "root".to_owned()), "{events:?}");
-    // Of what was decided after the backup nothing is known: who has seen some of it has to read the state anew.
+    // Changes after the backup are lost, so a watcher that has seen any must read the state again.
     let watch = v1::WatchRequest { from_revision: before.revision + 1, ..v1::WatchRequest::default() };
     let gone_on = async {
         let mut events = three.get(0).cluster().watch(watch).await?.into_inner();
@@ -121,7 +121,7 @@ async fn a_backup_becomes_a_cluster_of_one_and_the_others_join_it_with_empty_dis
     assert_eq!(compacted.code(), tonic::Code::OutOfRange);
     assert_eq!(Failure::from_status(&compacted).unwrap().code, codes::EVENTS_COMPACTED, "{compacted:?}");
 
-    // What nobody has keeps nobody from getting a vote.
+    // A package that no master has does not block a promotion.
     for number in [1, 2] {
         three.start(number).await;
         three.waits(number, &format!("squall masters add {}", three.configs[number].listen)).await;
@@ -161,7 +161,7 @@ async fn from_one_survivor_a_cluster_of_one_goes_on_with_all_that_its_disk_knows
     within(three.get(survivor).node.ready()).await;
     assert!(three.get(survivor).get("words").await.is_ok());
     submit(three.get(survivor), "next", 1).await.unwrap();
-    // One of the lost comes back with its old disk: it is told that it is out, and says so.
+    // A lost master returns with its old disk, and reports that it is no longer a member.
     three.start(lost[0]).await;
     says_that_it_is_out(three.get(lost[0])).await;
     three.kill(lost[0]).await;
@@ -197,7 +197,7 @@ async fn the_disks_of_a_life_that_a_restored_backup_knows_nothing_of_are_out() {
 
     three.wipe(0);
     restore(&three.configs[0], &backup).await.unwrap();
-    // Two of the three that the recovered life had: enough to go on, if nobody told them.
+    // Two of the three masters of the recovered epoch would be a quorum, unless they notice the later epoch.
     for number in [1, 2] {
         three.start(number).await;
     }
@@ -252,7 +252,7 @@ async fn what_can_t_be_restored_or_recovered_says_why() {
     three.wipe(0);
     assert_eq!(code(recover(&three.configs[0]).await), "SQ6524");
     assert!(!three.configs[0].log_file().exists(), "to look makes nothing");
-    // A disk on which a master has waited for its cluster, and found none, is as good as empty.
+    // The disk of a master that waited for a cluster and found none counts as empty.
     three.start(0).await;
     assert_eq!(code(restore(&three.configs[0], &state).await), "SQ4027");
     three.kill(0).await;

@@ -14,15 +14,15 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-/// Nothing that is waited for takes longer, even on a busy machine.
+/// The limit on every wait, which allows for a busy machine.
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A master to call.
+/// A running master and a channel to it.
 pub struct Master {
     pub node: Node,
 }
 
-/// A master that is alone, and its disk.
+/// A single master and its disk.
 pub struct Alone {
     master: Master,
     _disk: TempDir,
@@ -42,12 +42,12 @@ impl Alone {
     }
 }
 
-/// Starts a master that is alone.
+/// Starts a single master.
 pub async fn alone() -> Alone {
     alone_with(|_| {}).await
 }
 
-/// Starts a master that is alone, and configured otherwise.
+/// Starts a single master with a changed configuration.
 pub async fn alone_with(change: impl FnOnce(&mut MasterConfig)) -> Alone {
     let disk = tempfile::tempdir().unwrap();
     let mut config = config(&disk);
@@ -57,7 +57,7 @@ pub async fn alone_with(change: impl FnOnce(&mut MasterConfig)) -> Alone {
     Alone { master: Master { node }, _disk: disk }
 }
 
-/// A configuration for a port that the kernel chooses.
+/// Returns a configuration with a port that the kernel chooses.
 pub fn config(disk: &TempDir) -> MasterConfig {
     let mut config = MasterConfig::new(disk.path());
     config.listen = "127.0.0.1:0".parse().unwrap();
@@ -71,7 +71,7 @@ pub async fn start(config: MasterConfig) -> Node {
     Node::start(config, Secured::plain(), Env::machine()).await.unwrap()
 }
 
-/// Waits, but not for ever.
+/// Awaits a future, and panics after the deadline.
 pub async fn within<T>(what: impl Future<Output = T>) -> T {
     tokio::time::timeout(DEADLINE, what).await.expect("it takes too long")
 }
@@ -109,7 +109,7 @@ impl Master {
     }
 }
 
-/// A mutation of its own.
+/// Returns a mutation with a new request id.
 pub fn mutation() -> Option<v1::Mutation> {
     Some(v1::Mutation { request_id: request_id().to_string(), expected_revision: None })
 }
@@ -123,7 +123,7 @@ pub fn now() -> UnixMillis {
     Env::machine().clock.now()
 }
 
-/// A topology of a spout and a bolt, with as many executors each.
+/// Describes a topology of a spout and a bolt, each with `parallelism` executors.
 pub fn description(name: &str, parallelism: u32) -> String {
     let component = |id: &str, kind: &str, streams: serde_json::Value, inputs: serde_json::Value| {
         serde_json::json!({
@@ -144,7 +144,7 @@ pub fn description(name: &str, parallelism: u32) -> String {
     .to_string()
 }
 
-/// What submits a topology without a package.
+/// Returns the header of a submission without a package.
 pub fn header(name: &str, parallelism: u32) -> v1::SubmitHeader {
     v1::SubmitHeader {
         mutation: mutation(),
@@ -161,23 +161,23 @@ pub async fn submit(master: &Master, name: &str, parallelism: u32) -> Result<v1:
     within(master.topologies().submit(submission(header(name, parallelism)))).await.map(tonic::Response::into_inner)
 }
 
-/// A worker that says what it is told to say.
+/// A stub worker that the test controls.
 pub struct Worker {
     pub up: mpsc::Sender<v1::WorkerMessage>,
     pub down: Streaming<v1::MasterMessage>,
-    /// What it was told when it was let in.
+    /// The leader's welcome.
     pub welcome: v1::Welcome,
-    /// What it was told to run when it was let in.
+    /// The first desired state.
     pub first: v1::DesiredState,
 }
 
 impl Worker {
-    /// Says hello, and waits until it is let in.
+    /// Sends a hello, and waits for the welcome.
     pub async fn attach(master: &Master, hello: v1::Hello) -> Result<Self, tonic::Status> {
         Self::attach_over(master.channel(), hello).await
     }
 
-    /// The same over a connection that is there.
+    /// Like [`attach`](Self::attach), over an existing channel.
     pub async fn attach_over(channel: Channel, hello: v1::Hello) -> Result<Self, tonic::Status> {
         use v1::master_message::Kind;
         let (up, upward) = mpsc::channel(16);
@@ -194,7 +194,7 @@ impl Worker {
         Ok(Self { up, down, welcome, first })
     }
 
-    /// What is said next, heartbeats aside.
+    /// Returns the next message that is not a heartbeat.
     pub async fn next(&mut self) -> Option<v1::master_message::Kind> {
         loop {
             let kind = within(self.down.message()).await.unwrap()?.kind.unwrap();
@@ -204,7 +204,7 @@ impl Worker {
         }
     }
 
-    /// Reads on until it is told to run what is wanted.
+    /// Waits for a desired state that satisfies `wanted`.
     pub async fn told(&mut self, wanted: impl Fn(&v1::DesiredState) -> bool) -> v1::DesiredState {
         loop {
             match self.next().await.expect("the stream goes on") {

@@ -15,7 +15,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::packages::{get, package, put};
 use crate::support::{Master, Worker, config, header, hello, mutation, request_id, start, submission, submit, within};
 
-/// Masters that know of each other, by number.
+/// The masters of one cluster, by number.
 pub struct Three {
     pub configs: Vec<MasterConfig>,
     pub disks: Vec<TempDir>,
@@ -23,7 +23,7 @@ pub struct Three {
 }
 
 impl Three {
-    /// Ports from the kernel, given back just before the masters take them.
+    /// Reserves ports from the kernel, which are released just before the masters bind them.
     pub fn new() -> Self {
         let held: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
         let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
@@ -58,7 +58,7 @@ impl Three {
         self.nodes[number].as_ref().unwrap()
     }
 
-    /// Waits until one leads.
+    /// Waits for a leader, and returns its number.
     pub async fn leader(&self) -> usize {
         let leads = || self.nodes.iter().position(|it| it.as_ref().is_some_and(|it| it.node.leads()));
         within(async {
@@ -76,13 +76,13 @@ impl Three {
         self.nodes.iter().position(|it| it.as_ref().is_some_and(|it| !it.node.leads())).unwrap()
     }
 
-    /// Gives a master that doesn't run an empty disk.
+    /// Gives a stopped master an empty disk.
     pub fn wipe(&mut self, number: usize) {
         self.disks[number] = tempfile::tempdir().unwrap();
         self.configs[number].data_dir = self.disks[number].path().to_owned();
     }
 
-    /// Waits until a master that runs waits, and says this of why.
+    /// Waits until a master is not ready for a reason that contains `what`.
     pub async fn waits(&self, number: usize, what: &str) {
         let mut readiness = self.get(number).node.readiness();
         let says = |it: &squall_daemon::http::Readiness| format!("{it:?}").contains(what);
@@ -92,7 +92,7 @@ impl Three {
             .unwrap();
     }
 
-    /// Waits until there are so many masters, all with a vote, as one of them says.
+    /// Waits until the master `asked` lists `count` masters, all of them voters.
     pub async fn voters(&self, asked: usize, count: usize) {
         let voters = async {
             loop {
@@ -110,7 +110,7 @@ impl Three {
         within(voters).await;
     }
 
-    /// Ends a master without a word to the others.
+    /// Stops a master without a graceful shutdown.
     pub async fn kill(&mut self, number: usize) {
         let Master { node } = self.nodes[number].take().unwrap();
         within(node.kill()).await;
@@ -167,7 +167,7 @@ async fn when_the_leader_dies_the_next_call_to_another_works() {
     within(three.get(follower).topologies().deactivate(deactivate)).await.unwrap();
     let topology = three.get(follower).get("words").await.unwrap();
     assert_eq!(topology.summary.unwrap().state(), v1::TopologyState::Inactive);
-    // It comes back from its own disk, and catches up.
+    // The old leader restarts from its disk, and catches up.
     three.start(leader).await;
     within(three.get(leader).node.ready()).await;
     let topology = three.get(leader).get("words").await.unwrap();
@@ -254,7 +254,7 @@ async fn a_package_that_only_one_disk_has_is_brought_to_a_majority_before_a_subm
         within(held).await;
     };
     holders(&three, 3).await;
-    // The others lose it, and take none of its size any more.
+    // The others lose the package, and then refuse any of its size.
     for number in [1, 2] {
         three.kill(number).await;
         std::fs::remove_dir_all(three.configs[number].blobs_dir()).unwrap();
@@ -262,7 +262,7 @@ async fn a_package_that_only_one_disk_has_is_brought_to_a_majority_before_a_subm
         three.start(number).await;
     }
     holders(&three, 1).await;
-    // Who has just been started may not know yet who leads, and then it is refused.
+    // A master that has just started may not know the leader yet, and then refuses the call.
     while three.leader().await != 0 {
         let transfer = v1::TransferLeadershipRequest { to: "m0".to_owned(), mutation: mutation() };
         let _ = within(three.get(0).cluster().transfer_leadership(transfer)).await;

@@ -55,7 +55,7 @@ async fn a_worker_that_speaks_out_of_turn_is_turned_away() {
     assert_eq!(ends(worker).await.code.to_string(), "SQ6511");
 }
 
-/// Why a worker's stream is ended.
+/// Returns the error that ends a worker's stream.
 async fn ends(mut worker: Worker) -> Failure {
     loop {
         match within(worker.down.message()).await {
@@ -69,7 +69,7 @@ async fn ends(mut worker: Worker) -> Failure {
 async fn a_worker_whose_other_stream_is_listened_to_is_told_so_and_is_heard_once_it_calls_again() {
     let master = alone().await;
     let lives = Worker::attach(&master, hello("w1")).await.unwrap();
-    // What a worker had given up may arrive last.
+    // A stream that the worker has abandoned may arrive last.
     let late = Worker::attach(&master, hello("w1")).await.unwrap();
     let why = ends(lives).await;
     assert!(why.code.to_string() == "SQ6511" && why.cause.contains("replaced this one"), "{why:?}");
@@ -127,7 +127,7 @@ async fn a_worker_that_says_goodbye_has_left_and_its_work_goes_elsewhere() {
     assert!(moved.slots[0].executors.iter().all(|executor| executor.slot.as_ref().unwrap().worker == "w2"));
     let left = workers(&master).await.into_iter().find(|worker| worker.name == "w1").unwrap();
     assert_eq!(left.state(), v1::WorkerState::Left);
-    // It hadn't handed over what it kept by key.
+    // It has not transferred its keyed state.
     let lost = async {
         while !master.get("words").await.unwrap().concerns.iter().any(|it| it.code == "SQ8013") {
             tokio::task::yield_now().await;
@@ -142,13 +142,13 @@ async fn what_a_worker_runs_moves_before_it_says_goodbye_and_it_is_told_when_not
     let mut one = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
     one.told(|desired| !desired.slots.is_empty()).await;
-    // There is no other place yet.
+    // No other worker can take its executors yet.
     settles(&mut one).await;
     let mut two = Worker::attach(&master, hello("w2")).await.unwrap();
     two.told(|desired| !desired.slots.is_empty()).await;
 }
 
-/// Says that it is about to leave until the master says that nothing of it is going to move.
+/// Sends heartbeats with `leaving` set, until the leader responds that no more executors will move.
 async fn settles(worker: &mut Worker) {
     loop {
         let beat = v1::Heartbeat { leaving: true, ..v1::Heartbeat::default() };
@@ -183,7 +183,7 @@ async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
             let kind = within(down.message()).await.unwrap().unwrap().kind.unwrap();
             match kind {
                 Down::Desired(desired) if !desired.slots.is_empty() => return,
-                // It finds the other silent too, as the leader does.
+                // The worker's probe fails too, as the leader's does.
                 Down::Probe(probe) => {
                     let result = v1::ProbeResult { id: probe.id, answered: false };
                     up.send(said(Up::ProbeResult(result))).await.unwrap();
@@ -206,7 +206,7 @@ async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
     drop(silent);
 }
 
-/// Beats for a worker, and finds whoever it is asked after silent.
+/// Sends a worker's heartbeats, and reports each probe as unanswered.
 async fn lives_on(worker: &mut Worker) {
     let mut beats = tokio::time::interval(std::time::Duration::from_millis(50));
     loop {

@@ -18,7 +18,7 @@ use squall_types::codes;
 use crate::health::issues::{failing, runs_nowhere, topology_of, without_program};
 pub(crate) use link::slot;
 
-/// A number that is small by nature, in the width that the protos have for it.
+/// Converts a count to the width of its protobuf field, saturating.
 pub(crate) fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
@@ -31,7 +31,7 @@ pub(crate) fn applied(outcome: &Outcome) -> v1::Applied {
     v1::Applied { revision: outcome.revision.get(), repeated: outcome.repeated }
 }
 
-/// The version that a submit or a rollback made.
+/// Returns the version that a submission or rollback created, or 0.
 pub(crate) fn version(outcome: &Outcome) -> u64 {
     match outcome.reply {
         Ok(Reply::Version(version)) => version.get(),
@@ -39,7 +39,7 @@ pub(crate) fn version(outcome: &Outcome) -> u64 {
     }
 }
 
-/// Why an executor has no place, as a concern about its topology.
+/// Reports an unplaced executor as a health issue.
 pub(crate) fn unplaced(topology: &Deployed, executor: ExecutorId, reason: &Unplaced) -> v1::Concern {
     let text = reason.to_string();
     let (cause, next_step) = text.split_once("; ").unwrap_or((&text, ""));
@@ -53,13 +53,13 @@ pub(crate) fn unplaced(topology: &Deployed, executor: ExecutorId, reason: &Unpla
     }
 }
 
-/// The component that an executor belongs to; empty for one that the topology doesn't have any more.
+/// Returns the name of an executor's component, or an empty string if the topology no longer has the executor.
 pub(crate) fn component(topology: &Deployed, executor: ExecutorId) -> String {
     let shape = topology.shape();
     shape.executors().get(&executor).map_or_else(String::new, |index| shape.checked().component(*index).id.to_string())
 }
 
-/// All executors of a topology, each with its place, or with why it has none.
+/// Returns all executors of a topology, each with its slot or the reason why it has none.
 pub(crate) fn executors(topology: &Deployed) -> Vec<v1::Executor> {
     topology.shape().executors().keys().map(|id| executor(topology, *id)).collect()
 }
@@ -75,12 +75,12 @@ pub(crate) fn executor(topology: &Deployed, id: ExecutorId) -> v1::Executor {
     }
 }
 
-/// The executors that are still without a place.
+/// Returns the executors that are still unplaced.
 pub(crate) fn without_place(topology: &Deployed) -> Vec<v1::Executor> {
     executors(topology).into_iter().filter(|executor| executor.slot.is_none() && !topology.is_finished()).collect()
 }
 
-/// A topology at a glance. Without reports it is judged by its places alone.
+/// Summarises a topology. Without reports, its health depends only on its placement.
 pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::TopologySummary {
     let state = match lifecycle(topology.lifecycle()).0 {
         v1::TopologyState::Active | v1::TopologyState::Inactive if topology.is_finished() => {
@@ -129,13 +129,13 @@ fn health(topology: &Deployed, reported: &SlotReports) -> v1::Health {
     }
 }
 
-/// The processes of a topology, as far as they were heard of.
+/// Returns the status of each of a topology's slots.
 pub(crate) fn slots(topology: &Deployed, reported: &SlotReports) -> Vec<v1::SlotStatus> {
     let places: BTreeSet<_> = topology.slots().collect();
     places.into_iter().map(|slot| status(slot, reported.of_version(slot, topology))).collect()
 }
 
-/// What the process of a slot does, in words.
+/// Describes the state of a slot's process.
 pub(crate) fn process(report: &SlotReport) -> String {
     let state = match report.state {
         SlotState::Running => "its process is running",
@@ -192,13 +192,13 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
     }
 }
 
-/// Whether executors are on their way to where they are to be, or have yet to be sent there.
+/// Returns `true` if a migration is in progress, or the topology is waiting for a plan.
 pub(crate) fn is_moving(state: &State, name: &TopologyName) -> bool {
     let is_to = |it: &Deployed| !it.is_assigned_as_it_is() || it.evenly_since().is_some();
     state.change(name).is_some() || state.topology(name).is_some_and(is_to)
 }
 
-/// The version that stands beside a topology.
+/// Describes a topology's standby version.
 pub(crate) fn beside(beside: &StandbyVersion, reported: &SlotReports) -> v1::Beside {
     use v1::beside::Stage as Shown;
     let stage = match beside.stage() {
@@ -261,7 +261,7 @@ pub(crate) fn versions(topology: &Deployed) -> v1::VersionsResponse {
 
 pub(crate) fn event(state: &State, event: &Event) -> v1::Event {
     let text = match &event.what {
-        // Of the disk's life alone nobody could tell who that is.
+        // The event holds only a Raft id, so add the master's name.
         EventKind::Audited(Audit::LeadershipTransferred { to }) => {
             let name = state.members().get(to).map(|member| &member.seat.name);
             name.map_or_else(|| event.text(), |name| format!("leadership was transferred to {name}"))

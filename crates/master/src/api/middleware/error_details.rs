@@ -7,17 +7,17 @@ use tonic::{Code, Status};
 
 use crate::api::fault::Fault;
 
-/// The answer, with details if it is an error that has none.
+/// Adds details to an error response that has none.
 pub(super) fn add(path: &str, mut response: Response<Body>) -> Response<Body> {
     let status = Status::from_header_map(response.headers());
     let Some(status) = status.filter(|it| it.code() != Code::Ok && it.details().is_empty()) else { return response };
-    // Other headers stay: they say which encodings are taken.
+    // Keep the other headers, which list the accepted encodings.
     let added = Status::from(fault(path, &status)).add_header(response.headers_mut());
     added.map_or_else(Status::into_http, |()| response)
 }
 
 fn fault(path: &str, status: &Status) -> Fault {
-    // Only who doesn't know the call has nothing to say.
+    // Only the router's response to an unknown method has no message.
     if status.code() == Code::Unimplemented && status.message().is_empty() {
         let next_step =
             "look up the methods in proto/squall/v1/ or by gRPC reflection; the client may be newer than this master";

@@ -24,12 +24,12 @@ use crate::api::request_context::RequestContext;
 use crate::core::{Core, Leader};
 use crate::tokens::Caller;
 
-/// How long to wait before the same leader is tried again.
+/// The pause before a retry on the same leader.
 const PAUSE: Duration = Duration::from_millis(20);
-/// How long a call that can be answered without a leader waits for one.
+/// The time for which a call that allows a stale response waits for a leader.
 const STALE_AFTER: Duration = Duration::from_millis(1_500);
 
-/// One call on its way.
+/// A call that is being routed to the leader.
 pub(super) struct Forwarding<'a> {
     pub core: &'a Arc<Core>,
     pub call: &'a Call,
@@ -94,7 +94,7 @@ impl Forwarding<'_> {
         last.map_or_else(|| Err(self.nobody()), Ok)
     }
 
-    /// The leader's answer; none, if another one leads before it comes.
+    /// Returns the leader's response, or `None` if the leader changes first.
     async fn attempt(&mut self, leader: &Leader, request: Request<Body>, until: Instant) -> Option<Response<Body>> {
         let mut watch = self.core.leader.clone();
         let changed = watch.wait_for(|now| now != leader);
@@ -110,7 +110,7 @@ impl Forwarding<'_> {
         tokio::select! {
             biased;
             response = answered => Some(response),
-            // What this master itself has begun is answered, whatever comes of it.
+            // A call that this master has started to serve always runs to its end.
             _ = changed, if *leader != Leader::Here => None,
             () = tokio::time::sleep_until(until) => None,
         }
@@ -122,7 +122,7 @@ impl Forwarding<'_> {
         let _ = tokio::time::timeout(PAUSE, watch.changed()).await;
     }
 
-    /// Waits for a leader. A call that was forwarded already goes no further than here.
+    /// Waits for a leader. A call that was already forwarded is not forwarded again.
     async fn leader(&self, until: Instant, forwarded: bool) -> Answer<Leader> {
         let mut watch = self.core.leader.clone();
         let known = |leader: &Leader| match leader {
@@ -162,7 +162,7 @@ impl Forwarding<'_> {
         headers.extend(actor.map(|name| (http::HeaderName::from_static(ON_BEHALF_OF), name)));
         if self.call.sends == Sends::One {
             let left = self.until.saturating_duration_since(Instant::now()).saturating_sub(RESPONSE_MARGIN);
-            // Eight digits of milliseconds are a day.
+            // The header allows eight digits, which is over a day in milliseconds.
             let text = format!("{}m", left.as_millis().min(99_999_999));
             headers.insert("grpc-timeout", HeaderValue::from_str(&text).expect("a timeout is a valid header value"));
         }
@@ -178,7 +178,7 @@ impl Forwarding<'_> {
         Fault::new(tonic::Code::Unavailable, codes::NO_LEADER_IN_TIME, cause, next_step)
     }
 
-    /// Whether this master is a member no more: then it hears of no leader, however long it waits.
+    /// Returns `true` if this master was removed from the cluster, so that waiting for a leader is pointless.
     fn is_removed(&self) -> bool {
         self.core.log.status().borrow().role == Role::Removed
     }
@@ -212,7 +212,7 @@ fn copy(head: &http::request::Parts, kept: &Bytes, stale: bool) -> Request<Body>
     Request::from_parts(head, Body::new(axum::body::Body::from(kept.clone())))
 }
 
-/// Whether an answer says that this was not the leader, or that the leader was lost: the next may do better.
+/// Returns `true` if a response says that the master was not the leader or lost its leadership.
 fn may_be_tried_again(response: &Response<Body>) -> bool {
     const AGAIN: [Code; 6] = [
         codes::NOT_LEADER,

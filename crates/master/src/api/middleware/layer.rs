@@ -13,7 +13,7 @@ use tower::{Layer, Service};
 
 use super::Middleware;
 
-/// Puts a [`Middleware`] before services.
+/// Wraps services in a [`Middleware`].
 #[derive(Clone)]
 pub(crate) struct MiddlewareLayer(pub Arc<Middleware>);
 
@@ -29,7 +29,7 @@ impl<S> Layer<S> for MiddlewareLayer {
 #[derive(Clone)]
 pub(crate) struct MiddlewareService<S> {
     middleware: Arc<Middleware>,
-    /// What is there before there is a cluster.
+    /// The services that are available before the cluster has formed.
     inner: S,
 }
 

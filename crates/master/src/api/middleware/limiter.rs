@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Counts and limits requests in flight.
 #[derive(Debug)]
 pub(super) struct Limiter {
-    /// Of all clients together.
+    /// The limit for all clients together.
     most: usize,
-    /// Of one.
+    /// The limit for one client.
     most_of_one: usize,
     taken: Mutex<Taken>,
 }
@@ -23,17 +23,12 @@ struct Taken {
 /// The limit that a request exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LimitExceeded {
-    /// All clients together have as many under way as there may be.
+    /// The limit for all clients together.
     #[error("too many requests in flight on this master")]
     All,
-    /// This one has.
+    /// The limit for one client.
     #[error("too many requests in flight on this master from {from}: the limit per address is {most}")]
-    One {
-        /// The client.
-        from: IpAddr,
-        /// How many it may have.
-        most: usize,
-    },
+    One { from: IpAddr, most: usize },
 }
 
 /// Counts as one request in flight until dropped.
@@ -44,12 +39,12 @@ pub(super) struct Permit {
 }
 
 impl Limiter {
-    /// So many at once; one client can have half of them.
+    /// Allows `most` requests at once, and half as many for each client.
     pub(super) fn new(most: usize) -> Arc<Self> {
         Arc::new(Self { most, most_of_one: (most / 2).max(1), taken: Mutex::default() })
     }
 
-    /// One more, of this client, if it is known where it calls from.
+    /// Admits a request. Only the total limit applies if the client's address is unknown.
     pub(super) fn take(self: &Arc<Self>, of: Option<IpAddr>) -> Result<Permit, LimitExceeded> {
         let mut taken = self.taken();
         if let Some(from) = of
@@ -68,7 +63,7 @@ impl Limiter {
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        // Numbers are whole whatever has panicked.
+        // The counts stay consistent even after a panic.
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

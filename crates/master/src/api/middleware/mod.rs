@@ -41,14 +41,14 @@ pub(crate) use request::FORWARDED;
 use request::{OF_WORKER, ON_BEHALF_OF, ROLE, dispatch, read_body};
 use table::{Access, Call, Place, Sends};
 
-/// How long a call may take whose caller doesn't say.
+/// The deadline of a call that sets none.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// Checks and routes every request to a master.
 pub(crate) struct Middleware {
-    /// There once the master has a cluster.
+    /// Set once the master has a cluster.
     formed: OnceLock<(Arc<Core>, Routes)>,
-    /// What it waits for until then.
+    /// The reason why the master has no cluster yet.
     readiness: watch::Receiver<Readiness>,
     security: Security,
     limiter: Arc<Limiter>,
@@ -57,12 +57,12 @@ pub(crate) struct Middleware {
     denials: Arc<Denials>,
 }
 
-/// What one client may ask for.
+/// The limits on clients' requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Requests under way at once, of all clients; one can have half of them.
+    /// The number of requests in flight. One client may have half of them.
     pub in_flight: usize,
-    /// Bytes in a message.
+    /// The size of a message, in bytes.
     pub message: usize,
 }
 
@@ -86,18 +86,18 @@ impl Middleware {
         }
     }
 
-    /// Calls that were turned away, and aren't on record yet.
+    /// Returns the denied calls that are not recorded yet.
     pub(crate) fn denials(&self) -> Arc<Denials> {
         self.denials.clone()
     }
 
-    /// From now on there is a cluster, and these services.
+    /// Starts serving `routes`, once the master has a cluster.
     pub(crate) fn open(&self, core: Arc<Core>, routes: Routes) {
-        // Opened twice it stays as it was: a master has one cluster.
+        // A master has only one cluster, so a second call changes nothing.
         let _ = self.formed.set((core, routes));
     }
 
-    /// Brings a call to who answers it, and counts it.
+    /// Routes a call and records its metrics.
     pub(crate) async fn pass(&self, request: Request<Body>, forming: Routes) -> Response<Body> {
         let path = request.uri().path().to_owned();
         let call = table::call(&path);
@@ -120,7 +120,7 @@ impl Middleware {
         }
         let (core, routes) = formed.ok_or_else(|| self.no_cluster())?;
         let context = self.admit(call, &request, Some(core))?;
-        // Masters among themselves are few, and must be heard above all else.
+        // Masters are few and their calls have priority, so they are not limited.
         let of_client = (call.access != Access::Master).then(|| self.limiter.take(caller::address(&context.origin)));
         let _share = of_client.transpose().map_err(too_many)?;
         request.extensions_mut().insert(context);
@@ -177,7 +177,7 @@ impl Middleware {
             of_worker: header(OF_WORKER),
             security: self.security,
         };
-        // Only a master is believed where a call came from first.
+        // Only a master is trusted to report a call's original address.
         let believed = !self.security.tls || matches!(identity, Ok(Some(Identity::Master(_))));
         let first = header(FORWARDED).filter(|_| believed).map(str::to_owned);
         let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
@@ -191,7 +191,7 @@ impl Middleware {
         Ok(RequestContext { caller, actor, origin, stale: false, request: None })
     }
 
-    /// Has it put on record that a call was turned away, once there is a cluster to do so.
+    /// Buffers a denial for the audit log if there is a cluster, and returns the error for the caller.
     fn turned_away(&self, call: &Call, turned: Rejection, origin: &Line, core: Option<&Core>) -> Fault {
         let Rejection { denied, actor } = turned;
         if let Some(core) = core {
@@ -224,13 +224,13 @@ fn too_many(why: LimitExceeded) -> Fault {
     Fault::new(tonic::Code::ResourceExhausted, codes::TOO_MANY_REQUESTS, why, next_step)
 }
 
-/// How long the caller waits, as it says by gRPC's header.
+/// Returns the caller's timeout, from the `grpc-timeout` header.
 fn deadline(request: &Request<Body>) -> Duration {
     let text = request.headers().get("grpc-timeout").and_then(|value| value.to_str().ok());
     text.and_then(timeout).unwrap_or(DEADLINE)
 }
 
-/// A `grpc-timeout`: at most eight digits and a unit.
+/// Parses a `grpc-timeout`: at most eight digits and a unit.
 fn timeout(text: &str) -> Option<Duration> {
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let number =

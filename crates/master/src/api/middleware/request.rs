@@ -36,7 +36,7 @@ pub(super) const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 /// Reads a complete request message, within the size limit and deadline.
 pub(super) async fn read_body(body: Body, longest: usize, until: Instant) -> Answer<Bytes> {
     let until = until.min(Instant::now() + BODY_TIMEOUT) - RESPONSE_MARGIN;
-    // Five bytes are gRPC's own, before each message.
+    // gRPC puts a five-byte prefix before each message.
     let read = axum::body::to_bytes(axum::body::Body::new(body), longest + 5);
     let read = tokio::time::timeout_at(until, read).await;
     let late = |_| Fault::field("message", "timed out before the whole message arrived").with_retry(Retry::Later);

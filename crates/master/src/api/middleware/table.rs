@@ -2,47 +2,47 @@
 
 use squall_types::cluster::Role;
 
-/// Who may make a call.
+/// The callers that a method admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     /// Anyone.
     Open,
     /// Holders of a token of this role or a stronger one.
     Role(Role),
-    /// Whoever may read; and workers' daemons, as far as it is of what they run, which the service sees to.
+    /// Users with the `read` role, and workers. The service restricts a worker to the packages that it runs.
     Package,
-    /// Workers' daemons.
+    /// Worker daemons.
     Worker,
     /// Other masters.
     Master,
 }
 
-/// Which master answers a call.
+/// The master that serves a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// The one that got it, before it has a cluster too.
+    /// The receiving master, even before it has a cluster.
     Always,
-    /// The one that got it.
+    /// The receiving master.
     Here,
     /// The leader.
     Leader,
-    /// The leader; if there is none, the one that got it says what it knows, marked as stale.
+    /// The leader. Without one, the receiving master responds from its own state and marks the response as stale.
     LeaderOrStale,
 }
 
-/// Whether the caller's side of a call is a stream.
+/// The number of messages that the caller sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sends {
-    /// One message, which can be kept and sent again.
+    /// One message, which can be buffered and retried.
     One,
-    /// Many, which can't.
+    /// A stream, which cannot be retried.
     Many,
 }
 
-/// A call.
+/// A gRPC method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Call {
-    /// Its path, as `/squall.v1.Cluster/Status`.
+    /// The method's path, such as `/squall.v1.Cluster/Status`.
     pub path: &'static str,
     pub access: Access,
     pub place: Place,
@@ -59,7 +59,7 @@ const fn many(path: &'static str, access: Access, place: Place) -> Call {
 
 pub(super) const REVOKE_TOKEN: &str = "/squall.v1.Cluster/RevokeToken";
 
-/// All calls of Squall's own services.
+/// All methods of Squall's own services.
 pub(crate) const CALLS: &[Call] = &[
     many("/squall.v1.Topologies/Submit", Access::Role(Role::Operate), Place::Leader),
     one("/squall.v1.Topologies/Plan", Role::Read, Place::Leader),
@@ -113,10 +113,10 @@ pub(crate) const CALLS: &[Call] = &[
     many("/squall.internal.v1.Packages/Fetch", Access::Master, Place::Here),
 ];
 
-/// The calls of other services: health and reflection.
+/// The entry for the methods of other services: health and reflection.
 const OTHER: Call = Call { path: "", access: Access::Open, place: Place::Always, sends: Sends::Many };
 
-/// The call with this path. One that isn't Squall's is open: health, reflection, or none at all.
+/// Looks up a method. Paths outside Squall's services are open: they are health, reflection or nonexistent.
 pub(crate) fn call(path: &str) -> Option<&'static Call> {
     let known = CALLS.iter().find(|call| call.path == path);
     if path.starts_with("/squall.") { known } else { Some(&OTHER) }
@@ -130,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    /// Services that no master has.
+    /// The services that only slots serve.
     const OF_SLOTS: [&str; 1] = ["Slot"];
 
     #[test]

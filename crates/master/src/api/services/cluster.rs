@@ -17,7 +17,7 @@ use crate::health::ClusterSnapshot;
 use crate::soft_state::Flows;
 use crate::tokens::Secret;
 
-/// Answers what operators ask about the cluster itself.
+/// The `Cluster` service.
 #[derive(Clone)]
 pub(crate) struct ClusterService(pub Arc<Core>);
 
@@ -33,8 +33,9 @@ impl ClusterService {
         Ok(Response::new(convert::applied(&outcome)))
     }
 
-    /// Shows what is known: to a linearizable read if there is a leader, as of now and marked if there is none.
-    // A closure: what a method's own name stands for is not general enough in lifetimes.
+    /// Calls `show` on a snapshot of the cluster: a linearizable one if there is a leader, and otherwise one marked as
+    /// stale.
+    // Callers pass closures, because a method path is not general enough in its lifetimes.
     async fn known<T>(&self, stale: bool, show: impl FnOnce(&ClusterSnapshot<'_>) -> T) -> Answer<T> {
         let view = if stale {
             None
@@ -43,7 +44,7 @@ impl ClusterService {
             Some(self.0.leading()?.view().await?)
         };
         let raft = self.0.log.status().borrow().clone();
-        // Before the state is read: it looks there too, and who waits to write would stop both.
+        // `cluster_time` takes the state lock too, so it must come first.
         let now = self.0.cluster_time();
         let state = self.0.read();
         Ok(show(&ClusterSnapshot { me: &self.0.me, state: &state, raft: &raft, view: view.as_ref(), stale, now }))
@@ -54,7 +55,7 @@ impl ClusterService {
         members::named(&self.0.read(), &name)
     }
 
-    /// To whom leadership was transferred by this request before, if it was.
+    /// Returns the target of the leadership transfer that this request has already recorded, if there is one.
     async fn transferred(&self, meta: &ProposalMeta) -> Answer<Option<RaftId>> {
         self.0.barrier().await?;
         self.0.repair_time(Some(meta.request.made_at())).await?;
@@ -69,7 +70,7 @@ impl ClusterService {
         Ok(Some(to.unwrap_or(self.0.me.id)))
     }
 
-    /// Puts on record what has been done without a command.
+    /// Records an operation that has no command of its own.
     async fn audit(&self, context: crate::api::request_context::RequestContext, audit: Audit) -> Answer<()> {
         self.0.decide(self.0.on_behalf_of(context), Command::Audit(audit)).await.map(|_| ())
     }
@@ -105,7 +106,7 @@ impl Cluster for ClusterService {
         let opened = self.change(request, |it| Ok((it.mutation, Command::Undrain(worker.clone())))).await?;
         let now = self.0.cluster_time();
         let quarantine = self.0.read().worker(&worker).and_then(|it| it.quarantine);
-        // A command of its own, for masters of all releases have to make the same of the one above.
+        // This is a separate command, because masters of all releases must apply the previous one in the same way.
         if quarantine.is_some_and(|it| now < it.until) {
             self.0.decide(self.0.own(), Command::Quarantine { worker, until: None, strikes: 0 }).await?;
         }
@@ -115,7 +116,7 @@ impl Cluster for ClusterService {
     async fn forget_worker(&self, request: Request<v1::ForgetWorkerRequest>) -> Result<Response<v1::Applied>, Status> {
         let worker: WorkerName = read::parsed("worker", &request.get_ref().worker)?;
         let is_heard = self.0.leading()?.view().await?.is_heard(&worker);
-        // What runs there speaks against it first.
+        // If the worker has slots, the state machine's refusal gives the better reason.
         if is_heard && self.0.read().slots_on(&worker).next().is_none() {
             let cause = format!("cannot forget worker {worker}: its daemon is running");
             let next_step = "stop the daemon first (SIGTERM), which migrates its executors; a running daemon would register \
@@ -166,11 +167,11 @@ impl Cluster for ClusterService {
         let to = if request.to.is_empty() { None } else { Some(self.named(&request.to)?) };
         members::as_seen(&self.0, &meta)?;
         let to = match self.transferred(&meta).await? {
-            // It is done, if this is the one that was to lead; if not, it is done again.
+            // On a retry, the transfer is complete if this master was the target, and is repeated otherwise.
             Some(before) => before,
             None => {
                 let to = members::transfer_target(&self.0, to)?;
-                // Written while this master still can.
+                // Record the transfer first, while this master is still the leader.
                 self.0.decide(meta, Command::Audit(Audit::LeadershipTransferred { to })).await?;
                 to
             }

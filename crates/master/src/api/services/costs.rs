@@ -7,7 +7,7 @@ use squall_control::{Assignment, Deployed, State};
 use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::duration;
 
-/// A new version beside the old one.
+/// Describes an upgrade that starts the new version alongside the old one.
 pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> String {
     let slots = distinct(new).len();
     let until =
@@ -23,7 +23,7 @@ pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> Strin
     )
 }
 
-/// A new version where the old one was.
+/// Describes an update in place.
 pub(crate) fn in_place(old: &Deployed) -> String {
     format!("{}: processing stops until the new processes are running, and state starts empty", old.name())
 }
@@ -33,7 +33,7 @@ pub(crate) fn from_checkpoint(old: &Deployed) -> String {
     format!("{}: processing pauses until all executors have restored the latest checkpoint", old.name())
 }
 
-/// The end of a topology.
+/// Describes a kill.
 pub(crate) fn kill(topology: &Deployed) -> String {
     if topology.has_checkpoints() {
         let name = topology.name();
@@ -43,7 +43,7 @@ pub(crate) fn kill(topology: &Deployed) -> String {
     format!("{}: in-flight tuples have {wait} to finish, unless the kill sets another wait", topology.name())
 }
 
-/// Other places for executors; nothing, if none that runs has to move.
+/// Describes a change of placement, or returns `None` if no running executor has to move.
 pub(crate) fn places(before: &State, after: &State, name: &TopologyName, goal: &Assignment) -> Option<String> {
     let (old, new) = (before.topology(name)?, after.topology(name)?);
     let now = old.assignment().filter(|now| !now.places.is_empty())?;

@@ -18,7 +18,7 @@ use crate::core::Core;
 use crate::health::uncommitted::Uncommitted;
 use crate::soft_state::View;
 
-/// What would happen.
+/// Previews a change.
 pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
     let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
     let view = core.leading()?.view().await?;
@@ -81,14 +81,14 @@ fn planned(
             (ends, costs) = (ended(topology, "its topology is killed"), vec![costs::kill(topology)]);
             uncommitted = Uncommitted::of(state, view, topology).map(|it| it.concern(topology));
         }
-        // Its end, which is what a plan of it is to show.
+        // The preview shows the state after the topology's removal.
         apply(&mut changed, Command::FinishKill(name), second, at)?;
     }
     let input = planning::input(&changed, &view.workers, at);
     let plan = planning::checked_plan(&input)?;
     let mut response = response(state.revision().get(), &changed, &plan);
     for it in response.moves.iter_mut().filter(|it| it.component.is_empty()) {
-        // It is no more in what is planned.
+        // The changed state no longer has this executor, so look up its component in the current one.
         let was = it.topology.parse().ok().and_then(|name: TopologyName| state.topology(&name));
         it.component = was.map_or_else(String::new, |was| component_of(was, it));
     }
@@ -108,7 +108,7 @@ fn apply(state: &mut State, command: Command, request: RequestId, at: UnixMillis
     state.apply(state.revision().next(), &envelope).reply.map(|_| ()).map_err(Fault::from)
 }
 
-/// A version that a change would make.
+/// The version that a change would create.
 struct Versioned {
     name: TopologyName,
     to: Target,
@@ -121,7 +121,7 @@ impl Versioned {
         Self { name: submit.name.clone(), to: Target::Submitted(submit), has_program, how }
     }
 
-    /// Where the version before it is, which ends.
+    /// Returns the command that deploys the version in place of the current one.
     fn in_place(self) -> Command {
         match self.to {
             Target::Submitted(submit) => Command::Submit(Box::new(submit)),
@@ -130,7 +130,8 @@ impl Versioned {
     }
 }
 
-/// The version that a submit or a rollback would make, or a rebalance to more executors than there are tasks.
+/// Returns the version that a change would create: a submission, a rollback, or a rebalance to more executors than
+/// tasks.
 fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
     match what {
         What::Submit(header) => {
@@ -160,21 +161,21 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
     }
 }
 
-/// What a new version in place would lose.
+/// Lists the keyed state that an update in place would lose.
 fn lost_in_place(state: &State, version: &Versioned) -> Vec<v1::StateMove> {
     let topology = state.topology(&version.name).filter(|_| version.how.update);
     topology
         .map_or_else(Vec::new, |it| state_moves::lost(it, "the old processes stop first, so the state starts empty"))
 }
 
-/// What a rollback would do that undoes an upgrade: the new version ends, and with it what it has counted.
+/// Previews the rollback of an upgrade in progress, which discards the new version and its state.
 fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::PlanResponse>> {
     let (name, to) = read::earlier(request)?;
     let Some((_, old)) = upgrade::to_undo(state, &name, to, false)? else { return Ok(None) };
     let (Some(topology), Some(beside)) = (state.topology(&name), state.beside(&name)) else { return Ok(None) };
     let new = if beside.is_new() { beside.other() } else { topology };
     let runs = |version| format!("version {} stops, and version {version} continues", new.current().version);
-    // Until the switch nothing has been counted in the new version.
+    // Before the switch, the new version has no state of its own.
     let since = format!("version {old} resumes from its state at the switchover");
     let is_kept = beside.is_new() || beside.other().has_checkpoints();
     let states = if is_kept { Vec::new() } else { state_moves::lost(new, &since) };
@@ -182,7 +183,7 @@ fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::Pla
     Ok(Some(v1::PlanResponse { revision, moves, states, ..v1::PlanResponse::default() }))
 }
 
-/// What an upgrade would do: where its version goes, and what it takes over.
+/// Previews an upgrade: the new version's placement, and the state that it takes over.
 fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> Answer<v1::PlanResponse> {
     let StandbyPlacement { candidate, assignment, plan } = planning::place_standby(state, &view.workers, upgrade, at)?;
     if !assignment.unplaced.is_empty() {
@@ -231,7 +232,7 @@ fn command(what: What) -> Answer<Command> {
     })
 }
 
-/// What a version gives up that ends.
+/// Lists the removal of each executor of a version that ends.
 fn ended(topology: &Deployed, reason: &str) -> Vec<v1::Move> {
     let executors = convert::executors(topology).into_iter().filter(|executor| executor.slot.is_some());
     let end = |executor: v1::Executor| v1::Move {
@@ -279,7 +280,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
     }
 }
 
-/// The component of an executor that a topology has.
+/// Returns the component of the executor that a move is about.
 fn component_of(topology: &Deployed, it: &v1::Move) -> String {
     let executors = convert::executors(topology).into_iter();
     let same = |executor: &v1::Executor| (executor.first_task, executor.last_task) == (it.first_task, it.last_task);

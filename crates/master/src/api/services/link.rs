@@ -25,13 +25,13 @@ use crate::leader::clocks::MAX_SKEW;
 use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMessage};
 use crate::tokens::{Caller, Denied};
 
-/// How long a worker may take to say who it is.
+/// The time that a worker has to send its hello.
 const HELLO: Duration = Duration::from_secs(5);
-/// Messages down that wait for a slow worker. One that takes none for so long is cut off by its own heartbeats.
+/// The capacity of the queue to a worker. A worker that lets it fill up misses heartbeat responses, and reconnects.
 const DOWN: usize = 64;
-/// The most slots, and reports of them.
+/// The most slots that a worker may have or report.
 const MOST_SLOTS: usize = 1_024;
-/// The most workers that one speaks of.
+/// The most workers that one heartbeat may report on.
 const MOST_WITNESSED: usize = 4_096;
 
 /// The largest message from a worker. It fits the reports of [`MOST_SLOTS`] slots, whatever `limits.message` is.
@@ -39,14 +39,14 @@ pub(crate) const MAX_MESSAGE: usize = 32 << 20;
 /// The most tags that a registration can hold.
 const MAX_TAGS: usize = 64;
 
-/// The most concerns of a worker that are shown.
+/// The most health issues that are kept for one worker.
 const MOST_CONCERNS: usize = 64;
 
-/// Keeps the streams of workers.
+/// The `WorkerLink` service.
 #[derive(Clone)]
 pub(crate) struct LinkService(pub Arc<Core>);
 
-/// What goes down to a worker.
+/// The stream to a worker.
 type Down = Pin<Box<dyn Stream<Item = Result<v1::MasterMessage, Status>> + Send>>;
 
 #[tonic::async_trait]
@@ -58,7 +58,7 @@ impl WorkerLink for LinkService {
         let (down, downward) = mpsc::channel(DOWN);
         let context = read::context(&request)?;
         let serving = Serving { core: self.0.clone(), leading, context, up: request.into_inner(), down };
-        // Dropped with the stream: a worker that goes away takes this with it.
+        // The handler is part of the response stream, so it is dropped when the worker disconnects.
         let served = futures_util::stream::once(serving.run())
             .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
         let messages = tokio_stream::wrappers::ReceiverStream::new(downward).map(Ok);
@@ -76,7 +76,7 @@ pub(super) fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
     }
 }
 
-/// One worker's stream.
+/// The handler of one worker's stream.
 struct Serving {
     core: Arc<Core>,
     leading: Arc<LeaderHandle>,
@@ -111,7 +111,7 @@ impl Serving {
             ended = self.listen(&link) => ended,
             () = replaced.cancelled() => Err(replaced_by_another()),
         };
-        // A leader that is none any more needs not be told.
+        // This fails only if the term has ended, and then it does not matter.
         let _ = self.leading.send(LeaderMessage::Link(link, LinkMessage::Closed)).await;
         ended
     }
@@ -155,7 +155,7 @@ impl Serving {
         }
         let (name, given) = (worker.clone(), registration.incarnation);
         let decided = match known.map(|it| it.incarnation).filter(|known| *known > given) {
-            // It tries again and again: the log needs none of that.
+            // A stale daemon keeps retrying, so refuse it without a log entry.
             Some(known) => Err(Refusal::StaleWorker { name, known, given }.into()),
             None => {
                 let command = Command::RegisterWorker { name, registration: registration.clone() };
@@ -182,7 +182,7 @@ impl Serving {
                 next_incarnation: 0,
             }
         };
-        // One that can't be told is gone, which listening finds out.
+        // If the worker has disconnected, `listen` finds out.
         let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
     }
 
@@ -205,7 +205,7 @@ impl Serving {
                 Kind::Heartbeat(beat) => {
                     let settled = beat.leaving && self.is_settled(&link.worker);
                     let answer = v1::MasterHeartbeat { number: beat.number, settled, next_bytes: 0 };
-                    // A worker that takes no answers is deaf; its own clock tells it so.
+                    // If the queue is full, the worker misses the response and times out by itself.
                     let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
                     let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
@@ -240,7 +240,7 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
     })
 }
 
-/// Slots as reported, checked.
+/// Validates and decodes slot reports.
 pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<SlotReport>> {
     if reports.len() > MOST_SLOTS {
         return Err(Fault::field("reports", format!("a worker may have at most {MOST_SLOTS} slots")));
@@ -254,7 +254,7 @@ pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<SlotReport>> {
     Ok(reports.iter().filter_map(slot_report).collect())
 }
 
-/// What a worker says of others, checked.
+/// Validates and decodes a worker's observations of other workers.
 pub(super) fn witnessed(said: &[v1::Witnessed]) -> Answer<Vec<Witnessed>> {
     if said.len() > MOST_WITNESSED {
         return Err(Fault::field("witnessed", format!("at most {MOST_WITNESSED} workers may be listed")));
@@ -275,7 +275,8 @@ fn out_of_turn(cause: &str) -> Fault {
     )
 }
 
-/// One that a worker gave up may arrive after the one that it keeps: it has to call again, for this one isn't listened to any more.
+/// A stream that the worker has abandoned may arrive after its current one and replace it. This error makes the worker
+/// reconnect.
 fn replaced_by_another() -> Fault {
     let cause = "a newer stream from this worker replaced this one";
     let next_step = "wait for the worker to reconnect";

@@ -21,19 +21,18 @@ use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
 
-/// Messages that wait for a slow caller.
+/// The capacity of the queue to a slow caller.
 const WAITING: usize = 16;
-/// How often is looked whether the topology has other slots, while they are followed.
+/// The interval at which the topology's slots are checked while following.
 const LOOK: Duration = Duration::from_secs(1);
 /// The most slots that are read at once.
 const MOST_SLOTS: usize = 512;
-/// The most components that can be named.
+/// The most components that a request may name.
 const MOST_COMPONENTS: usize = 256;
 
-/// A stream of lines.
 pub(crate) type Lines = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
 
-/// What slots wrote, as asked for.
+/// Returns the log lines that a request selects.
 pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<Lines> {
     let name: TopologyName = read::parsed("name", &request.name)?;
     if request.components.len() > MOST_COMPONENTS {
@@ -54,7 +53,7 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
     }
     let (lines, receiver) = mpsc::channel(WAITING);
     let reading = Reading { core: core.clone(), name, request, lines };
-    // Dropped with the stream: who goes away takes it along.
+    // The reader is part of the response stream, so it is dropped when the caller disconnects.
     let read = futures_util::stream::once(reading.run())
         .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
     let receiver = tokio_stream::wrappers::ReceiverStream::new(receiver);
@@ -71,7 +70,8 @@ struct Reading {
 impl Reading {
     async fn run(self) -> Answer<()> {
         let mut under_way = JoinSet::new();
-        // Slots that are read, and how far those were that were read before: what they had is not told twice.
+        // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
+        // twice.
         let (mut open, mut had) = (BTreeSet::new(), had(&self.request));
         let mut left = self.left().await?;
         loop {
@@ -100,7 +100,7 @@ impl Reading {
             tokio::pin!(until);
             loop {
                 tokio::select! {
-                    // Its processes have had a moment for their last words.
+                    // The processes of a removed topology have had time to write their last lines.
                     () = &mut until => if is_gone { return Ok(()) } else { break },
                     () = self.lines.closed() => return Ok(()),
                     Some(ended) = under_way.join_next() => {
@@ -142,24 +142,24 @@ impl Reading {
         Ok(asked.join_all().await.concat())
     }
 
-    /// The topology's slots that are wanted, each with the way to its worker.
+    /// Returns the selected slots of the topology, each with its worker's endpoint.
     async fn slots(&self) -> Answer<BTreeMap<SlotId, WorkerEndpoint>> {
         let tickets = self.core.leading()?.view().await?.tickets;
         let state = self.core.read();
-        // One that was killed while it was followed has none.
+        // The topology may have been removed while it was followed.
         let Some(topology) = state.topology(&self.name) else { return Ok(BTreeMap::new()) };
         let way = |slot: &SlotId| WorkerEndpoint {
             address: state.worker(&slot.worker).map_or_else(String::new, |it| it.registration.address.to_string()),
             ticket: tickets.get(&slot.worker).cloned(),
         };
-        // A new version has most to say while it doesn't run yet.
+        // Include the standby version, whose logs matter most while it fails to start.
         let beside = state.beside(&self.name).map(StandbyVersion::other);
         let wanted = [topology].into_iter().chain(beside).flat_map(|it| wanted(it, &self.request.components));
         Ok(wanted.map(|slot| (slot.clone(), way(slot))).collect())
     }
 }
 
-/// Slots that run one of these components; all, if none is named.
+/// Returns the slots that run any of these components, or all slots if none is named.
 fn wanted<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet<&'a SlotId> {
     let checked = topology.shape().checked();
     let named = |id: &ComponentId| components.is_empty() || components.iter().any(|it| it == id.as_str());
@@ -179,7 +179,7 @@ struct WorkerEndpoint {
     ticket: Option<String>,
 }
 
-/// How far the two files of a slot were read.
+/// The positions reached in a slot's two log files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Marks {
     stdout: Option<v1::LogMark>,
@@ -192,7 +192,7 @@ impl Marks {
     }
 }
 
-/// How far slots were read by an earlier stream of the caller's.
+/// Returns the positions that the caller reached in an earlier stream.
 fn had(request: &v1::LogsRequest) -> BTreeMap<SlotId, Marks> {
     let mut had = BTreeMap::<_, Marks>::new();
     for place in &request.after {
@@ -216,26 +216,26 @@ fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadL
         follow: request.follow,
         grep: request.grep.clone(),
         since_ms: request.since_ms,
-        // It counts for a file without a mark: nothing of that has been told.
+        // This applies only to a file without a mark, of which nothing has been sent.
         tail: request.tail,
     }
 }
 
-/// What a worker is asked, with the ticket that it wants to see; none, if there is none.
+/// Builds a request with the worker's ticket, or returns `None` if there is no ticket.
 fn with_ticket<T>(way: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
     let mut request = tonic::Request::new(asked);
     request.metadata_mut().insert(slot::TICKET, way.ticket.as_deref()?.parse().ok()?);
     Some(request)
 }
 
-/// The slots of a worker where a topology's files are.
+/// Asks a worker which of its slots have log files of a topology.
 async fn find(core: &Core, way: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
     let request = with_ticket(way, FindLogs { topology })?;
     let found = SlotLogsClient::new(core.workers.channel(&way.address)).find(request).await;
     Some(found.ok()?.into_inner().numbers)
 }
 
-/// Hands on what a slot's worker tells. Says why it doesn't, if it doesn't.
+/// Forwards one slot's lines from its worker, or reports why they cannot be read.
 async fn follow(
     core: &Core,
     slot: &SlotId,
@@ -256,7 +256,7 @@ async fn follow(
         Ok(answer) => answer.into_inner(),
         Err(status) => match lost(status.clone()) {
             Some(refused) => {
-                // It is the same everywhere.
+                // Every other worker would refuse the request too.
                 let _ = lines.send(refused).await;
                 return Ok(());
             }

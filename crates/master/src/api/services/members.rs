@@ -14,12 +14,12 @@ use crate::api::fault::{Answer, Fault};
 use crate::bootstrap;
 use crate::core::{Core, Leader, ProposalMeta};
 
-/// How long a master may take to say who it is.
+/// The time that a master has to identify itself.
 const IDENTIFY: Duration = Duration::from_secs(2);
-/// How long a new leader may take to be known.
+/// The time to wait for the new leader to become known.
 const TAKEOVER: Duration = Duration::from_secs(2);
 
-/// The member of this name.
+/// Looks up a member by name.
 pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
     let found = state.members().iter().find(|(_, member)| member.seat.name == *name).map(|(id, _)| *id);
     found.ok_or_else(|| {
@@ -30,20 +30,20 @@ pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
     })
 }
 
-/// What is left to do of a wish.
+/// The status of a request to change the members.
 enum Begun {
-    /// It was done before, there.
+    /// The request was already applied, at this revision.
     Done(Revision),
-    /// The change, if the members are still those.
+    /// The change must be made, on condition that the members are still these.
     ToDo(Arc<Members>),
 }
 
-/// Looks whether a wish was fulfilled before, and whether the members are as its maker has seen them.
+/// Checks whether a request was already applied, and whether the members are still as its caller expects.
 async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
     core.barrier().await?;
     core.repair_time(Some(meta.request.made_at())).await?;
     let now = core.wall_time();
-    // Seen before the state is: a change in between makes the members others than these.
+    // Read the members before the state, so that a change in between fails the condition on them.
     let members = core.log.status().borrow().members.clone();
     let state = core.read();
     if let Some(revision) = state.answered(meta.request, now)? {
@@ -53,7 +53,7 @@ async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
     Ok(Begun::ToDo(members))
 }
 
-/// What a change of the members is bound to; its note says whose it is, once all masters can read that.
+/// Returns the conditions of a membership change. Its note names the author, once all masters can decode that.
 fn terms(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> Terms {
     let ProposalMeta { request, actor, origin, .. } = meta.clone();
     let author = Author { request, at: core.wall_time(), actor, origin };
@@ -61,7 +61,7 @@ fn terms(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> Terms {
     Terms { seen: Some(members), note }
 }
 
-/// Lets a master with an empty disk in, as a learner.
+/// Adds a master with an empty disk as a learner.
 pub(crate) async fn add(core: &Arc<Core>, meta: &ProposalMeta, address: &str) -> Answer<v1::Applied> {
     let members = match begin(core, meta).await? {
         Begun::Done(revision) => return Ok(repeated(revision)),
@@ -71,7 +71,7 @@ pub(crate) async fn add(core: &Arc<Core>, meta: &ProposalMeta, address: &str) ->
     applied(core, core.log.on_terms(terms(core, meta, members)).add_learner(newcomer).await)
 }
 
-/// Takes a master out.
+/// Removes a master.
 pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
     let members = match begin(core, meta).await? {
         Begun::Done(revision) => return Ok(repeated(revision)),
@@ -81,12 +81,13 @@ pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterN
     applied(core, core.log.on_terms(terms(core, meta, members)).remove(id).await)
 }
 
-/// Takes the lost disk of a master out, and its new one in. The wish is fulfilled by the second step.
+/// Replaces a master's lost disk: removes the old Raft id, then adds the new one. The second step completes the
+/// request.
 pub(crate) async fn replace(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
     let out = ProposalMeta { request: first_step(meta.request), ..meta.clone() };
     let begun = begin(core, meta).await;
     let now = core.wall_time();
-    // Asked again after the first step alone: the members aren't those that its maker has seen, and the old one isn't among them.
+    // On a retry after only the first step, the members differ from those that the caller expects, and lack the old id.
     if !matches!(begun, Ok(Begun::Done(_))) && core.read().answered(out.request, now)?.is_some() {
         return Err(half_done(name));
     }
@@ -117,15 +118,16 @@ fn half_done(name: &MasterName) -> Fault {
     )
 }
 
-/// The request of a replacement's first step: the same each time that the whole is asked for.
+/// Derives the request id of a replacement's first step, which is the same for each retry.
 fn first_step(whole: RequestId) -> RequestId {
     RequestId::new(whole.made_at(), whole.to_bits() ^ 1)
 }
 
-/// The members once they are known to be without this one, whose removal has been committed: the status follows what is answered.
+/// Waits until Raft's status reflects a committed removal, which it does only after the response, and returns the
+/// members.
 async fn without(core: &Core, removed: RaftId) -> Arc<Members> {
     let mut status = core.log.status();
-    // If the log has ended, or is that slow, the next step finds out.
+    // If the log has stopped or is this slow, the next step fails.
     let known = status.wait_for(|status| status.members.was_removed(removed));
     let _ = tokio::time::timeout(TAKEOVER, known).await;
     status.borrow().members.clone()
@@ -136,7 +138,7 @@ async fn newcomer(core: &Arc<Core>, address: &str) -> Answer<Member> {
         return Err(Fault::field("address", "expected a host and port, such as master-4:7400"));
     }
     let answer = match identify(core, address).await {
-        // The connection to the master that was there before breaks with the first call; the next makes a new one.
+        // The first call finds the connection to the previous process broken, and the second opens a new one.
         Err(_) => identify(core, address).await,
         answered => answered,
     };
@@ -160,7 +162,7 @@ fn unreachable(address: &str, why: &str) -> Fault {
     let cause = format!("cannot identify the master at {address}: {why}");
     let next_step =
         "start a master at that address, with an empty data directory and the existing members in its list of masters";
-    // Whoever asks again at once gets the same answer.
+    // The error is not retryable, because an immediate retry would fail in the same way.
     Fault::new(tonic::Code::FailedPrecondition, codes::MASTER_UNREACHABLE, cause, next_step)
 }
 
@@ -188,7 +190,7 @@ fn changed(core: &Core, error: ChangeError) -> Fault {
     raft_fault(grpc, error.code(), called(core, &error), error.next_step(), error.retry()).with_leader(leader)
 }
 
-/// The error with the name of the member that it speaks of: to Raft members are numbers.
+/// Formats a Raft error with the member's name in place of its id.
 fn called(core: &Core, error: &ChangeError) -> String {
     let text = error.to_string();
     let name = error.member().and_then(|id| core.read().members().get(&id).map(|it| (id, it.seat.name.to_string())));
@@ -199,7 +201,7 @@ fn raft_fault(grpc: tonic::Code, code: Code, cause: impl ToString, next_step: &s
     Fault::new(grpc, code, cause, next_step).with_retry(retry)
 }
 
-/// Who is to lead next: the one that is wanted, or the voter that has most of the log.
+/// Returns the next leader: the requested one, or the voter with the longest log.
 pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<RaftId> {
     let status = core.log.status().borrow().clone();
     let voter = |id: RaftId| core.read().members().get(&id).is_some_and(|member| member.seat.voter);
@@ -212,17 +214,17 @@ pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<Raf
     target.ok_or_else(|| transferred(core, TransferError::NoTarget))
 }
 
-/// Whether the members are as who makes a wish has seen them.
+/// Checks that the members have not changed since the revision that the caller expects.
 pub(crate) fn as_seen(core: &Core, meta: &ProposalMeta) -> Answer<()> {
     Ok(meta.expected.map_or(Ok(()), |expected| core.read().members_as_at(expected))?)
 }
 
-/// Hands leadership over. Says who leads then.
+/// Transfers leadership, and returns the new leader's name.
 pub(crate) async fn transfer(core: &Arc<Core>, to: RaftId) -> Answer<String> {
     if to != core.me.id {
         core.log.transfer(Some(to)).await.map_err(|error| transferred(core, error))?;
         let mut leader = core.leader.clone();
-        // Whether the other one is known to lead yet changes nothing of the answer.
+        // The transfer has succeeded even if this master does not know the new leader yet.
         let _ = tokio::time::timeout(TAKEOVER, leader.wait_for(|leader| matches!(leader, Leader::There { .. }))).await;
     }
     let state = core.read();

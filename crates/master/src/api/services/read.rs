@@ -20,7 +20,7 @@ use crate::core::ProposalMeta;
 /// The most entries of a map or a list in a request.
 const MOST_ENTRIES: usize = 10_000;
 
-/// The extensions of a request that has passed the gate.
+/// Returns the context that the middleware attached to a request.
 pub(crate) fn context<T>(request: &tonic::Request<T>) -> Answer<RequestContext> {
     request
         .extensions()
@@ -29,7 +29,7 @@ pub(crate) fn context<T>(request: &tonic::Request<T>) -> Answer<RequestContext> 
         .ok_or_else(|| Fault::field("call", "the request bypassed authentication"))
 }
 
-/// A text that has a type of its own.
+/// Parses a text field.
 pub(crate) fn parsed<T: FromStr<Err: Display>>(field: &str, text: &str) -> Answer<T> {
     text.parse().map_err(|error| Fault::field(field, error))
 }
@@ -56,7 +56,7 @@ fn few(field: &str, count: usize) -> Answer<()> {
     }
 }
 
-/// A topology to be run, and its package's length.
+/// Returns a submission and the size of its package.
 pub(crate) fn submit(header: v1::SubmitHeader) -> Answer<(Submit, u64)> {
     few("config", header.config.len())?;
     let v1::SubmitHeader { description, package, package_size, config, options, .. } = header;
@@ -116,12 +116,12 @@ pub(crate) fn topology(description: &str) -> Answer<Topology> {
         let next_step = "submit the output of running the topology's program with --describe";
         Fault::new(tonic::Code::InvalidArgument, codes::UNREADABLE_TOPOLOGY, cause, next_step)
     })?;
-    // Decided again where it is applied; here all its problems can be told.
+    // The state machine validates it again, but can report only one problem.
     checked(topology.clone())?;
     Ok(topology)
 }
 
-/// A topology without problems, or all that it has.
+/// Validates a topology, and reports all its problems.
 pub(crate) fn checked(topology: Topology) -> Answer<Checked> {
     topology.validate().map_err(|invalid| {
         let next_step = "fix the topology; `squall explain` describes each error code";
@@ -139,17 +139,16 @@ fn placement(options: v1::SubmitOptions) -> Answer<Options> {
     })
 }
 
-/// Which topology is to go back, and to which version; none: the one before the current.
+/// Returns the topology to roll back and the target version. `None` means the previous version.
 pub(crate) fn earlier(request: &v1::RollbackRequest) -> Answer<(TopologyName, Option<TopologyVersion>)> {
     let version = Some(request.version).filter(|version| *version > 0).map(TopologyVersion::new);
     Ok((parsed("name", &request.name)?, version))
 }
 
-/// A change of how a topology is spread.
 pub(crate) fn rebalance(request: v1::RebalanceRequest) -> Answer<Rebalance> {
     few("parallelism", request.parallelism.len())?;
     let component = |(id, executors): (String, u32)| -> Answer<(ComponentId, u32)> {
-        // Components' names are as legal as topologies'.
+        // Component names follow the same rules as topology names.
         TopologyName::new(&id)
             .map_err(|_| Fault::field("parallelism", format!("{id:?} is not a valid component id")))?;
         Ok((ComponentId::from(id.as_str()), executors))
@@ -162,12 +161,11 @@ pub(crate) fn rebalance(request: v1::RebalanceRequest) -> Answer<Rebalance> {
     })
 }
 
-/// How long a killed topology may take.
+/// Returns the wait of a kill.
 pub(crate) fn wait(millis: Option<u64>) -> Option<Duration> {
     millis.map(Duration::from_millis)
 }
 
-/// What a token's holder may do.
 pub(crate) fn role(role: v1::TokenRole) -> Answer<Role> {
     match role {
         v1::TokenRole::Read => Ok(Role::Read),

@@ -8,12 +8,13 @@ use super::upgrade::UpgradeOptions;
 use super::{overrides, read};
 use crate::api::fault::Answer;
 
-/// How a version with more tasks comes. Its program is the one that runs, so once it has the keyed state there is nothing to wait for.
+/// Returns the options for a version with more tasks. It runs the same program, so the old version needs no standby
+/// period.
 pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
     UpgradeOptions { update: true, in_place, keeps: Duration::ZERO, reset_parallelism: false }
 }
 
-/// The version of a topology that has the tasks for a rebalance; nothing, if those that it has are enough, or nothing of it can run.
+/// Returns a version with enough tasks for a rebalance, or `None` if the current one has enough or has no program.
 pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submit>> {
     let topology = state.topology(&rebalance.name).filter(|it| it.current().package.is_some());
     let too_few = |topology: &Deployed| {

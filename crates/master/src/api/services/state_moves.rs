@@ -9,7 +9,7 @@ use squall_types::topology::{Keying, groups_dealt};
 
 use crate::api::convert::count;
 
-/// The keyed components of a version.
+/// Returns the index and name of each keyed component.
 fn keyed(topology: &Deployed) -> impl Iterator<Item = (usize, String)> {
     let checked = topology.shape().checked();
     let components = checked.components().iter().enumerate();
@@ -47,13 +47,13 @@ pub(crate) fn missing_from_checkpoint(old: &Deployed, new: &Deployed) -> Option<
     })
 }
 
-/// All that a version keeps, with what becomes of it.
+/// Lists all keyed state of a version, with `text` as its outcome.
 pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
     let lost = |(_, component): (usize, String)| state(topology, component, groups(topology), text);
     keyed(topology).map(lost).collect()
 }
 
-/// What a version takes over from the one that runs.
+/// Lists the keyed state that a new version takes over from the running one.
 pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
     let kept: Vec<String> = keyed(new).map(|(_, component)| component).collect();
     let inherited = |(index, component): (usize, String)| {
@@ -67,7 +67,7 @@ pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
     keyed(old).map(inherited).collect()
 }
 
-/// What isn't taken over of what a component keeps, in words: tables that it has no more, as far as both versions declare theirs.
+/// Describes the tables that a component no longer has in the new version, if both versions declare their tables.
 fn dropped(old: &Deployed, index: usize, new: &Deployed) -> String {
     let before = old.shape().checked().component(index);
     let checked = new.shape().checked();
@@ -80,7 +80,7 @@ fn dropped(old: &Deployed, index: usize, new: &Deployed) -> String {
     format!("transferred, except for {}: tables that the new version does not declare are dropped", gone.join(", "))
 }
 
-/// What comes to another slot by an assignment.
+/// Lists the keyed state that an assignment moves to other slots.
 pub(crate) fn moved(before: &State, after: &State, name: &TopologyName, goal: &Assignment) -> Vec<v1::StateMove> {
     let (Some(old), Some(new)) = (before.topology(name), after.topology(name)) else { return Vec::new() };
     let Some(now) = old.assignment().filter(|_| old.current().version == new.current().version) else {
@@ -153,7 +153,7 @@ mod tests {
         assert!(said("old", "new").starts_with(r#"transferred, except for "first": "#), "{}", said("old", "new"));
         assert!(missing_from_checkpoint(of("old"), of("new")).unwrap().contains("keyed state of count"));
         assert_eq!(missing_from_checkpoint(of("old"), of("old")), None);
-        // Programs of a release before declare none.
+        // Programs from earlier releases declare no tables.
         assert_eq!([said("old", "old"), said("old", "before"), said("before", "new")], ["", "", ""]);
     }
 }

@@ -11,7 +11,7 @@ use crate::api::request_context::RequestContext;
 use crate::bootstrap;
 use crate::tokens::Caller;
 
-/// A text: anything, or near to what stands in a call.
+/// Generates arbitrary text, or text that resembles a valid field.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         "\\PC{0,12}",
@@ -22,7 +22,7 @@ fn text() -> impl Strategy<Value = String> {
     ]
 }
 
-/// What a topology could be described by: no JSON, any JSON, or a description with something else in a place.
+/// Generates a description: invalid JSON, arbitrary JSON, or a valid description with one value replaced.
 fn description() -> impl Strategy<Value = String> {
     const WHOLE: &str = r#"{"name":"words","delivery":"at-least-once","key_groups":128,"message_timeout":"30s","max_spout_pending":1000,"config":{},"components":[{"id":"words","kind":"spout","execution":"sync","parallelism":1,"tasks":1,"streams":[{"id":"default","fields":["word"],"direct":false}],"inputs":[],"config":{},"resources":{"cpu_percent":10,"memory_mib":64},"tags":[]}]}"#;
     let changed = (0..WHOLE.len(), "[\\[\\]{}\",:0-9a-z-]{0,4}", 0_usize..3).prop_map(|(at, other, cut)| {
@@ -58,7 +58,7 @@ fn context() -> RequestContext {
     RequestContext { caller: Caller::Anyone, actor: None, origin: Line::lossy("here"), stale: false, request: None }
 }
 
-/// What is read of one call, if its bytes are one.
+/// Calls `read` if the bytes decode as a message.
 fn take<T: Message + Default>(bytes: &[u8], read: impl FnOnce(T)) {
     if let Ok(message) = T::decode(bytes) {
         read(message);

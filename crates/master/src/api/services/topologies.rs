@@ -21,7 +21,7 @@ use crate::health::{self, causes, progress};
 use crate::soft_state::View;
 use crate::stores::packages;
 
-/// Answers what operators ask about topologies.
+/// The `Topologies` service.
 #[derive(Clone)]
 pub(crate) struct TopologiesService(pub Arc<Core>);
 
@@ -37,7 +37,7 @@ impl TopologiesService {
         Ok(Response::new(convert::applied(&outcome)))
     }
 
-    /// What this master knows of a topology, once that is the latest; or as it is, where no master leads.
+    /// Reads a topology after a read barrier, or from the local state if there is no leader.
     async fn latest<T>(
         &self,
         name: &str,
@@ -129,14 +129,14 @@ impl TopologiesService {
         checkpoint_rules::admit(&state, name, to, how)
     }
 
-    /// The executors that a change left without a place, once the planner has looked at it.
+    /// Waits for the planner, and returns the executors that it left unplaced.
     async fn unplaced(&self, name: &TopologyName) -> Vec<v1::Executor> {
         if let Ok(leading) = self.0.leading() {
             leading.wait_for_plan().await;
         }
         let state = self.0.read();
         let mut unplaced = state.topology(name).map(convert::without_place).unwrap_or_default();
-        // Those that are on their way have a place.
+        // An executor that a migration is about to place does not count.
         unplaced.retain(|it| it.reason.is_some() || state.change(name).is_none());
         unplaced
     }
@@ -190,7 +190,7 @@ impl TopologiesService {
     ) -> Response<v1::SubmitResponse> {
         warnings.extend(state_moves::warnings(&self.0.read(), name));
         let beside = self.0.read().beside(name).is_some();
-        // What a rollback undid made no version: the one that was there goes on.
+        // Undoing an upgrade creates no version, so report the current one.
         let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
         Response::new(v1::SubmitResponse {
             applied: Some(convert::applied(outcome)),
@@ -212,7 +212,7 @@ fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> 
     Some(v1::Beside { on_trial, ..convert::beside(standby, &view.reported) })
 }
 
-/// This master doesn't know it, and nobody knows whether that is the latest.
+/// Returns the error for a topology that is missing from a state that may be stale.
 fn perhaps_unknown(name: &TopologyName) -> Fault {
     let cause = format!("the masters have no leader, and topology {name} is not in this master's local state");
     let next_step = "check `squall masters`: a majority of the masters must be running and connected";

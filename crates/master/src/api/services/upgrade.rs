@@ -14,18 +14,18 @@ use squall_types::codes;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
 
-/// How long the old version waits, unless it is asked otherwise.
+/// The default standby period.
 const KEEPS: Duration = Duration::from_secs(60);
-/// The longest that it may be asked to wait.
+/// The longest standby period.
 const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
-/// How often a new version is placed again, when what it was placed by has changed meanwhile.
+/// The number of attempts to place a new version, if the cluster changes in between.
 const TRIES: usize = 5;
 
 /// Options for deploying a new version.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UpgradeOptions {
     pub update: bool,
-    /// Where the old one is, which ends first.
+    /// Stops the old version first, and reuses its slots.
     pub in_place: bool,
     pub keeps: Duration,
     /// Discards the values that rebalances have set.
@@ -48,7 +48,7 @@ impl UpgradeOptions {
         })
     }
 
-    /// How an earlier version comes back.
+    /// Returns the options for a rollback.
     pub(crate) fn back(in_place: bool) -> Self {
         Self { update: true, in_place, ..Self::default() }
     }
@@ -66,13 +66,13 @@ pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -
     running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
 }
 
-/// Whether a new version is started beside the one that runs: it is to be, it can be, and there is one that runs.
+/// Returns `true` if a new version starts alongside a running one, rather than in its place.
 pub(crate) fn is_beside(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
     how.update && !how.in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
 
-/// Whether the version to go back to has a program.
+/// Returns `true` if the target version of a rollback has a program.
 pub(crate) fn has_package(state: &State, name: &TopologyName, to: Option<TopologyVersion>) -> bool {
     let topology = state.topology(name);
     let earlier = topology.into_iter().flat_map(|it| it.versions().rev().skip(1));
@@ -80,8 +80,9 @@ pub(crate) fn has_package(state: &State, name: &TopologyName, to: Option<Topolog
     earlier.into_iter().find(|it| wanted(it.version)).is_some_and(|it| it.package.is_some())
 }
 
-/// The upgrade that a rollback undoes, if there is one under way: where its step began, and the version that goes on. One that is being undone
-/// can't be undone again, unless this is the call that had it undone (`again`), which is answered as it was.
+/// Returns the revision of the stage and the old version of the upgrade that a rollback undoes, if one is in progress.
+///
+/// An upgrade that is already being undone is an error, unless `again` marks a retry of the request that undid it.
 pub(crate) fn to_undo(
     state: &State,
     name: &TopologyName,
@@ -113,7 +114,7 @@ fn check_platform(state: &State, submit: &Submit) -> Answer<()> {
     Err(Fault::new(tonic::Code::FailedPrecondition, codes::WRONG_PLATFORM, cause, next_step))
 }
 
-/// Has an upgrade begun.
+/// Places the new version and starts the upgrade.
 pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upgrade) -> Answer<Outcome> {
     let mut tries = 0;
     loop {
@@ -123,7 +124,7 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
         let placed = core.env.aside(move || place_standby(&state, &view.workers, &asked, now)).await;
         upgrade.assignment = match placed {
             Ok(placed) => Some(placed.assignment),
-            // A request that was run before is answered as it was, whatever has become of that.
+            // A retry gets its original response, even if the version can no longer be placed.
             Err(_) if matches!(core.read().answered(meta.request, now), Ok(Some(_))) => None,
             Err(error) => return Err(error.into()),
         };

@@ -16,36 +16,35 @@ use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, Leader};
 
-/// A stream of events.
 pub(crate) type Events = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
 
 /// The most subjects to watch.
 const MOST_SUBJECTS: usize = 100;
-/// The most events that are read at once: a watcher that is slow holds this many at most.
+/// The most events that are read at once, which bounds the memory of a slow watcher.
 const AT_ONCE: usize = 256;
-/// How long a master may know of no leader before its watchers are sent to another.
+/// The time without a leader after which watchers are told to use another master.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
 struct Watcher {
     core: Arc<Core>,
     next: Revision,
-    /// The last revision wanted; none: whatever comes.
+    /// The last revision to send, or `None` to follow forever.
     to: Option<Revision>,
     ended: bool,
     subjects: Vec<String>,
     read: std::vec::IntoIter<v1::Event>,
 }
 
-/// What was there to be read.
+/// The result of reading events from the state.
 enum Read {
     Some,
-    /// Nothing up to what this master has applied.
+    /// There are no more events up to this master's revision.
     Nothing {
         until: Revision,
     },
 }
 
-/// The events that a request asks for.
+/// Returns the events that a request selects.
 pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answer<Events> {
     if request.subjects.len() > MOST_SUBJECTS {
         return Err(Fault::field("subjects", format!("at most {MOST_SUBJECTS} subjects can be watched at once")));
@@ -55,7 +54,7 @@ pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answe
         (false, 0) => core.barrier().await?.next(),
         (false, from) => Revision::new(from),
     };
-    // What isn't kept any more is told at once, not in the stream.
+    // Report a compacted revision as the call's error, rather than in the stream.
     core.read().events_since(next).map(|_| ())?;
     let to = Some(request.to_revision).filter(|to| *to > 0).map(Revision::new);
     let read = Vec::new().into_iter();
@@ -67,8 +66,8 @@ pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answe
 }
 
 impl Watcher {
-    /// The next event; none, once all are there that were wanted. A master that stops, or is cut off from the others, says so, so that
-    /// nobody takes it for the end, or for silence.
+    /// Returns the next event, or `None` after the last requested one. A master that stops or loses the leader returns
+    /// an error, so that the caller does not mistake that for the end or for silence.
     async fn next(&mut self) -> Option<Result<v1::Event, Status>> {
         let mut applied = self.core.shared.applied();
         loop {
@@ -97,12 +96,12 @@ impl Watcher {
         Some(Err(fault.into().into()))
     }
 
-    /// Reads what there is from the next revision on, as far as it is wanted.
+    /// Buffers the selected events from the next revision on.
     fn read_on(&mut self) -> Result<Read, Compacted> {
         let state = self.core.read();
         let mut events = state.events_since(self.next)?.peekable();
         let mut read: Vec<&Event> = Vec::new();
-        // Events of one revision are read together, so that the next to read is a revision.
+        // Read all events of a revision together, so that the position is always a whole revision.
         while let Some(event) =
             events.next_if(|event| read.len() < AT_ONCE || read.last().is_some_and(|it| it.revision == event.revision))
         {
@@ -120,7 +119,7 @@ impl Watcher {
     }
 }
 
-/// Waits until this master has known of no leader for a while.
+/// Waits until this master has had no leader for [`LEADERLESS`].
 async fn leaderless(mut leader: watch::Receiver<Leader>) {
     while leader.wait_for(|leader| *leader == Leader::Nobody).await.is_ok() {
         let found = tokio::time::timeout(LEADERLESS, leader.wait_for(|leader| *leader != Leader::Nobody)).await;
@@ -130,7 +129,7 @@ async fn leaderless(mut leader: watch::Receiver<Leader>) {
     }
 }
 
-/// What a watcher does once nothing comes here any more.
+/// The next step for a watcher whose master can send no more events.
 const ELSEWHERE: &str = "resume watching on another master, from the revision of the last event";
 
 fn stopping() -> Fault {

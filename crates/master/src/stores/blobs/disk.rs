@@ -6,24 +6,23 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 
-/// What a disk answers in time.
+/// The result of an asynchronous disk operation.
 pub type DiskFuture<'a, T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send + 'a>>;
 
-/// One folder of files. A simulation has its own, which forgets what wasn't synced.
+/// A directory of files. The simulation's implementation loses unsynced data in a crash.
 pub trait BlobDisk: Send + Sync + 'static {
-    /// All files with their lengths.
+    /// Lists all files with their sizes.
     fn list(&self) -> DiskFuture<'_, Vec<(String, u64)>>;
 
-    /// Writes at `offset`, cutting off what was there from it on. A file that isn't there is made.
+    /// Truncates a file to `offset` and appends `data`. Creates the file if necessary.
     fn write(&self, name: String, offset: u64, data: Bytes) -> DiskFuture<'_, ()>;
 
-    /// At most `length` bytes from `offset`; fewer only at the end.
+    /// Reads `length` bytes from `offset`, or fewer at the end of the file.
     fn read(&self, name: String, offset: u64, length: usize) -> DiskFuture<'_, Bytes>;
 
-    /// Gives a file another name, in a way that survives a crash: its bytes are on the disk before the name is, and the name before this
-    /// returns.
+    /// Renames a file durably: its content is synced before the rename, and the rename before this returns.
     fn publish(&self, from: String, to: String) -> DiskFuture<'_, ()>;
 
-    /// Removes a file, if it is there.
+    /// Removes a file, if it exists.
     fn remove(&self, name: String) -> DiskFuture<'_, ()>;
 }

@@ -7,66 +7,66 @@ use squall_types::{Code, Retry, codes};
 
 use crate::config::Size;
 
-/// What goes wrong with packages.
+/// An error of the package store.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// The disk is full.
     #[error("not enough disk space on this master for package {}", .0.short())]
     NoRoom(BlobId, #[source] io::Error),
-    /// The bytes aren't those that the name is the hash of.
+    /// The content does not have the announced hash.
     #[error("checksum mismatch for package {}: the upload has SHA-256 {found}", wanted.short())]
     Mismatch {
-        /// The name.
+        /// The announced hash.
         wanted: BlobId,
-        /// The hash of what came.
+        /// The hash of the received content.
         found: BlobId,
     },
-    /// What is on the disk isn't what was put there.
+    /// The stored content no longer matches its hash.
     #[error("package {} is corrupt on this master's disk; the corrupt copy was removed", .0.short())]
     Damaged(BlobId),
-    /// An upload starts elsewhere than where the last one stopped.
+    /// An upload does not resume where the last one stopped.
     #[error("the upload of package {} must resume at byte {received}, not {offset}", id.short())]
     Offset {
-        /// Which package.
+        /// The package.
         id: BlobId,
-        /// How much is there.
+        /// The number of bytes stored so far.
         received: u64,
-        /// Where the upload would go on.
+        /// The offset that the upload starts at.
         offset: u64,
     },
-    /// More came than was announced, or less.
+    /// The content is longer or shorter than announced.
     #[error("size mismatch for package {}: expected {announced} bytes, received {received}", id.short())]
     Length {
-        /// Which package.
+        /// The package.
         id: BlobId,
-        /// How much should have come.
+        /// The announced size.
         announced: u64,
-        /// How much came.
+        /// The received size.
         received: u64,
     },
-    /// Somebody else is at it.
+    /// Another upload of the package is in progress.
     #[error("package {} is already being uploaded", .0.short())]
     Busy(BlobId),
-    /// It isn't here.
+    /// This master does not have the package.
     #[error("package {} not found on this master", .0.short())]
     Missing(BlobId),
-    /// It is larger than is taken.
+    /// The package exceeds the size limit.
     #[error("package {} is {size} bytes, over the limit of {limit}", id.short())]
     TooLarge {
-        /// Which package.
+        /// The package.
         id: BlobId,
-        /// How large it is.
+        /// Its size.
         size: u64,
-        /// The most that is taken.
+        /// The limit.
         limit: Size,
     },
-    /// The disk does something else than it should.
+    /// A disk operation failed.
     #[error("disk I/O failed on this master")]
     Disk(#[source] io::Error),
 }
 
 impl BlobError {
-    /// What an error of the disk means for this package.
+    /// Classifies an I/O error that occurred for a package.
     pub(super) fn of(id: BlobId, error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => Self::NoRoom(id, error),
@@ -75,7 +75,7 @@ impl BlobError {
         }
     }
 
-    /// The error's stable code.
+    /// Returns the error's code.
     pub const fn code(&self) -> Code {
         match self {
             Self::NoRoom(..) => codes::BLOB_NO_ROOM,
@@ -88,7 +88,7 @@ impl BlobError {
         }
     }
 
-    /// What to do next.
+    /// Returns the advice for the caller.
     pub const fn next_step(&self) -> &'static str {
         match self {
             Self::NoRoom(..) => "free space in that master's data_dir: kill unused topologies, or use a larger disk",
@@ -108,7 +108,7 @@ impl BlobError {
         }
     }
 
-    /// Whether the same may work when tried again.
+    /// Returns whether a retry may succeed.
     pub const fn retry(&self) -> Retry {
         match self {
             Self::NoRoom(..)

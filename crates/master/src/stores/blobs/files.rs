@@ -9,17 +9,17 @@ use bytes::Bytes;
 
 use super::disk::{BlobDisk, DiskFuture};
 
-/// Files under one folder. Each call runs on tokio's threads for blocking work.
+/// The files in one directory. Each operation runs on tokio's blocking pool.
 #[derive(Clone, Debug)]
 pub struct FileDisk {
     folder: PathBuf,
 }
 
 impl FileDisk {
-    /// The files in this folder, which is made if it isn't there.
+    /// Opens a directory, and creates it if necessary.
     ///
     /// # Errors
-    /// If it can't be made.
+    /// Fails if it cannot be created.
     pub fn open(folder: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(folder)?;
         if let Err(error) = std::fs::set_permissions(folder, Permissions::from_mode(0o700)) {

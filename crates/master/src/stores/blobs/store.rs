@@ -13,10 +13,10 @@ use crate::config::Size;
 
 const PART: &str = ".part";
 
-/// How much is read from the disk at once.
+/// The number of bytes that are read from the disk at once.
 pub(super) const CHUNK: usize = 256 << 10;
 
-/// The packages of one master. Cheap to clone: a handle.
+/// A handle to one master's packages. It is cheap to clone.
 #[derive(Clone)]
 pub struct BlobStore {
     pub(super) disk: Arc<dyn BlobDisk>,
@@ -27,9 +27,9 @@ pub struct BlobStore {
 /// A package in the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoredBlob {
-    /// Which.
+    /// The package's id.
     pub id: BlobId,
-    /// How many bytes.
+    /// Its size in bytes.
     pub size: u64,
 }
 
@@ -43,15 +43,15 @@ pub(super) struct Index {
 #[derive(Clone, Copy)]
 struct Whole {
     size: u64,
-    /// Whether its bytes were hashed since the master started.
+    /// Whether the content was verified since the master started.
     verified: bool,
 }
 
 impl BlobStore {
-    /// The packages on this disk, of which none may be larger than `limit`.
+    /// Opens the store on a disk. `limit` is the largest size of a package.
     ///
     /// # Errors
-    /// If the disk can't be read.
+    /// Fails if the disk cannot be read.
     pub async fn open(disk: Arc<dyn BlobDisk>, limit: Size) -> Result<Self, BlobError> {
         let mut index = Index::default();
         for (name, size) in disk.list().await.map_err(BlobError::Disk)? {
@@ -64,10 +64,10 @@ impl BlobStore {
         Ok(Self { disk, limit, index: Arc::new(Mutex::new(index)) })
     }
 
-    /// Looks at the disk anew: what isn't there any more, or not as it was, isn't here.
+    /// Rescans the disk, and forgets packages that are missing or have changed.
     ///
     /// # Errors
-    /// If the disk can't be read.
+    /// Fails if the disk cannot be read.
     pub async fn look(&self) -> Result<(), BlobError> {
         let before = self.list();
         let there: BTreeMap<_, _> = self.disk.list().await.map_err(BlobError::Disk)?.into_iter().collect();
@@ -76,38 +76,38 @@ impl BlobStore {
         Ok(())
     }
 
-    /// All whole packages.
+    /// Lists the complete packages.
     pub fn list(&self) -> Vec<StoredBlob> {
         self.lock().whole.iter().map(|(&id, whole)| StoredBlob { id, size: whole.size }).collect()
     }
 
-    /// What there is of packages whose upload broke off.
+    /// Lists the partial content of interrupted uploads.
     pub fn broken_off(&self) -> Vec<StoredBlob> {
         let index = self.lock();
         let parts = index.parts.iter().filter(|(id, _)| !index.busy.contains(id));
         parts.map(|(&id, &size)| StoredBlob { id, size }).collect()
     }
 
-    /// The size of a package, if it is here as a whole.
+    /// Returns the size of a package, if it is complete.
     pub fn size(&self, id: BlobId) -> Option<u64> {
         self.lock().whole.get(&id).map(|whole| whole.size)
     }
 
-    /// How much of a package an upload can leave out, because it is here.
+    /// Returns the number of bytes that are already stored, which an upload can skip.
     pub fn received(&self, id: BlobId) -> u64 {
         let index = self.lock();
         index.whole.get(&id).map(|whole| whole.size).or_else(|| index.parts.get(&id).copied()).unwrap_or(0)
     }
 
-    /// Whether it is being uploaded at this moment: then nobody knows how much there will be.
+    /// Returns `true` while the package is being uploaded, in which case its stored size is changing.
     pub fn is_busy(&self, id: BlobId) -> bool {
         self.lock().busy.contains(&id)
     }
 
-    /// Begins an upload at `offset`, which is 0 or what [`BlobStore::received`] says; at 0 what was there is given up.
+    /// Starts an upload. `offset` is either [`BlobStore::received`], or 0 to discard partial content.
     ///
     /// # Errors
-    /// If the package is too large or being uploaded, the offset is another, or the disk can't be read.
+    /// Fails if the package is too large or is being uploaded, if the offset is wrong, or if the disk cannot be read.
     pub async fn upload(&self, id: BlobId, size: u64, offset: u64) -> Result<Upload, BlobError> {
         if size > self.limit.get() {
             return Err(BlobError::TooLarge { id, size, limit: self.limit });
@@ -119,15 +119,15 @@ impl BlobStore {
         if !self.lock().busy.insert(id) {
             return Err(BlobError::Busy(id));
         }
-        // From here on the upload's end lets the next one in, whatever happens.
+        // From here on, dropping the upload releases the package on every path.
         let upload = Upload::new(self.clone(), id, size);
         upload.resumed(offset).await
     }
 
-    /// Opens a package from `offset`.
+    /// Opens a package for reading from `offset`.
     ///
     /// # Errors
-    /// If it isn't here, or isn't what it was: then it is removed, so that it is fetched anew.
+    /// Fails if the package is missing or damaged. A damaged one is removed, so that it is fetched again.
     pub async fn get(&self, id: BlobId, offset: u64) -> Result<Download, BlobError> {
         let whole = self.lock().whole.get(&id).copied().ok_or(BlobError::Missing(id))?;
         if !whole.verified {
@@ -136,10 +136,10 @@ impl BlobStore {
         Ok(Download::new(self.clone(), id, whole.size, offset))
     }
 
-    /// Removes a package and what there is of it.
+    /// Removes a package and any partial content.
     ///
     /// # Errors
-    /// If the disk refuses, or it is being uploaded.
+    /// Fails on a disk error, or if the package is being uploaded.
     pub async fn remove(&self, id: BlobId) -> Result<(), BlobError> {
         {
             let mut index = self.lock();
@@ -153,10 +153,10 @@ impl BlobStore {
         self.disk.remove(part(id)).await.map_err(BlobError::Disk)
     }
 
-    /// Removes what an upload that broke off has left. One that goes on again is let be.
+    /// Removes the partial content of an interrupted upload, unless it has resumed.
     pub async fn give_up(&self, id: BlobId) {
         if self.lock().busy.insert(id) {
-            // Dropped, it lets the next one in.
+            // Dropping the upload releases the package.
             Upload::new(self.clone(), id, 0).discard().await;
         }
     }
@@ -178,7 +178,7 @@ impl BlobStore {
         Err(BlobError::Damaged(id))
     }
 
-    /// What was found of a package on its way out: if it isn't what it was, it isn't here.
+    /// Forgets a package if a read has found it missing or damaged.
     pub(super) fn gone_if(&self, id: BlobId, error: &BlobError) {
         if matches!(error, BlobError::Missing(_) | BlobError::Damaged(_)) {
             self.gone(id);
@@ -190,7 +190,7 @@ impl BlobStore {
         tracing::warn!("package {} is missing or modified on disk and will be fetched again", id.short());
     }
 
-    /// Hashes a file up to `length`; how much there was.
+    /// Hashes up to `length` bytes of a file, and returns the number of bytes read.
     pub(super) async fn hash(
         &self,
         name: String,
@@ -227,7 +227,7 @@ impl BlobStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Index> {
-        // Whoever panicked holding it changed one entry or none.
+        // Each change affects one entry, so the index stays consistent after a panic.
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

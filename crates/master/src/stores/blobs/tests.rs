@@ -18,7 +18,7 @@ fn id(content: &[u8]) -> BlobId {
     BlobId::from_bytes(Sha256::of(content))
 }
 
-/// Keeps files in memory. A crash forgets what wasn't published; room is bounded.
+/// An in-memory disk with limited space. A crash loses unpublished files.
 #[derive(Clone)]
 struct Memory(Arc<Mutex<Files>>);
 
@@ -247,7 +247,7 @@ async fn one_upload_of_a_package_at_a_time_and_the_next_when_it_ends() {
     put(&store, b"y").await.unwrap();
     drop(first);
     put(&store, b"x").await.unwrap();
-    // A second upload of what is there changes nothing.
+    // Uploading a stored package again changes nothing.
     put(&store, b"x").await.unwrap();
     assert_eq!(store.upload(id(b"x"), 1, 1).await.unwrap().finish().await.unwrap(), 1);
     assert_eq!(store.list().len(), 2);
@@ -305,7 +305,7 @@ async fn the_real_disk_does_the_same() {
     upload.write(content[..600_000].to_vec().into()).await.unwrap();
     drop(upload);
 
-    // Files that aren't the store's are let be.
+    // Unrelated files are ignored.
     std::fs::write(folder.join("lost+found"), "x").unwrap();
     let store = real().await.unwrap();
     let mut upload = store.upload(id, 700_000, 600_000).await.unwrap();

@@ -7,14 +7,14 @@ use squall_types::cluster::BlobId;
 use super::error::BlobError;
 use super::store::{BlobStore, CHUNK, part};
 
-/// A package on its way in. Dropped, it leaves what has come, for the next upload to go on from.
+/// An upload in progress. If it is dropped, the partial content stays for the next upload to resume.
 pub struct Upload {
     store: BlobStore,
     id: BlobId,
     size: u64,
     received: u64,
     hash: Sha256,
-    /// Whether what has come is worth to go on from.
+    /// Whether to keep the partial content when the upload is dropped.
     keep: bool,
 }
 
@@ -23,9 +23,9 @@ impl Upload {
         Self { store, id, size, received: 0, hash: Sha256::default(), keep: true }
     }
 
-    /// Goes on from `offset`: hashes what is there.
+    /// Resumes at `offset`, after hashing the content before it.
     pub(super) async fn resumed(mut self, offset: u64) -> Result<Self, BlobError> {
-        // A whole package is there: it goes through the same check as one that is sent.
+        // A package that is already complete is verified in the same way as uploaded content.
         let whole = self.store.size(self.id).filter(|&size| size == offset && offset > 0);
         let name = if whole.is_some() { self.id.to_string() } else { part(self.id) };
         let found = self.store.hash(name, self.id, &mut self.hash, offset).await?;
@@ -37,21 +37,21 @@ impl Upload {
         Ok(self)
     }
 
-    /// How much has come.
+    /// Returns the number of bytes received.
     pub const fn received(&self) -> u64 {
         self.received
     }
 
-    /// Takes what comes next.
+    /// Appends a chunk.
     ///
     /// # Errors
-    /// If it is more than was announced, or the disk refuses: a full disk gets back what this upload took.
+    /// Fails beyond the announced size, or on a disk error. If the disk is full, the partial content is removed.
     pub async fn write(&mut self, data: Bytes) -> Result<(), BlobError> {
         let after = self.received + data.len() as u64;
         if after > self.size {
             return Err(BlobError::Length { id: self.id, announced: self.size, received: after });
         }
-        // The disk is at work while this is hashed.
+        // Hash the chunk while the disk writes it.
         let writing = self.store.disk.write(part(self.id), self.received, data.clone());
         let (written, ()) = tokio::join!(writing, async { self.hash.update(&data) });
         if let Err(error) = written {
@@ -61,10 +61,10 @@ impl Upload {
         Ok(())
     }
 
-    /// Gives the package its name, if all has come and is what the name says. When this returns it survives a crash.
+    /// Verifies and publishes the package. Once this returns, it survives a crash.
     ///
     /// # Errors
-    /// If less has come than was announced, its hash is another, or the disk refuses.
+    /// Fails if the content is too short or has the wrong hash, or on a disk error.
     pub async fn finish(mut self) -> Result<u64, BlobError> {
         if self.received < self.size {
             return Err(BlobError::Length { id: self.id, announced: self.size, received: self.received });
@@ -119,7 +119,7 @@ impl Drop for Upload {
     }
 }
 
-/// A package on its way out.
+/// A download in progress.
 pub struct Download {
     store: BlobStore,
     id: BlobId,
@@ -132,15 +132,15 @@ impl Download {
         Self { store, id, size, offset }
     }
 
-    /// How long the whole package is.
+    /// Returns the size of the whole package.
     pub const fn size(&self) -> u64 {
         self.size
     }
 
-    /// What comes next; none at the end.
+    /// Returns the next chunk, or `None` at the end.
     ///
     /// # Errors
-    /// If the package is removed meanwhile, or the disk refuses.
+    /// Fails if the package has been removed, or on a disk error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, BlobError> {
         if self.offset >= self.size {
             return Ok(None);

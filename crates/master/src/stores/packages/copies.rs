@@ -20,16 +20,16 @@ use crate::api::middleware::FORWARDED;
 use crate::core::{Core, ProposalMeta};
 use crate::stores::blobs::{BlobError, StoredBlob};
 
-/// How long the others may take to fetch what was uploaded.
+/// The time that other masters have to fetch an uploaded package.
 const SPREAD: Duration = Duration::from_secs(60);
-/// How often the leader looks for copies that are missing, while some are or something happens.
+/// The shortest interval between the leader's checks for missing copies.
 const CHASE: Duration = Duration::from_millis(500);
-/// How often a master looks through the packages on its disk, and how long it keeps those that nothing needs.
+/// The interval between scans of this master's packages, and the time for which unused ones are kept.
 const SWEEP: Duration = Duration::from_secs(60);
 const KEPT: Duration = Duration::from_secs(3_600);
 
-/// How long a package is that the cluster has, on a majority's disks once this returns. One that is on no disk any more, or on none that can
-/// be reached, has to be brought.
+/// Makes sure that an indexed package is on a majority of disks, and returns its size. Returns `None` if no reachable
+/// master has it, so that it must be uploaded.
 pub(super) async fn there(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     let (size, held_by, is_enough) = {
         let state = core.read();
@@ -39,7 +39,7 @@ pub(super) async fn there(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     if is_enough {
         return Ok(Some(size));
     }
-    // The leader itself may be one of those that lack it.
+    // The leader itself may lack the package.
     if core.blobs.size(id) != Some(size) && !fetched_here(core, id, size, &held_by).await {
         return Ok(None);
     }
@@ -61,14 +61,14 @@ async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<Raf
     false
 }
 
-/// The same, and it is kept for longer then: who brings it again is about to refer to it.
+/// Like [`there`], and also renews the package's retention, because the caller is about to refer to it.
 pub(super) async fn known(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     let Some(size) = there(core, id).await? else { return Ok(None) };
     let command = Command::StoreBlob { id, size, held_by: BTreeSet::new() };
     core.decide(core.own(), command).await.map(|_| Some(size))
 }
 
-/// Brings a package that is here onto a majority's disks, and into the index.
+/// Copies a package from this master to a majority, and adds it to the index.
 pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size: u64) -> Answer<()> {
     let (others, voters) = {
         let state = core.read();
@@ -91,7 +91,7 @@ pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size:
             }
         }
     };
-    // Whoever is late is counted out; the chase goes on later.
+    // Masters that are too slow do not count. They get their copies later.
     let _ = tokio::time::timeout(SPREAD, gathered).await;
     if held_by.len() < needed {
         return Err(too_few(id, held_by.len(), needed));
@@ -100,7 +100,7 @@ pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size:
     core.decide(core.renewed(by), command).await.map(|_| ())
 }
 
-/// Has a member fetch a package from here.
+/// Asks a member to fetch a package from this master.
 async fn ask(core: &Core, member: RaftId, id: BlobId, size: u64) -> Answer<()> {
     let address = core.address_of(member).ok_or_else(|| Fault::field("member", "no longer a member of the cluster"))?;
     let request = FetchRequest { id: id.to_string(), size, from: core.me.address.clone() };
@@ -117,7 +117,7 @@ fn too_few(id: BlobId, held: usize, needed: usize) -> Fault {
     Fault::new(tonic::Code::Unavailable, codes::BLOB_ON_TOO_FEW_DISKS, cause, next_step)
 }
 
-/// Fetches a package from another master onto this one's disk; goes on where an earlier attempt broke off.
+/// Fetches a package from another master, resuming an interrupted attempt.
 pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Answer<()> {
     if core.blobs.size(id) == Some(size) {
         return Ok(());
@@ -139,7 +139,7 @@ fn broken(id: BlobId, from: &str, status: &tonic::Status) -> Fault {
     Fault::new(tonic::Code::Unavailable, codes::BLOB_MISSING, cause, "check that master's log and disk")
 }
 
-/// A package that is on other masters' disks and not on this one's yet, straight from one of them.
+/// Streams a package that this master lacks from a master that has it.
 pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<tonic::Streaming<v1::BlobChunk>> {
     core.barrier().await?;
     let holders: Vec<_> = {
@@ -150,7 +150,7 @@ pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<to
     let mut failed = Fault::from(BlobError::Missing(id));
     for from in holders.into_iter().filter_map(|holder| core.address_of(holder)) {
         let mut request = tonic::Request::new(v1::GetBlobRequest { id: id.to_string(), offset });
-        // One that has lost it doesn't ask on.
+        // Mark the call as forwarded, so that a master that has lost the package does not forward it again.
         request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("another master"));
         match BlobsClient::new(core.peers.channel(&from)).get(request).await {
             Ok(chunks) => return Ok(chunks.into_inner()),
@@ -160,7 +160,7 @@ pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<to
     Err(failed)
 }
 
-/// A copy that is missing: who lacks it, and who has it.
+/// A missing copy, with the member that lacks it and those that have it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Missing {
     member: RaftId,
@@ -169,7 +169,7 @@ struct Missing {
     held_by: BTreeSet<RaftId>,
 }
 
-/// One missing copy for each member, so that none is swamped.
+/// Returns at most one missing copy for each member, so that none is overloaded.
 fn missing(state: &State) -> Vec<Missing> {
     let first = |member: RaftId| {
         let (id, blob) = state.missing_blobs(member).next()?;
@@ -178,7 +178,7 @@ fn missing(state: &State) -> Vec<Missing> {
     state.members().keys().filter_map(|member| first(*member)).collect()
 }
 
-/// Sees to it that every member has every package, while this master leads.
+/// Replicates every package to every member, while this master is the leader.
 pub(crate) async fn chase(core: Arc<Core>) {
     let mut applied = core.shared.applied();
     loop {
@@ -190,14 +190,14 @@ pub(crate) async fn chase(core: Arc<Core>) {
             continue;
         }
         tokio::time::sleep(CHASE).await;
-        // Who couldn't be given its copy is tried again.
+        // Retry at once while a copy is still missing.
         if !lacking {
             let _ = applied.changed().await;
         }
     }
 }
 
-/// Makes one copy. Whether it is there now.
+/// Makes one copy, and returns `true` on success.
 async fn copy(core: &Core, missing: Missing) -> bool {
     let Missing { member, id, size, held_by } = missing;
     let copied = if member == core.me.id {
@@ -222,12 +222,12 @@ async fn copy(core: &Core, missing: Missing) -> bool {
     held.is_ok()
 }
 
-/// What lies on this master's disk for nothing: how much of each package, and since when it has been that much.
+/// The size of each unused package or partial upload, and the time since which it has had that size.
 #[derive(Default)]
 struct Idle(BTreeMap<BlobId, (u64, Instant)>);
 
 impl Idle {
-    /// Takes in what lies there now. Says what has for long.
+    /// Records the current unused files, and returns those that have been unchanged for long enough to delete.
     fn old(&mut self, now: Instant, idle: &[StoredBlob]) -> Vec<BlobId> {
         let known = |kept: &StoredBlob| self.0.get(&kept.id).filter(|(size, _)| *size == kept.size).copied();
         let idle = idle.iter().map(|kept| (kept.id, known(kept).unwrap_or((kept.size, now)))).collect();
@@ -237,8 +237,7 @@ impl Idle {
     }
 }
 
-/// Looks which packages are on this master's disk still, and removes those that the index hasn't named for long, and what is left of uploads
-/// that broke off long ago.
+/// Periodically rescans this master's packages, and deletes old ones that are not indexed or not complete.
 pub(crate) async fn sweep(core: Arc<Core>) {
     let mut rounds = tokio::time::interval(SWEEP);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -19,7 +19,7 @@ use crate::core::{Core, ProposalMeta};
 use crate::stores::blobs::BlobError;
 use parts::Part;
 
-/// Takes a package from a caller's stream, unless the cluster has it: then nothing of it needs come.
+/// Stores a package from a caller's stream. If the cluster already has it, the caller need not send its content.
 pub(crate) async fn put_unless_there<T: Part>(
     core: &Arc<Core>,
     by: ProposalMeta,
@@ -33,14 +33,14 @@ pub(crate) async fn put_unless_there<T: Part>(
     put(core, by, Upload { id, size, offset: 0 }, parts).await.map(|_| ())
 }
 
-/// A package that comes, from `offset` on.
+/// The package that a caller uploads, starting at `offset`.
 struct Upload {
     id: BlobId,
     size: u64,
     offset: u64,
 }
 
-/// Takes a package from a caller's stream. Returns once a majority has it.
+/// Stores a package from a caller's stream, and returns once a majority has it.
 async fn put<T: Part>(core: &Arc<Core>, by: ProposalMeta, upload: Upload, parts: &mut Parts<T>) -> Answer<u64> {
     let Upload { id, size, offset } = upload;
     if core.blobs.size(id) != Some(size) {

@@ -8,12 +8,11 @@ use tonic::Streaming;
 
 use crate::api::fault::{Answer, Fault};
 
-/// How long a caller may take over one message: a slow one harms itself alone, and not for ever.
+/// The time that a caller has to send one message.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A message of such a stream.
+/// A message that holds either the header or a chunk.
 pub(crate) trait Part {
-    /// What comes first.
     type Header;
 
     fn split(self) -> Option<Split<Self::Header>>;
@@ -46,7 +45,7 @@ impl Part for v1::PutBlobRequest {
     }
 }
 
-/// The stream, as it is read.
+/// A reader of a header and its chunks.
 pub(crate) struct Parts<T>(Streaming<T>);
 
 impl<T: Part> Parts<T> {
@@ -54,7 +53,6 @@ impl<T: Part> Parts<T> {
         Self(stream)
     }
 
-    /// What comes first.
     pub(crate) async fn header(&mut self) -> Answer<T::Header> {
         match self.next().await? {
             Some(Split::Header(header)) => Ok(header),
@@ -62,7 +60,7 @@ impl<T: Part> Parts<T> {
         }
     }
 
-    /// The bytes that come next; none at the end.
+    /// Returns the next chunk, or `None` at the end.
     pub(crate) async fn chunk(&mut self) -> Answer<Option<Bytes>> {
         match self.next().await? {
             Some(Split::Chunk(chunk)) => Ok(Some(chunk)),

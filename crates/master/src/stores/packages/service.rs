@@ -19,11 +19,10 @@ use crate::core::Core;
 use crate::stores::blobs::{BlobError, Download};
 use crate::tokens::{Caller, Denied};
 
-/// Answers what operators and workers ask about packages.
+/// The `Blobs` service.
 #[derive(Clone)]
 pub(crate) struct BlobsService(pub Arc<Core>);
 
-/// A package, cut into messages.
 type Chunks = Pin<Box<dyn Stream<Item = Result<v1::BlobChunk, Status>> + Send>>;
 
 #[tonic::async_trait]
@@ -41,7 +40,7 @@ impl Blobs for BlobsService {
         if let Some(size) = copies::known(&self.0, id).await? {
             return Ok(Response::new(v1::PutBlobResponse { id: id.to_string(), size, received: size }));
         }
-        // Asked first: only then what was received is what there is.
+        // Check this first, because the received size is stable only while no upload is in progress.
         if self.0.blobs.is_busy(id) {
             return Err(Fault::from(BlobError::Busy(id)).into());
         }
@@ -128,7 +127,7 @@ fn runs(state: &State, worker: &WorkerName, id: BlobId) -> bool {
     versions.any(|it| it.current().package == Some(id) || it.shape().attachments().blobs().any(|blob| blob == id))
 }
 
-/// Nobody has it, as far as the cluster knows.
+/// Returns the error for a package that is not in the index.
 fn unknown(id: BlobId) -> Fault {
     let next_step = "list packages with `squall blobs`; unreferenced packages are deleted after an hour";
     Fault::new(tonic::Code::NotFound, codes::UNKNOWN_BLOB, Refusal::UnknownBlob(id), next_step)
@@ -148,7 +147,7 @@ fn chunks(download: Download) -> Chunks {
     }))
 }
 
-/// Fetches packages for the leader's sake.
+/// The `Packages` service, which fetches packages at the leader's request.
 #[derive(Clone)]
 pub(crate) struct FetchService(pub Arc<Core>);
 

@@ -21,7 +21,7 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::store::access;
 use crate::support::{Worker, config, header, hello, mutation, now, submission, within};
 
-/// An authority, and what it has made.
+/// A certificate authority and the certificates that it has issued.
 struct Pki {
     dir: TempDir,
     authority: Authority,
@@ -62,7 +62,7 @@ impl Pki {
         Client::with_certificate(&material, Arc::new(DefaultTimeProvider))
     }
 
-    /// A client with a certificate of this authority in which no name of Squall's stands: as another tool makes them.
+    /// Issues a client certificate without a Squall identity, as another tool would.
     fn nameless(&self) -> (rcgen::Certificate, rcgen::KeyPair) {
         let issuer = rcgen::Issuer::from_ca_cert_pem(&self.cert, rcgen::KeyPair::from_pem(&self.key).unwrap()).unwrap();
         let mut params = rcgen::CertificateParams::new(vec!["tool.example.org".to_owned()]).unwrap();
@@ -72,7 +72,7 @@ impl Pki {
         (params.signed_by(&key, &issuer).unwrap(), key)
     }
 
-    /// Tells a master to speak TLS, under this name.
+    /// Configures a master to use TLS with this name.
     fn protect(&self, config: &mut MasterConfig, name: &str) {
         let files = self.issue_at(&format!("squall:master:{name}"), now());
         config.name = Some(name.parse().unwrap());
@@ -100,7 +100,7 @@ async fn connect(client: &Client, node: &Node) -> Result<Channel, tonic::transpo
     within(Endpoint::from_static("http://master").connect_with_connector(connector)).await
 }
 
-/// What an attempt to ask for the status comes to, as the caller's end sees it.
+/// Requests the status, and returns the error that the client sees.
 async fn turned_away(client: &Client, node: &Node) -> String {
     let error: Box<dyn std::error::Error> = match connect(client, node).await {
         Err(error) => Box::new(error),
@@ -237,7 +237,7 @@ async fn a_certificate_without_a_name_may_do_nothing_though_nobody_is_asked() {
     assert!(within(HealthClient::new(channel).check(HealthCheckRequest::default())).await.is_ok());
 }
 
-/// What shows a certificate that is none of Squall's, which Squall's own client never would.
+/// Returns a connector that presents a certificate without a Squall identity, which Squall's own client refuses to do.
 fn connector(pki: &Pki, cert: &rcgen::Certificate, key: &rcgen::KeyPair) -> tokio_rustls::TlsConnector {
     let mut roots = rustls::RootCertStore::empty();
     let ca = std::fs::read(pki.files("x").ca).unwrap();

@@ -15,21 +15,21 @@ pub(crate) struct AccessRequest<'a> {
     pub call: &'a Call,
     /// The value of the `authorization` header.
     pub authorization: Option<&'a str>,
-    /// Who is at the other end of the connection by its certificate.
+    /// The identity in the connection's client certificate.
     pub identity: &'a Shown,
-    /// Whom a master forwards the call for, as it says.
+    /// The user for whom a master claims to forward the call.
     pub on_behalf_of: Option<&'a str>,
-    /// Whose stream a master carries, as it says.
+    /// The worker whose stream a master claims to forward.
     pub of_worker: Option<&'a str>,
     pub security: Security,
 }
 
-/// What has to be shown before calls are let in.
+/// The credentials that this master requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Security {
-    /// Whether connections are encrypted: then daemons have certificates.
+    /// Whether connections use TLS, in which case daemons have certificates.
     pub tls: bool,
-    /// Whether people have to show a token or a certificate.
+    /// Whether users must present a token or a certificate.
     pub tokens: bool,
 }
 
@@ -37,7 +37,7 @@ pub(crate) struct Security {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Principal {
     pub caller: Caller,
-    /// Who stands in the events for what the call does.
+    /// The user that events name for this call.
     pub actor: Option<UserName>,
 }
 
@@ -45,29 +45,29 @@ pub(crate) struct Principal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rejection {
     pub denied: Denied,
-    /// Who called, if that is known.
+    /// The caller, if it is known.
     pub actor: Option<UserName>,
 }
 
-/// Lets a call in, or not. Before there is a cluster there is no state, and no token is good.
+/// Admits or rejects a call. Before the cluster has formed there is no state, and no token is valid.
 pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixMillis) -> Result<Principal, Rejection> {
     let is_daemons = matches!(asked.call.access, Access::Open | Access::Master | Access::Worker);
-    // Without encryption there are no certificates: daemons are trusted as far as the network is.
+    // Without TLS there are no certificates, so daemons are trusted as far as the network is.
     let required =
         if is_daemons { asked.security.tls && asked.call.access != Access::Open } else { asked.security.tokens };
     let lookup = |hash: &_| state.and_then(|state| state.token(hash, now)).map(|(_, token)| token.clone());
-    // What is open to anyone is open to who shows too little as well.
+    // An open method also admits a caller whose certificate has no valid identity.
     let shown = if asked.call.access == Access::Open { &Ok(None) } else { asked.identity };
     let caller = Caller::identify(asked.authorization, shown, lookup, now, required)
         .map_err(|denied| Rejection { denied, actor: None })?;
-    // To who takes its stream it is that worker, whichever master it came by.
+    // A forwarded stream belongs to the worker that opened it, whichever master forwards it.
     let carried =
         asked.of_worker.filter(|_| asked.call.access == Access::Worker && matches!(caller, Caller::Master(_)));
     let caller = carried.and_then(|name| name.parse().ok()).map_or(caller, Caller::Worker);
     let allowed = match asked.call.access {
         Access::Open => Ok(()),
         Access::Master => caller.may_be_master(),
-        // Which worker it says it is comes with its first word.
+        // The service checks the worker's name, which arrives in its first message.
         Access::Worker if matches!(caller, Caller::User { .. }) => {
             Err(Denied::NotA { who: caller.to_string(), needs: "worker".to_owned() })
         }
@@ -77,7 +77,7 @@ pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixM
         Access::Role(role) => caller.may(role),
     };
     allowed.map_err(|denied| Rejection { denied, actor: caller.actor() })?;
-    // A master lets nobody forward who may not, so its word is taken for whose wish it is.
+    // A master forwards only authorised calls, so it is trusted to name the user.
     let forwarded = asked.on_behalf_of.filter(|_| matches!(caller, Caller::Master(_)));
     let actor = forwarded.and_then(|name| name.parse().ok()).or_else(|| caller.actor());
     Ok(Principal { caller, actor })
@@ -109,12 +109,12 @@ impl From<Denied> for Fault {
     }
 }
 
-/// The machine in where a call came from.
+/// Returns the IP address of a call's origin.
 pub(super) fn address(origin: &Line) -> Option<IpAddr> {
     origin.as_str().parse::<SocketAddr>().ok().map(|address| address.ip())
 }
 
-/// Where a call came from, in a line.
+/// Formats a call's origin for events.
 pub(crate) fn origin(text: Option<String>) -> Line {
     text.map_or_else(|| Line::lossy("unknown"), |text| Line::lossy(&text))
 }

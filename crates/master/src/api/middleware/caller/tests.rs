@@ -19,7 +19,7 @@ fn secret(role: Role) -> Secret {
     Secret::new([role as u8; 32])
 }
 
-/// A cluster in which there is a token of each role.
+/// Returns a cluster with one token of each role.
 fn state() -> State {
     let cluster = ClusterId::new(1).unwrap();
     let mut state = State::new(Seed { cluster, at: NOW, level: FeatureLevel::new(1), members: BTreeMap::new() });
