@@ -17,7 +17,7 @@ pub(super) async fn commit(core: Arc<Core>, Proposal { job, sequences }: Proposa
             let (code, cause) = (fault.code(), &fault.failure().cause);
             match job {
                 Job::Finish => {
-                    tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}")
+                    tracing::warn!(%code, "a topology's input has ended, but its slots cannot be freed yet: {cause}");
                 }
                 Job::Migrate if index > 0 => tracing::warn!(%code, "cannot record a loss of keyed state: {cause}"),
                 // The state has usually changed since the decision, which the job then makes again.
