@@ -170,7 +170,9 @@ def to_json(value: Any, depth: int = 0) -> Any:
     if isinstance(value, str):
         return to_text(value)
     if isinstance(value, int):
-        return to_int(value)
+        if abs(value) >= 10**38:
+            raise ValueError("it has a number with more than 38 digits")
+        return int(value)
     if isinstance(value, (float, Decimal)):
         return float(value) if math.isfinite(value) else None
     if isinstance(value, datetime):

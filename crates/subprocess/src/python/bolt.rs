@@ -148,7 +148,7 @@ impl PythonBolt {
                 numbers.insert(key.as_slice().into(), number);
                 keys.push((group, key.as_slice().into()));
             }
-            slots.int(number as i64);
+            slots.int(number as i128);
         }
         let now = if self.plan.domain == TimeDomain::Event { out.current_watermark() } else { Some(out.now()) };
         let count = end - range.start;
@@ -204,7 +204,7 @@ impl Task {
             match self.pool.take() {
                 Ok(child) => return Ok(child),
                 Err(error @ ChildError::Lost(_)) if attempts < START_ATTEMPTS => {
-                    self.report_restart(&error.to_string())
+                    self.report_restart(&error.to_string());
                 }
                 Err(error) => return Err(self.fatal(&error)),
             }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{Str, Timestamp, Value};
+use squall::{Decimal, Str, Timestamp, Value};
 
 /// Marks an object that later ones can refer to by its number.
 const REFERABLE: u8 = 0x80;
@@ -35,13 +35,13 @@ impl Writer {
         self.head(b'[', length);
     }
 
-    pub fn int(&mut self, number: i64) {
+    pub fn int(&mut self, number: i128) {
         if let Ok(small) = i32::try_from(number) {
             return self.head(b'i', small as usize);
         }
         let size = number.unsigned_abs();
-        let digits = (u64::BITS - size.leading_zeros()).div_ceil(DIGIT_BITS);
-        self.head(b'l', (i64::from(digits) * number.signum()) as usize);
+        let digits = (u128::BITS - size.leading_zeros()).div_ceil(DIGIT_BITS);
+        self.head(b'l', (i128::from(digits) * number.signum()) as usize);
         for digit in 0..digits {
             self.bytes.extend_from_slice(&((size >> (digit * DIGIT_BITS)) as u16 & 0x7fff).to_le_bytes());
         }
@@ -62,14 +62,19 @@ impl Writer {
         match value {
             Value::Null => self.bytes.push(b'N'),
             Value::Bool(truth) => self.bytes.push(if *truth { b'T' } else { b'F' }),
-            Value::Int(number) => self.int(*number),
-            Value::Timestamp(at) => self.int(at.micros()),
+            Value::Int(number) => self.int((*number).into()),
+            Value::Timestamp(at) => self.int(at.micros().into()),
             Value::Float(number) => {
                 self.bytes.push(b'g');
                 self.bytes.extend_from_slice(&number.to_le_bytes());
             }
             Value::Str(text) => self.text(b'u', text),
-            Value::Bytes(bytes) => self.blob(bytes),
+            Value::Bytes(bytes) => match Decimal::from_wide(value) {
+                // A long JSON number becomes what Python's own JSON parser would return.
+                Some(number) if number.scale() == 0 => self.int(number.digits()),
+                Some(number) => self.value(&Value::Float(number.to_f64())),
+                None => self.blob(bytes),
+            },
             Value::List(items) => {
                 self.list(items.len());
                 items.iter().for_each(|item| self.value(item));
@@ -126,13 +131,14 @@ impl<'a> Reader<'a> {
         self.0.split_off(..length)
     }
 
-    fn long(&mut self) -> Option<i64> {
-        let digits = Some(i32::from_le_bytes(self.take()?)).filter(|digits| digits.unsigned_abs() <= 5)?;
-        let mut size = 0;
+    fn long(&mut self) -> Option<Value> {
+        let (digits, mut size) = (i32::from_le_bytes(self.take()?), 0_i128);
         for digit in 0..digits.unsigned_abs() {
-            size += i128::from(u16::from_le_bytes(self.take()?)) << (digit * DIGIT_BITS);
+            let weight = 2_i128.checked_pow(digit * DIGIT_BITS)?;
+            size = size.checked_add(weight.checked_mul(u16::from_le_bytes(self.take()?).into())?)?;
         }
-        i64::try_from(size * i128::from(digits.signum())).ok()
+        let number = size * i128::from(digits.signum());
+        i64::try_from(number).map(Value::Int).ok().or_else(|| Some(Decimal::new(number, 0)?.to_wide()))
     }
 
     fn value(&mut self, depth: usize) -> Option<Value> {
@@ -141,7 +147,7 @@ impl<'a> Reader<'a> {
             b'N' => Value::Null,
             b'T' | b'F' => Value::Bool(tag == b'T'),
             b'i' => Value::Int(i32::from_le_bytes(self.take()?).into()),
-            b'l' => Value::Int(self.long()?),
+            b'l' => self.long()?,
             b'g' => Value::Float(f64::from_le_bytes(self.take()?)),
             // A Python string can hold half of a surrogate pair, which UTF-8 cannot.
             b'u' => Value::Str(Str::from(String::from_utf8_lossy(self.blob()?))),

@@ -32,6 +32,7 @@ fn every_type_reaches_python_and_comes_back() {
         ("f", DataType::Float, Value::Float(-0.25)),
         ("i", DataType::Int, Value::Int(i64::MIN)),
         ("j", DataType::Json, json),
+        ("l", DataType::Json, squall::Decimal::new(1 - 10_i128.pow(38), 0).unwrap().to_wide()),
         ("s", DataType::Text, "Größe\0".into()),
         ("t", DataType::Timestamp, Timestamp::from_micros(253_402_300_799_999_999).into()),
         ("y", DataType::Bytes, Value::Bytes(vec![0, 255].into())),
@@ -42,7 +43,7 @@ fn every_type_reaches_python_and_comes_back() {
     let code = r#"
 def f(row):
     if row["b"]:
-        assert [type(it).__name__ for it in row.values()] == "bool float int dict str datetime bytes".split()
+        assert [type(it).__name__ for it in row.values()] == "bool float int dict int str datetime bytes".split()
         assert row["t"].isoformat() == "9999-12-31T23:59:59.999999+00:00" and row["i"] == -2**63
     return row
 "#;
