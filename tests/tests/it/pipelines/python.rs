@@ -96,7 +96,7 @@ fn output_is_exact_although_python_processes_and_slots_are_killed() {
             assert!(running.len() >= 2, "{running:?}");
             running.into_iter().for_each(kill);
         } else {
-            let slots = wait_for("slots", || cluster.slots("sums").map_err(|error| error.to_string()));
+            let slots = wait_for("slots", || cluster.slots("sums"));
             slots.iter().filter(|slot| slot.pid > 0).for_each(|slot| kill(slot.pid));
             let is_gone = || children(folder).iter().all(|pid| !running.contains(pid));
             wait_for("the end of the killed slots' children", || is_gone().then_some(()).ok_or("one still runs"));
