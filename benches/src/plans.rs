@@ -36,7 +36,7 @@ pub fn run(size: Size, seconds: f64) -> Result<Figures, Error> {
         fresh += round(&mut input, &mut checked)?;
         still += round(&mut input, &mut 0.0)?;
         if let Some(worker) = input.workers.values_mut().next() {
-            worker.standing = WorkerStatus::Dead;
+            worker.status = WorkerStatus::Dead;
         }
         death += round(&mut input, &mut 0.0)?;
         rounds += 1.0;
@@ -79,7 +79,7 @@ fn cluster(size: Size) -> Input {
         memory_mib: 65_536,
         tags: BTreeSet::new(),
         zone: format!("zone-{}", number % 3),
-        standing: WorkerStatus::Open,
+        status: WorkerStatus::Open,
         lost: BTreeSet::new(),
         kept: BTreeSet::new(),
     };

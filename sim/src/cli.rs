@@ -2,7 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
-use crate::plant::Plant;
+use crate::plant::Bug;
 
 /// Runs a deterministic simulation.
 #[derive(Parser)]
@@ -21,8 +21,8 @@ pub enum Command {
         #[arg(long)]
         trace: bool,
         /// Inject a bug.
-        #[arg(long, value_enum, default_value_t = Plant::None)]
-        plant: Plant,
+        #[arg(long, value_enum, default_value_t = Bug::None)]
+        plant: Bug,
     },
     /// Simulate many seeds.
     Many {
@@ -36,7 +36,7 @@ pub enum Command {
     /// Check that injected bugs are detected.
     Hunt {
         /// The bug to inject [default: each in turn].
-        bug: Option<Plant>,
+        bug: Option<Bug>,
         /// The most seeds to try for each bug.
         #[arg(long, default_value_t = 800)]
         seeds: u64,

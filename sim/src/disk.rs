@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_there_after_a_crash_unless_its_sync_was_skipped() {
+    fn a_write_survives_a_crash_unless_its_sync_was_skipped() {
         for (lazy, term) in [(false, 1), (true, 0)] {
             let platter = Platter::default();
             platter.writer(lazy).write(&vote(1)).unwrap();
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_disk_holds_nothing() {
+    fn a_lost_disk_is_empty() {
         let platter = Platter::default();
         platter.writer(false).write(&vote(1)).unwrap();
         platter.wipe();

@@ -27,7 +27,7 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 use cli::{Cli, Command};
-use plant::Plant;
+use plant::Bug;
 use report::Report;
 
 /// The system allocator would take a tenth of a seed's time.
@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn one(seed: u64, trace: bool, plant: Plant) -> ExitCode {
+fn one(seed: u64, trace: bool, plant: Bug) -> ExitCode {
     // Report the first panic and exit. Unwinding would cause further panics in destructors, and abort without a
     // message.
     std::panic::set_hook(Box::new(move |panic| {
@@ -62,7 +62,7 @@ fn one(seed: u64, trace: bool, plant: Plant) -> ExitCode {
 fn many(from: u64, seeds: u64) -> ExitCode {
     let all: Vec<_> = (from..from + seeds).collect();
     println!("seeds {from} to {}", from + seeds - 1);
-    let reports = match many::run(&all, Plant::None, false) {
+    let reports = match many::run(&all, Bug::None, false) {
         Ok(reports) => reports,
         Err(error) => {
             eprintln!("this program can't start itself: {error}");
@@ -81,8 +81,8 @@ fn many(from: u64, seeds: u64) -> ExitCode {
     if wrong.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn hunt(bug: Option<Plant>, seeds: u64) -> ExitCode {
-    let bugs = bug.map_or(Plant::ALL.to_vec(), |bug| vec![bug]);
+fn hunt(bug: Option<Bug>, seeds: u64) -> ExitCode {
+    let bugs = bug.map_or(Bug::ALL.to_vec(), |bug| vec![bug]);
     let all: Vec<_> = (0..seeds).collect();
     let mut missed = false;
     for bug in bugs {
@@ -108,7 +108,7 @@ mod tests {
     const FOUND: &str = include_str!("../found.txt");
 
     #[test]
-    fn each_bug_that_was_found_has_a_test_that_is_still_there() {
+    fn each_bug_that_was_found_still_has_its_regression_test() {
         let lines = FOUND.lines().filter(|line| !line.starts_with('#'));
         let mut found = 0;
         for line in lines {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::ValueEnum as _;
 
-use crate::plant::Plant;
+use crate::plant::Bug;
 use crate::report::Report;
 use crate::run::STEPS;
 use crate::scenario::Kind;
@@ -22,7 +22,7 @@ const ENOUGH: usize = 50;
 ///
 /// # Errors
 /// Fails if a child process cannot be started.
-pub fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
+pub fn run(seeds: &[u64], plant: Bug, first: bool) -> io::Result<Vec<Report>> {
     let program = std::env::current_exe()?;
     let next = AtomicUsize::new(0);
     let reports = Mutex::new(BTreeMap::new());
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_and_a_kind_of_fault_that_never_came_are_wrong() {
+    fn a_violation_or_a_missing_kind_of_fault_fails_the_run() {
         let all: Vec<_> = wanted().collect();
         let good: Vec<_> = (0..60).map(|seed| report(seed, &all, None)).collect();
         assert_eq!(judge(&good), [""; 0]);

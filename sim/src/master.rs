@@ -13,7 +13,7 @@ use squall_types::cluster::Revision;
 use crate::invariants::{Fresh, Seen};
 use crate::net::Breaks;
 use crate::network;
-use crate::plant::Plant;
+use crate::plant::Bug;
 use crate::scenario::Scenario;
 use crate::shelf::Shelf;
 use crate::surroundings::{Machine, Watch};
@@ -31,7 +31,7 @@ pub struct Site {
     place: usize,
     masters: usize,
     upgrade: bool,
-    plant: Plant,
+    plant: Bug,
     machine: Machine,
     now: Arc<Mutex<Now>>,
 }
@@ -48,7 +48,7 @@ struct Now {
 
 impl Site {
     /// Creates the hosts of all masters, with empty disks.
-    pub fn all(scenario: &Scenario, breaks: &Breaks, plant: Plant) -> Vec<Self> {
+    pub fn all(scenario: &Scenario, breaks: &Breaks, plant: Bug) -> Vec<Self> {
         let dice = Rng::new(scenario.seed).fork(100);
         let new = |place: usize| {
             let dice = dice.fork(place as u64);
@@ -189,9 +189,9 @@ impl Site {
     /// Returns `true` if the master is the leader, and sees this many open workers.
     pub fn finds_open(&self, workers: usize) -> bool {
         let node = self.lock().running.clone();
-        let standings = node.and_then(|node| node.workers()).unwrap_or_default();
-        standings.len() == workers
-            && standings.values().all(|it| matches!(it, WorkerStatus::Open | WorkerStatus::Quarantined))
+        let statuses = node.and_then(|node| node.workers()).unwrap_or_default();
+        statuses.len() == workers
+            && statuses.values().all(|it| matches!(it, WorkerStatus::Open | WorkerStatus::Quarantined))
     }
 
     fn lock(&self) -> MutexGuard<'_, Now> {
@@ -210,7 +210,7 @@ fn fresh(state: &State, looked: Revision) -> Fresh {
         digest: revision.is_multiple_of(HASHED).then(|| state.digest()),
         events: events.unwrap_or_default(),
         assignments: state.topologies().values().filter_map(assignment).collect(),
-        changes: state.changes().map(|(name, change)| (name.clone(), change.clone())).collect(),
+        changes: state.migrations().map(|(name, change)| (name.clone(), change.clone())).collect(),
         packages: state.blobs().iter().map(|(id, blob)| (*id, blob.held_by.clone())).collect(),
     }
 }

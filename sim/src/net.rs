@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_generated_client_and_a_server_meet_on_the_simulated_network() {
+    fn a_generated_client_calls_a_server_on_the_simulated_network() {
         let mut sim = turmoil::Builder::new().rng_seed(7).build();
         sim.host("a", serve);
         sim.client("b", async {
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_is_ended_says_so_and_a_new_one_works() {
+    fn a_broken_connection_returns_an_error_and_a_new_one_works() {
         let breaks = Breaks::default();
         let mut sim = turmoil::Builder::new().rng_seed(7).build();
         sim.host("a", serve);

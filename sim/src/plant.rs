@@ -1,11 +1,11 @@
 //! Injected bugs that the invariants must detect. The invariants do not depend on this module.
 
-use squall_master::Planted;
-use squall_raft::Planted as InLog;
+use squall_master::InjectedBug;
+use squall_raft::InjectedBug as InLog;
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Plant {
+pub enum Bug {
     /// No bug.
     None,
     /// The disk reports a sync that it has skipped.
@@ -30,7 +30,7 @@ pub enum Plant {
     ClockInApply,
 }
 
-impl Plant {
+impl Bug {
     /// All bugs.
     pub const ALL: [Self; 10] = [
         Self::SkippedSync,
@@ -46,18 +46,18 @@ impl Plant {
     ];
 
     /// Returns the bug to inject into the master, or `None` if the simulation injects it itself.
-    pub const fn in_master(self) -> Option<Planted> {
+    pub const fn in_master(self) -> Option<InjectedBug> {
         Some(match self {
             Self::None | Self::SkippedSync => return None,
-            Self::VoteNotStored => Planted::Log(InLog::VoteNotStored),
-            Self::StaleVersionAccepted => Planted::StaleVersionAccepted,
-            Self::ReadWithoutQuorum => Planted::Log(InLog::ReadWithoutQuorum),
-            Self::SnapshotWithoutMembers => Planted::Log(InLog::SnapshotWithoutConf),
-            Self::SnapshotWithoutRequests => Planted::SnapshotWithoutRequests,
-            Self::LogCutPastFollower => Planted::Log(InLog::LogCutPastFollower),
-            Self::LearnerCounted => Planted::Log(InLog::LearnerCounted),
-            Self::WipedDiskVotes => Planted::Log(InLog::WipedDiskVotes),
-            Self::ClockInApply => Planted::ClockInApply,
+            Self::VoteNotStored => InjectedBug::Log(InLog::VoteNotStored),
+            Self::StaleVersionAccepted => InjectedBug::StaleVersionAccepted,
+            Self::ReadWithoutQuorum => InjectedBug::Log(InLog::ReadWithoutQuorum),
+            Self::SnapshotWithoutMembers => InjectedBug::Log(InLog::SnapshotWithoutConf),
+            Self::SnapshotWithoutRequests => InjectedBug::SnapshotWithoutRequests,
+            Self::LogCutPastFollower => InjectedBug::Log(InLog::LogCutPastFollower),
+            Self::LearnerCounted => InjectedBug::Log(InLog::LearnerCounted),
+            Self::WipedDiskVotes => InjectedBug::Log(InLog::WipedDiskVotes),
+            Self::ClockInApply => InjectedBug::ClockInApply,
         })
     }
 }

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_decides_everything() {
+    fn a_seed_determines_the_scenario() {
         assert_eq!(Scenario::of(7), Scenario::of(7));
         assert_ne!(Scenario::of(7), Scenario::of(8));
     }

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_sure_to_be_there_after_a_crash_once_it_has_its_name() {
+    fn a_file_survives_a_crash_once_it_is_published() {
         let shelf = Shelf::new(Rng::new(3));
         let write = |name: &str| {
             shelf.write(name.to_owned(), 0, Bytes::from_static(&[7; 100])).now_or_never().unwrap().unwrap();

@@ -8,18 +8,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use squall_master::blobs::BlobDisk;
 use squall_master::{BoxFuture, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
-use squall_raft::{Contents, Disk, Keeping, StorageError, Writer};
+use squall_raft::{Contents, Disk, Retention, StorageError, Writer};
 use squall_tests::Rng;
 use squall_types::cluster::{MasterName, UnixMillis};
 use turmoil::net::TcpListener;
 
 use crate::disk::Platter;
 use crate::net::Breaks;
-use crate::plant::Plant;
+use crate::plant::Bug;
 use crate::shelf::Shelf;
 
 /// Small limits, so that a run has many snapshots, and a master that is down for a few seconds needs one.
-const KEEPING: Keeping = Keeping { snapshot_every: 60, tail: 10, bytes: 16 << 10 };
+const RETENTION: Retention = Retention { snapshot_every: 60, tail: 10, bytes: 16 << 10 };
 
 /// Returns the simulated wall time.
 pub fn now() -> UnixMillis {
@@ -108,14 +108,14 @@ pub struct Machine {
 
 impl Machine {
     /// Returns the environment for a new master process.
-    pub fn env(&self, dice: &Rng, plant: Plant) -> Env {
+    pub fn env(&self, dice: &Rng, plant: Bug) -> Env {
         let Self { breaks, watch, log, packages } = self.clone();
         Env {
             clock: Arc::new(watch),
             random: Arc::new(Dice(Mutex::new(dice.fork(1)))),
             network: Arc::new(breaks),
-            disks: Arc::new(Drives { log, packages, lazy: plant == Plant::SkippedSync, dice: dice.fork(2) }),
-            keeping: KEEPING,
+            disks: Arc::new(Drives { log, packages, lazy: plant == Bug::SkippedSync, dice: dice.fork(2) }),
+            retention: RETENTION,
             planning: Planning::Here,
             planted: plant.in_master(),
         }

@@ -59,7 +59,7 @@ impl Assignment {
     /// Surviving executors stay in their slots. Each lost executor restarts in the slot where `goal` puts its first
     /// task. Lost executors that are joined by local edges restart in the same slot, because lanes in other slots rely
     /// on that.
-    pub fn regained<'a>(
+    pub fn with_failover<'a>(
         &'a self,
         topology: &Checked,
         goal: &'a Self,

@@ -213,7 +213,7 @@ impl Envelope {
         if bytes.len() <= MAX_COMMAND_BYTES {
             Ok(bytes)
         } else {
-            Err(Refusal::TooMuch { what: Limit::Command, most: MAX_COMMAND_BYTES as u64 })
+            Err(Refusal::LimitExceeded { what: Limit::Command, most: MAX_COMMAND_BYTES as u64 })
         }
     }
 

@@ -152,13 +152,13 @@ pub enum Command {
         to: UpgradeStep,
     },
     /// Records the slot incarnations that run a topology version. Proposed by the leader.
-    RecordLives {
+    RecordIncarnations {
         /// The topology.
         name: TopologyName,
         /// The topology version.
         version: TopologyVersion,
         /// The incarnation of each slot.
-        lives: BTreeMap<SlotId, SlotIncarnation>,
+        incarnations: BTreeMap<SlotId, SlotIncarnation>,
     },
     /// Replaces the value of one of a topology's cells. Proposed by the leader for a worker.
     SwapCell(Box<SwapCell>),
@@ -190,7 +190,7 @@ pub struct Upgrade {
     /// not exist.
     pub assignment: Option<Assignment>,
     /// How long the old version stays on standby after the switch, ready to resume if the new one fails.
-    pub keeps: Duration,
+    pub standby_period: Duration,
 }
 
 /// The content that a topology is upgraded to.
@@ -208,7 +208,7 @@ pub enum UpgradeStep {
     /// The new version is ready. The old version stops its spouts, finishes its tuple trees and closes the spouts.
     Drain,
     /// The old version is paused and transfers its keyed state.
-    Hand,
+    Transfer,
     /// The new version has received the state and opens its spouts. The old version goes on standby.
     Switch,
     /// Stops the standby old version once the new one is healthy. After a rollback that followed the switch, records
@@ -226,14 +226,14 @@ pub enum RollbackReason {
         /// The slot.
         slot: SlotId,
         /// The slot's last message.
-        said: Line,
+        message: Line,
     },
     /// A process of the new version keeps failing.
     Failing {
         /// The process's slot.
         slot: SlotId,
         /// The slot's last message.
-        said: Line,
+        message: Line,
     },
     /// A slot was lost before the keyed state transfer finished.
     Lost(SlotId),
@@ -242,10 +242,10 @@ pub enum RollbackReason {
         /// The slot that failed to restore the state.
         slot: SlotId,
         /// The restore error.
-        said: Line,
+        message: Line,
     },
     /// An operator requested the rollback.
-    ByHand,
+    Manual,
     /// The topology was killed.
     Killed,
     /// The new version processes tuples worse than the old one did. The text describes how.
@@ -353,7 +353,7 @@ pub struct WorkerRecord {
     /// The daemon's incarnation.
     pub incarnation: WorkerIncarnation,
     /// The liveness change.
-    pub fate: LivenessChange,
+    pub liveness_change: LivenessChange,
 }
 
 /// A change in a worker's liveness.
@@ -365,7 +365,7 @@ pub enum LivenessChange {
         silent_ms: u64,
     },
     /// The worker sends no heartbeats, but it answers probes or no live worker has confirmed its death.
-    CutOff,
+    Unreachable,
     /// The worker sends heartbeats again.
     Back,
     /// The worker shut down gracefully.

@@ -84,11 +84,11 @@ pub enum EventKind {
     /// A worker was removed.
     WorkerForgotten(WorkerName),
     /// A worker's liveness changed.
-    WorkerFate {
+    WorkerLiveness {
         /// The worker.
         name: WorkerName,
         /// The liveness change.
-        fate: LivenessChange,
+        liveness_change: LivenessChange,
     },
     /// A worker was quarantined.
     WorkerQuarantined {
@@ -269,10 +269,10 @@ impl EventKind {
             Self::WorkerDraining(_) => "worker-draining",
             Self::WorkerOpened(_) => "worker-opened",
             Self::WorkerForgotten(_) => "worker-forgotten",
-            Self::WorkerFate { fate: LivenessChange::Dead { .. }, .. } => "worker-dead",
-            Self::WorkerFate { fate: LivenessChange::CutOff, .. } => "worker-cut-off",
-            Self::WorkerFate { fate: LivenessChange::Back, .. } => "worker-back",
-            Self::WorkerFate { fate: LivenessChange::Left, .. } => "worker-left",
+            Self::WorkerLiveness { liveness_change: LivenessChange::Dead { .. }, .. } => "worker-dead",
+            Self::WorkerLiveness { liveness_change: LivenessChange::Unreachable, .. } => "worker-cut-off",
+            Self::WorkerLiveness { liveness_change: LivenessChange::Back, .. } => "worker-back",
+            Self::WorkerLiveness { liveness_change: LivenessChange::Left, .. } => "worker-left",
             Self::WorkerQuarantined { .. } => "worker-quarantined",
             Self::WorkerReleased(_) => "worker-released",
             Self::MasterJoined { .. } => "master-joined",
@@ -298,7 +298,7 @@ impl EventKind {
             Self::TopologyUpgrading { to, .. } => match to {
                 None => "upgrade-begun",
                 Some(UpgradeStep::Drain) => "upgrade-draining",
-                Some(UpgradeStep::Hand) => "upgrade-handing",
+                Some(UpgradeStep::Transfer) => "upgrade-handing",
                 Some(UpgradeStep::Switch) => "upgrade-switched",
                 Some(UpgradeStep::Finish) => "upgrade-finished",
                 Some(UpgradeStep::Undo(_)) => "upgrade-undone",
@@ -323,7 +323,7 @@ impl EventKind {
             | Self::WorkerDraining(name)
             | Self::WorkerOpened(name)
             | Self::WorkerForgotten(name)
-            | Self::WorkerFate { name, .. }
+            | Self::WorkerLiveness { name, .. }
             | Self::WorkerQuarantined { name, .. }
             | Self::WorkerReleased(name) => Subject::Worker(name.clone()),
             Self::MasterJoined { name, .. }
@@ -409,7 +409,7 @@ impl fmt::Display for EventKind {
             | Self::WorkerDraining(_)
             | Self::WorkerOpened(_)
             | Self::WorkerForgotten(_)
-            | Self::WorkerFate { .. }
+            | Self::WorkerLiveness { .. }
             | Self::WorkerQuarantined { .. }
             | Self::WorkerReleased(_) => self.fmt_worker_event(f),
         }
@@ -430,7 +430,7 @@ fn fmt_upgrade_step(
         Some(UpgradeStep::Drain) => {
             write!(f, "version {version} of {name} is ready; version {from} is stopping its spouts and draining")
         }
-        Some(UpgradeStep::Hand) => {
+        Some(UpgradeStep::Transfer) => {
             write!(f, "version {from} of {name} is paused and is transferring its keyed state to version {version}")
         }
         Some(UpgradeStep::Switch) => write!(f, "version {version} of {name} is running; version {from} is on standby"),
@@ -460,20 +460,20 @@ fn fmt_upgrade_step(
 
 impl fmt::Display for RollbackReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let suffix = |said: &Line| if said.as_str().is_empty() { String::new() } else { format!(" ({said})") };
+        let suffix = |message: &Line| if message.as_str().is_empty() { String::new() } else { format!(" ({message})") };
         match self {
-            Self::Late { slot, said } => write!(f, "slot {slot} wasn't ready in time{}", suffix(said)),
-            Self::Failing { slot, said } => {
-                write!(f, "the new version's process in slot {slot} keeps failing{}", suffix(said))
+            Self::Late { slot, message } => write!(f, "slot {slot} wasn't ready in time{}", suffix(message)),
+            Self::Failing { slot, message } => {
+                write!(f, "the new version's process in slot {slot} keeps failing{}", suffix(message))
             }
             Self::Lost(slot) => write!(f, "slot {slot} was lost before the keyed state transfer finished"),
-            Self::Unreadable { slot, said } => {
-                write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", suffix(said))
+            Self::Unreadable { slot, message } => {
+                write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", suffix(message))
             }
-            Self::Degraded(said) => {
-                write!(f, "the new version does not process tuples as well as the old one ({said})")
+            Self::Degraded(message) => {
+                write!(f, "the new version does not process tuples as well as the old one ({message})")
             }
-            Self::ByHand => f.write_str("an operator requested it"),
+            Self::Manual => f.write_str("an operator requested it"),
             Self::Killed => f.write_str("the topology was killed"),
         }
     }
@@ -488,14 +488,16 @@ impl EventKind {
             Self::WorkerDraining(name) => write!(f, "{name} is being drained"),
             Self::WorkerOpened(name) => write!(f, "{name} accepts work again"),
             Self::WorkerForgotten(name) => write!(f, "{name} was forgotten"),
-            Self::WorkerFate { name, fate: LivenessChange::Dead { silent_ms } } => {
+            Self::WorkerLiveness { name, liveness_change: LivenessChange::Dead { silent_ms } } => {
                 write!(f, "{name} is dead: no response from its daemon or slots for {silent_ms} ms")
             }
-            Self::WorkerFate { name, fate: LivenessChange::CutOff } => {
+            Self::WorkerLiveness { name, liveness_change: LivenessChange::Unreachable } => {
                 write!(f, "{name} is unreachable: the masters receive no heartbeats, but it is not confirmed dead")
             }
-            Self::WorkerFate { name, fate: LivenessChange::Back } => write!(f, "{name} is reachable again"),
-            Self::WorkerFate { name, fate: LivenessChange::Left } => write!(f, "{name} left"),
+            Self::WorkerLiveness { name, liveness_change: LivenessChange::Back } => {
+                write!(f, "{name} is reachable again")
+            }
+            Self::WorkerLiveness { name, liveness_change: LivenessChange::Left } => write!(f, "{name} left"),
             Self::WorkerQuarantined { name, until } => {
                 write!(f, "{name} is flapping and is quarantined until {}", until.utc())
             }

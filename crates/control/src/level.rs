@@ -100,7 +100,7 @@ impl Command {
             Self::Audit(Audit::StateLost { .. }) | Self::LoseBlobs { .. } => FeatureLevel::new(4),
             Self::StepUpgrade { to: UpgradeStep::Undo(RollbackReason::Degraded(_)), .. } => Supported::DEGRADED,
             Self::RewindClock(_) => Supported::CLOCK_REWIND,
-            Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordLives { .. } => Supported::UPGRADES,
+            Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordIncarnations { .. } => Supported::UPGRADES,
             Self::SwapCell(_) => Supported::CELLS,
         }
     }

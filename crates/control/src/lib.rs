@@ -45,7 +45,7 @@ pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Blob, Cell, CellScope, Change, Counts, Deployed, MAX_RETAINED_VERSIONS, Member, NewEpoch, Outcome,
+    Admin, Blob, Cell, CellScope, Counts, Deployed, MAX_RETAINED_VERSIONS, Member, Migration, NewEpoch, Outcome,
     Quarantine, RaftMember, Reply, Seed, Stage, StandbyVersion, State, UNUSED_BLOB_RETENTION, Version, Worker,
     takes_over,
 };

@@ -66,7 +66,7 @@ pub struct Token {
 
 impl Token {
     /// Returns `true` if the token has not expired at `now`.
-    pub fn is_good(&self, now: UnixMillis) -> bool {
+    pub fn is_valid_at(&self, now: UnixMillis) -> bool {
         self.expires_at.is_none_or(|end| now < end)
     }
 }

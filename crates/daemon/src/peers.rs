@@ -39,7 +39,7 @@ impl Peers {
     }
 
     /// Returns a set with the same settings but separate connections, to avoid head-of-line blocking between the two.
-    pub fn apart(&self) -> Self {
+    pub fn with_own_connections(&self) -> Self {
         Self { channels: Arc::default(), ..self.clone() }
     }
 

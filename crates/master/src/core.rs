@@ -19,12 +19,12 @@ use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
 use crate::stores::blobs::BlobStore;
 use crate::stores::checkpoint_files;
-use crate::stores::shared::{Reading, Shared};
+use crate::stores::shared::{Shared, StateGuard};
 use squall_daemon::{Peers, Prober};
 
 /// This master's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Me {
+pub(crate) struct MasterIdentity {
     pub id: RaftId,
     pub name: MasterName,
     /// The advertised address.
@@ -32,9 +32,9 @@ pub(crate) struct Me {
     pub cluster: ClusterId,
 }
 
-impl Me {
+impl MasterIdentity {
     /// Builds a request for another master's identity.
-    pub(crate) fn asks(&self) -> IdentifyRequest {
+    pub(crate) fn identify_request(&self) -> IdentifyRequest {
         IdentifyRequest { address: self.address.clone(), raft_id: self.id.get() }
     }
 }
@@ -45,14 +45,14 @@ pub(crate) enum Leader {
     /// This master leads and has applied all entries from earlier terms.
     Here,
     /// Another master leads.
-    There { id: RaftId, address: String },
+    Remote { id: RaftId, address: String },
     /// No leader is known.
-    Nobody,
+    Unknown,
 }
 
 /// State and handles shared by all parts of a master.
 pub(crate) struct Core {
-    pub me: Me,
+    pub me: MasterIdentity,
     pub env: Env,
     pub log: Raft<Outcome>,
     pub shared: Shared,
@@ -92,7 +92,7 @@ pub(crate) struct ProposalMeta {
 
 impl Core {
     /// Locks the state for reading. Never hold the guard across an await.
-    pub(crate) fn read(&self) -> Reading<'_> {
+    pub(crate) fn read(&self) -> StateGuard<'_> {
         self.shared.read()
     }
 
@@ -172,7 +172,7 @@ impl Core {
 
     /// Returns a member's address.
     pub(crate) fn address_of(&self, id: RaftId) -> Option<String> {
-        self.read().members().get(&id).map(|member| member.seat.address.to_string())
+        self.read().members().get(&id).map(|member| member.membership.address.to_string())
     }
 
     fn not_proposed(&self, error: &ProposeError) -> Fault {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub use squall_daemon::{BoxFuture, Bytes, Clock, Connection, Incoming, Machine, Network, Random};
-use squall_raft::{Contents, Disk, Keeping, RedbDisk, StorageError, Writer};
+use squall_raft::{Contents, Disk, RedbDisk, Retention, StorageError, Writer};
 use squall_types::cluster::MasterName;
 
 use crate::stores::blobs::{BlobDisk, FileDisk};
@@ -50,12 +50,12 @@ pub struct Env {
     /// The disks.
     pub disks: Arc<dyn Disks>,
     /// The retention of the Raft log.
-    pub keeping: Keeping,
+    pub retention: Retention,
     /// The thread for CPU-heavy work.
     pub planning: Planning,
     /// A bug to inject.
     #[cfg(feature = "simulation")]
-    pub planted: Option<crate::injected_bugs::Planted>,
+    pub planted: Option<crate::injected_bugs::InjectedBug>,
 }
 
 impl Env {
@@ -66,7 +66,7 @@ impl Env {
             random: Arc::new(Machine),
             network: Arc::new(Machine),
             disks: Arc::new(Machine),
-            keeping: Keeping::default(),
+            retention: Retention::default(),
             planning: Planning::Aside,
             #[cfg(feature = "simulation")]
             planted: None,
@@ -76,7 +76,7 @@ impl Env {
 
 impl Env {
     /// Runs CPU-heavy work, such as planning.
-    pub(crate) async fn aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+    pub(crate) async fn run_blocking<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         match self.planning {
             Planning::Here => work(),
             Planning::Aside => match tokio::task::spawn_blocking(work).await {
@@ -94,7 +94,7 @@ impl Env {
 impl Disks for Machine {
     fn open(&self, file: &Path, name: &MasterName) -> Result<(Box<dyn Disk>, Contents), StorageError> {
         let (disk, contents) = RedbDisk::open(file, name)?;
-        close(file);
+        restrict_access(file);
         Ok((Box::new(disk), contents))
     }
 
@@ -109,7 +109,7 @@ impl Disks for Machine {
 
 /// Makes the log readable only by the master's user, because topology settings hold secrets. The directory may be
 /// shared, so it stays as it is.
-fn close(file: &Path) {
+fn restrict_access(file: &Path) {
     if let Err(error) = std::fs::set_permissions(file, Permissions::from_mode(0o600)) {
         let file = file.display();
         tracing::warn!("cannot restrict access to {file}, which holds topology settings: {error}; chmod it to 600");
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_cant_read_a_master_s_log() {
+    fn other_users_cannot_read_the_log() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("raft.redb");
         let mode = || std::fs::metadata(&file).unwrap().permissions().mode() & 0o777;

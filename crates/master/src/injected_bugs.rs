@@ -9,9 +9,9 @@ use crate::env::{Clock, Env};
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
+pub enum InjectedBug {
     /// A bug in the Raft host.
-    Log(squall_raft::Planted),
+    Log(squall_raft::InjectedBug),
     /// A command is applied although its expected revision is stale.
     StaleVersionAccepted,
     /// A snapshot omits the record of applied requests.
@@ -22,7 +22,7 @@ pub enum Planted {
 
 /// The bugs in the state machine.
 pub(crate) struct MachineBugs {
-    bug: Option<Planted>,
+    bug: Option<InjectedBug>,
     clock: Arc<dyn Clock>,
 }
 
@@ -33,15 +33,15 @@ impl MachineBugs {
 
     pub(crate) fn applied(&self, mut envelope: Envelope) -> Envelope {
         match self.bug {
-            Some(Planted::ClockInApply) => envelope.at = self.clock.now(),
-            Some(Planted::StaleVersionAccepted) => envelope.expected = None,
+            Some(InjectedBug::ClockInApply) => envelope.at = self.clock.now(),
+            Some(InjectedBug::StaleVersionAccepted) => envelope.expected = None,
             _ => {}
         }
         envelope
     }
 
     pub(crate) fn snapshot(&self, state: &State) -> Option<Vec<u8>> {
-        (self.bug == Some(Planted::SnapshotWithoutRequests)).then(|| {
+        (self.bug == Some(InjectedBug::SnapshotWithoutRequests)).then(|| {
             let mut state = state.clone();
             state.forget_requests();
             state.encode()
@@ -51,6 +51,6 @@ impl MachineBugs {
 
 /// Returns the Raft id that this bug makes a wiped disk reuse.
 pub(crate) fn used_id(env: &Env, name: &MasterName) -> Option<RaftId> {
-    let votes = env.planted == Some(Planted::Log(squall_raft::Planted::WipedDiskVotes));
+    let votes = env.planted == Some(InjectedBug::Log(squall_raft::InjectedBug::WipedDiskVotes));
     votes.then(|| name.as_str().bytes().fold(1, |sum: u64, byte| (sum << 8) | u64::from(byte))).and_then(RaftId::new)
 }

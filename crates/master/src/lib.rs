@@ -31,7 +31,7 @@ pub use api::convert::link::{desired_state, slot_report};
 pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network, Planning, Random};
 pub use error::NodeError;
 #[cfg(feature = "simulation")]
-pub use injected_bugs::Planted;
+pub use injected_bugs::InjectedBug;
 pub use node::{Node, Secured, run};
 use squall_daemon::{certs, http};
 pub use stores::blobs;

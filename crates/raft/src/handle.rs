@@ -67,12 +67,12 @@ impl<R: Send + 'static> Raft<R> {
     /// # Errors
     /// Fails if the id or name is taken, another change is in progress, or this master is not the leader.
     pub async fn add_learner(&self, member: Member) -> Result<Revision, ChangeError> {
-        self.change(Change::AddLearner(member), Terms::default()).await
+        self.change(Change::AddLearner(member), ChangeConditions::default()).await
     }
 
     /// Returns a handle that makes a membership change with a precondition or a note.
-    pub const fn on_terms(&self, terms: Terms) -> ConditionalChange<'_, R> {
-        ConditionalChange { raft: self, terms }
+    pub const fn with_conditions(&self, conditions: ChangeConditions) -> ConditionalChange<'_, R> {
+        ConditionalChange { raft: self, conditions }
     }
 
     /// Promotes a learner to a voter.
@@ -81,7 +81,7 @@ impl<R: Send + 'static> Raft<R> {
     /// Fails if the member is not a learner or has not caught up, another change is in progress, or this master is not
     /// the leader.
     pub async fn promote(&self, id: RaftId) -> Result<Revision, ChangeError> {
-        self.change(Change::Promote(id), Terms::default()).await
+        self.change(Change::Promote(id), ChangeConditions::default()).await
     }
 
     /// Removes a member permanently.
@@ -90,7 +90,7 @@ impl<R: Send + 'static> Raft<R> {
     /// Fails if the member is unknown or is the leader, the cluster would lose its quorum, another change is in
     /// progress, or this master is not the leader.
     pub async fn remove(&self, id: RaftId) -> Result<Revision, ChangeError> {
-        self.change(Change::Remove(id), Terms::default()).await
+        self.change(Change::Remove(id), ChangeConditions::default()).await
     }
 
     /// Replaces a member that lost its disk: removes the old id, then adds the new one as a learner.
@@ -104,9 +104,9 @@ impl<R: Send + 'static> Raft<R> {
         self.add_learner(new).await
     }
 
-    async fn change(&self, change: Change, terms: Terms) -> Result<Revision, ChangeError> {
+    async fn change(&self, change: Change, conditions: ChangeConditions) -> Result<Revision, ChangeError> {
         let (answer, answered) = oneshot::channel();
-        self.inputs.send(Input::Change { change, terms, answer }).await.map_err(|_| ChangeError::Stopped)?;
+        self.inputs.send(Input::Change { change, conditions, answer }).await.map_err(|_| ChangeError::Stopped)?;
         answered.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
@@ -151,7 +151,7 @@ impl<R: Send + 'static> Raft<R> {
 
 /// Options for a membership change.
 #[derive(Clone, Debug, Default)]
-pub struct Terms {
+pub struct ChangeConditions {
     /// The membership that the caller read. The change fails if the current one differs.
     pub seen: Option<Arc<Members>>,
     /// Data that is logged with the change and passed to
@@ -159,10 +159,10 @@ pub struct Terms {
     pub note: Vec<u8>,
 }
 
-/// Makes a membership change with [`Terms`].
+/// Makes a membership change with [`ChangeConditions`].
 pub struct ConditionalChange<'a, R> {
     raft: &'a Raft<R>,
-    terms: Terms,
+    conditions: ChangeConditions,
 }
 
 impl<R: Send + 'static> ConditionalChange<'_, R> {
@@ -171,7 +171,7 @@ impl<R: Send + 'static> ConditionalChange<'_, R> {
     /// # Errors
     /// Can also fail with [`ChangeError::Changed`].
     pub async fn add_learner(self, member: Member) -> Result<Revision, ChangeError> {
-        self.raft.change(Change::AddLearner(member), self.terms).await
+        self.raft.change(Change::AddLearner(member), self.conditions).await
     }
 
     /// Like [`Raft::remove`].
@@ -179,6 +179,6 @@ impl<R: Send + 'static> ConditionalChange<'_, R> {
     /// # Errors
     /// Can also fail with [`ChangeError::Changed`].
     pub async fn remove(self, id: RaftId) -> Result<Revision, ChangeError> {
-        self.raft.change(Change::Remove(id), self.terms).await
+        self.raft.change(Change::Remove(id), self.conditions).await
     }
 }

@@ -35,12 +35,12 @@ mod ticks;
 mod wire;
 
 pub use error::{ChangeError, ProposeError, ReadError, StopReason, TransferError};
-pub use handle::{ConditionalChange, Raft, Terms};
-pub use host::Keeping;
+pub use handle::{ChangeConditions, ConditionalChange, Raft};
+pub use host::Retention;
 #[cfg(feature = "planted")]
-pub use host::injected_bugs::Planted;
+pub use host::injected_bugs::InjectedBug;
 pub use machine::{Applied, Fatal, StateMachine};
-pub use members::{Member, Members, Standing};
+pub use members::{Member, MemberRole, Members};
 pub use network::{Dial, RaftService};
 pub use replay::{Replayed, replay};
 pub use status::{Health, Progress, Role, Status};

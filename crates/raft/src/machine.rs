@@ -35,7 +35,7 @@ pub trait StateMachine: Send + 'static {
     /// Called when the membership changes at `index`, and after each [`restore`](Self::restore).
     fn members_changed(&mut self, index: Revision, members: &Members);
 
-    /// Like [`members_changed`](Self::members_changed), with the change's [note](crate::Terms::note), which may be
+    /// Like [`members_changed`](Self::members_changed), with the change's [note](crate::ChangeConditions::note), which may be
     /// empty.
     fn members_changed_by(&mut self, index: Revision, members: &Members, note: &[u8]) {
         let _ = note;

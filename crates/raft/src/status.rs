@@ -49,7 +49,7 @@ pub struct Status {
     /// The current membership.
     pub members: Arc<Members>,
     /// Addresses that peers have announced. They override those in `members`, which date from when each member joined.
-    pub heard_from: Arc<BTreeMap<RaftId, String>>,
+    pub announced_addresses: Arc<BTreeMap<RaftId, String>>,
     /// On a leader, the replication progress of the other members.
     pub progress: Arc<[Progress]>,
     /// Whether the host is running, or why it stopped.
@@ -65,18 +65,18 @@ impl Status {
 
     /// Returns a member's last known address.
     pub fn address(&self, id: RaftId) -> Option<&str> {
-        member_address(&self.heard_from, &self.members, id)
+        member_address(&self.announced_addresses, &self.members, id)
     }
 }
 
 /// Returns the address that a member has announced, or else the one that it joined with.
 pub(crate) fn member_address<'a>(
-    heard_from: &'a BTreeMap<RaftId, String>,
+    announced_addresses: &'a BTreeMap<RaftId, String>,
     members: &'a Members,
     id: RaftId,
 ) -> Option<&'a str> {
     let listed = || members.get(id).map(|(member, _)| member.address.as_str());
-    heard_from.get(&id).map(String::as_str).or_else(listed)
+    announced_addresses.get(&id).map(String::as_str).or_else(listed)
 }
 
 /// The leader's view of another member's replication progress.

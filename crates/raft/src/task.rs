@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::error::StopReason;
 use crate::handle::Raft;
-use crate::host::{Host, Input, Keeping, Output};
+use crate::host::{Host, Input, Output, Retention};
 use crate::machine::StateMachine;
 use crate::network::{Dial, Peers, RaftService};
 use crate::status::{Health, Status};
@@ -33,10 +33,10 @@ pub struct Settings {
     /// The seed for election timeouts. Random in production, and reproducible in a simulation.
     pub seed: u64,
     /// The snapshot and compaction policy.
-    pub keeping: Keeping,
+    pub retention: Retention,
     /// A bug to inject.
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::host::injected_bugs::Planted>,
+    pub planted: Option<crate::host::injected_bugs::InjectedBug>,
 }
 
 /// A running host.
@@ -57,7 +57,7 @@ pub fn start<M: StateMachine>(settings: Settings, machine: M) -> Result<Running<
     let defect = |what: &str| StopReason::Defect { what: what.to_owned() };
     let identity = settings.contents.identity.clone().ok_or_else(|| defect("the disk has no identity"))?;
     let (id, cluster) = (identity.id, identity.cluster.ok_or_else(|| defect("the disk belongs to no cluster"))?);
-    let host = Host::new(id, cluster, settings.contents, machine, settings.keeping, settings.seed)?;
+    let host = Host::new(id, cluster, settings.contents, machine, settings.retention, settings.seed)?;
     #[cfg(feature = "planted")]
     let host = host.with_planted(settings.planted);
     let (inputs, waiting) = mpsc::channel(INPUT_QUEUE_CAPACITY);

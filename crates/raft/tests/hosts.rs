@@ -3,7 +3,7 @@
 mod common;
 
 use common::{Cluster, Journal, Node, cluster, member, name, open};
-use squall_raft::store::rebirth;
+use squall_raft::store::recovery_batch;
 use squall_raft::{ChangeError, Disk, Identity, Member, ProposeError, RedbDisk, Role, StateMachine, replay};
 use squall_types::cluster::{RaftId, Revision};
 use squall_types::codes;
@@ -174,8 +174,8 @@ async fn disaster_recovery_keeps_the_whole_log_and_removes_the_old_members() {
 
     let only = Member { id: RaftId::new(9).unwrap(), ..old.clone() };
     let identity = Identity { id: only.id, ..contents.identity.unwrap() };
-    let (members, at) = (replayed.members.succeeded_by(only.clone()), Revision::new(replayed.last.get() + 1_000));
-    disk.write(&rebirth(identity, members, journal.snapshot(), at, replayed.term)).unwrap();
+    let (members, at) = (replayed.members.replaced_by(only.clone()), Revision::new(replayed.last.get() + 1_000));
+    disk.write(&recovery_batch(identity, members, journal.snapshot(), at, replayed.term)).unwrap();
     drop(disk);
     hosts.nodes.push(Node::start(&only, &file, 10, 2).await);
     hosts.apply(35..40).await;

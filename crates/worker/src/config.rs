@@ -168,7 +168,7 @@ impl Configured for WorkerConfig {
     }
 
     fn broken(&self) -> Vec<Violation> {
-        let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokenless: false };
+        let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokens_disabled: false };
         let http = self.http.listen.and_then(|address| exposure.at("http.listen", address));
         let mut broken: Vec<_> = exposure.at("listen", self.listen).into_iter().chain(http).collect();
         broken.extend(partial(&self.tls));

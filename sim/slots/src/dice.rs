@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A pseudo-random number generator. Clones share one sequence.
 #[derive(Clone, Debug)]
-pub struct Dice(Rc<Cell<u64>>);
+pub struct SeededRng(Rc<Cell<u64>>);
 
-impl Dice {
+impl SeededRng {
     pub fn new(seed: u64) -> Self {
         Self(Rc::new(Cell::new(seed)))
     }
@@ -28,9 +28,9 @@ impl Dice {
 
 /// A thread-safe generator, for the network.
 #[derive(Debug)]
-pub struct SharedDice(AtomicU64);
+pub struct SharedRng(AtomicU64);
 
-impl SharedDice {
+impl SharedRng {
     pub fn new(seed: u64) -> Self {
         Self(AtomicU64::new(seed))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use squall_control::Stage;
 use squall_types::cluster::Step;
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::operator::Moment;
 
 /// A kind of fault.
@@ -109,14 +109,14 @@ pub const FROM: u64 = 3_000;
 pub const HEALED: u64 = 36_000;
 
 /// Generates at least ten faults, some of which overlap.
-pub fn scenario(dice: &Dice) -> Vec<Fault> {
+pub fn scenario(dice: &SeededRng) -> Vec<Fault> {
     let count = 10 + dice.below(8);
     let mut faults: Vec<_> = (0..count).map(|_| fault(dice)).collect();
     faults.sort_by_key(|fault| fault.begins);
     faults
 }
 
-fn fault(dice: &Dice) -> Fault {
+fn fault(dice: &SeededRng) -> Fault {
     let kind = Kind::ALL[usize::try_from(dice.below(Kind::ALL.len() as u64)).unwrap_or(0)];
     let (least, most) = kind.lasts();
     let begins = FROM + dice.below(HEALED - FROM - 1_000);
@@ -154,7 +154,7 @@ impl Strike {
         Moment::Move(Step::Switch),
         Moment::Upgrade(Stage::Prepare),
         Moment::Upgrade(Stage::Drain),
-        Moment::Upgrade(Stage::Hand),
+        Moment::Upgrade(Stage::Transfer),
         Moment::Upgrade(Stage::Wait),
     ];
 
@@ -172,7 +172,7 @@ impl std::fmt::Display for Strike {
 }
 
 /// Generates a seed's crash during a change.
-pub fn ambush(seed: u64, dice: &Dice) -> Ambush {
+pub fn ambush(seed: u64, dice: &SeededRng) -> Ambush {
     Ambush {
         begins: Duration::from_millis(FROM + dice.below(HEALED - FROM - 15_000)),
         strikes: Strike::of(seed),

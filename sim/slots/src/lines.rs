@@ -18,7 +18,7 @@ use squall_runtime::transport::{
 use squall_types::cluster::{Refusal, SlotId, SlotIncarnation};
 use squall_types::{Batch, Value};
 
-use crate::dice::SharedDice;
+use crate::dice::SharedRng;
 use crate::oracle::{self, Oracle, Process};
 use crate::topology::ROW;
 
@@ -27,7 +27,7 @@ use crate::topology::ROW;
 pub struct Lines {
     pub network: Network,
     oracle: Oracle,
-    dice: Arc<SharedDice>,
+    dice: Arc<SharedRng>,
     record: Arc<Mutex<Record>>,
 }
 
@@ -42,7 +42,7 @@ struct Record {
 impl Lines {
     pub fn new(oracle: &Oracle, seed: u64) -> Self {
         let record = Record { slowest: 3_000, ..Record::default() };
-        let (oracle, dice) = (oracle.clone(), Arc::new(SharedDice::new(seed)));
+        let (oracle, dice) = (oracle.clone(), Arc::new(SharedRng::new(seed)));
         Self { network: Network::new(), oracle, dice, record: Arc::new(Mutex::new(record)) }
     }
 
@@ -52,7 +52,7 @@ impl Lines {
 
     /// Makes a process accept connections at this address.
     pub fn listen(&self, address: &str, process: Process, acceptor: Arc<dyn Acceptor>) {
-        let door = Arc::new(Door { acceptor, lines: self.clone(), process, latest: Mutex::default() });
+        let door = Arc::new(ObservedAcceptor { acceptor, lines: self.clone(), process, latest: Mutex::default() });
         self.record().acceptors.insert(address.to_owned(), (process, door.clone()));
         self.network.listen(address, door);
     }
@@ -98,11 +98,11 @@ impl Lines {
     /// Delays the messages that one end of a control session receives.
     fn delayed(&self, Session { sender, receiver }: Session) -> Session {
         let lines = self.clone();
-        let receiver = receiver.then(move |message| tokio::time::sleep(lines.on_the_way()).map(|()| message));
+        let receiver = receiver.then(move |message| tokio::time::sleep(lines.latency()).map(|()| message));
         Session { sender, receiver: receiver.boxed() }
     }
 
-    fn on_the_way(&self) -> Duration {
+    fn latency(&self) -> Duration {
         let slowest = self.record().slowest;
         // Half of all messages have no delay, so that only the order within a channel is preserved.
         let roll = self.dice.roll();
@@ -132,7 +132,7 @@ impl Transport for Dialler {
         compress: bool,
     ) -> BoxFuture<'a, Result<Dialled, ConnectError>> {
         async move {
-            tokio::time::sleep(self.lines.on_the_way()).await;
+            tokio::time::sleep(self.lines.latency()).await;
             self.lines.record().hellos.push((address.to_owned(), hello.clone()));
             let (inner, welcome) = self.inner.connect(address, hello, compress).await?;
             let line = Line { lines: self.lines.clone(), inner };
@@ -143,7 +143,7 @@ impl Transport for Dialler {
 
     fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>> {
         async move {
-            tokio::time::sleep(self.lines.on_the_way()).await;
+            tokio::time::sleep(self.lines.latency()).await;
             self.inner.take(address, ask).await
         }
         .boxed()
@@ -156,7 +156,7 @@ impl Transport for Dialler {
         invitation: Bytes,
     ) -> BoxFuture<'a, Result<Session, ConnectError>> {
         async move {
-            tokio::time::sleep(self.lines.on_the_way()).await;
+            tokio::time::sleep(self.lines.latency()).await;
             Ok(self.lines.delayed(self.inner.coordinate(address, hello, invitation).await?))
         }
         .boxed()
@@ -213,7 +213,7 @@ impl Drop for Sending {
 }
 
 /// A process's acceptor, with an observer.
-struct Door {
+struct ObservedAcceptor {
     acceptor: Arc<dyn Acceptor>,
     lines: Lines,
     process: Process,
@@ -221,26 +221,26 @@ struct Door {
     latest: Mutex<BTreeMap<SlotId, SlotIncarnation>>,
 }
 
-impl Door {
-    fn let_in(&self, hello: &Hello) {
+impl ObservedAcceptor {
+    fn admit_peer(&self, hello: &Hello) {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let seen = latest.entry(hello.from.clone()).or_insert(hello.incarnation);
         if *seen > hello.incarnation {
-            let (from, life) = (&hello.from, hello.incarnation);
-            self.lines.oracle.violated(format!("life {life} of {from} is let in after life {seen}"));
+            let (from, incarnation) = (&hello.from, hello.incarnation);
+            self.lines.oracle.violated(format!("life {incarnation} of {from} is let in after life {seen}"));
         }
         *seen = (*seen).max(hello.incarnation);
     }
 }
 
-impl Acceptor for Door {
+impl Acceptor for ObservedAcceptor {
     fn greet(&self, hello: &Hello) -> Result<Welcome, Refusal> {
-        self.acceptor.greet(hello).inspect(|_| self.let_in(hello))
+        self.acceptor.greet(hello).inspect(|_| self.admit_peer(hello))
     }
 
     fn accept(&self, from: &Hello, channel: Channel) -> Result<Box<dyn Inbound>, Refusal> {
         let inner = self.acceptor.accept(from, channel)?;
-        self.let_in(from);
+        self.admit_peer(from);
         Ok(Box::new(Receiving { lines: self.lines.clone(), inner, process: self.process }))
     }
 
@@ -270,7 +270,7 @@ impl Inbound for Receiving {
 
     fn deliver(&mut self, parcel: Incoming) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
-            tokio::time::sleep(self.lines.on_the_way()).await;
+            tokio::time::sleep(self.lines.latency()).await;
             let carried: Vec<i64> = match &parcel {
                 Incoming::Rows(batch) => rows(batch).collect(),
                 _ => Vec::new(),
@@ -300,6 +300,6 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.rows.drain(..).for_each(|row| self.oracle.turned_away(row));
+        self.rows.drain(..).for_each(|row| self.oracle.refused(row));
     }
 }

@@ -7,15 +7,15 @@ use squall_control::{Capacity, Line, Registration};
 use squall_proto::v1;
 use squall_types::Timestamp;
 use squall_types::cluster::{SlotId, SlotIncarnation, WorkerName};
-use squall_worker::core::{Core, Effect, Event, Exit, PersistedState, Planted, Timeouts};
+use squall_worker::core::{Core, Effect, Event, Exit, InjectedBug, PersistedState, Timeouts};
 use squall_worker::wire;
 use tokio::time::Instant;
 
 use crate::checkpoints::Audit;
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::lines::Lines;
 use crate::oracle::Oracle;
-use crate::process::{Parts, Process, Told};
+use crate::process::{Parts, Process, ProcessCommand};
 
 /// The number of slots on each worker.
 pub const SLOTS: u16 = 3;
@@ -31,9 +31,9 @@ pub struct Common {
     pub oracle: Oracle,
     pub audit: Option<Audit>,
     pub lines: Lines,
-    pub dice: Dice,
+    pub dice: SeededRng,
     pub began: Instant,
-    pub planted: Option<Planted>,
+    pub planted: Option<InjectedBug>,
 }
 
 /// A worker's machine.
@@ -81,7 +81,7 @@ impl Machine {
     }
 
     /// Returns the daemon's registration and slot reports, or `None` if it is not running.
-    pub fn says(&self, now: Duration) -> Option<(Registration, Vec<v1::SlotReport>)> {
+    pub fn heartbeat(&self, now: Duration) -> Option<(Registration, Vec<v1::SlotReport>)> {
         let core = self.core.as_ref()?;
         let registration = Registration {
             incarnation: core.memory().incarnation,
@@ -123,13 +123,13 @@ impl Machine {
     }
 
     /// Delivers a message from the leader.
-    pub fn hear(&mut self, now: Duration, event: Event) {
+    pub fn deliver(&mut self, now: Duration, event: Event) {
         self.handle(now, event);
     }
 
     /// Runs one step.
     pub fn step(&mut self, now: Duration) {
-        self.see_ends(now);
+        self.report_exits(now);
         let ms = u64::try_from(now.as_millis()).unwrap_or(0);
         if ms.is_multiple_of(BEAT) {
             self.beat(now);
@@ -150,7 +150,7 @@ impl Machine {
     }
 
     /// Reports the processes that have exited or failed.
-    fn see_ends(&mut self, now: Duration) {
+    fn report_exits(&mut self, now: Duration) {
         let mut gone = Vec::new();
         for (number, all) in &mut self.processes {
             for process in all.extract_if(.., |process| process.seen().ended) {
@@ -181,12 +181,12 @@ impl Machine {
     }
 
     fn beat(&mut self, now: Duration) {
-        let heard = |(number, all): (&u16, &Vec<Process>)| {
+        let beat_of = |(number, all): (&u16, &Vec<Process>)| {
             let process = all.last().filter(|process| !process.hung)?;
             let beat = wire::beat(process.seen().beat?);
             Some(Event::Beat { number: *number, incarnation: process.incarnation, beat })
         };
-        let beats: Vec<_> = self.processes.iter().filter_map(heard).collect();
+        let beats: Vec<_> = self.processes.iter().filter_map(beat_of).collect();
         if self.core.is_some() {
             beats.into_iter().for_each(|beat| self.send(now, beat));
         }
@@ -204,10 +204,10 @@ impl Machine {
             let word = format!("{} obeys {:?} after {:?}", self.name, self.memory.age, before);
             self.common.oracle.violated(word);
         }
-        effects.into_iter().for_each(|effect| self.carry_out(now, effect));
+        effects.into_iter().for_each(|effect| self.perform(now, effect));
     }
 
-    fn carry_out(&mut self, now: Duration, effect: Effect) {
+    fn perform(&mut self, now: Duration, effect: Effect) {
         match effect {
             Effect::Fetch(package) => self.send(now, Event::Fetched { package, result: Ok(()) }),
             Effect::Start { number, incarnation, package } => {
@@ -223,16 +223,20 @@ impl Machine {
                 });
                 self.processes.entry(number).or_default().push(process);
                 self.send(now, Event::Started { number, incarnation, result: Ok(1) });
-                self.send(now, Event::Greeted { number, incarnation });
+                self.send(now, Event::HandshakeCompleted { number, incarnation });
             }
             Effect::Order { number, orders } => {
                 let all = self.processes.get(&number).into_iter().flatten();
                 for process in all.filter(|process| process.incarnation == orders.identity.incarnation) {
-                    process.tell(Told::Order(orders.clone()));
+                    process.send_command(ProcessCommand::Order(orders.clone()));
                 }
             }
             Effect::Stop { number, drain } => {
-                self.processes.get(&number).into_iter().flatten().for_each(|it| it.tell(Told::Stop(drain)));
+                self.processes
+                    .get(&number)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|it| it.send_command(ProcessCommand::Stop(drain)));
             }
             Effect::Kill { number } => self.kill_slot(now, number),
         }

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use cli::{Cli, Command};
 use many::Report;
-use plant::Plant;
+use plant::Bug;
 use world::{Guarantee, Outcome, World};
 
 /// Simulates workers and slots.
@@ -71,10 +71,10 @@ fn print(seed: u64, trace: bool, outcome: &Outcome) -> bool {
     report.violation.is_none()
 }
 
-fn simulate(seed: u64, plant: Plant) -> Outcome {
+fn simulate(seed: u64, plant: Bug) -> Outcome {
     let mut outcome = run(seed, plant, Guarantee::Ledger);
     outcome.violation = outcome.violation.or_else(|| with_simulated_time(seed, slow::run(seed)));
-    if outcome.violation.is_none() && plant == Plant::None {
+    if outcome.violation.is_none() && plant == Bug::None {
         let Outcome { trace, faults, violation, .. } = run(seed, plant, Guarantee::Checkpoints);
         outcome.trace += &format!("with checkpoints:\n{trace}");
         outcome.faults += faults;
@@ -83,7 +83,7 @@ fn simulate(seed: u64, plant: Plant) -> Outcome {
     outcome
 }
 
-fn run(seed: u64, plant: Plant, guarantee: Guarantee) -> Outcome {
+fn run(seed: u64, plant: Bug, guarantee: Guarantee) -> Outcome {
     with_simulated_time(seed, async move {
         let began = Instant::now();
         World::new(seed, plant, guarantee, began).run(began).await

@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use serde::{Deserialize, Serialize};
 
 use crate::fault::{Kind, Strike};
-use crate::plant::Plant;
+use crate::plant::Bug;
 use crate::world::Outcome;
 
 /// With this many seeds, a kind of fault that never occurred is a failure.
@@ -59,7 +59,7 @@ impl Report {
 }
 
 /// Runs the seeds with an injected bug, one per core. If `first` is set, stops at the first violation.
-fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
+fn run(seeds: &[u64], plant: Bug, first: bool) -> io::Result<Vec<Report>> {
     let program = std::env::current_exe()?;
     let next = AtomicUsize::new(0);
     let reports = Mutex::new(BTreeMap::new());
@@ -88,7 +88,7 @@ fn run(seeds: &[u64], plant: Plant, first: bool) -> io::Result<Vec<Report>> {
 /// Runs many seeds, and returns `true` if all pass.
 pub fn many(from: u64, seeds: u64) -> bool {
     let all: Vec<_> = (from..from + seeds).collect();
-    let reports = match run(&all, Plant::None, false) {
+    let reports = match run(&all, Bug::None, false) {
         Ok(reports) => reports,
         Err(error) => {
             eprintln!("this program can't start itself: {error}");
@@ -103,10 +103,10 @@ pub fn many(from: u64, seeds: u64) -> bool {
 }
 
 /// Injects each bug, or the given one, and returns `true` if all are detected.
-pub fn hunt(bug: Option<Plant>, seeds: u64) -> bool {
+pub fn hunt(bug: Option<Bug>, seeds: u64) -> bool {
     let all: Vec<_> = (1..).take(usize::try_from(seeds).unwrap_or(usize::MAX)).collect();
     let mut found = true;
-    for bug in bug.map_or(Plant::ALL.to_vec(), |bug| vec![bug]) {
+    for bug in bug.map_or(Bug::ALL.to_vec(), |bug| vec![bug]) {
         let reports = run(&all, bug, true).unwrap_or_default();
         match reports.iter().find_map(|it| Some((it.seed, it.violation.as_ref()?))) {
             Some((seed, violation)) => println!("{bug:?}: found by seed {seed}: {violation}"),

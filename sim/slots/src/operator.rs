@@ -93,29 +93,34 @@ impl Operator {
     }
 
     /// Starts an upgrade with this standby period, optionally to a version that crashes.
-    pub fn upgrade(&mut self, masters: &mut Masters, crashes: bool, keeps: Duration) {
-        if masters.state().beside(&self.name).is_some() {
+    pub fn upgrade(&mut self, masters: &mut Masters, crashes: bool, standby_period: Duration) {
+        if masters.state().standby(&self.name).is_some() {
             return;
         }
         let mut submit = self.next_version(masters);
         if crashes {
             submit.package = Some(CRASHES);
         }
-        masters.upgrade(Upgrade { name: self.name.clone(), to: Target::Submitted(submit), assignment: None, keeps });
+        masters.upgrade(Upgrade {
+            name: self.name.clone(),
+            to: Target::Submitted(submit),
+            assignment: None,
+            standby_period,
+        });
     }
 
     /// Rolls back the upgrade in progress.
     pub fn roll_back(&self, masters: &mut Masters) {
-        if let Some(since) = masters.state().beside(&self.name).map(squall_control::StandbyVersion::since) {
-            let to = UpgradeStep::Undo(RollbackReason::ByHand);
+        if let Some(since) = masters.state().standby(&self.name).map(squall_control::StandbyVersion::since) {
+            let to = UpgradeStep::Undo(RollbackReason::Manual);
             masters.apply(Command::StepUpgrade { name: self.name.clone(), since, to });
         }
     }
 
     /// Returns the current step of the topology's migration or upgrade.
     pub fn moment(&self, state: &State) -> Option<Moment> {
-        let moves = state.change(&self.name).map(|change| Moment::Move(change.step));
-        moves.or_else(|| state.beside(&self.name).map(|beside| Moment::Upgrade(beside.stage())))
+        let moves = state.migration(&self.name).map(|change| Moment::Move(change.step));
+        moves.or_else(|| state.standby(&self.name).map(|standby| Moment::Upgrade(standby.stage())))
     }
 }
 

@@ -33,7 +33,7 @@ pub struct Instance(pub u32);
 pub const LEGS: i64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum RootOutcome {
     Pending,
     Acked,
     Failed,
@@ -42,7 +42,7 @@ enum Fate {
 struct Root {
     message: (u16, u64),
     instance: Instance,
-    fate: Fate,
+    outcome: RootOutcome,
     /// The root's rows that have reached the sink.
     legs: BTreeSet<i64>,
 }
@@ -100,7 +100,7 @@ struct State {
     /// The task and process of each spout instance.
     instances: BTreeMap<Instance, Opened>,
     /// The last watermark that each spout instance has emitted.
-    said: BTreeMap<Instance, i64>,
+    emitted_watermarks: BTreeMap<Instance, i64>,
     gone: BTreeSet<Process>,
     /// The newest assignment, and those that were current when keyed state may have been lost.
     assigned: AssignmentVersion,
@@ -111,10 +111,10 @@ struct State {
     /// The versions that were rolled back, whose counts are ignored.
     undone: BTreeSet<TopologyVersion>,
     /// Whether a key group has restarted or reverted, and whether the cluster has reported a loss.
-    began_anew: bool,
-    said_so: bool,
+    was_reset: bool,
+    reported_loss: bool,
     /// The newest assignment under which each process has counted.
-    goes_by: BTreeMap<Process, AssignmentVersion>,
+    assignment_of: BTreeMap<Process, AssignmentVersion>,
     ended: BTreeSet<Channel>,
     channels: u32,
     processes: u32,
@@ -150,9 +150,9 @@ impl Oracle {
     }
 
     /// Describes the first roots that have had no callback, each with the number of its rows at the sink.
-    pub fn untold(&self) -> String {
+    pub fn pending_roots(&self) -> String {
         let state = self.lock();
-        let pending = state.roots.iter().enumerate().filter(|(_, root)| root.fate == Fate::Pending);
+        let pending = state.roots.iter().enumerate().filter(|(_, root)| root.outcome == RootOutcome::Pending);
         let current = pending.filter(|(_, root)| {
             let (task, message) = root.message;
             let source = &state.sources[&task];
@@ -172,7 +172,7 @@ impl Oracle {
     }
 
     /// Records the topology version that a process runs.
-    pub fn is_of(&self, process: Process, version: TopologyVersion) {
+    pub fn set_version(&self, process: Process, version: TopologyVersion) {
         self.lock().versions.insert(process, version);
     }
 
@@ -182,14 +182,14 @@ impl Oracle {
         let mut guard = self.lock();
         guard.lose();
         // A process that was cut off may know only an older assignment, and so may its replacement.
-        let by = guard.goes_by.get(&process).copied();
+        let by = guard.assignment_of.get(&process).copied();
         guard.losses.extend(by);
         let State { gone, instances, sources, .. } = &mut *guard;
         gone.insert(process);
         for (task, source) in sources {
             if source.instance.is_some_and(|instance| instances[&instance].at == process) {
-                let lives = |(_, it): &(&Instance, &Opened)| it.task == *task && !gone.contains(&it.at);
-                source.pass_to(instances.iter().rfind(lives).map(|(instance, _)| *instance));
+                let is_live = |(_, it): &(&Instance, &Opened)| it.task == *task && !gone.contains(&it.at);
+                source.pass_to(instances.iter().rfind(is_live).map(|(instance, _)| *instance));
             }
         }
     }
@@ -200,7 +200,7 @@ impl Oracle {
     }
 
     /// Records that a slot is considered dead, and its executors restart elsewhere.
-    pub fn given_up(&self) {
+    pub fn failed_over(&self) {
         self.lock().lose();
     }
 
@@ -211,15 +211,15 @@ impl Oracle {
     }
 
     /// Records a rollback, after which the old version resumes from its state at the switch.
-    pub fn goes_back(&self, undone: TopologyVersion) {
+    pub fn rolled_back(&self, undone: TopologyVersion) {
         let mut state = self.lock();
         state.undone.insert(undone);
         state.groups = std::mem::take(&mut state.at_switch);
     }
 
     /// Records that the cluster has reported a loss of keyed state, or a rollback that discards state.
-    pub fn owns_up(&self) {
-        self.lock().said_so = true;
+    pub fn loss_reported(&self) {
+        self.lock().reported_loss = true;
     }
 
     /// Checks a key group's new count, made in this process under this assignment.
@@ -229,7 +229,7 @@ impl Oracle {
             return;
         }
         // Each task reports the assignment that started it, so one that has migrated here is ahead of the others.
-        let latest = state.goes_by.entry(at).or_insert(by);
+        let latest = state.assignment_of.entry(at).or_insert(by);
         *latest = by.max(*latest);
         let before = state.groups.insert(number, Group { count, version: by });
         let Some(before) = before else { return };
@@ -238,7 +238,7 @@ impl Oracle {
             return;
         }
         // After a loss, a group may restart empty, or from the copy that its previous owner still keeps.
-        state.began_anew |= count <= before.count;
+        state.was_reset |= count <= before.count;
         let was_lost = || state.losses.range(before.version..).next().is_some();
         if count != before.count + 1 && !(count <= before.count && was_lost()) {
             let Group { count: last, version } = before;
@@ -280,7 +280,7 @@ impl Oracle {
         source.next = source.next.max(message + 1);
         source.pending.insert(message);
         let legs = BTreeSet::new();
-        state.roots.push(Root { message: (task, message), instance, fate: Fate::Pending, legs });
+        state.roots.push(Root { message: (task, message), instance, outcome: RootOutcome::Pending, legs });
         i64::try_from(number).ok()
     }
 
@@ -302,7 +302,7 @@ impl Oracle {
     }
 
     /// Records that a received row was refused, which has closed its channel.
-    pub fn turned_away(&self, row: i64) {
+    pub fn refused(&self, row: i64) {
         self.lock().row(row, |row| row.arrived_at = None);
     }
 
@@ -329,8 +329,8 @@ impl Oracle {
     }
 
     /// Records a watermark that a spout instance has emitted.
-    pub fn says(&self, instance: Instance, watermark: i64) {
-        self.lock().said.insert(instance, watermark);
+    pub fn watermark_emitted(&self, instance: Instance, watermark: i64) {
+        self.lock().emitted_watermarks.insert(instance, watermark);
     }
 
     /// Checks a row that arrives behind a watermark. Only an earlier instance of its spout may have caused that.
@@ -341,7 +341,7 @@ impl Oracle {
         let age = |instance: &Instance| (state.instances[instance].by, *instance);
         let (task, own) = (it.message.0, age(&it.instance));
         let mut before = state.instances.iter().filter(|(instance, it)| it.task == task && age(instance) < own);
-        if !before.any(|(instance, _)| state.said.get(instance).is_some_and(|said| *said >= watermark)) {
+        if !before.any(|(instance, _)| state.emitted_watermarks.get(instance).is_some_and(|it| *it >= watermark)) {
             state.violated(format!("row {row} of {at} comes behind the watermark {watermark}"));
         }
     }
@@ -352,7 +352,7 @@ impl Oracle {
     }
 
     /// Records a watermark that a task has received.
-    pub fn hears(&self, task: u16, watermark: i64) {
+    pub fn watermark_received(&self, task: u16, watermark: i64) {
         self.lock().watermarks.insert(task, watermark);
     }
 
@@ -366,17 +366,17 @@ impl Oracle {
     }
 
     /// Checks a spout's ack callback, or its fail callback with this reason.
-    pub fn settles(&self, root: i64, told: Instance, failed: Option<&str>) {
+    pub fn settles(&self, root: i64, notified: Instance, failed: Option<&str>) {
         let mut guard = self.lock();
         let state = &mut *guard;
         let found = usize::try_from(root).ok().and_then(|root| state.roots.get_mut(root));
         let Some(it) = found else { return state.violated(format!("a spout is told of root {root}, which never was")) };
-        let (instance, fate, legs, (task, message)) = (it.instance, it.fate, it.legs.len(), it.message);
-        it.fate = if failed.is_some() { Fate::Failed } else { Fate::Acked };
-        if instance != told {
-            return state.violated(format!("root {root} is told to instance {}, and is of {}", told.0, instance.0));
+        let (instance, outcome, legs, (task, message)) = (it.instance, it.outcome, it.legs.len(), it.message);
+        it.outcome = if failed.is_some() { RootOutcome::Failed } else { RootOutcome::Acked };
+        if instance != notified {
+            return state.violated(format!("root {root} is told to instance {}, and is of {}", notified.0, instance.0));
         }
-        if fate != Fate::Pending {
+        if outcome != RootOutcome::Pending {
             return state.violated(format!("root {root} has a second callback"));
         }
         if failed == Some("TimedOut") {
@@ -385,7 +385,7 @@ impl Oracle {
         if failed.is_none() && legs != LEGS as usize {
             return state.violated(format!("root {root} is acked, and {legs} of its {LEGS} rows were at the sink"));
         }
-        if let Some(source) = state.sources.get_mut(&task).filter(|source| source.instance == Some(told)) {
+        if let Some(source) = state.sources.get_mut(&task).filter(|source| source.instance == Some(notified)) {
             source.pending.remove(&message);
             if failed.is_some() {
                 source.again.insert(message);
@@ -418,7 +418,7 @@ impl Oracle {
                 wrong.push(format!("process {} has lost {rows} rows, and counted {counted}", process.0));
             }
         }
-        if state.began_anew && !state.said_so {
+        if state.was_reset && !state.reported_loss {
             wrong.push("keyed state was lost, and no event says so".to_owned());
         }
         wrong.into_iter().for_each(|what| state.violated(what));
@@ -458,14 +458,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_by_key_goes_on_where_its_group_moves_and_begins_anew_only_behind_a_loss() {
+    fn keyed_state_survives_migration_and_restarts_only_after_a_loss() {
         let by = AssignmentVersion::new;
         let counted = |rows: &[(i64, u64)], lost_at: Option<u64>| {
             let oracle = Oracle::default();
             for (count, version) in rows {
                 if lost_at == Some(*version) {
                     oracle.assigned(by(*version));
-                    oracle.given_up();
+                    oracle.failed_over();
                 }
                 oracle.counted(7, *count, (Process(1), by(*version)));
             }
@@ -494,7 +494,7 @@ mod tests {
         (oracle, root, instance)
     }
 
-    fn says(oracle: &Oracle, words: &str) -> bool {
+    fn has_violation(oracle: &Oracle, words: &str) -> bool {
         oracle.violation().is_some_and(|what| what.contains(words))
     }
 
@@ -504,27 +504,27 @@ mod tests {
         oracle.settles(root, instance, None);
         assert_eq!(oracle.violation(), None);
         oracle.settles(root, instance, Some("Lost"));
-        assert!(says(&oracle, "second callback"));
+        assert!(has_violation(&oracle, "second callback"));
         let (oracle, root, _) = done();
         oracle.settles(root, oracle.spout_opens(1, (Process(1), AssignmentVersion::ZERO)), None);
-        assert!(says(&oracle, "is told to instance 1"));
+        assert!(has_violation(&oracle, "is told to instance 1"));
     }
 
     #[test]
-    fn an_acked_root_was_at_the_sink_and_none_times_out() {
+    fn an_acked_root_has_reached_the_sink_and_no_root_times_out() {
         let oracle = Oracle::default();
         let instance = oracle.spout_opens(1, (Process(1), AssignmentVersion::ZERO));
         let root = oracle.root(instance).unwrap();
         oracle.sinks(root, 0);
         oracle.settles(root, instance, None);
-        assert!(says(&oracle, "1 of its 2 rows"));
+        assert!(has_violation(&oracle, "1 of its 2 rows"));
         let (oracle, root, instance) = done();
         oracle.settles(root, instance, Some("TimedOut"));
-        assert!(says(&oracle, "timed out"));
+        assert!(has_violation(&oracle, "timed out"));
     }
 
     #[test]
-    fn what_failed_or_was_never_settled_is_emitted_again() {
+    fn failed_and_pending_messages_are_replayed() {
         let oracle = Oracle::default();
         let first = oracle.spout_opens(1, (Process(1), AssignmentVersion::ZERO));
         let roots: Vec<i64> = (0..3).map(|_| oracle.root(first).unwrap()).collect();
@@ -537,14 +537,14 @@ mod tests {
     }
 
     #[test]
-    fn no_row_is_late_but_where_a_spout_lived_on_that_was_taken_for_dead() {
-        let late = |said: i64| {
+    fn a_row_may_be_late_only_if_an_earlier_spout_instance_outlived_its_failover() {
+        let late = |emitted: i64| {
             let oracle = Oracle::default();
             let first = oracle.spout_opens(1, (Process(1), AssignmentVersion::ZERO));
             let second = oracle.spout_opens(1, (Process(2), AssignmentVersion::ZERO));
             let root = oracle.root(second).unwrap();
-            oracle.says(first, said);
-            oracle.says(second, 90);
+            oracle.watermark_emitted(first, emitted);
+            oracle.watermark_emitted(second, 90);
             oracle.late(root, (0, 10), 50);
             oracle.violation()
         };
@@ -553,24 +553,24 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_executed_once_and_where_it_came_to() {
+    fn a_row_is_executed_once_and_where_it_was_received() {
         let (oracle, here, there) = (Oracle::default(), Process(1), Process(2));
         let row = oracle.emits(here);
         oracle.arrives(row, there);
         oracle.executes(row, there);
         assert_eq!(oracle.violation(), None);
         oracle.executes(row, there);
-        assert!(says(&oracle, "twice"));
+        assert!(has_violation(&oracle, "twice"));
         let oracle = Oracle::default();
         let row = oracle.emits(here);
         oracle.arrives(row, there);
         oracle.executes(row, here);
-        assert!(says(&oracle, "is executed in 1"));
+        assert!(has_violation(&oracle, "is executed in 1"));
     }
 
     #[test]
-    fn a_row_that_is_gone_needs_a_reason() {
-        let unsaid = BTreeMap::new();
+    fn a_lost_row_needs_a_reason() {
+        let uncounted = BTreeMap::new();
         let lost = |change: &dyn Fn(&Oracle, i64), counted: &BTreeMap<Process, u64>| {
             let oracle = Oracle::default();
             let row = oracle.emits(Process(1));
@@ -578,22 +578,22 @@ mod tests {
             oracle.accounts(counted);
             oracle.violation()
         };
-        assert!(lost(&|_, _| {}, &unsaid).is_some_and(|what| what.contains("has lost 1 rows, and counted 0")));
+        assert!(lost(&|_, _| {}, &uncounted).is_some_and(|what| what.contains("has lost 1 rows, and counted 0")));
         assert_eq!(lost(&|_, _| {}, &[(Process(1), 1)].into()), None);
-        assert_eq!(lost(&|oracle, _| oracle.gone(Process(1)), &unsaid), None);
+        assert_eq!(lost(&|oracle, _| oracle.gone(Process(1)), &uncounted), None);
         let leaves = |oracle: &Oracle, row: i64| oracle.leaves(row, Channel(1));
-        assert!(lost(&leaves, &unsaid).is_some_and(|what| what.contains("never came out")));
+        assert!(lost(&leaves, &uncounted).is_some_and(|what| what.contains("never came out")));
         let ends = |oracle: &Oracle, row: i64| {
             leaves(oracle, row);
             oracle.ended(Channel(1));
         };
-        assert_eq!(lost(&ends, &unsaid), None);
+        assert_eq!(lost(&ends, &uncounted), None);
         let arrives = |oracle: &Oracle, row: i64| oracle.arrives(row, Process(2));
-        assert!(lost(&arrives, &unsaid).is_some_and(|what| what.contains("was never executed")));
+        assert!(lost(&arrives, &uncounted).is_some_and(|what| what.contains("was never executed")));
         let with_its_receiver = |oracle: &Oracle, row: i64| {
             arrives(oracle, row);
             oracle.gone(Process(2));
         };
-        assert_eq!(lost(&with_its_receiver, &unsaid), None);
+        assert_eq!(lost(&with_its_receiver, &uncounted), None);
     }
 }

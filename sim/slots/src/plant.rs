@@ -1,11 +1,11 @@
 //! Injected bugs that the invariants must detect. The invariants do not depend on this module.
 
 use squall_engine::planted::Planted as InSlot;
-use squall_worker::core::Planted as InWorker;
+use squall_worker::core::InjectedBug as InWorker;
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Plant {
+pub enum Bug {
     /// No bug.
     None,
     /// A slot accepts an earlier incarnation of a peer after a later one.
@@ -30,7 +30,7 @@ pub enum Plant {
     HandedEarly,
 }
 
-impl Plant {
+impl Bug {
     /// All bugs.
     pub const ALL: [Self; 10] = [
         Self::StaleLifeLetIn,

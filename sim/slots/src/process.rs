@@ -21,11 +21,11 @@ use crate::checkpoints::{self, Audit};
 use crate::lines::Lines;
 use crate::operator::CRASHES;
 use crate::oracle::{Oracle, Process as Number};
-use crate::topology::{Seat, program};
+use crate::topology::{Reporter, program};
 
 /// A command to a process.
 #[derive(Clone, Debug)]
-pub enum Told {
+pub enum ProcessCommand {
     /// Run these orders.
     Order(Box<Orders>),
     /// Stop, after at most this much time for the tuples in flight.
@@ -38,7 +38,7 @@ pub enum Told {
 
 /// The observable state of a process.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct ProcessStatus {
     pub identity: Option<Identity>,
     /// Its latest heartbeat.
     pub beat: Option<internal::Beat>,
@@ -56,7 +56,7 @@ pub struct Seen {
     pub failure: Option<String>,
 }
 
-impl Seen {
+impl ProcessStatus {
     /// Returns `true` if the process is running the topology.
     pub fn runs(&self) -> bool {
         self.version.is_some() && !self.ended
@@ -85,8 +85,8 @@ pub struct Process {
     pub hung: bool,
     oracle: Oracle,
     lines: Lines,
-    told: mpsc::UnboundedSender<Told>,
-    seen: Rc<RefCell<Seen>>,
+    commands: mpsc::UnboundedSender<ProcessCommand>,
+    seen: Rc<RefCell<ProcessStatus>>,
     task: JoinHandle<()>,
 }
 
@@ -95,21 +95,21 @@ impl Process {
     pub fn start(parts: Parts) -> Self {
         let number = parts.oracle.begins();
         let address = format!("{}-{}:1", parts.slot.worker, parts.slot.number);
-        let (told, orders) = mpsc::unbounded_channel();
-        let seen = Rc::new(RefCell::new(Seen::default()));
+        let (commands, orders) = mpsc::unbounded_channel();
+        let seen = Rc::new(RefCell::new(ProcessStatus::default()));
         let (oracle, lines, incarnation) = (parts.oracle.clone(), parts.lines.clone(), parts.incarnation);
         let controller = SlotController::default();
         let host = Host { parts, number, address: address.clone(), seen: seen.clone(), controller, spouts_end: false };
         let task = tokio::task::spawn_local(host.run(orders));
-        Self { number, incarnation, address, hung: false, oracle, lines, told, seen, task }
+        Self { number, incarnation, address, hung: false, oracle, lines, commands, seen, task }
     }
 
     /// Sends a command. A process that has exited ignores it.
-    pub fn tell(&self, told: Told) {
-        let _ = self.told.send(told);
+    pub fn send_command(&self, command: ProcessCommand) {
+        let _ = self.commands.send(command);
     }
 
-    pub fn seen(&self) -> Seen {
+    pub fn seen(&self) -> ProcessStatus {
         self.seen.borrow().clone()
     }
 }
@@ -127,14 +127,14 @@ struct Host {
     parts: Parts,
     number: Number,
     address: String,
-    seen: Rc<RefCell<Seen>>,
+    seen: Rc<RefCell<ProcessStatus>>,
     controller: SlotController,
     /// Whether to end the spouts as soon as they have started.
     spouts_end: bool,
 }
 
 impl Host {
-    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Told>) {
+    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<ProcessCommand>) {
         let mut looks = tokio::time::interval(Duration::from_millis(20));
         let mut reports = tokio::time::interval(Duration::from_secs(1));
         loop {
@@ -152,8 +152,8 @@ impl Host {
                         true
                     }
                 },
-                told = orders.recv() => match told {
-                    Some(told) => self.take(told),
+                command = orders.recv() => match command {
+                    Some(command) => self.take(command),
                     None => return,
                 },
                 _ = looks.tick() => false,
@@ -175,18 +175,18 @@ impl Host {
     }
 
     /// Handles a command, and returns `true` if the process must exit.
-    fn take(&mut self, told: Told) -> bool {
-        match told {
-            Told::Order(_) if self.parts.package == CRASHES => return true,
-            Told::Order(orders) => self.obey(*orders),
-            Told::EndSpouts => self.spouts_end = true,
-            Told::KillTask(which) => self.kill_task(which),
-            Told::Stop(drain) => return self.controller.stop(drain).is_some(),
+    fn take(&mut self, command: ProcessCommand) -> bool {
+        match command {
+            ProcessCommand::Order(_) if self.parts.package == CRASHES => return true,
+            ProcessCommand::Order(orders) => self.apply_orders(*orders),
+            ProcessCommand::EndSpouts => self.spouts_end = true,
+            ProcessCommand::KillTask(which) => self.kill_task(which),
+            ProcessCommand::Stop(drain) => return self.controller.stop(drain).is_some(),
         }
         false
     }
 
-    fn obey(&mut self, orders: Orders) {
+    fn apply_orders(&mut self, orders: Orders) {
         let Orders { identity, wanted, .. } = orders;
         let part = wanted.upgrade.map(|part| match part.kind {
             PartKind::Close => Part::Close(part.step),
@@ -198,7 +198,7 @@ impl Host {
             }
         });
         let placement = wanted.placement;
-        self.parts.oracle.is_of(self.number, identity.program.version);
+        self.parts.oracle.set_version(self.number, identity.program.version);
         let (description, is_first) = (wanted.description, self.controller.waits());
         let wanted = Wanted { placement: placement.clone(), active: wanted.active, part };
         let begins = self.controller.want(wanted.clone());
@@ -217,7 +217,7 @@ impl Host {
             seen.executors.clone_from(&identity.program.executors);
         } else if begins {
             let (options, membership) = self.membership(&identity, placement.clone());
-            let program = program(&Seat { oracle: self.parts.oracle.clone(), process: self.number });
+            let program = program(&Reporter { oracle: self.parts.oracle.clone(), process: self.number });
             self.controller.begin(placement, async move { Slot::join(&program, &options, membership).await });
         }
         self.seen.borrow_mut().identity = Some(identity);

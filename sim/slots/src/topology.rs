@@ -26,31 +26,31 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The process in which components run, and the oracle that they report to.
 #[derive(Clone)]
-pub struct Seat {
+pub struct Reporter {
     pub oracle: Oracle,
     pub process: Process,
 }
 
 /// Returns the topology's program for one process.
-pub fn program(seat: &Seat) -> Program {
+pub fn program(reporter: &Reporter) -> Program {
     let mut topology = TopologyBuilder::new("oracle");
     topology.message_timeout(TIMEOUT).max_spout_pending(2_000);
-    let own = seat.clone();
-    topology.spout("numbers", move || Numbers { seat: own.clone(), instance: None }).parallelism(2);
-    let own = seat.clone();
+    let own = reporter.clone();
+    topology.spout("numbers", move || Numbers { reporter: own.clone(), instance: None }).parallelism(2);
+    let own = reporter.clone();
     topology.bolt("split", move || Split(own.clone())).shuffle("numbers").parallelism(2);
-    let own = seat.clone();
+    let own = reporter.clone();
     let hold =
-        move || Hold { seat: own.clone(), task: 0, held: Vec::new(), watermark: None, counts: None, fencing: None };
+        move || Hold { reporter: own.clone(), task: 0, held: Vec::new(), watermark: None, counts: None, fencing: None };
     topology.bolt("hold", hold).fields("split", ["root"]).parallelism(3).tick(Duration::from_millis(100));
-    let own = seat.clone();
-    let sink = move || Sink { seat: own.clone(), task: 0, watermark: None };
+    let own = reporter.clone();
+    let sink = move || Sink { reporter: own.clone(), task: 0, watermark: None };
     topology.bolt("sink", sink).shuffle("hold").parallelism(2).blocking();
     topology.build().expect("the topology is valid")
 }
 
 struct Numbers {
-    seat: Seat,
+    reporter: Reporter,
     instance: Option<Instance>,
 }
 
@@ -62,8 +62,8 @@ impl Spout for Numbers {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
-        let at = (self.seat.process, known(&context.fencing()));
-        self.instance = Some(self.seat.oracle.spout_opens(context.task().get(), at));
+        let at = (self.reporter.process, known(&context.fencing()));
+        self.instance = Some(self.reporter.oracle.spout_opens(context.task().get(), at));
         Ok(())
     }
 
@@ -71,24 +71,24 @@ impl Spout for Numbers {
         let Some(instance) = self.instance else { return Ok(Next::Wait) };
         let at = out.now();
         for _ in 0..3.min(out.capacity()) {
-            let Some(root) = self.seat.oracle.root(instance) else { break };
-            let row = self.seat.oracle.emits(self.seat.process);
+            let Some(root) = self.reporter.oracle.root(instance) else { break };
+            let row = self.reporter.oracle.emits(self.reporter.process);
             out.emit_with(root, (root, 0_i64, row, at.micros()));
         }
         out.watermark(at);
-        self.seat.oracle.says(instance, at.micros());
+        self.reporter.oracle.watermark_emitted(instance, at.micros());
         Ok(Next::WaitFor(Duration::from_millis(10)))
     }
 
     fn ack(&mut self, id: i64) {
         if let Some(instance) = self.instance {
-            self.seat.oracle.settles(id, instance, None);
+            self.reporter.oracle.settles(id, instance, None);
         }
     }
 
     fn fail(&mut self, id: i64, kind: FailureKind) {
         if let Some(instance) = self.instance {
-            self.seat.oracle.settles(id, instance, Some(&format!("{kind:?}")));
+            self.reporter.oracle.settles(id, instance, Some(&format!("{kind:?}")));
         }
     }
 }
@@ -104,13 +104,13 @@ fn read(tuple: &Tuple<'_>) -> Result<(i64, i64, i64, i64)> {
 }
 
 /// Checks that a row's time is not behind the watermark.
-fn follows(seat: &Seat, watermark: Option<Timestamp>, root: i64, (row, at): (i64, i64)) {
+fn follows(reporter: &Reporter, watermark: Option<Timestamp>, root: i64, (row, at): (i64, i64)) {
     if let Some(watermark) = watermark.filter(|watermark| at < watermark.micros()) {
-        seat.oracle.late(root, (row, at), watermark.micros());
+        reporter.oracle.late(root, (row, at), watermark.micros());
     }
 }
 
-struct Split(Seat);
+struct Split(Reporter);
 
 impl Bolt for Split {
     fn declare(&self, streams: &mut Declarer) {
@@ -128,7 +128,7 @@ impl Bolt for Split {
 }
 
 struct Hold {
-    seat: Seat,
+    reporter: Reporter,
     task: u16,
     /// The held tokens, each with its remaining number of ticks.
     held: Vec<(u32, Token)>,
@@ -145,7 +145,7 @@ impl Bolt for Hold {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.task = context.task().get();
-        self.seat.oracle.prepared(self.task);
+        self.reporter.oracle.prepared(self.task);
         self.counts = Some(context.keyed_state("counts")?);
         self.fencing = Some(context.fencing());
         Ok(())
@@ -153,14 +153,14 @@ impl Bolt for Hold {
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let (root, leg, row, at) = read(tuple)?;
-        self.seat.oracle.executes(row, self.seat.process);
-        follows(&self.seat, self.watermark, root, (row, at));
+        self.reporter.oracle.executes(row, self.reporter.process);
+        follows(&self.reporter, self.watermark, root, (row, at));
         if let Some((counts, fencing)) = self.counts.as_ref().zip(self.fencing.as_ref()) {
             let count = out.state(counts).get_or_default(&());
             *count += 1;
-            self.seat.oracle.counted(tuple.group().get(), *count, (self.seat.process, known(fencing)));
+            self.reporter.oracle.counted(tuple.group().get(), *count, (self.reporter.process, known(fencing)));
         }
-        out.emit((root, leg, self.seat.oracle.emits(self.seat.process), at));
+        out.emit((root, leg, self.reporter.oracle.emits(self.reporter.process), at));
         if root % 5 == 0 {
             let ticks = 1 + u32::try_from(root / 5 % 30).unwrap_or(0);
             self.held.push((ticks, out.keep()));
@@ -179,13 +179,13 @@ impl Bolt for Hold {
 
     fn watermark(&mut self, watermark: Timestamp, _: &mut Collector<'_>) -> Result {
         self.watermark = Some(watermark);
-        self.seat.oracle.hears(self.task, watermark.micros());
+        self.reporter.oracle.watermark_received(self.task, watermark.micros());
         Ok(())
     }
 }
 
 struct Sink {
-    seat: Seat,
+    reporter: Reporter,
     task: u16,
     watermark: Option<Timestamp>,
 }
@@ -193,21 +193,21 @@ struct Sink {
 impl Bolt for Sink {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.task = context.task().get();
-        self.seat.oracle.prepared(self.task);
+        self.reporter.oracle.prepared(self.task);
         Ok(())
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
         let (root, leg, row, at) = read(tuple)?;
-        self.seat.oracle.executes(row, self.seat.process);
-        follows(&self.seat, self.watermark, root, (row, at));
-        self.seat.oracle.sinks(root, leg);
+        self.reporter.oracle.executes(row, self.reporter.process);
+        follows(&self.reporter, self.watermark, root, (row, at));
+        self.reporter.oracle.sinks(root, leg);
         Ok(())
     }
 
     fn watermark(&mut self, watermark: Timestamp, _: &mut Collector<'_>) -> Result {
         self.watermark = Some(watermark);
-        self.seat.oracle.hears(self.task, watermark.micros());
+        self.reporter.oracle.watermark_received(self.task, watermark.micros());
         Ok(())
     }
 }

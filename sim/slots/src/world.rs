@@ -20,16 +20,16 @@ use squall_types::cluster::{ClusterId, Revision, SlotId, UnixMillis, WorkerName}
 use tokio::time::Instant;
 
 use crate::checkpoints::Audit;
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::fault::{Ambush, Fault, HEALED, Kind, Strike, ambush, scenario};
 use crate::lines::Lines;
 use crate::machine::{Common, EPOCH_MS, Machine, SLOTS};
 use crate::masters::Masters;
 use crate::operator::{Moment, Operator};
 use crate::oracle::Oracle;
-use crate::plant::Plant;
-use crate::process::{Seen, Told};
-use crate::topology::{Seat, program};
+use crate::plant::Bug;
+use crate::process::{ProcessCommand, ProcessStatus};
+use crate::topology::{Reporter, program};
 
 /// The duration of a step.
 pub const STEP: Duration = Duration::from_millis(5);
@@ -40,8 +40,8 @@ const RESTS: u64 = ENDS + 30_000;
 /// The time for which a fault justifies moving executors off the affected machine or slot.
 const EXCUSED: Duration = Duration::from_secs(12);
 /// The highest latency, normally and on a slow network.
-const FAIR: Duration = Duration::from_millis(3);
-const FOUL: Duration = Duration::from_millis(120);
+const NORMAL_LATENCY: Duration = Duration::from_millis(3);
+const SLOW_LATENCY: Duration = Duration::from_millis(120);
 
 /// Selects the topology and its invariants.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,14 +67,14 @@ pub struct World {
     /// Set if the topology has checkpoints.
     audit: Option<Audit>,
     lines: Lines,
-    dice: Dice,
+    dice: SeededRng,
     machines: Vec<Machine>,
     masters: Masters,
     operator: Operator,
     /// The first revision whose events have not been checked.
     unseen: Revision,
     faults: Vec<Fault>,
-    under_way: Vec<Fault>,
+    active_faults: Vec<Fault>,
     kinds: BTreeSet<Kind>,
     ambush: Option<Ambush>,
     struck: Option<Strike>,
@@ -102,8 +102,8 @@ pub struct World {
 
 impl World {
     /// Creates a seed's world.
-    pub fn new(seed: u64, plant: Plant, guarantee: Guarantee, began: Instant) -> Self {
-        let (oracle, dice) = (Oracle::default(), Dice::new(seed));
+    pub fn new(seed: u64, plant: Bug, guarantee: Guarantee, began: Instant) -> Self {
+        let (oracle, dice) = (Oracle::default(), SeededRng::new(seed));
         squall_engine::planted::plant(plant.in_slots());
         let lines = Lines::new(&oracle, dice.roll());
         let planted = plant.in_workers();
@@ -120,9 +120,9 @@ impl World {
         let machine = |number: u64| Machine::new(format!("w{number}").parse().expect("legal"), common.clone());
         let described = match &audit {
             Some(audit) => crate::checkpoints::checked(audit),
-            None => program(&Seat { oracle: oracle.clone(), process: oracle.begins() }).topology().clone(),
+            None => program(&Reporter { oracle: oracle.clone(), process: oracle.begins() }).topology().clone(),
         };
-        let mut masters = Masters::new(cluster(), UnixMillis::new(EPOCH_MS), plant == Plant::CutOffMoved);
+        let mut masters = Masters::new(cluster(), UnixMillis::new(EPOCH_MS), plant == Bug::CutOffMoved);
         let operator = Operator::new(&described, &mut masters);
         Self {
             faults: scenario(&dice),
@@ -136,7 +136,7 @@ impl World {
             masters,
             operator,
             unseen: Revision::ZERO,
-            under_way: Vec::new(),
+            active_faults: Vec::new(),
             kinds: BTreeSet::new(),
             down: BTreeSet::new(),
             cut_from_masters: BTreeSet::new(),
@@ -189,10 +189,10 @@ impl World {
         }
         // A daemon has killed a hung process. Its successor has the same address and must be reachable.
         if self.hung_addresses() != hung {
-            self.lay_lines();
+            self.update_connectivity();
         }
         self.run_leader(now, ms);
-        self.lie_in_wait(now, ms);
+        self.inject_timed_crash(now, ms);
         self.owners();
         if let Some(audit) = self.audit.clone() {
             return self.audit(&audit, now, ms);
@@ -200,7 +200,7 @@ impl World {
         match ms {
             ENDS => {
                 self.runs_as_assigned();
-                self.everybody(|| Told::EndSpouts);
+                self.send_to_all(|| ProcessCommand::EndSpouts);
                 false
             }
             _ if ms > ENDS => self.is_over(now, ms),
@@ -208,8 +208,8 @@ impl World {
         }
     }
 
-    fn everybody(&self, told: impl Fn() -> Told) {
-        self.machines.iter().flat_map(|it| it.processes.values().flatten()).for_each(|it| it.tell(told()));
+    fn send_to_all(&self, command: impl Fn() -> ProcessCommand) {
+        self.machines.iter().flat_map(|it| it.processes.values().flatten()).for_each(|it| it.send_command(command()));
     }
 
     // Faults.
@@ -219,7 +219,7 @@ impl World {
             let fault = self.faults.remove(0);
             self.strike(now, fault);
         }
-        for fault in self.under_way.extract_if(.., |fault| fault.ends <= now).collect::<Vec<_>>() {
+        for fault in self.active_faults.extract_if(.., |fault| fault.ends <= now).collect::<Vec<_>>() {
             self.end(now, &fault);
         }
     }
@@ -228,11 +228,11 @@ impl World {
         self.note(now, format_args!("{:?} {:?}", fault.kind, fault.hits.map(|hit| hit % 12)));
         self.kinds.insert(fault.kind);
         self.begin(now, &fault);
-        self.under_way.push(fault);
+        self.active_faults.push(fault);
     }
 
     /// Injects the seed's crash once a migration or upgrade reaches its step, and starts such changes until one does.
-    fn lie_in_wait(&mut self, now: Duration, ms: u64) {
+    fn inject_timed_crash(&mut self, now: Duration, ms: u64) {
         let Some(mut ambush) = self.ambush.take_if(|it| it.begins <= now) else { return };
         let Ambush { strikes: Strike { dies, at }, lasts, hits, .. } = ambush;
         match self.operator.moment(self.masters.state()) {
@@ -292,11 +292,11 @@ impl World {
             Kind::CutFromMasters => _ = self.cut_from_masters.insert(name),
             Kind::Isolated => {
                 self.isolated.insert(name);
-                self.lay_lines();
+                self.update_connectivity();
             }
             Kind::LineCut => {
                 self.cut.insert(self.pair(fault));
-                self.lay_lines();
+                self.update_connectivity();
             }
             Kind::LineBroken => {
                 let (from, to) = self.pair(fault);
@@ -304,7 +304,7 @@ impl World {
                     self.lines.network.break_line(&from, &to);
                 }
             }
-            Kind::SlowLines => self.lines.slow_down(FOUL),
+            Kind::SlowLines => self.lines.slow_down(SLOW_LATENCY),
             Kind::LateHello => self.lines.repeat_hello(fault.hits[1]),
             Kind::TaskKilled => self.kill_task(one, slot, fault.hits[1]),
             Kind::TaskKilledTwice => self.kill_task(one, slot, 0),
@@ -329,7 +329,8 @@ impl World {
         let one = self.hit(fault, 0);
         let slot = self.slot_hit(one, fault);
         let name = self.machines[one].name.clone();
-        let still = |kinds: &[Kind]| self.under_way.iter().any(|it| kinds.contains(&it.kind) && self.hit(it, 0) == one);
+        let still =
+            |kinds: &[Kind]| self.active_faults.iter().any(|it| kinds.contains(&it.kind) && self.hit(it, 0) == one);
         match fault.kind {
             Kind::DaemonKilled | Kind::MachineDies | Kind::MachineWiped
                 if !still(&[Kind::DaemonKilled, Kind::MachineDies, Kind::MachineWiped]) =>
@@ -337,13 +338,13 @@ impl World {
                 self.down.remove(&name);
                 self.streams.remove(&name);
                 self.machines[one].start_daemon(now);
-                self.lay_lines();
+                self.update_connectivity();
             }
             Kind::SlotHangs => {
                 // The daemon kills the hung process. Its address must be reachable again afterwards.
                 self.machines[one].kill_slot(now, slot);
                 self.slot_excuses.insert(SlotId { worker: name, number: slot }, now);
-                self.lay_lines();
+                self.update_connectivity();
             }
             Kind::MastersGone if !self.masters.has_leader() => {
                 self.streams.clear();
@@ -353,19 +354,19 @@ impl World {
             Kind::CutFromMasters if !still(&[Kind::CutFromMasters]) => _ = self.cut_from_masters.remove(&name),
             Kind::Isolated if !still(&[Kind::Isolated]) => {
                 self.isolated.remove(&name);
-                self.lay_lines();
+                self.update_connectivity();
             }
             Kind::LineCut => {
                 let pair = self.pair(fault);
-                if !self.under_way.iter().any(|it| it.kind == Kind::LineCut && self.pair(it) == pair) {
+                if !self.active_faults.iter().any(|it| it.kind == Kind::LineCut && self.pair(it) == pair) {
                     self.cut.remove(&pair);
-                    self.lay_lines();
+                    self.update_connectivity();
                 }
             }
-            Kind::SlowLines => self.lines.slow_down(FAIR),
+            Kind::SlowLines => self.lines.slow_down(NORMAL_LATENCY),
             Kind::TaskKilledTwice => self.kill_task(one, slot, 0),
             Kind::Drained if !still(&[Kind::Drained]) => self.operator.drain(&mut self.masters, &name, false),
-            Kind::Deactivated if !self.under_way.iter().any(|it| it.kind == Kind::Deactivated) => {
+            Kind::Deactivated if !self.active_faults.iter().any(|it| it.kind == Kind::Deactivated) => {
                 self.operator.activate(&mut self.masters, true);
             }
             _ => {}
@@ -373,15 +374,20 @@ impl World {
     }
 
     fn upgrade(&mut self, crashes: bool) {
-        let keeps = Duration::from_millis(self.dice.below(3_000));
+        let standby_period = Duration::from_millis(self.dice.below(3_000));
         if self.audit.is_some() {
             self.operator.rescale(self.dice.roll());
         }
-        self.operator.upgrade(&mut self.masters, crashes, keeps);
+        self.operator.upgrade(&mut self.masters, crashes, standby_period);
     }
 
     fn kill_task(&self, machine: usize, slot: u16, which: u64) {
-        self.machines[machine].processes.get(&slot).into_iter().flatten().for_each(|it| it.tell(Told::KillTask(which)));
+        self.machines[machine]
+            .processes
+            .get(&slot)
+            .into_iter()
+            .flatten()
+            .for_each(|it| it.send_command(ProcessCommand::KillTask(which)));
     }
 
     fn pair(&self, fault: &Fault) -> (WorkerName, WorkerName) {
@@ -415,7 +421,7 @@ impl World {
     }
 
     /// Connects and disconnects slots to match the reachability of their machines.
-    fn lay_lines(&self) {
+    fn update_connectivity(&self) {
         let hung = self.hung_addresses();
         for one in &self.machines {
             for other in self.machines.iter().filter(|other| other.name >= one.name) {
@@ -454,7 +460,7 @@ impl World {
 
     // Invariants.
 
-    fn seen(&self) -> impl Iterator<Item = (SlotId, crate::oracle::Process, Seen)> + '_ {
+    fn seen(&self) -> impl Iterator<Item = (SlotId, crate::oracle::Process, ProcessStatus)> + '_ {
         let machines =
             self.machines.iter().flat_map(|it| it.processes.iter().map(move |(number, all)| (it, *number, all)));
         machines.flat_map(|(machine, number, all)| {
@@ -487,7 +493,8 @@ impl World {
             self.oracle.violated(format!("{executor} has no place though all is well: {why}"));
         }
         for (executor, slot) in &assignment.places {
-            let runs = |seen: &Seen| seen.runs() && seen.version == version && seen.executors.contains(executor);
+            let runs =
+                |seen: &ProcessStatus| seen.runs() && seen.version == version && seen.executors.contains(executor);
             if !self.seen().any(|(at, _, seen)| at == *slot && runs(&seen)) {
                 self.oracle
                     .violated(format!("{executor} doesn't run on {slot}, where it is assigned, though all is well"));
@@ -496,8 +503,8 @@ impl World {
     }
 
     /// Describes the slots that are not idle.
-    fn restless(&self) -> Vec<String> {
-        let word = |(slot, _, seen): (SlotId, _, Seen)| {
+    fn busy_slots(&self) -> Vec<String> {
+        let word = |(slot, _, seen): (SlotId, _, ProcessStatus)| {
             let look = seen.look.filter(|look| !look.rests || look.pending > 0)?;
             let done = seen.beat.map_or(0, |beat| beat.done_version);
             let (version, pending) = (seen.version.unwrap_or_default().1, look.pending);
@@ -522,8 +529,8 @@ impl World {
         if ms > RESTS {
             self.oracle.violated(format!(
                 "not all rests long after all was well: {}; {}",
-                self.restless().join("; "),
-                self.oracle.untold()
+                self.busy_slots().join("; "),
+                self.oracle.pending_roots()
             ));
         }
         false

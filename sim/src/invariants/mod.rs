@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::plan::WorkerStatus;
-use squall_control::{Assignment, Change, Event};
+use squall_control::{Assignment, Event, Migration};
 use squall_types::cluster::{AssignmentVersion, BlobId, RaftId, SlotId, TopologyName, WorkerName};
 
 use self::agreement::Agreement;
@@ -58,7 +58,7 @@ pub struct Fresh {
     /// Each topology's current assignment.
     pub assignments: Vec<(TopologyName, Arc<Assignment>)>,
     /// The migrations in progress.
-    pub changes: Vec<(TopologyName, Change)>,
+    pub changes: Vec<(TopologyName, Migration)>,
     /// The masters that the index lists for each package.
     pub packages: Vec<(BlobId, BTreeSet<RaftId>)>,
 }

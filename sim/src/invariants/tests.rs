@@ -43,19 +43,19 @@ fn masters_that_agree_violate_nothing() {
 }
 
 #[test]
-fn two_leaders_in_a_term_are_seen() {
+fn two_leaders_in_a_term_are_detected() {
     let steps = [0, 1].map(|master| Seen { leads: true, ..seen(master, 3, 5, 55) });
     assert!(violation(&steps).starts_with("two leaders in term 3"));
 }
 
 #[test]
-fn two_clusters_are_seen() {
+fn two_clusters_are_detected() {
     let other = Seen { cluster: 8, ..seen(1, 1, 1, 11) };
     assert!(violation(&[seen(0, 1, 1, 11), other]).contains("is of the cluster 8"));
 }
 
 #[test]
-fn a_master_that_goes_back_is_seen() {
+fn a_master_that_goes_back_is_detected() {
     assert!(violation(&[seen(0, 1, 5, 55), seen(0, 1, 4, 44)]).contains("went back"));
     assert!(violation(&[seen(0, 2, 5, 55), seen(0, 1, 5, 55)]).contains("term went from 2 to 1"));
     let restarted = Seen { life: 2, ..seen(0, 1, 5, 55) };
@@ -67,12 +67,12 @@ fn a_master_that_goes_back_is_seen() {
 }
 
 #[test]
-fn masters_that_differ_at_one_index_are_seen_even_later() {
+fn masters_that_differ_at_one_index_are_detected_even_later() {
     assert!(violation(&[seen(0, 1, 5, 55), seen(0, 1, 6, 66), seen(1, 1, 5, 56)]).contains("differ"));
 }
 
 #[test]
-fn what_is_applied_or_acknowledged_and_not_committed_is_seen() {
+fn an_applied_or_acknowledged_entry_that_is_not_committed_is_detected() {
     assert!(violation(&[Seen { commit: 4, ..seen(0, 1, 5, 55) }]).contains("applied 5"));
     let mut invariants = Invariants::default();
     invariants.step(Duration::ZERO, &[seen(0, 1, 5, 55)]).unwrap();
@@ -81,7 +81,7 @@ fn what_is_applied_or_acknowledged_and_not_committed_is_seen() {
 }
 
 #[test]
-fn what_is_committed_and_not_on_most_disks_is_seen() {
+fn a_committed_entry_that_is_not_on_a_majority_of_disks_is_detected() {
     let commits = |commit: u64, on: &[(u64, u64)]| {
         let mut durable = Durable::default();
         let leader = |commit| Seen { leads: true, voters: vec![1, 2, 3], ..seen(0, 3, commit, 0) };
@@ -94,7 +94,7 @@ fn what_is_committed_and_not_on_most_disks_is_seen() {
 }
 
 #[test]
-fn events_that_one_master_has_otherwise_are_seen() {
+fn diverging_events_are_detected() {
     let steps = |other| [with(0, 5, vec![assigned(4, 1)]), with(1, 5, other)];
     assert_eq!(violation(&steps(vec![assigned(4, 1)])), "");
     assert!(violation(&steps(vec![assigned(4, 2)])).contains("differ in what happened at 4"));
@@ -102,7 +102,7 @@ fn events_that_one_master_has_otherwise_are_seen() {
 }
 
 #[test]
-fn an_assignment_that_is_left_out_or_has_another_parent_is_seen() {
+fn a_skipped_assignment_or_a_wrong_parent_is_detected() {
     assert_eq!(violation(&[with(0, 5, vec![assigned(4, 1), assigned(5, 2)])]), "");
     assert!(violation(&[with(0, 5, vec![assigned(4, 1), assigned(5, 3)])]).contains("came after"));
     let assignment = |parent, topology| {
@@ -119,12 +119,12 @@ fn an_assignment_that_is_left_out_or_has_another_parent_is_seen() {
     assert!(violation(&[with(0, assignment(2, 1)), with(1, assignment(2, 2))]).contains("another assignment"));
 }
 
-fn leads(standing: WorkerStatus) -> Seen {
-    Seen { workers: Some([("w".parse().unwrap(), standing)].into()), ..seen(0, 4, 5, 55) }
+fn leads(status: WorkerStatus) -> Seen {
+    Seen { workers: Some([("w".parse().unwrap(), status)].into()), ..seen(0, 4, 5, 55) }
 }
 
 #[test]
-fn a_worker_that_is_declared_dead_and_answered_or_was_never_disturbed_is_seen() {
+fn a_healthy_worker_that_is_declared_dead_is_detected() {
     let seconds = Duration::from_secs;
     let worker: WorkerName = "w".parse().unwrap();
     let told = |term, answered| Told { worker: worker.clone(), term, answered, known: answered + seconds(1) };
@@ -143,7 +143,7 @@ fn a_worker_that_is_declared_dead_and_answered_or_was_never_disturbed_is_seen() 
 }
 
 #[test]
-fn a_master_that_is_said_to_have_a_package_and_has_not_is_seen() {
+fn a_listed_package_that_is_missing_from_a_disk_is_detected() {
     let package = BlobId::from_bytes([1; 32]);
     let said = [(package, BTreeSet::from([1, 2].map(|id| RaftId::new(id).unwrap())))];
     assert_eq!(packages(&said, |_, _| Some(true)), Ok(()));
@@ -152,7 +152,7 @@ fn a_master_that_is_said_to_have_a_package_and_has_not_is_seen() {
 }
 
 #[test]
-fn an_executor_that_moves_before_all_are_ready_is_seen() {
+fn a_migration_that_switches_before_all_slots_are_ready_is_detected() {
     let slot = |number: u16| SlotId { worker: "w0".parse().unwrap(), number };
     let executor = ExecutorId { first: TaskId::new(1), last: TaskId::new(1) };
     let assignment = |version: u64, at: u16| Assignment {
@@ -165,7 +165,7 @@ fn an_executor_that_moves_before_all_are_ready_is_seen() {
     let name: TopologyName = "t".parse().unwrap();
     let (version, to) = (AssignmentVersion::new(6), Some(Advance::Switch));
     let switched = event(9, EventKind::TopologyMoving { name: name.clone(), version, executors: 1, to });
-    let change = Change { step: Step::Switch, other: Arc::new(assignment(5, 0)) };
+    let change = Migration { step: Step::Switch, other: Arc::new(assignment(5, 0)) };
     let fresh = Fresh {
         revision: 9,
         events: vec![switched],

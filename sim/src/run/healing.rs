@@ -94,9 +94,9 @@ impl World {
     /// Returns `true` if all topologies are planned, workers run their assignments, and every master has every package.
     fn carried_out(&self, leader: usize) -> bool {
         let done = self.sites[leader].read(|state| {
-            let at_rest = state.changes().next().is_none() && state.upgrades().next().is_none();
-            let planned = state.topologies().values().all(squall_control::Deployed::is_assigned_as_it_is);
-            let voters = state.members().values().filter(|member| member.seat.voter).count();
+            let at_rest = state.migrations().next().is_none() && state.upgrades().next().is_none();
+            let planned = state.topologies().values().all(squall_control::Deployed::is_assignment_current);
+            let voters = state.members().values().filter(|member| member.membership.voter).count();
             let copied = state.members().keys().all(|id| state.missing_blobs(*id).next().is_none());
             at_rest
                 && planned

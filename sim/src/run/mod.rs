@@ -17,7 +17,7 @@ use crate::invariants::{self, Durable, Invariants, Seen, Violation};
 use crate::master::Site;
 use crate::net::Breaks;
 use crate::network::{self, Network};
-use crate::plant::Plant;
+use crate::plant::Bug;
 use crate::scenario::{Fault, Kind, SPAN, Scenario};
 use crate::trace::Trace;
 use crate::workers::Hand;
@@ -49,7 +49,7 @@ pub struct Outcome {
 }
 
 /// Simulates a seed until its end or its first violation.
-pub fn simulate(seed: u64, plant: Plant) -> Outcome {
+pub fn simulate(seed: u64, plant: Bug) -> Outcome {
     let mut world = World::new(Scenario::of(seed), plant);
     let violation = world.run().err();
     if let Some(violation) = &violation {
@@ -102,7 +102,7 @@ struct World {
 }
 
 impl World {
-    fn new(scenario: Scenario, plant: Plant) -> Self {
+    fn new(scenario: Scenario, plant: Bug) -> Self {
         let breaks = Breaks::default();
         let mut sim = turmoil::Builder::new()
             .rng_seed(scenario.seed)

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_says_when_it_has_taken_a_step_and_lives_anew_when_it_is_to() {
+    fn a_slot_reports_completed_steps_and_restarts_when_it_is_fenced() {
         let (mut slots, mut dice) = (Slots::default(), Rng::new(1));
         let said = |slots: &Slots| {
             slots.reports("w0:1").iter().map(|it| (it.incarnation, it.done_version)).collect::<Vec<_>>()

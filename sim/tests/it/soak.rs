@@ -6,8 +6,8 @@ use std::process::Command;
 fn violation(seed: u64, bug: &str) -> Option<String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_squall-sim"));
     let output = command.args(["run", &seed.to_string(), "--plant", bug]).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    let report: serde_json::Value = serde_json::from_str(said.lines().last().unwrap()).unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let report: serde_json::Value = serde_json::from_str(stdout.lines().last().unwrap()).unwrap();
     report["violation"].as_str().map(str::to_owned)
 }
 

@@ -182,7 +182,7 @@ fn counted_slots<'a>(input: &Input, slots: impl Iterator<Item = &'a SlotId>) -> 
 }
 
 fn is_draining(input: &Input, worker: &WorkerName) -> bool {
-    input.workers.get(worker).is_some_and(|it| it.standing == WorkerStatus::Draining)
+    input.workers.get(worker).is_some_and(|it| it.status == WorkerStatus::Draining)
 }
 
 fn placement_violation(
@@ -196,14 +196,14 @@ fn placement_violation(
     let Some(worker) = input.workers.get(&slot.worker).filter(|worker| slot.number < worker.slots) else {
         return Some(Violation::NoSuchSlot(name.clone(), executor, slot.clone()));
     };
-    if !worker.standing.keeps() || !worker.can_run(slot.number) {
+    if !worker.status.keeps_executors() || !worker.can_run(slot.number) {
         return Some(Violation::SlotUnavailable(name.clone(), executor, slot.clone()));
     }
-    if before != Some(slot) && !worker.standing.takes() {
+    if before != Some(slot) && !worker.status.accepts_work() {
         return Some(Violation::NotAcceptingWork(name.clone(), executor, slot.worker.clone()));
     }
     let lacks = !component.tags.is_subset(&worker.tags);
-    (lacks && worker.standing != WorkerStatus::Draining)
+    (lacks && worker.status != WorkerStatus::Draining)
         .then(|| Violation::Tags(name.clone(), executor, slot.worker.clone()))
 }
 

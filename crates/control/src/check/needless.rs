@@ -110,8 +110,8 @@ fn could_stay(
     slots: &BTreeSet<&SlotId>,
 ) -> bool {
     let Some(worker) = staying.input.workers.get(&slot.worker) else { return false };
-    worker.standing.keeps()
-        && worker.standing != WorkerStatus::Draining
+    worker.status.keeps_executors()
+        && worker.status != WorkerStatus::Draining
         && worker.can_run(slot.number)
         && staying.on(&slot.worker).owner(slot.number).is_none_or(|owner| owner == name)
         && staying.fits(name, topology, demand, &slot.worker)

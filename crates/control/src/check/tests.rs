@@ -77,13 +77,13 @@ fn placement_on_a_dead_or_unknown_worker_is_found() {
 
 #[test]
 fn placement_on_a_worker_that_accepts_no_work_is_found() {
-    for standing in [WorkerStatus::Draining, WorkerStatus::CutOff, WorkerStatus::Suspect, WorkerStatus::Unheard] {
+    for status in [WorkerStatus::Draining, WorkerStatus::Unreachable, WorkerStatus::Suspect, WorkerStatus::Unreported] {
         let (mut world, plan) = placed();
         let (name, executor, slot) = first(&plan, "b");
-        world.set_status(slot.worker.as_str(), standing);
+        world.set_status(slot.worker.as_str(), status);
         assert!(
             check(&world.input, &plan).contains(&Violation::NotAcceptingWork(name, executor, slot.worker)),
-            "{standing:?}"
+            "{status:?}"
         );
     }
 }

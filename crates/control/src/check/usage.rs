@@ -91,7 +91,7 @@ impl<'a> ClusterUsage<'a> {
     ) -> bool {
         let (Some(it), worker_usage) = (self.input.workers.get(worker), self.on(worker)) else { return false };
         let free = |number: u16| worker_usage.owner(number).is_none() && it.can_run(number);
-        it.standing.takes()
+        it.status.accepts_work()
             && self.fits(name, topology, demand, worker)
             && (worker_usage.runs(name) || (may_open && (0..it.slots).any(free)))
     }

@@ -143,7 +143,7 @@ pub enum Effect {
         /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
         /// The liveness change.
-        fate: LivenessChange,
+        liveness_change: LivenessChange,
     },
     /// Quarantine a flapping worker.
     Quarantine {
@@ -215,8 +215,8 @@ impl Detector {
     }
 
     /// Returns a worker's liveness status, ignoring drains and quarantines.
-    pub fn standing(&self, worker: &WorkerName) -> Option<WorkerStatus> {
-        self.monitors.get(worker).map(MonitoredWorker::standing)
+    pub fn status(&self, worker: &WorkerName) -> Option<WorkerStatus> {
+        self.monitors.get(worker).map(MonitoredWorker::status)
     }
 
     /// Returns all monitored workers.
@@ -268,12 +268,12 @@ impl Detector {
         if incarnation < monitor.incarnation() {
             return effects;
         }
-        let (previous_status, lost) = (monitor.standing(), !monitor.lost().is_empty());
+        let (previous_status, lost) = (monitor.status(), !monitor.lost().is_empty());
         let quarantine = monitor.on_heartbeat(at, incarnation, slots);
-        if matches!(previous_status, WorkerStatus::CutOff | WorkerStatus::Dead | WorkerStatus::Left) {
-            effects.push(Effect::Became { worker: worker.clone(), incarnation, fate: LivenessChange::Back });
+        if matches!(previous_status, WorkerStatus::Unreachable | WorkerStatus::Dead | WorkerStatus::Left) {
+            effects.push(Effect::Became { worker: worker.clone(), incarnation, liveness_change: LivenessChange::Back });
         }
-        if previous_status != monitor.standing() || lost {
+        if previous_status != monitor.status() || lost {
             self.probes.cancel_for(&worker);
             effects.push(Effect::Changed(worker.clone()));
         }
@@ -296,8 +296,11 @@ impl Detector {
             return Vec::new();
         }
         self.probes.cancel_for(worker);
-        let liveness_change =
-            Effect::Became { worker: worker.clone(), incarnation: monitor.incarnation(), fate: LivenessChange::Left };
+        let liveness_change = Effect::Became {
+            worker: worker.clone(),
+            incarnation: monitor.incarnation(),
+            liveness_change: LivenessChange::Left,
+        };
         vec![liveness_change, Effect::Changed(worker.clone())]
     }
 
@@ -318,7 +321,7 @@ impl Detector {
         let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
         let credible = match &by {
             Prober::Leader => false,
-            Prober::Worker(name) => self.standing(name) == Some(WorkerStatus::Open),
+            Prober::Worker(name) => self.status(name) == Some(WorkerStatus::Open),
         };
         if let Some(monitor) = self.monitors.get_mut(&worker) {
             match (answered, credible) {
@@ -331,7 +334,7 @@ impl Detector {
     }
 
     fn witnessed(&mut self, at: Duration, by: &WorkerName, worker: &WorkerName, silent: Duration) -> Vec<Effect> {
-        if self.standing(by) == Some(WorkerStatus::Open)
+        if self.status(by) == Some(WorkerStatus::Open)
             && let Some(monitor) = self.monitors.get_mut(worker).filter(|_| by != worker)
         {
             monitor.witnessed(at.saturating_sub(silent));
@@ -344,18 +347,22 @@ impl Detector {
         let mut effects = Vec::new();
         let mut to_probe = Vec::new();
         for (name, monitor) in &mut self.monitors {
-            let (previous_status, lost) = (monitor.standing(), monitor.lost().clone());
-            let fate = match monitor.tick(at, &self.settings) {
+            let (previous_status, lost) = (monitor.status(), monitor.lost().clone());
+            let liveness_change = match monitor.tick(at, &self.settings) {
                 Verdict::Unchanged => None,
-                Verdict::CutOff => Some(LivenessChange::CutOff),
+                Verdict::Unreachable => Some(LivenessChange::Unreachable),
                 Verdict::Dead => {
                     let silent_ms = u64::try_from(monitor.silent(at).as_millis()).unwrap_or(u64::MAX);
                     Some(LivenessChange::Dead { silent_ms })
                 }
             };
             let incarnation = monitor.incarnation();
-            effects.extend(fate.map(|fate| Effect::Became { worker: name.clone(), incarnation, fate }));
-            if previous_status != monitor.standing() || lost != *monitor.lost() {
+            effects.extend(liveness_change.map(|liveness_change| Effect::Became {
+                worker: name.clone(),
+                incarnation,
+                liveness_change,
+            }));
+            if previous_status != monitor.status() || lost != *monitor.lost() {
                 effects.push(Effect::Changed(name.clone()));
             }
             if let Some(round) = monitor.start_probe_round(at, &self.settings) {
@@ -365,7 +372,7 @@ impl Detector {
         let live: Vec<_> = self
             .monitors
             .iter()
-            .filter(|(_, it)| it.standing() == WorkerStatus::Open)
+            .filter(|(_, it)| it.status() == WorkerStatus::Open)
             .map(|(name, _)| name.clone())
             .collect();
         for (worker, round, targets) in to_probe {

@@ -74,7 +74,7 @@ impl World {
         for effect in effects {
             match &effect {
                 Effect::Probe { id, by, worker, target, .. } => self.probe(*id, by, worker, *target),
-                Effect::Became { worker, fate: LivenessChange::Dead { .. }, .. } => {
+                Effect::Became { worker, liveness_change: LivenessChange::Dead { .. }, .. } => {
                     let silent = self.last_activity.get(worker).map(|last| self.now - *last);
                     let dead_after = Settings::default().dead_after;
                     assert!(silent.is_none_or(|silent| silent >= dead_after), "{worker} is dead after {silent:?}");
@@ -132,23 +132,23 @@ impl World {
         self.send(Event::Heard { worker: worker.clone(), incarnation, slots });
     }
 
-    fn standing(&self, worker: &str) -> WorkerStatus {
-        self.detector.standing(&name(worker)).unwrap()
+    fn status(&self, worker: &str) -> WorkerStatus {
+        self.detector.status(&name(worker)).unwrap()
     }
 
     /// Returns the liveness changes so far, in order.
     fn liveness_changes(&self) -> Vec<(String, LivenessChange)> {
-        let fate = |(_, effect): &(Duration, Effect)| match effect {
-            Effect::Became { worker, fate, .. } => Some((worker.to_string(), *fate)),
+        let liveness_change = |(_, effect): &(Duration, Effect)| match effect {
+            Effect::Became { worker, liveness_change, .. } => Some((worker.to_string(), *liveness_change)),
             _ => None,
         };
-        self.effects.iter().filter_map(fate).collect()
+        self.effects.iter().filter_map(liveness_change).collect()
     }
 
     fn dead(&self) -> BTreeSet<String> {
         self.liveness_changes()
             .into_iter()
-            .filter(|(_, fate)| matches!(fate, LivenessChange::Dead { .. }))
+            .filter(|(_, liveness_change)| matches!(liveness_change, LivenessChange::Dead { .. }))
             .map(|(worker, _)| worker)
             .collect()
     }
@@ -171,12 +171,12 @@ fn a_dead_worker_is_suspect_at_half_the_timeout_and_dead_at_the_timeout() {
     let mut world = World::new(3);
     world.kill("w1");
     world.run(Duration::from_millis(1_400));
-    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
+    assert_eq!(world.status("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(1_200));
-    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
+    assert_eq!(world.status("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(400));
     assert_eq!(world.liveness_changes(), [("w1".to_owned(), LivenessChange::Dead { silent_ms: 3_000 })]);
-    assert_eq!([world.standing("w0"), world.standing("w2")], [WorkerStatus::Open; 2]);
+    assert_eq!([world.status("w0"), world.status("w2")], [WorkerStatus::Open; 2]);
 }
 
 #[test]
@@ -211,15 +211,15 @@ fn a_worker_partitioned_from_the_masters_is_unreachable_then_returns() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.masters = false);
     world.run(secs(30));
-    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
+    assert_eq!(world.status("w1"), WorkerStatus::Unreachable);
     assert_eq!(world.detector.lost(&name("w1")), BTreeSet::new());
     world.edit("w1", |it| it.masters = true);
     world.run(secs(1));
     assert_eq!(
         world.liveness_changes(),
-        [("w1".to_owned(), LivenessChange::CutOff), ("w1".to_owned(), LivenessChange::Back)]
+        [("w1".to_owned(), LivenessChange::Unreachable), ("w1".to_owned(), LivenessChange::Back)]
     );
-    assert_eq!(world.standing("w1"), WorkerStatus::Open);
+    assert_eq!(world.status("w1"), WorkerStatus::Open);
 }
 
 #[test]
@@ -227,10 +227,10 @@ fn a_worker_without_a_daemon_is_dead_only_once_its_slots_are_silent() {
     let mut world = World::new(3);
     world.edit("w1", |it| it.daemon = false);
     world.run(secs(20));
-    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
+    assert_eq!(world.status("w1"), WorkerStatus::Unreachable);
     world.edit("w1", |it| it.slots = false);
     world.run(secs(5));
-    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
+    assert_eq!(world.status("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_silent_slot_without_a_daemon_is_reported_lost() {
         }
         lost = detector.lost(&name("w1"));
     }
-    assert_eq!(detector.standing(&name("w1")), Some(WorkerStatus::CutOff));
+    assert_eq!(detector.status(&name("w1")), Some(WorkerStatus::Unreachable));
     assert_eq!(lost, BTreeSet::from([1]));
 }
 
@@ -266,10 +266,10 @@ fn the_last_worker_is_unreachable_until_a_witness_confirms_its_death() {
     world.kill("w0");
     world.kill("w1");
     world.run(secs(4));
-    assert_eq!(world.standing("w0"), WorkerStatus::Suspect, "a witness may still confirm the death");
+    assert_eq!(world.status("w0"), WorkerStatus::Suspect, "a witness may still confirm the death");
     world.run(secs(1));
-    let cut_off = ["w0", "w1"].map(|it| (it.to_owned(), LivenessChange::CutOff));
-    assert_eq!((world.standing("w0"), world.standing("w1")), (WorkerStatus::CutOff, WorkerStatus::CutOff));
+    let cut_off = ["w0", "w1"].map(|it| (it.to_owned(), LivenessChange::Unreachable));
+    assert_eq!((world.status("w0"), world.status("w1")), (WorkerStatus::Unreachable, WorkerStatus::Unreachable));
     world.run(secs(60));
     assert_eq!(world.liveness_changes(), cut_off, "silence alone never makes a worker dead");
     world.edit("w1", |it| (it.daemon, it.incarnation) = (true, 2));
@@ -286,9 +286,9 @@ fn the_last_worker_returns_without_being_declared_dead() {
     world.run(secs(1));
     assert_eq!(
         world.liveness_changes(),
-        [("w0".to_owned(), LivenessChange::CutOff), ("w0".to_owned(), LivenessChange::Back)]
+        [("w0".to_owned(), LivenessChange::Unreachable), ("w0".to_owned(), LivenessChange::Back)]
     );
-    assert_eq!(world.standing("w0"), WorkerStatus::Open);
+    assert_eq!(world.status("w0"), WorkerStatus::Open);
 }
 
 #[test]
@@ -313,7 +313,7 @@ fn a_closed_stream_triggers_probes_before_half_the_timeout() {
     world.kill("w1");
     world.send(Event::Closed(name("w1")));
     world.run(Duration::from_millis(600));
-    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
+    assert_eq!(world.status("w1"), WorkerStatus::Suspect);
     assert_eq!(world.liveness_changes(), []);
 }
 
@@ -342,11 +342,11 @@ fn a_lease_runs_for_the_full_time_after_an_election() {
     let mut world = World::elected(3);
     world.kill("w1");
     world.run(Duration::from_millis(1_400));
-    assert_eq!(world.standing("w1"), WorkerStatus::Unheard);
+    assert_eq!(world.status("w1"), WorkerStatus::Unreported);
     world.run(Duration::from_millis(1_500));
-    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
+    assert_eq!(world.status("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(300));
-    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
+    assert_eq!(world.status("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -359,9 +359,9 @@ fn the_latest_witnessed_activity_shortens_the_lease() {
     world.send(silence("w0", 9_000));
     world.send(silence("w2", 2_000));
     world.run(Duration::from_millis(900));
-    assert_eq!(world.standing("w1"), WorkerStatus::Suspect);
+    assert_eq!(world.status("w1"), WorkerStatus::Suspect);
     world.run(Duration::from_millis(200));
-    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
+    assert_eq!(world.status("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -372,9 +372,9 @@ fn stream_traffic_prevents_a_worker_from_being_declared_dead() {
         world.run(secs(1));
         world.send(Event::Witnessed { by: name("w0"), worker: name("w1"), silent: Duration::from_millis(50) });
     }
-    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
+    assert_eq!(world.status("w1"), WorkerStatus::Unreachable);
     world.run(secs(4));
-    assert_eq!(world.standing("w1"), WorkerStatus::Dead);
+    assert_eq!(world.status("w1"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -394,7 +394,7 @@ fn heartbeats_from_a_stale_incarnation_are_ignored() {
     world.run(secs(1));
     world.edit("w1", |it| it.incarnation = 4);
     world.run(secs(4));
-    assert_eq!(world.standing("w1"), WorkerStatus::CutOff);
+    assert_eq!(world.status("w1"), WorkerStatus::Unreachable);
 }
 
 #[test]
@@ -404,9 +404,9 @@ fn a_registered_worker_without_heartbeats_gets_a_lease() {
     let machine = Machine { daemon: false, slots: false, masters: true, incarnation: 1 };
     world.machines.insert(name("w9"), machine);
     world.send(Event::Registered(name("w9"), known));
-    assert_eq!(world.standing("w9"), WorkerStatus::Unheard);
+    assert_eq!(world.status("w9"), WorkerStatus::Unreported);
     world.run(Duration::from_millis(3_200));
-    assert_eq!(world.standing("w9"), WorkerStatus::Dead);
+    assert_eq!(world.status("w9"), WorkerStatus::Dead);
 }
 
 #[test]
@@ -492,7 +492,7 @@ proptest! {
         }
         world.run(secs(2));
         for worker in 0..4 {
-            prop_assert_eq!(world.standing(&format!("w{worker}")), WorkerStatus::Open);
+            prop_assert_eq!(world.status(&format!("w{worker}")), WorkerStatus::Open);
         }
     }
 
@@ -502,12 +502,12 @@ proptest! {
         world.machines.values_mut().for_each(|machine| machine.masters = false);
         world.run(secs(seconds));
         prop_assert_eq!(world.dead(), BTreeSet::new());
-        let is_not_dead = |it| matches!(world.detector.standing(it), Some(WorkerStatus::Open | WorkerStatus::Suspect | WorkerStatus::CutOff));
+        let is_not_dead = |it| matches!(world.detector.status(it), Some(WorkerStatus::Open | WorkerStatus::Suspect | WorkerStatus::Unreachable));
         prop_assert!(world.machines.keys().all(is_not_dead));
-        prop_assert!(seconds < 6 || world.machines.keys().all(|it| world.detector.standing(it) == Some(WorkerStatus::CutOff)));
+        prop_assert!(seconds < 6 || world.machines.keys().all(|it| world.detector.status(it) == Some(WorkerStatus::Unreachable)));
         world.machines.values_mut().for_each(|machine| machine.masters = true);
         world.run(secs(1));
-        prop_assert!(world.machines.keys().all(|it| world.detector.standing(it) == Some(WorkerStatus::Open)));
+        prop_assert!(world.machines.keys().all(|it| world.detector.status(it) == Some(WorkerStatus::Open)));
     }
 
     #[test]

@@ -17,7 +17,7 @@ enum Liveness {
     /// The worker has missed heartbeats and is being probed.
     Suspect(ProbeResults),
     /// The worker was silent for the whole timeout, but it answers probes or no live worker can confirm its death.
-    CutOff(ProbeResults),
+    Unreachable(ProbeResults),
     /// Neither the daemon nor its slots respond.
     Dead,
     /// The worker shut down gracefully.
@@ -74,7 +74,7 @@ impl ProbeResults {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Unchanged,
-    CutOff,
+    Unreachable,
     Dead,
 }
 
@@ -124,12 +124,12 @@ impl MonitoredWorker {
         &self.lost
     }
 
-    pub const fn standing(&self) -> WorkerStatus {
+    pub const fn status(&self) -> WorkerStatus {
         match self.liveness {
-            Liveness::Healthy if self.leased => WorkerStatus::Unheard,
+            Liveness::Healthy if self.leased => WorkerStatus::Unreported,
             Liveness::Healthy => WorkerStatus::Open,
             Liveness::Suspect(_) => WorkerStatus::Suspect,
-            Liveness::CutOff(_) => WorkerStatus::CutOff,
+            Liveness::Unreachable(_) => WorkerStatus::Unreachable,
             Liveness::Dead => WorkerStatus::Dead,
             Liveness::Left => WorkerStatus::Left,
         }
@@ -168,14 +168,14 @@ impl MonitoredWorker {
     }
 
     pub fn probe_succeeded(&mut self, now: Duration, target: Target) {
-        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness {
+        if let Liveness::Suspect(results) | Liveness::Unreachable(results) = &mut self.liveness {
             results.responses.insert(target, now);
             results.failed.remove(&target);
         }
     }
 
     pub fn probe_failed(&mut self, target: Target) {
-        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness {
+        if let Liveness::Suspect(results) | Liveness::Unreachable(results) = &mut self.liveness {
             results.failed.insert(target);
         }
     }
@@ -185,7 +185,7 @@ impl MonitoredWorker {
         if self.leased {
             self.witnessed = self.witnessed.max(Some(moment));
         }
-        if let Liveness::Suspect(results) | Liveness::CutOff(results) = &mut self.liveness
+        if let Liveness::Suspect(results) | Liveness::Unreachable(results) = &mut self.liveness
             && moment >= results.began
         {
             results.last_stream_data = results.last_stream_data.max(Some(moment));
@@ -202,19 +202,21 @@ impl MonitoredWorker {
                 Verdict::Unchanged
             }
             Liveness::Suspect(results) if overdue && results.has_recent_activity(now, settings.dead_after) => {
-                self.liveness = Liveness::CutOff(results.clone());
-                Verdict::CutOff
+                self.liveness = Liveness::Unreachable(results.clone());
+                Verdict::Unreachable
             }
-            Liveness::Suspect(results) | Liveness::CutOff(results) if overdue && is_dead(results, now, settings) => {
+            Liveness::Suspect(results) | Liveness::Unreachable(results)
+                if overdue && is_dead(results, now, settings) =>
+            {
                 self.liveness = Liveness::Dead;
                 self.lost.clear();
                 Verdict::Dead
             }
             Liveness::Suspect(results) if overdue && results.is_inconclusive(now, settings) => {
-                self.liveness = Liveness::CutOff(results.clone());
-                Verdict::CutOff
+                self.liveness = Liveness::Unreachable(results.clone());
+                Verdict::Unreachable
             }
-            Liveness::CutOff(results) => {
+            Liveness::Unreachable(results) => {
                 self.lost = lost(results, &self.slots, now, settings);
                 Verdict::Unchanged
             }
@@ -224,7 +226,7 @@ impl MonitoredWorker {
 
     /// Starts a round of probes if one is due, and returns its number.
     pub fn start_probe_round(&mut self, now: Duration, settings: &Settings) -> Option<u64> {
-        let (Liveness::Suspect(results) | Liveness::CutOff(results)) = &mut self.liveness else { return None };
+        let (Liveness::Suspect(results) | Liveness::Unreachable(results)) = &mut self.liveness else { return None };
         if now < results.next {
             return None;
         }

@@ -9,7 +9,7 @@ use squall_types::cluster::{
 
 use super::fencing::Fences;
 use super::reports::{SlotReport, SlotReports};
-use crate::{Assignment, Change, Deployed, Lifecycle, Shape, Stage, StandbyVersion, State};
+use crate::{Assignment, Deployed, Lifecycle, Migration, Shape, Stage, StandbyVersion, State};
 
 /// All slots that a worker must run.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ pub struct DesiredSlot {
     /// Whether the assignment's executors run. Those of a new version only prepare until the switch.
     pub runs_executors: bool,
     /// The migration in progress.
-    pub migration: Option<Change>,
+    pub migration: Option<Migration>,
     /// The version's slots, on both sides of a migration.
     pub peers: Vec<Peer>,
     /// The slot's part in an upgrade or a kill.
@@ -113,17 +113,17 @@ impl Source<'_> {
     /// Returns `None` for a slot of a new version that is being rolled back.
     fn slot(self, slot: &SlotId, name: &TopologyName) -> Option<DesiredSlot> {
         let topology = self.state.version_in(slot, name)?;
-        let standby = self.state.beside(name);
+        let standby = self.state.standby(name);
         let is_standby = standby.is_some_and(|standby| std::ptr::eq(standby.other(), topology));
         let incoming = standby.filter(|standby| is_standby && standby.is_new());
         if incoming.is_some_and(|standby| standby.stage() == Stage::Return) {
             return None;
         }
         let assignment = topology.assignment()?.clone();
-        let migration = self.state.change(name).filter(|_| !is_standby);
+        let migration = self.state.migration(name).filter(|_| !is_standby);
         let other_side = migration.into_iter().flat_map(|it| it.other.places.values());
         // Until the switch, a new version prepares as if it migrated from an empty placement.
-        let preparation = incoming.map(|_| Change { step: Step::Prepare, other: assignment.clone() });
+        let preparation = incoming.map(|_| Migration { step: Step::Prepare, other: assignment.clone() });
         Some(DesiredSlot {
             number: slot.number,
             topology: name.clone(),
@@ -144,8 +144,8 @@ impl Source<'_> {
     fn upgrade_part(self, standby: &StandbyVersion, is_standby: bool) -> Option<UpgradePart> {
         let role = match (standby.stage(), is_standby) {
             (Stage::Drain, false) => UpgradeRole::Close,
-            (Stage::Hand | Stage::Return, false) | (Stage::Wait, true) => UpgradeRole::Keep,
-            (Stage::Hand, true) => UpgradeRole::Take,
+            (Stage::Transfer | Stage::Return, false) | (Stage::Wait, true) => UpgradeRole::Keep,
+            (Stage::Transfer, true) => UpgradeRole::Take,
             (Stage::Prepare, _) | (Stage::Drain | Stage::Return, true) | (Stage::Wait, false) => return None,
         };
         let name = standby.other().name();
@@ -237,12 +237,12 @@ mod tests {
         assert_eq!(both(&history), [old(None), incoming(None)]);
         history.steps("one", UpgradeStep::Drain);
         assert_eq!(both(&history), [old(Some((Close, 0))), incoming(None)]);
-        history.steps("one", UpgradeStep::Hand);
+        history.steps("one", UpgradeStep::Transfer);
         assert_eq!(both(&history), [old(Some((Keep, 2))), incoming(Some((Take, 2)))]);
         history.steps("one", UpgradeStep::Switch);
         let running = Some((2, true, Some((Step::Switch, 0)), None, vec![2, 3]));
         assert_eq!(both(&history), [old(Some((Keep, 2))), running]);
-        history.steps("one", UpgradeStep::Undo(RollbackReason::ByHand));
+        history.steps("one", UpgradeStep::Undo(RollbackReason::Manual));
         assert_eq!(both(&history), [old(Some((Keep, 2))), None], "the new version stops first");
         history.steps("one", UpgradeStep::Finish);
         assert_eq!(both(&history), [old(None), None]);

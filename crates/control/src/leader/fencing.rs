@@ -45,7 +45,7 @@ impl Fences {
             if self.announced.get(name).is_some_and(|before| before.assignment.version == current.version) {
                 continue;
             }
-            let migration = state.change(name);
+            let migration = state.migration(name);
             let switched = migration.is_some_and(|it| it.step == Step::Switch);
             let other_side = migration.into_iter().flat_map(|it| it.other.places.values());
             let slots: BTreeSet<SlotId> = current.places.values().chain(other_side).cloned().collect();
@@ -101,7 +101,7 @@ impl Fences {
 
 /// Returns `true` if a slot's process knows only assignments from before the slot was last reset.
 fn has_missed_reset(state: &State, slot: &SlotId, name: &TopologyName, reports: &SlotReports) -> bool {
-    let Some((report, reset)) = reports.of(slot, name).zip(state.begun(name, slot)) else { return false };
+    let Some((report, reset)) = reports.of(slot, name).zip(state.last_reset(name, slot)) else { return false };
     report.assignment_version > AssignmentVersion::ZERO && report.assignment_version < reset
 }
 

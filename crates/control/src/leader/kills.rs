@@ -26,7 +26,7 @@ pub(super) fn commands(cx: Context<'_>, reports: &SlotReports, assessments: &Ass
         };
         // A topology with a program and no slots has nothing in flight. One with neither keeps its full wait.
         let can_be_idle = topology.current().package.is_some() || topology.slots().next().is_some();
-        is_waiting && can_be_idle && cx.state.change(topology.name()).is_none() && topology.slots().all(is_slot_idle)
+        is_waiting && can_be_idle && cx.state.migration(topology.name()).is_none() && topology.slots().all(is_slot_idle)
     };
     let kill = |topology: &Deployed| Command::Kill { name: topology.name().clone(), wait: Some(Duration::ZERO) };
     cx.state.topologies().values().filter(is_idle).map(kill).collect()

@@ -85,7 +85,7 @@ impl Liveness {
     /// Follows the registrations in the replicated state and checks for missed heartbeats. Returns the workers that
     /// were removed from the cluster.
     pub fn tick(&mut self, cx: Context<'_>) -> Vec<WorkerName> {
-        let new = cx.state.workers().iter().filter(|(name, _)| self.detector.standing(name).is_none());
+        let new = cx.state.workers().iter().filter(|(name, _)| self.detector.status(name).is_none());
         let new: Vec<_> = new.map(|(name, worker)| Event::Registered(name.clone(), known(worker))).collect();
         let removed: Vec<_> = self.detector.workers().filter(|name| cx.state.worker(name).is_none()).cloned().collect();
         new.into_iter().for_each(|event| self.detect(cx.now, event));
@@ -118,11 +118,11 @@ impl Liveness {
                         actions.push(Action::Probe(Probe { id, by, address, certificate, timeout: within }));
                     }
                 }
-                Effect::Became { worker, incarnation, fate } => {
-                    if matches!(fate, LivenessChange::Dead { .. } | LivenessChange::Left) {
+                Effect::Became { worker, incarnation, liveness_change } => {
+                    if matches!(liveness_change, LivenessChange::Dead { .. } | LivenessChange::Left) {
                         actions.extend(losses::of_worker(cx.state, &worker, reports).into_iter().map(Action::Record));
                     }
-                    let record = WorkerRecord { worker, incarnation, fate };
+                    let record = WorkerRecord { worker, incarnation, liveness_change };
                     actions.push(Action::Record(Command::RecordWorkers(vec![record])));
                 }
                 Effect::Quarantine { worker, lasting, strikes } => {
@@ -151,10 +151,10 @@ impl Liveness {
     /// Returns the workers' status as the failure detector sees it.
     pub fn detected(&self, cx: Context<'_>) -> Workers {
         let view = |name: &WorkerName| {
-            let (standing, silent) = (self.detector.standing(name)?, self.detector.silent(cx.now, name)?);
+            let (status, silent) = (self.detector.status(name)?, self.detector.silent(cx.now, name)?);
             let (lost, leaving) = (self.detector.lost(name), self.leaving.contains(name));
             let kept = self.kept.get(name).cloned().unwrap_or_default();
-            Some((name.clone(), WorkerView { standing, silent, lost, kept, leaving }))
+            Some((name.clone(), WorkerView { status, silent, lost, kept, leaving }))
         };
         let mut workers = self.detector.workers().filter_map(view).collect();
         stranded::mark_lost(cx.state, &mut workers);
@@ -166,7 +166,7 @@ impl Liveness {
         let mut workers = self.detected(cx);
         for (name, view) in &mut workers {
             if let Some(worker) = cx.state.worker(name) {
-                view.standing = effective_status(worker, Some(view), cx.cluster_time);
+                view.status = effective_status(worker, Some(view), cx.cluster_time);
             }
         }
         workers

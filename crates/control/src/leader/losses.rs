@@ -6,14 +6,14 @@ use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
 use squall_types::topology::Keying;
 
 use super::reports::SlotReports;
-use crate::{Audit, Change, Command, Deployed, Line, State};
+use crate::{Audit, Command, Deployed, Line, Migration, State};
 
 /// Returns the command that records the loss of a slot's process, or `None` if the slot held no keyed state.
 pub fn of_slot(state: &State, slot: &SlotId, name: &TopologyName, reports: &SlotReports) -> Option<Command> {
     let topology = state.topology(name)?;
     let places = topology.assignment().into_iter().flat_map(|assignment| &assignment.places);
     let assigned = places.filter(|(_, place)| *place == slot).map(|(executor, _)| *executor);
-    let leaving = state.change(name).map(|it| untransferred(it, topology, slot, reports)).unwrap_or_default();
+    let leaving = state.migration(name).map(|it| untransferred(it, topology, slot, reports)).unwrap_or_default();
     loss(topology, slot, assigned.chain(leaving))
 }
 
@@ -30,14 +30,14 @@ pub(super) fn of_migration(
     reports: &SlotReports,
     select: impl Fn(&SlotId) -> bool,
 ) -> Vec<Command> {
-    let (Some(topology), Some(migration)) = (state.topology(name), state.change(name)) else { return Vec::new() };
+    let (Some(topology), Some(migration)) = (state.topology(name), state.migration(name)) else { return Vec::new() };
     let sources: BTreeSet<&SlotId> = migration.other.places.values().filter(|slot| select(slot)).collect();
     let loss = |slot| loss(topology, slot, untransferred(migration, topology, slot, reports));
     sources.into_iter().filter_map(loss).collect()
 }
 
 /// Returns the executors that have left `slot` for target slots which have not finished receiving state.
-fn untransferred(migration: &Change, topology: &Deployed, slot: &SlotId, reports: &SlotReports) -> Vec<ExecutorId> {
+fn untransferred(migration: &Migration, topology: &Deployed, slot: &SlotId, reports: &SlotReports) -> Vec<ExecutorId> {
     let Some(target) = topology.assignment().filter(|_| migration.step == Step::Switch) else { return Vec::new() };
     let is_done = |to: &SlotId| reports.of(to, topology.name()).is_some_and(|it| it.done_version >= target.version);
     let is_pending = |executor: &ExecutorId| {

@@ -155,9 +155,9 @@ impl Leader {
         let workers = self.liveness.detected(cx);
         #[cfg(feature = "planted")]
         if self.treats_unreachable_as_dead {
-            use crate::plan::WorkerStatus::{CutOff, Dead};
+            use crate::plan::WorkerStatus::{Dead, Unreachable};
             let mut workers = workers;
-            workers.values_mut().filter(|it| it.standing == CutOff).for_each(|it| it.standing = Dead);
+            workers.values_mut().filter(|it| it.status == Unreachable).for_each(|it| it.status = Dead);
             return workers;
         }
         workers

@@ -9,7 +9,7 @@ use super::protocol::Context;
 use super::reports::{SlotReport, SlotReports, SlotState};
 use super::workers::{Workers, is_lost};
 use super::{kills, losses};
-use crate::{Advance, Assignment, Change, Command};
+use crate::{Advance, Assignment, Command, Migration};
 
 /// The time that slots have to prepare.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ pub(super) struct Migrations(BTreeMap<TopologyName, StepProgress>);
 
 /// A migration and the status of its slots.
 struct MigrationView<'a> {
-    migration: &'a Change,
+    migration: &'a Migration,
     current: &'a Assignment,
     killed: bool,
     report: &'a dyn Fn(&SlotId) -> Option<SlotProgress>,
@@ -74,8 +74,8 @@ pub(super) fn extend(since: Duration, limit: Duration, now: Duration) -> Duratio
 impl Migrations {
     /// Returns the steps that are due, each followed by the losses of state to record if it succeeds.
     pub fn steps(&mut self, cx: Context<'_>, workers: &Workers, reports: &SlotReports) -> Vec<Vec<Command>> {
-        self.0.retain(|name, _| cx.state.change(name).is_some());
-        let step = |(name, migration): (&TopologyName, &Change)| {
+        self.0.retain(|name, _| cx.state.migration(name).is_some());
+        let step = |(name, migration): (&TopologyName, &Migration)| {
             let topology = cx.state.topology(name)?;
             let (current, killed) = (topology.assignment()?, kills::is_killed(topology));
             let report = |slot: &SlotId| reports.of(slot, name).map(SlotProgress::of);
@@ -85,12 +85,12 @@ impl Migrations {
             let mut commands = vec![Command::Advance { name: name.clone(), parent: current.version, to }];
             if to == Advance::Finish {
                 // The losses on a dead worker were recorded when it died.
-                let is_alive = |slot: &SlotId| workers.get(&slot.worker).is_none_or(|it| it.standing.keeps());
+                let is_alive = |slot: &SlotId| workers.get(&slot.worker).is_none_or(|it| it.status.keeps_executors());
                 commands.extend(losses::of_migration(cx.state, name, reports, is_alive));
             }
             Some(commands)
         };
-        cx.state.changes().filter_map(step).collect()
+        cx.state.migrations().filter_map(step).collect()
     }
 
     /// Returns a migration's next step, if one is due.
@@ -209,7 +209,7 @@ mod tests {
                 Step::Prepare => (assignment(5, &[0]), assignment(5, &[1])),
                 Step::Switch => (assignment(5, &[1]), assignment(4, &[0])),
             };
-            let change = Change { step: self.step, other: Arc::new(other) };
+            let change = Migration { step: self.step, other: Arc::new(other) };
             let report = |slot: &SlotId| {
                 let (incarnation, done, transferred) = *self.reports.get(&slot.number)?;
                 let knows = if self.unaware.contains(&slot.number) { 4 } else { 5 };
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn a_live_source_has_time_to_transfer_although_another_is_dead() {
-        let change = Change { step: Step::Switch, other: Arc::new(assignment(4, &[0, 1, 3])) };
+        let change = Migration { step: Step::Switch, other: Arc::new(assignment(4, &[0, 1, 3])) };
         let (now, mut moves) = (assignment(5, &[2, 2, 3]), Migrations::default());
         let lost = |slot: &SlotId| slot.number == 0;
         let mut next = |sent: bool, seconds| {

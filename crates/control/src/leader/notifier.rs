@@ -59,8 +59,8 @@ impl Notifier {
                 (Subject::Topology(name), _) => {
                     affected.extend(self.workers_of(&name));
                     let current = state.topology(&name).into_iter().flat_map(Deployed::slots);
-                    let migration = state.change(&name).into_iter().flat_map(|change| change.other.places.values());
-                    let standby = state.beside(&name).into_iter().flat_map(|standby| standby.other().slots());
+                    let migration = state.migration(&name).into_iter().flat_map(|change| change.other.places.values());
+                    let standby = state.standby(&name).into_iter().flat_map(|standby| standby.other().slots());
                     affected.extend(current.chain(migration).chain(standby).map(|slot| slot.worker.clone()));
                 }
                 // The worker's zone may have changed, which its peers must know.

@@ -154,7 +154,7 @@ impl SlotReports {
             let previous = match known.and_then(|known| known.last_running.get(&slot.number)) {
                 Some(process) => process.has_version_of(report).then_some(process.incarnation)?,
                 None => {
-                    let recorded = state.ran(&name, report.topology_version, &slot)?.get();
+                    let recorded = state.running_incarnation(&name, report.topology_version, &slot)?.get();
                     let highest = known.and_then(|known| known.highest.get(&slot.number));
                     // Report the end of the recorded incarnation only once.
                     highest.is_none_or(|highest| *highest <= recorded).then_some(recorded)?
@@ -179,11 +179,13 @@ impl SlotReports {
             let process = known.and_then(|known| known.last_running.get(&slot.number));
             let is_known = process.is_some_and(|it| it.has_version_of(report) && it.incarnation == report.incarnation);
             let is_assigned = state.slots().get(&slot) == Some(&name);
-            if !is_known && is_assigned && state.ran(&name, version, &slot) != Some(incarnation) {
+            if !is_known && is_assigned && state.running_incarnation(&name, version, &slot) != Some(incarnation) {
                 new.entry((name, version)).or_default().insert(slot, incarnation);
             }
         }
-        new.into_iter().map(|((name, version), lives)| Command::RecordLives { name, version, lives }).collect()
+        new.into_iter()
+            .map(|((name, version), incarnations)| Command::RecordIncarnations { name, version, incarnations })
+            .collect()
     }
 
     /// Replaces all reports of a worker. Returns the topologies in which a slot has a new address or incarnation.

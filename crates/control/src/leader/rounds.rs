@@ -68,7 +68,7 @@ impl Rounds {
         }
         self.next = None;
         let needs_assessment = |topology: &&Deployed| {
-            cx.state.beside(topology.name()).is_some()
+            cx.state.standby(topology.name()).is_some()
                 || kills::is_killed(topology)
                 || finishing::has_ended(cx.state, observed.reports, observed.liveness.connected(), topology)
         };
@@ -98,7 +98,7 @@ impl Rounds {
         self.last = Some(cx.now);
         self.schedule(cx);
         let Observed { liveness, reports } = observed;
-        let is_changing = cx.state.changes().next().is_some() || cx.state.upgrades().next().is_some();
+        let is_changing = cx.state.migrations().next().is_some() || cx.state.upgrades().next().is_some();
         let workers = if is_changing { liveness.detected(cx) } else { Workers::new() };
         for job in [Job::Migrate, Job::Upgrade, Job::Kill, Job::Maintain] {
             if self.proposing.contains(&job) {
@@ -139,7 +139,7 @@ impl Rounds {
 /// Returns the interval that the work in progress requires, apart from maintenance.
 fn interval(state: &State) -> Option<Duration> {
     let topologies = || state.topologies().values();
-    let is_changing = state.changes().next().is_some()
+    let is_changing = state.migrations().next().is_some()
         || state.upgrades().next().is_some()
         || topologies().any(|it| trial::announce_end(state, it).is_some());
     if is_changing {

@@ -15,7 +15,7 @@ use crate::{Admin, Deployed, State};
 
 /// Marks the slots of topologies with checkpoints as lost on unreachable workers, if other workers have room.
 pub(super) fn mark_lost(state: &State, workers: &mut Workers) {
-    let unreachable = workers.iter().filter(|(_, it)| it.standing == WorkerStatus::CutOff);
+    let unreachable = workers.iter().filter(|(_, it)| it.status == WorkerStatus::Unreachable);
     let slots = unreachable.flat_map(|(worker, _)| state.slots_on(worker));
     let stranded = slots.filter(|(slot, name)| {
         state.version_in(slot, name).is_some_and(|it| it.has_checkpoints() && has_room(state, workers, it))
@@ -29,7 +29,7 @@ pub(super) fn mark_lost(state: &State, workers: &mut Workers) {
 fn has_room(state: &State, workers: &Workers, topology: &Deployed) -> bool {
     let candidates = state.workers().iter().filter(|(name, worker)| {
         let is_open =
-            worker.admin == Admin::Open && workers.get(*name).is_some_and(|it| it.standing == WorkerStatus::Open);
+            worker.admin == Admin::Open && workers.get(*name).is_some_and(|it| it.status == WorkerStatus::Open);
         let has_free_slot = state.slots_on(name).count() < usize::from(worker.registration.slots);
         is_open && (has_free_slot || topology.slots().any(|slot| slot.worker == **name))
     });
@@ -47,19 +47,19 @@ mod tests {
 
     #[test]
     fn only_slots_with_checkpoints_leave_an_unreachable_worker_and_only_for_an_open_one() {
-        use WorkerStatus::{CutOff, Open, Suspect};
+        use WorkerStatus::{Open, Suspect, Unreachable};
         let mut history = History::new(1);
         ["w1", "w2"].iter().for_each(|name| history.registers(name, 1, "w:7500"));
         history.submits("plain", None);
         history.submits_with_checkpoints("exact");
         history.assigns("plain", &[slot("w1", 0)]);
         history.assigns("exact", &[slot("w1", 1)]);
-        let lost = |standings: [WorkerStatus; 2]| {
-            let mut workers = statuses(&[("w1", standings[0]), ("w2", standings[1])]);
+        let lost = |both: [WorkerStatus; 2]| {
+            let mut workers = statuses(&[("w1", both[0]), ("w2", both[1])]);
             mark_lost(&history.state, &mut workers);
             Vec::from_iter(workers[&worker("w1")].lost.clone())
         };
-        assert_eq!(lost([CutOff, Open]), [1]);
-        assert!(lost([Suspect, Open]).is_empty() && lost([CutOff, CutOff]).is_empty());
+        assert_eq!(lost([Unreachable, Open]), [1]);
+        assert!(lost([Suspect, Open]).is_empty() && lost([Unreachable, Unreachable]).is_empty());
     }
 }

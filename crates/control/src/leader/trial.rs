@@ -41,13 +41,13 @@ pub(super) fn extension(new: &Deployed) -> Duration {
 ///
 /// A rollback restores the newest checkpoint, so the old version never sees the records that one has covered.
 pub(super) fn announce(state: &State, topology: &Deployed, may_reject_more: bool, now: UnixMillis) -> Option<Command> {
-    let Some(standby) = state.beside(topology.name()) else { return announce_end(state, topology) };
+    let Some(standby) = state.standby(topology.name()) else { return announce_end(state, topology) };
     let (old, new) = if standby.is_new() { (topology, standby.other()) } else { (standby.other(), topology) };
-    if !old.has_checkpoints() || standby.keeps().is_zero() || !is_compared(new) {
+    if !old.has_checkpoints() || standby.standby_period().is_zero() || !is_compared(new) {
         return None;
     }
     let holds = match standby.stage() {
-        Stage::Prepare | Stage::Drain | Stage::Hand => true,
+        Stage::Prepare | Stage::Drain | Stage::Transfer => true,
         Stage::Wait => now.since(standby.since_at()) < OBSERVE || may_reject_more,
         // The verdict also applies to the last checkpoint of the version that is rolled back.
         Stage::Return => return None,
@@ -58,7 +58,7 @@ pub(super) fn announce(state: &State, topology: &Deployed, may_reject_more: bool
 /// Returns the command that ends the trial of a topology's current version, once its upgrade has finished.
 pub(super) fn announce_end(state: &State, topology: &Deployed) -> Option<Command> {
     let trial = Trial::decode(&state.topology_cell(topology.name(), TRIAL_KEY)?.value)?;
-    let has_passed = trial.version == topology.current().version.get() && state.beside(topology.name()).is_none();
+    let has_passed = trial.version == topology.current().version.get() && state.standby(topology.name()).is_none();
     has_passed.then(|| cells::write(state, topology, TRIAL_KEY, Vec::new())).flatten()
 }
 
@@ -83,7 +83,7 @@ mod tests {
                 .map(|it| (it.version, it.holds))
         };
         assert_eq!(holds(&mut history, false, OBSERVE), Some((2, true)), "the new version starts on trial");
-        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+        for step in [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch] {
             history.steps("words", step);
         }
         assert_eq!(holds(&mut history, false, Duration::ZERO), Some((2, true)), "it has not been observed yet");

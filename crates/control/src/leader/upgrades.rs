@@ -22,7 +22,7 @@ const fn timeout(stage: Stage) -> Duration {
         Stage::Prepare => Duration::from_secs(60),
         // Tuple trees have 10 s to finish, and untracked tuples 2 s more.
         Stage::Drain => Duration::from_secs(20),
-        Stage::Hand => Duration::from_secs(120),
+        Stage::Transfer => Duration::from_secs(120),
         Stage::Wait | Stage::Return => Duration::ZERO,
     }
 }
@@ -112,7 +112,7 @@ impl UpgradeView<'_> {
         let version = match self.standby.stage() {
             Stage::Prepare => self.new_version(),
             Stage::Drain => self.old_version(),
-            Stage::Hand | Stage::Wait | Stage::Return => return false,
+            Stage::Transfer | Stage::Wait | Stage::Return => return false,
         };
         version.slots().any(|slot| self.reports(slot, version, |it| it.lifecycle_busy && !it.failing))
     }
@@ -120,7 +120,7 @@ impl UpgradeView<'_> {
     /// Returns the rollback for a slot that has not completed its part in time.
     fn late(&self, slot: &SlotId, version: &Deployed) -> UpgradeStep {
         let text = (self.report)(slot, version).map(|report| report.text).unwrap_or_default();
-        UpgradeStep::Undo(RollbackReason::Late { slot: slot.clone(), said: Line::lossy(&text) })
+        UpgradeStep::Undo(RollbackReason::Late { slot: slot.clone(), message: Line::lossy(&text) })
     }
 
     /// Finds a process of the new version that keeps failing, or cannot restore the old version's state.
@@ -131,10 +131,10 @@ impl UpgradeView<'_> {
             if !report.restore_error.is_empty() {
                 return Some(RollbackReason::Unreadable {
                     slot: slot.clone(),
-                    said: Line::lossy(&report.restore_error),
+                    message: Line::lossy(&report.restore_error),
                 });
             }
-            report.failing.then(|| RollbackReason::Failing { slot: slot.clone(), said: Line::lossy(&report.text) })
+            report.failing.then(|| RollbackReason::Failing { slot: slot.clone(), message: Line::lossy(&report.text) })
         })
     }
 
@@ -156,7 +156,7 @@ impl UpgradeView<'_> {
 
     /// Returns the step to take while the old version is on standby.
     fn after_switch(&self, worse_for: Option<Duration>) -> Option<UpgradeStep> {
-        let (old, new, period) = (self.old_version(), self.new_version(), self.standby.keeps());
+        let (old, new, period) = (self.old_version(), self.new_version(), self.standby.standby_period());
         // A standby version that has lost a slot cannot resume.
         if self.lost_old_slot().is_some() {
             return Some(UpgradeStep::Finish);
@@ -196,7 +196,7 @@ impl Upgrades {
         assessments: &Assessments,
     ) -> Vec<Command> {
         let Context { state, now, cluster_time } = cx;
-        self.0.retain(|name, _| state.beside(name).is_some());
+        self.0.retain(|name, _| state.standby(name).is_some());
         let report = |slot: &SlotId, version: &Deployed| reports.of_version(slot, version).map(SlotProgress::of);
         let is_lost = |slot: &SlotId| is_lost(workers, slot);
         let is_draining = |slot: &SlotId| {
@@ -208,7 +208,7 @@ impl Upgrades {
             let view = UpgradeView {
                 standby,
                 topology,
-                is_migrating: state.change(name).is_some(),
+                is_migrating: state.migration(name).is_some(),
                 report: &report,
                 is_lost: &is_lost,
                 is_draining: &is_draining,
@@ -217,8 +217,8 @@ impl Upgrades {
             };
             let to = match self.next(name, &view, now)? {
                 // Older masters cannot decode this reason.
-                UpgradeStep::Undo(RollbackReason::Degraded(said)) if state.level() < Supported::DEGRADED => {
-                    UpgradeStep::Undo(RollbackReason::Failing { slot: topology.slots().next()?.clone(), said })
+                UpgradeStep::Undo(RollbackReason::Degraded(message)) if state.level() < Supported::DEGRADED => {
+                    UpgradeStep::Undo(RollbackReason::Failing { slot: topology.slots().next()?.clone(), message })
                 }
                 to => to,
             };
@@ -245,7 +245,7 @@ impl Upgrades {
         let (old, new) = (view.old_version(), view.new_version());
         let lost = |slot: &SlotId| Some(UpgradeStep::Undo(RollbackReason::Lost(slot.clone())));
         let wait_for = |slot: &SlotId, version: &Deployed| has_timed_out.then(|| view.late(slot, version));
-        if matches!(stage, Stage::Prepare | Stage::Drain | Stage::Hand) {
+        if matches!(stage, Stage::Prepare | Stage::Drain | Stage::Transfer) {
             if let Some(slot) = new.slots().find(|slot| is_lost(slot)) {
                 return lost(slot);
             }
@@ -267,10 +267,10 @@ impl Upgrades {
                 }
                 match view.first_without(old, |it| it.down || it.upgraded >= revision) {
                     Some(slot) => wait_for(slot, old),
-                    None => Some(UpgradeStep::Hand),
+                    None => Some(UpgradeStep::Transfer),
                 }
             }
-            Stage::Hand => {
+            Stage::Transfer => {
                 if let Some(slot) = view.lost_old_slot() {
                     return lost(slot);
                 }
@@ -311,12 +311,12 @@ mod tests {
             history.submits("words", None);
             history.assigns("words", &[slot("w", 0), slot("w", 1)]);
             history.upgrades("words", &[slot("w", 2), slot("w", 3)]);
-            let back = UpgradeStep::Undo(RollbackReason::ByHand);
-            let all = [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch, back];
+            let back = UpgradeStep::Undo(RollbackReason::Manual);
+            let all = [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch, back];
             let taken = match stage {
                 Stage::Prepare => 0,
                 Stage::Drain => 1,
-                Stage::Hand => 2,
+                Stage::Transfer => 2,
                 Stage::Wait => 3,
                 Stage::Return => 4,
             };
@@ -340,7 +340,7 @@ mod tests {
         }
 
         fn standby(&self) -> &StandbyVersion {
-            self.history.state.beside(&topology("words")).unwrap()
+            self.history.state.standby(&topology("words")).unwrap()
         }
 
         fn edit(&mut self, numbers: &[u16], edit: impl Fn(&mut SlotProgress)) {
@@ -349,7 +349,7 @@ mod tests {
 
         fn next(&mut self, seconds: u64) -> Option<UpgradeStep> {
             let (state, name) = (&self.history.state, topology("words"));
-            let standby = state.beside(&name).unwrap();
+            let standby = state.standby(&name).unwrap();
             let view = UpgradeView {
                 standby,
                 topology: state.topology(&name).unwrap(),
@@ -365,7 +365,7 @@ mod tests {
     }
 
     fn late(number: u16) -> Option<UpgradeStep> {
-        Some(UpgradeStep::Undo(RollbackReason::Late { slot: slot("w", number), said: Line::lossy("") }))
+        Some(UpgradeStep::Undo(RollbackReason::Late { slot: slot("w", number), message: Line::lossy("") }))
     }
 
     fn lost(number: u16) -> Option<UpgradeStep> {
@@ -384,7 +384,7 @@ mod tests {
         world.moving = false;
         assert_eq!(world.next(3), Some(UpgradeStep::Drain));
         for (stage, slots, next) in
-            [(Stage::Drain, [0, 1], UpgradeStep::Hand), (Stage::Hand, [2, 3], UpgradeStep::Switch)]
+            [(Stage::Drain, [0, 1], UpgradeStep::Transfer), (Stage::Transfer, [2, 3], UpgradeStep::Switch)]
         {
             let mut world = World::at(stage);
             let since = world.standby().since();
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn a_stage_that_times_out_is_undone() {
-        for (stage, limit, number) in [(Stage::Prepare, 60, 2), (Stage::Drain, 20, 0), (Stage::Hand, 120, 2)] {
+        for (stage, limit, number) in [(Stage::Prepare, 60, 2), (Stage::Drain, 20, 0), (Stage::Transfer, 120, 2)] {
             let mut world = World::at(stage);
             assert_eq!((world.next(5), world.next(5 + limit - 1)), (None, None));
             assert_eq!(world.next(5 + limit), late(number), "{stage:?}");
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn a_new_version_that_fails_or_cannot_restore_is_undone_in_every_stage() {
-        for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait] {
+        for stage in [Stage::Prepare, Stage::Drain, Stage::Transfer, Stage::Wait] {
             let mut failing = World::at(stage);
             failing.edit(&[3], |it| it.failing = true);
             assert!(matches!(failing.next(0), Some(UpgradeStep::Undo(RollbackReason::Failing { .. }))), "{stage:?}");
@@ -422,7 +422,7 @@ mod tests {
 
     #[test]
     fn a_slot_lost_before_the_switch_undoes_the_upgrade() {
-        for (stage, number) in [(Stage::Prepare, 2), (Stage::Drain, 0), (Stage::Drain, 3), (Stage::Hand, 1)] {
+        for (stage, number) in [(Stage::Prepare, 2), (Stage::Drain, 0), (Stage::Drain, 3), (Stage::Transfer, 1)] {
             let mut world = World::at(stage);
             world.lost_slots.push(number);
             assert_eq!(world.next(0), lost(number), "{stage:?}");
@@ -430,16 +430,16 @@ mod tests {
         let mut unaffected = World::at(Stage::Prepare);
         unaffected.lost_slots.push(0);
         assert_eq!(unaffected.next(0), None, "the planner repairs the running version");
-        let mut restarted = World::at(Stage::Hand);
+        let mut restarted = World::at(Stage::Transfer);
         restarted.edit(&[1], |it| it.upgraded = Revision::ZERO);
         assert_eq!(restarted.next(0), lost(1), "a process that was never drained has no state to transfer");
-        let mut held = World::at(Stage::Hand);
+        let mut held = World::at(Stage::Transfer);
         held.edit(&[0], |it| (it.running, it.restore_error) = (false, "it has restarted".to_owned()));
         assert_eq!(held.next(0), lost(0));
         let mut restarted = World::at(Stage::Drain);
         restarted.edit(&[1], |it| (it.running, it.restore_error) = (false, "it has restarted".to_owned()));
         assert_eq!(restarted.next(0), lost(1), "a restarted slot has no spouts to drain");
-        let mut unknown = World::at(Stage::Hand);
+        let mut unknown = World::at(Stage::Transfer);
         unknown.edit(&[0], |it| *it = SlotProgress::default());
         assert_eq!(unknown.next(0), None, "its daemon has just adopted it");
     }
@@ -452,8 +452,8 @@ mod tests {
         drained.edit(&[0], crashes);
         assert_eq!(drained.next(0), None, "the other slot has trees to finish");
         drained.edit(&[1], |it| it.upgraded = since);
-        assert_eq!(drained.next(1), Some(UpgradeStep::Hand));
-        let mut transferring = World::at(Stage::Hand);
+        assert_eq!(drained.next(1), Some(UpgradeStep::Transfer));
+        let mut transferring = World::at(Stage::Transfer);
         transferring.edit(&[0], crashes);
         transferring.edit(&[0], |it| it.restore_error = "it has restarted".to_owned());
         assert_eq!(transferring.next(0), None, "the other slot's state is still transferred");

@@ -12,7 +12,7 @@ use crate::{Admin, Worker};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerView {
     /// The worker's status.
-    pub standing: WorkerStatus,
+    pub status: WorkerStatus,
     /// The time since the worker's last message.
     pub silent: Duration,
     /// The slots whose process died with no daemon left to restart it.
@@ -28,14 +28,14 @@ pub type Workers = BTreeMap<WorkerName, WorkerView>;
 
 /// Returns `true` if a slot's executors are permanently lost.
 pub(super) fn is_lost(workers: &Workers, slot: &SlotId) -> bool {
-    workers
-        .get(&slot.worker)
-        .is_some_and(|it| !it.standing.keeps() || it.lost.contains(&slot.number) || it.kept.contains(&slot.number))
+    workers.get(&slot.worker).is_some_and(|it| {
+        !it.status.keeps_executors() || it.lost.contains(&slot.number) || it.kept.contains(&slot.number)
+    })
 }
 
 /// Applies a drain or quarantine to a worker's liveness status. They do not matter for a worker that is not responding.
 pub(super) fn effective_status(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -> WorkerStatus {
-    let liveness = view.map_or(WorkerStatus::Unheard, |view| view.standing);
+    let liveness = view.map_or(WorkerStatus::Unreported, |view| view.status);
     let is_draining = worker.admin == Admin::Draining || view.is_some_and(|view| view.leaving);
     match liveness {
         WorkerStatus::Open | WorkerStatus::Quarantined if is_draining => WorkerStatus::Draining,

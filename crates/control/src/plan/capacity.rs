@@ -118,7 +118,7 @@ impl<'a> CapacityTable<'a> {
             available_workers: input
                 .workers
                 .values()
-                .filter(|worker| worker.standing.takes() && worker.slots > 0)
+                .filter(|worker| worker.status.accepts_work() && worker.slots > 0)
                 .count(),
         }
     }
@@ -162,7 +162,7 @@ impl<'a> CapacityTable<'a> {
         topology: usize,
         tags: &BTreeSet<String>,
     ) -> Option<Obstacle> {
-        if !capacity.worker.standing.takes() {
+        if !capacity.worker.status.accepts_work() {
             Some(Obstacle::WorkerStatus)
         } else if !tags.is_subset(&capacity.worker.tags) {
             Some(Obstacle::Tags)
@@ -216,8 +216,8 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
 }
 
 /// Returns the rank of a worker's status. Lower is preferred, so quarantined workers come last.
-pub(super) const fn status_rank(standing: WorkerStatus) -> u8 {
-    match standing {
+pub(super) const fn status_rank(status: WorkerStatus) -> u8 {
+    match status {
         WorkerStatus::Open => 0,
         _ => 1,
     }

@@ -186,7 +186,7 @@ fn refused(
 ) -> Option<Refused> {
     let obstacle = placer.obstacle(table, piece, capacity)?;
     let why = match obstacle {
-        Obstacle::WorkerStatus => Exclusion::WorkerStatus(capacity.worker.standing),
+        Obstacle::WorkerStatus => Exclusion::WorkerStatus(capacity.worker.status),
         Obstacle::Tags => Exclusion::Tags(piece.tags.difference(&capacity.worker.tags).cloned().collect()),
         // The conflict exists, because it is the reported obstacle.
         Obstacle::AntiAffinity => Exclusion::AntiAffinity(table.conflict(capacity, placer.number)?.clone()),

@@ -183,7 +183,7 @@ impl fmt::Display for Percent {
 impl fmt::Display for Exclusion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::WorkerStatus(standing) => f.write_str(standing.words()),
+            Self::WorkerStatus(status) => f.write_str(status.describe()),
             Self::Tags(tags) => write!(f, "isn't tagged {}", tags.join(", ")),
             Self::AntiAffinity(topology) => write!(f, "runs {topology}, which anti-affinity excludes"),
             Self::NoFreeSlot { slots: 0 } => write!(f, "has no slots"),

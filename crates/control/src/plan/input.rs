@@ -31,7 +31,7 @@ pub struct Worker {
     /// The worker's failure domain, such as a zone or rack, or empty if unspecified.
     pub zone: String,
     /// The status that determines whether the worker keeps its executors and accepts new ones.
-    pub standing: WorkerStatus,
+    pub status: WorkerStatus,
     /// The slots whose process is lost and has no daemon to restart it.
     pub lost: BTreeSet<u16>,
     /// The slots held by a process from an earlier cluster epoch. They are unusable until that process is stopped.
@@ -63,11 +63,11 @@ pub enum WorkerStatus {
     /// An operator is draining the worker.
     Draining,
     /// The worker has not reported since the election. It counts as alive and full until its lease expires.
-    Unheard,
+    Unreported,
     /// The worker has missed heartbeats and is being probed.
     Suspect,
     /// The worker sends no heartbeats, but is not confirmed dead.
-    CutOff,
+    Unreachable,
     /// The worker shut down gracefully.
     Left,
     /// Neither the daemon nor its slots respond.
@@ -76,24 +76,24 @@ pub enum WorkerStatus {
 
 impl WorkerStatus {
     /// Returns `true` if executors may stay on the worker.
-    pub const fn keeps(self) -> bool {
+    pub const fn keeps_executors(self) -> bool {
         !matches!(self, Self::Left | Self::Dead)
     }
 
     /// Returns `true` if the worker accepts new executors, if only as a last resort.
-    pub const fn takes(self) -> bool {
+    pub const fn accepts_work(self) -> bool {
         matches!(self, Self::Open | Self::Quarantined)
     }
 
     /// Returns a description to follow the worker's name.
-    pub const fn words(self) -> &'static str {
+    pub const fn describe(self) -> &'static str {
         match self {
             Self::Open => "accepts work",
             Self::Quarantined => "is quarantined for flapping",
             Self::Draining => "is being drained",
-            Self::Unheard => "has not reported since the leader election, so it gets no new work",
+            Self::Unreported => "has not reported since the leader election, so it gets no new work",
             Self::Suspect => "has missed heartbeats and is being probed",
-            Self::CutOff => "is unreachable: it keeps its executors but gets no new ones",
+            Self::Unreachable => "is unreachable: it keeps its executors but gets no new ones",
             Self::Left => "has left",
             Self::Dead => "is dead",
         }

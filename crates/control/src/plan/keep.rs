@@ -227,7 +227,7 @@ pub(super) fn check_stay(
     let worker = || slot.worker.clone();
     let at = table.worker_index(&slot.worker).ok_or_else(|| Reason::Forgotten(worker()))?;
     let capacity = &table.workers[at];
-    let refused = match capacity.worker.standing {
+    let refused = match capacity.worker.status {
         WorkerStatus::Dead => Some(Reason::Died(worker())),
         WorkerStatus::Left => Some(Reason::Left(worker())),
         _ if slot.number >= capacity.worker.slots => Some(Reason::SlotGone(slot.clone())),
@@ -250,7 +250,7 @@ pub(super) fn check_stay(
         return Err(Reason::Cpu(worker()));
     }
     // Check draining before the slot limit, because slots on draining workers do not count towards it.
-    if capacity.worker.standing == WorkerStatus::Draining {
+    if capacity.worker.status == WorkerStatus::Draining {
         return Err(Reason::Drained(worker()));
     }
     if !placements.has((at, slot.number)) && !placements.may_open(topology) {

@@ -158,7 +158,7 @@ impl<'a> Placer<'a> {
         let neighbours: u64 = inputs.iter().filter(|edge| slot.counts[edge.from] > own).map(|edge| edge.weight).sum();
         let load = capacity.load_with(piece.needs);
         let score = Score {
-            status_rank: status_rank(capacity.worker.standing),
+            status_rank: status_rank(capacity.worker.status),
             overloaded: load > 1_000,
             over_share: own >= self.placements.share(piece.root()),
             neighbour_rank: u64::MAX - neighbours,

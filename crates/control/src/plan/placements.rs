@@ -81,7 +81,7 @@ impl Placements {
             self.slots.push(Slot { at, counts: vec![0; self.shares.len()], all: 0 });
             let capacity = &table.workers[at.0];
             self.zones[capacity.zone] += 1;
-            self.counted_slots += usize::from(capacity.worker.standing != WorkerStatus::Draining);
+            self.counted_slots += usize::from(capacity.worker.status != WorkerStatus::Draining);
         }
         self.slots[number].counts[component] += 1;
         self.slots[number].all += 1;

@@ -35,7 +35,7 @@ pub(super) type Entry = (u8, bool, u64, u64, usize);
 pub(super) fn entry(table: &CapacityTable<'_>, number: usize, needs: Resources, seed: u64) -> Entry {
     let capacity = &table.workers[number];
     let load = capacity.load_with(needs);
-    (status_rank(capacity.worker.standing), load > 1_000, load, hash(capacity.name.as_str(), seed), number)
+    (status_rank(capacity.worker.status), load > 1_000, load, hash(capacity.name.as_str(), seed), number)
 }
 
 /// Completes an entry's score with the number of slots that the topology has in the worker's zone.

@@ -14,9 +14,9 @@ impl Refusal {
             Self::UnknownComponent { .. } => codes::NO_SUCH_COMPONENT,
             Self::RequestTooOld { .. } => codes::REQUEST_TOO_OLD,
             Self::RequestFromTheFuture { .. } => codes::REQUEST_FROM_THE_FUTURE,
-            Self::NotAsExpected { .. } | Self::CellChanged(_) => codes::NOT_AS_EXPECTED,
+            Self::RevisionMismatch { .. } | Self::CellChanged(_) => codes::NOT_AS_EXPECTED,
             Self::NotAssigned { .. } => codes::ROLE_TOO_WEAK,
-            Self::NotNow { .. } => codes::NOT_IN_THIS_PHASE,
+            Self::NotAllowedInPhase { .. } => codes::NOT_IN_THIS_PHASE,
             Self::WaitNotOver { .. } => codes::WAIT_NOT_OVER,
             Self::UnknownVersion { .. } => codes::UNKNOWN_VERSION,
             Self::NameTaken(_) => codes::NAME_TAKEN,
@@ -30,16 +30,16 @@ impl Refusal {
             Self::StaleWorker { .. } => codes::STALE_WORKER,
             Self::WorkerInUse { .. } => codes::WORKER_IN_USE,
             Self::UnknownMaster(_) => codes::UNKNOWN_MASTER,
-            Self::Level { .. } | Self::NotYetKnown { .. } => codes::LEVEL_OUT_OF_REACH,
+            Self::Level { .. } | Self::NeedsHigherLevel { .. } => codes::LEVEL_OUT_OF_REACH,
             Self::UnknownToken(_) => codes::UNKNOWN_TOKEN,
             Self::TokenTaken(_) => codes::TOKEN_TAKEN,
-            Self::TooMuch { .. } => codes::TOO_MUCH,
+            Self::LimitExceeded { .. } => codes::TOO_MUCH,
             Self::NotNewer { .. } => codes::NOT_NEWER,
             Self::Moving { .. } => codes::EXECUTORS_MOVING,
             Self::Upgrading { .. } => codes::UPGRADE_UNDER_WAY,
-            Self::NoRoomBeside { .. } => codes::NO_ROOM_BESIDE,
-            Self::Overtaken { .. } => codes::STALE_ASSIGNMENT,
-            Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } | Self::TableUnreadable { .. } => {
+            Self::NoRoomForStandby { .. } => codes::NO_ROOM_BESIDE,
+            Self::ClusterChanged { .. } => codes::STALE_ASSIGNMENT,
+            Self::StateUnreadable { .. } | Self::KeyingChanged { .. } | Self::TableUnreadable { .. } => {
                 codes::STATE_UNREADABLE
             }
         }
@@ -56,9 +56,13 @@ impl Refusal {
                  correct this machine's clock"
             }
             Self::RequestFromTheFuture { .. } => "synchronise the clocks of this machine and the masters, then retry",
-            Self::NotAsExpected { .. } => "review the current state, then retry with the current revision",
-            Self::NotNow { phase: Phase::Killed, .. } => "wait until the topology is removed, then submit it again",
-            Self::NotNow { .. } => "change the topology's state first; docs/concepts.md describes the lifecycle",
+            Self::RevisionMismatch { .. } => "review the current state, then retry with the current revision",
+            Self::NotAllowedInPhase { phase: Phase::Killed, .. } => {
+                "wait until the topology is removed, then submit it again"
+            }
+            Self::NotAllowedInPhase { .. } => {
+                "change the topology's state first; docs/concepts.md describes the lifecycle"
+            }
             Self::WaitNotOver { .. } => "wait, or kill the topology again with a shorter wait",
             Self::UnknownVersion { .. } => "choose a retained version; `squall versions` lists them",
             Self::NameTaken(_) => {
@@ -76,26 +80,26 @@ impl Refusal {
             }
             Self::WorkerInUse { .. } => "drain the worker, wait until its executors have moved, then forget it",
             Self::UnknownMaster(_) => "specify a current member; `squall masters` lists them",
-            Self::Level { .. } | Self::NotYetKnown { .. } => {
+            Self::Level { .. } | Self::NeedsHigherLevel { .. } => {
                 "upgrade the older masters (`squall -o wide masters`); the leader then raises the level automatically"
             }
             Self::UnknownToken(_) => "check the ID; `squall tokens` lists the tokens",
             Self::TokenTaken(_) => "request a new token",
-            Self::TooMuch { .. } => "stay within the limit; docs/concepts.md lists the limits",
+            Self::LimitExceeded { .. } => "stay within the limit; docs/concepts.md lists the limits",
             Self::Moving { .. } => "retry in a few seconds, when the migration has finished or been cancelled",
             Self::Upgrading { .. } => {
                 "wait for the upgrade to finish (`squall describe` shows its progress), or run `squall rollback` \
                  to return to the old version now"
             }
-            Self::NoRoomBeside { .. } => {
+            Self::NoRoomForStandby { .. } => {
                 "free enough slots for the new version, start a worker, or replace the old version with \
                  --in-place, which keeps keyed state only if the topology has checkpoints"
             }
-            Self::Overtaken { .. } => "retry the request",
+            Self::ClusterChanged { .. } => "retry the request",
             Self::InvalidAttachments(_) => "remove `attachments` from the description, and submit with --attach",
             Self::CellChanged(_) => "read the cell again, then retry",
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
-            Self::StateUnreadable { .. } | Self::KeyedOtherwise { .. } => {
+            Self::StateUnreadable { .. } | Self::KeyingChanged { .. } => {
                 "undo the change, or rename the component so that it starts with empty state; with checkpoints, \
                  `squall savepoint` first keeps a copy of the old state"
             }
@@ -115,11 +119,11 @@ impl Refusal {
             | Self::BlobInUse { .. }
             | Self::WorkerInUse { .. }
             | Self::Level { .. }
-            | Self::NotYetKnown { .. }
+            | Self::NeedsHigherLevel { .. }
             | Self::Moving { .. }
             | Self::Upgrading { .. }
-            | Self::NoRoomBeside { .. }
-            | Self::Overtaken { .. }
+            | Self::NoRoomForStandby { .. }
+            | Self::ClusterChanged { .. }
             | Self::RequestFromTheFuture { .. }
             | Self::NotAssigned { .. }
             | Self::UnknownMaster(_) => Retry::Later,
@@ -127,13 +131,13 @@ impl Refusal {
             | Self::UnknownWorker { .. }
             | Self::UnknownComponent { .. }
             | Self::RequestTooOld { .. }
-            | Self::NotAsExpected { .. }
-            | Self::NotNow { .. }
+            | Self::RevisionMismatch { .. }
+            | Self::NotAllowedInPhase { .. }
             | Self::UnknownVersion { .. }
             | Self::NameTaken(_)
             | Self::KeyGroupsChanged { .. }
             | Self::StateUnreadable { .. }
-            | Self::KeyedOtherwise { .. }
+            | Self::KeyingChanged { .. }
             | Self::TableUnreadable { .. }
             | Self::Unreadable { .. }
             | Self::Invalid { .. }
@@ -142,7 +146,7 @@ impl Refusal {
             | Self::StaleWorker { .. }
             | Self::UnknownToken(_)
             | Self::TokenTaken(_)
-            | Self::TooMuch { .. }
+            | Self::LimitExceeded { .. }
             | Self::InvalidAttachments(_)
             | Self::CellChanged(_)
             | Self::NotNewer { .. } => Retry::No,

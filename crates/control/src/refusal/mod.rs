@@ -62,7 +62,7 @@ pub enum Refusal {
     },
     /// The subject was not last modified at the expected revision.
     #[error("{subject} was last changed at revision {actual}, not {expected}")]
-    NotAsExpected {
+    RevisionMismatch {
         /// The object that the command would change.
         subject: Subject,
         /// The revision that the caller expected.
@@ -72,7 +72,7 @@ pub enum Refusal {
     },
     /// The topology's lifecycle phase does not allow the operation.
     #[error("topology {name} is {phase}, so this operation is not allowed: {step}")]
-    NotNow {
+    NotAllowedInPhase {
         /// The topology.
         name: TopologyName,
         /// The current phase.
@@ -209,7 +209,7 @@ pub enum Refusal {
     TokenTaken(TokenId),
     /// A limit would be exceeded.
     #[error("too many {what}: the limit is {most}")]
-    TooMuch {
+    LimitExceeded {
         /// The limited quantity.
         what: Limit,
         /// The maximum allowed.
@@ -246,7 +246,7 @@ pub enum Refusal {
         "not enough capacity to run both versions of topology {name}: {unplaced} executor(s) of the new version \
      cannot be placed"
     )]
-    NoRoomBeside {
+    NoRoomForStandby {
         /// The topology.
         name: TopologyName,
         /// The number of unplaced executors.
@@ -254,7 +254,7 @@ pub enum Refusal {
     },
     /// The state changed after the placement was planned.
     #[error("the cluster changed while the new version of topology {name} was being placed")]
-    Overtaken {
+    ClusterChanged {
         /// The topology.
         name: TopologyName,
     },
@@ -280,7 +280,7 @@ pub enum Refusal {
         "component {component:?} of topology {name} is keyed differently in the new version, so its keyed state \
          would be unreachable"
     )]
-    KeyedOtherwise {
+    KeyingChanged {
         /// The topology.
         name: TopologyName,
         /// The component.
@@ -291,7 +291,7 @@ pub enum Refusal {
         "this operation requires feature level {needed}, but the cluster is at level {current}: not all masters \
      support it yet"
     )]
-    NotYetKnown {
+    NeedsHigherLevel {
         /// The required feature level.
         needed: FeatureLevel,
         /// The cluster's current level.

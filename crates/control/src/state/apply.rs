@@ -108,7 +108,9 @@ impl State {
             Command::Undrain(name) => self.undrain(name),
             Command::ForgetWorker(name) => self.forget_worker(name),
             Command::RecordWorkers(records) => self.record_workers(records),
-            Command::RecordLives { name, version, lives } => self.record_lives(name, *version, lives),
+            Command::RecordIncarnations { name, version, incarnations } => {
+                self.record_incarnations(name, *version, incarnations)
+            }
             Command::Quarantine { worker, until, strikes } => self.quarantine(worker, *until, *strikes),
             Command::ReportMember { raft_id, name, address, level } => {
                 self.report_member(*raft_id, name, address, *level)
@@ -136,7 +138,7 @@ impl State {
         match self.changed_at(&subject) {
             None if expected == Revision::ZERO || !envelope.command.can_create_subject() => Ok(()),
             Some(actual) if actual == expected => Ok(()),
-            actual => Err(Refusal::NotAsExpected { subject, expected, actual: actual.unwrap_or(Revision::ZERO) }),
+            actual => Err(Refusal::RevisionMismatch { subject, expected, actual: actual.unwrap_or(Revision::ZERO) }),
         }
     }
 }
@@ -170,7 +172,7 @@ impl Command {
             | Self::ReportMember { .. }
             | Self::CollectBlobs(_)
             | Self::LoseBlobs { .. }
-            | Self::RecordLives { .. }
+            | Self::RecordIncarnations { .. }
             | Self::SwapCell(_)
             | Self::RewindClock(_)
             | Self::RaiseLevel(_)

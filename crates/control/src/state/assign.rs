@@ -31,9 +31,9 @@ impl State {
     /// Returns `true` if a topology may give up its slots: its current version is assigned, and nothing is changing.
     pub fn may_finish(&self, deployed: &Deployed) -> bool {
         self.level >= Supported::FINISHED
-            && deployed.is_assigned_as_it_is()
-            && self.change(&deployed.name).is_none()
-            && self.beside(&deployed.name).is_none()
+            && deployed.is_assignment_current()
+            && self.migration(&deployed.name).is_none()
+            && self.standby(&deployed.name).is_none()
     }
 
     /// Checks that all assignments of a plan can be applied.
@@ -56,7 +56,7 @@ impl State {
             check_chain(deployed, assignment)?;
             let misfit = |misfit| Refusal::Misfit { name: name.clone(), misfit };
             check_listing(deployed, assignment).map_err(misfit)?;
-            let standby: BTreeSet<_> = self.beside(name).into_iter().flat_map(|it| it.other.slots()).collect();
+            let standby: BTreeSet<_> = self.standby(name).into_iter().flat_map(|it| it.other.slots()).collect();
             for slot in assignment.places.values() {
                 self.check_slot(slot).map_err(misfit)?;
                 if standby.contains(slot) {
@@ -78,7 +78,7 @@ impl State {
 
     fn apply_assignment(&mut self, name: &TopologyName, assignment: &Assignment, assign: &Assign) -> Vec<EventKind> {
         // A lost slot cannot transfer its state, so roll back an upgrade that is draining or transferring.
-        let lost = self.beside(name).filter(|standby| matches!(standby.stage, Stage::Drain | Stage::Hand));
+        let lost = self.standby(name).filter(|standby| matches!(standby.stage, Stage::Drain | Stage::Transfer));
         let lost = lost.and_then(|_| self.topologies.get(name)?.slots().next().cloned());
         let mut event_kinds = lost.map_or_else(Vec::new, |slot| self.undo_upgrade(name, RollbackReason::Lost(slot)));
         let had = self.slots_of(name);

@@ -86,7 +86,7 @@ impl State {
     /// Removes a master from the holders of packages. Ignores packages that it is not recorded as holding, because the
     /// record may belong to the master's previous disk.
     pub(super) fn lose_blobs(&mut self, master: RaftId, ids: &BTreeSet<BlobId>) -> CommandResult {
-        let by = self.members.get(&master).ok_or(Refusal::UnknownMaster(master))?.seat.name.clone();
+        let by = self.members.get(&master).ok_or(Refusal::UnknownMaster(master))?.membership.name.clone();
         let mut lost = Vec::new();
         for id in ids {
             if self.blobs.get_mut(id).is_some_and(|blob| blob.held_by.remove(&master)) {

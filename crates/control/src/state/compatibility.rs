@@ -24,7 +24,7 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(
             continue;
         }
         if before != after {
-            return Err(Refusal::KeyedOtherwise { name: name.clone(), component: component.id.clone() });
+            return Err(Refusal::KeyingChanged { name: name.clone(), component: component.id.clone() });
         }
         check_readable(name, component, new.component(at))?;
     }

@@ -192,7 +192,7 @@ impl Deployed {
 
     /// Returns `true` if the assignment matches the current version and executors. Otherwise the topology needs a new
     /// plan.
-    pub fn is_assigned_as_it_is(&self) -> bool {
+    pub fn is_assignment_current(&self) -> bool {
         self.is_finished()
             || self.assignment.as_ref().is_some_and(|it| {
                 let executors = self.shape.executors();

@@ -57,7 +57,7 @@ impl SlotHistory {
 impl State {
     /// Returns the assignment that last reset a slot. Returns `None` if the slot has had all its executors from the
     /// start, or received them with a state transfer.
-    pub fn begun(&self, name: &TopologyName, slot: &SlotId) -> Option<AssignmentVersion> {
+    pub fn last_reset(&self, name: &TopologyName, slot: &SlotId) -> Option<AssignmentVersion> {
         self.slot_history.reset_by.get(name)?.get(slot).copied()
     }
 
@@ -90,20 +90,25 @@ impl State {
 
     /// Returns the last incarnation that ran a topology version in a slot, or `None` if none has since the topology got
     /// the slot.
-    pub fn ran(&self, name: &TopologyName, version: TopologyVersion, slot: &SlotId) -> Option<SlotIncarnation> {
+    pub fn running_incarnation(
+        &self,
+        name: &TopologyName,
+        version: TopologyVersion,
+        slot: &SlotId,
+    ) -> Option<SlotIncarnation> {
         let last = self.slot_history.incarnations.get(slot)?;
         (last.name == *name && last.version == version).then_some(last.incarnation)
     }
 
     /// Records the incarnation that each slot runs.
-    pub(super) fn record_lives(
+    pub(super) fn record_incarnations(
         &mut self,
         name: &TopologyName,
         version: TopologyVersion,
-        lives: &BTreeMap<SlotId, SlotIncarnation>,
+        incarnations: &BTreeMap<SlotId, SlotIncarnation>,
     ) -> CommandResult {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
-        for (slot, incarnation) in lives {
+        for (slot, incarnation) in incarnations {
             let last = LastIncarnation { name: name.clone(), version, incarnation: *incarnation };
             self.slot_history.incarnations.insert(slot.clone(), last);
         }

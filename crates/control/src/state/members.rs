@@ -23,14 +23,14 @@ pub struct RaftMember {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The Raft membership entry, with the name and address that the master last reported.
-    pub seat: RaftMember,
+    pub membership: RaftMember,
     /// The highest feature level that the master supports, or [`FeatureLevel::ZERO`] until it has reported.
     pub level: FeatureLevel,
 }
 
 impl Member {
-    pub(super) fn new(seat: RaftMember, level: FeatureLevel) -> Self {
-        Self { seat, level }
+    pub(super) fn new(membership: RaftMember, level: FeatureLevel) -> Self {
+        Self { membership, level }
     }
 }
 
@@ -62,12 +62,13 @@ impl State {
             self.requests.insert(author.request, self.now, revision, &Ok(Reply::Done));
         }
         let mut event_kinds = Vec::new();
-        for (id, seat) in members {
-            event_kinds.extend(self.upsert_member(*id, seat));
+        for (id, membership) in members {
+            event_kinds.extend(self.upsert_member(*id, membership));
         }
         let gone: Vec<_> = self.members.keys().copied().filter(|id| !members.contains_key(id)).collect();
         for raft_id in gone {
-            let left = self.members.remove(&raft_id).map(|it| EventKind::MasterLeft { name: it.seat.name, raft_id });
+            let left =
+                self.members.remove(&raft_id).map(|it| EventKind::MasterLeft { name: it.membership.name, raft_id });
             event_kinds.extend(left);
             self.remove_blob_holder(raft_id);
         }
@@ -88,7 +89,7 @@ impl State {
     ///
     /// # Errors
     /// Fails if it has changed, or if the events that would show a change are no longer retained.
-    pub fn members_as_at(&self, expected: Revision) -> Result<(), Refusal> {
+    pub fn require_members_unchanged(&self, expected: Revision) -> Result<(), Refusal> {
         let changes = |what: &EventKind| {
             matches!(what, EventKind::MasterJoined { .. } | EventKind::MasterVote { .. } | EventKind::MasterLeft { .. })
         };
@@ -98,24 +99,24 @@ impl State {
         };
         match actual {
             None => Ok(()),
-            Some(actual) => Err(Refusal::NotAsExpected { subject: Subject::Cluster, expected, actual }),
+            Some(actual) => Err(Refusal::RevisionMismatch { subject: Subject::Cluster, expected, actual }),
         }
     }
 
     fn has_members(&self, members: &BTreeMap<RaftId, RaftMember>) -> bool {
-        self.members.iter().map(|(id, member)| (id, &member.seat)).eq(members)
+        self.members.iter().map(|(id, member)| (id, &member.membership)).eq(members)
     }
 
-    fn upsert_member(&mut self, raft_id: RaftId, seat: &RaftMember) -> Option<EventKind> {
-        let (name, voter) = (seat.name.clone(), seat.voter);
+    fn upsert_member(&mut self, raft_id: RaftId, membership: &RaftMember) -> Option<EventKind> {
+        let (name, voter) = (membership.name.clone(), membership.voter);
         match self.members.get_mut(&raft_id) {
             Some(member) => {
-                let changed = member.seat.voter != voter;
-                member.seat = seat.clone();
+                let changed = member.membership.voter != voter;
+                member.membership = membership.clone();
                 changed.then_some(EventKind::MasterVote { name, voter })
             }
             None => {
-                self.members.insert(raft_id, Member::new(seat.clone(), FeatureLevel::ZERO));
+                self.members.insert(raft_id, Member::new(membership.clone(), FeatureLevel::ZERO));
                 Some(EventKind::MasterJoined { name, raft_id, voter })
             }
         }
@@ -129,8 +130,8 @@ impl State {
         level: FeatureLevel,
     ) -> CommandResult {
         let member = self.members.get_mut(&raft_id).ok_or(Refusal::UnknownMaster(raft_id))?;
-        let seat = RaftMember { name: name.clone(), address: address.clone(), voter: member.seat.voter };
-        let reported = Member { seat, level };
+        let membership = RaftMember { name: name.clone(), address: address.clone(), voter: member.membership.voter };
+        let reported = Member { membership, level };
         if *member == reported {
             return Ok((Reply::Done, Vec::new()));
         }
@@ -143,7 +144,7 @@ impl State {
             Some(LevelBlocker::NotHigher)
         } else {
             let behind = self.members.values().find(|member| member.level < asked);
-            behind.map(|member| LevelBlocker::Member { name: member.seat.name.clone(), reported: member.level })
+            behind.map(|member| LevelBlocker::Member { name: member.membership.name.clone(), reported: member.level })
         };
         if let Some(blocker) = blocker {
             return Err(Refusal::Level { asked, current: self.level, blocker });

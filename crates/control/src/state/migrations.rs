@@ -17,14 +17,14 @@ use crate::{Assignment, EventKind, Refusal, Supported};
 
 /// A migration in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Change {
+pub struct Migration {
     /// The current step.
     pub step: Step,
     /// The target placement before the switch, and the source placement after it.
     pub other: Arc<Assignment>,
 }
 
-impl Change {
+impl Migration {
     /// Returns the number of executors whose slot or tasks change.
     fn moved(&self, now: &Assignment) -> u32 {
         let (before, after) = match self.step {
@@ -38,12 +38,12 @@ impl Change {
 
 impl State {
     /// Returns a topology's migration, if one is in progress.
-    pub fn change(&self, name: &TopologyName) -> Option<&Change> {
+    pub fn migration(&self, name: &TopologyName) -> Option<&Migration> {
         self.changes.get(name)
     }
 
     /// Returns all migrations in progress.
-    pub fn changes(&self) -> impl Iterator<Item = (&TopologyName, &Change)> {
+    pub fn migrations(&self) -> impl Iterator<Item = (&TopologyName, &Migration)> {
         self.changes.iter()
     }
 
@@ -62,14 +62,14 @@ impl State {
             }
             if self.level >= Supported::UPGRADES && deployed.evenly_since.is_some_and(|since| assign.planned_at < since)
             {
-                return Err(Refusal::Overtaken { name: name.clone() });
+                return Err(Refusal::ClusterChanged { name: name.clone() });
             }
         }
         let now = |name: &TopologyName| self.topologies.get(name).and_then(|deployed| deployed.assignment.as_deref());
         self.check_assignments(assign, now, check_executors)?;
         let mut event_kinds = Vec::new();
         for (name, goal) in &assign.assignments {
-            let change = Change { step: Step::Prepare, other: Arc::new(goal.clone()) };
+            let change = Migration { step: Step::Prepare, other: Arc::new(goal.clone()) };
             event_kinds.extend(self.step(name, None, Some(change), None));
             if self.level < Supported::UPGRADES {
                 self.clear_even_spread(name, assign.planned_at);
@@ -94,7 +94,7 @@ impl State {
                 // Before the switch the migration can be cancelled, so an even spread stays pending until now.
                 self.clear_even_spread(name, self.revision);
                 let goal = change.other;
-                self.step(name, Some(&goal), Some(Change { step: Step::Switch, other: now }), Some(to))
+                self.step(name, Some(&goal), Some(Migration { step: Step::Switch, other: now }), Some(to))
             }
             (Step::Switch, Advance::Finish) | (Step::Prepare, Advance::Undo) => self.step(name, None, None, Some(to)),
             (Step::Prepare, Advance::Finish) | (Step::Switch, Advance::Switch | Advance::Undo) => return Err(moving),
@@ -115,7 +115,7 @@ impl State {
         &mut self,
         name: &TopologyName,
         places: Option<&Assignment>,
-        change: Option<Change>,
+        change: Option<Migration>,
         to: Option<Advance>,
     ) -> Option<EventKind> {
         let had = self.slots_of(name);

@@ -38,7 +38,7 @@ pub use compatibility::takes_over;
 pub use deployed::{Deployed, MAX_RETAINED_VERSIONS, Version};
 pub(crate) use fencing::SlotHistory;
 pub use members::{Member, RaftMember};
-pub use migrations::Change;
+pub use migrations::Migration;
 pub use read::Counts;
 pub use recovery::NewEpoch;
 pub(crate) use upgrades::Upgrades;
@@ -80,7 +80,7 @@ pub struct State {
     events: EventLog,
     /// The migrations in progress. Encoded as an optional trailing section, which builds before level 4 cannot read.
     #[serde(skip)]
-    changes: BTreeMap<TopologyName, Change>,
+    changes: BTreeMap<TopologyName, Migration>,
     /// The upgrade state. Encoded as an optional section after the migrations, which builds before level 5 cannot read.
     #[serde(skip)]
     upgrades: Upgrades,
@@ -145,7 +145,7 @@ impl State {
     /// Creates the initial state of a cluster.
     pub fn new(seed: Seed) -> Self {
         let level = seed.level.max(Supported::OLDEST);
-        let member = |(id, seat): (RaftId, RaftMember)| (id, Member::new(seat, level));
+        let member = |(id, membership): (RaftId, RaftMember)| (id, Member::new(membership, level));
         Self {
             cluster: seed.cluster,
             epoch: Epoch::new(1),
@@ -185,7 +185,7 @@ impl State {
     /// Adds decoded trailing sections. Returns `false` if they are not canonical or contradict the rest of the state.
     pub(crate) fn add_trailing_sections(
         &mut self,
-        changes: BTreeMap<TopologyName, Change>,
+        changes: BTreeMap<TopologyName, Migration>,
         upgrades: Option<Upgrades>,
         slot_history: Option<SlotHistory>,
         cells: Option<Cells>,
@@ -225,7 +225,7 @@ impl State {
     /// Fails if some master may not support `needed`.
     pub fn require_level(&self, needed: FeatureLevel) -> Result<(), Refusal> {
         let current = self.level;
-        if needed <= current { Ok(()) } else { Err(Refusal::NotYetKnown { needed, current }) }
+        if needed <= current { Ok(()) } else { Err(Refusal::NeedsHigherLevel { needed, current }) }
     }
 
     /// Clears the deduplication cache. This is an injected bug for simulations to detect.
@@ -237,7 +237,7 @@ impl State {
 
 /// The optional trailing sections of an encoded state.
 pub(crate) struct TrailingSections<'s> {
-    changes: &'s BTreeMap<TopologyName, Change>,
+    changes: &'s BTreeMap<TopologyName, Migration>,
     upgrades: Option<&'s Upgrades>,
     slot_history: Option<&'s SlotHistory>,
     cells: Option<&'s Cells>,

@@ -144,7 +144,7 @@ impl State {
 
     /// Returns the token whose secret has this hash, unless it has expired at `now`.
     pub fn token(&self, hash: &SecretHash, now: UnixMillis) -> Option<(TokenId, &Token)> {
-        self.tokens.by_hash(hash).filter(|(_, token)| token.is_good(now))
+        self.tokens.by_hash(hash).filter(|(_, token)| token.is_valid_at(now))
     }
 
     /// Returns the oldest revision from which all events are retained.

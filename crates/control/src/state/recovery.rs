@@ -35,7 +35,7 @@ pub struct NewEpoch {
     /// The packages on that master's disk.
     pub packages: BTreeSet<BlobId>,
     /// The latest epoch known to the cluster's other masters.
-    pub heard: Epoch,
+    pub latest_epoch: Epoch,
 }
 
 impl State {
@@ -46,11 +46,11 @@ impl State {
     /// assignment versions continue from the same number. Restoring a backup from before the last recovery therefore
     /// still starts a newer epoch.
     #[must_use]
-    pub fn reborn(mut self, new_epoch: NewEpoch) -> Self {
+    pub fn into_new_epoch(mut self, new_epoch: NewEpoch) -> Self {
         self.now = self.now.max(new_epoch.at);
         let first = self.first_number(&new_epoch);
-        let NewEpoch { by, random, actor, origin, master: (id, seat), packages, .. } = new_epoch;
-        self.members_changed(Revision::new(first), &BTreeMap::from([(id, seat)]));
+        let NewEpoch { by, random, actor, origin, master: (id, membership), packages, .. } = new_epoch;
+        self.members_changed(Revision::new(first), &BTreeMap::from([(id, membership)]));
         for package in packages {
             if let Some(blob) = self.blobs.get_mut(&package) {
                 blob.held_by.insert(id);
@@ -76,7 +76,7 @@ impl State {
         let random_micros = u64::try_from(new_epoch.random % 1_000).expect("a small number");
         let time = self.now.get().saturating_mul(1_000).saturating_add(random_micros);
         let assigned = self.topologies.values().map(|it| it.parent().get()).max().unwrap_or(0);
-        let known = [self.epoch.get(), new_epoch.heard.get(), self.revision.get(), self.retired.get(), assigned];
+        let known = [self.epoch.get(), new_epoch.latest_epoch.get(), self.revision.get(), self.retired.get(), assigned];
         time.max(known.into_iter().max().unwrap_or(0).saturating_add(MIN_EPOCH_GAP))
     }
 

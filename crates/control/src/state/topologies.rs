@@ -228,7 +228,7 @@ impl State {
         let phase = deployed.lifecycle.phase();
         match phase.after(step) {
             Some(_) => Ok(deployed),
-            None => Err(Refusal::NotNow { name: name.clone(), phase, step }),
+            None => Err(Refusal::NotAllowedInPhase { name: name.clone(), phase, step }),
         }
     }
 
@@ -265,5 +265,5 @@ fn within_limits(submit: &Submit) -> Result<(), Refusal> {
 
 /// Fails if `amount` exceeds the limit.
 pub(super) fn check_limit(what: Limit, amount: usize, most: usize) -> Result<(), Refusal> {
-    if amount <= most { Ok(()) } else { Err(Refusal::TooMuch { what, most: most as u64 }) }
+    if amount <= most { Ok(()) } else { Err(Refusal::LimitExceeded { what, most: most as u64 }) }
 }

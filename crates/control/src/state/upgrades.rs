@@ -15,7 +15,7 @@ use squall_types::cluster::{
 
 use super::assign::check_executors;
 use super::compatibility::takes_over;
-use super::{Change, CommandResult, Deployed, MAX_RETAINED_VERSIONS, Reply, State, Version};
+use super::{CommandResult, Deployed, MAX_RETAINED_VERSIONS, Migration, Reply, State, Version};
 use crate::command::{RollbackReason, Submit, Target, Upgrade, UpgradeStep};
 use crate::{Assignment, EventKind, Lifecycle, Refusal, Supported, Unplaced};
 
@@ -27,7 +27,7 @@ pub enum Stage {
     /// The old version stops its spouts, finishes its tuple trees and closes the spouts.
     Drain,
     /// The old version is paused and transfers its keyed state.
-    Hand,
+    Transfer,
     /// The new version runs. The old version is on standby, ready to resume if the new one fails.
     Wait,
     /// The new version is stopping after a rollback. The old version resumes once it has stopped.
@@ -41,7 +41,7 @@ pub struct StandbyVersion {
     pub(super) since: Revision,
     pub(super) since_at: UnixMillis,
     pub(super) drained: Revision,
-    pub(super) keeps: Duration,
+    pub(super) standby_period: Duration,
     pub(super) other: Deployed,
 }
 
@@ -83,8 +83,8 @@ impl StandbyVersion {
     }
 
     /// Returns how long the old version stays on standby after the switch.
-    pub const fn keeps(&self) -> Duration {
-        self.keeps
+    pub const fn standby_period(&self) -> Duration {
+        self.standby_period
     }
 
     /// Returns the version on standby: the new one before the switch, the old one after it, and the new one again after
@@ -96,7 +96,7 @@ impl StandbyVersion {
     /// Returns `true` if the standby version is the newer of the two.
     pub const fn is_new(&self) -> bool {
         match self.stage {
-            Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Return => true,
+            Stage::Prepare | Stage::Drain | Stage::Transfer | Stage::Return => true,
             Stage::Wait => false,
         }
     }
@@ -104,7 +104,7 @@ impl StandbyVersion {
 
 impl State {
     /// Returns a topology's standby version, if an upgrade is in progress.
-    pub fn beside(&self, name: &TopologyName) -> Option<&StandbyVersion> {
+    pub fn standby(&self, name: &TopologyName) -> Option<&StandbyVersion> {
         self.upgrades.standbys.get(name)
     }
 
@@ -115,14 +115,14 @@ impl State {
 
     /// Returns the standby version if it owns `slot`, and the topology's current version otherwise.
     pub fn version_in(&self, slot: &SlotId, name: &TopologyName) -> Option<&Deployed> {
-        let standby = self.beside(name).map(|it| &it.other).filter(|other| other.slots().any(|it| it == slot));
+        let standby = self.standby(name).map(|it| &it.other).filter(|other| other.slots().any(|it| it == slot));
         standby.or_else(|| self.topology(name))
     }
 
     /// Returns a topology's next version number.
     pub fn next_version(&self, deployed: &Deployed) -> TopologyVersion {
         let rolled_back = self.upgrades.rolled_back.get(&deployed.name).copied().unwrap_or_default();
-        let standby = self.beside(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
+        let standby = self.standby(&deployed.name).map(|it| it.other.current.version).unwrap_or_default();
         deployed.current.version.max(rolled_back).max(standby).next()
     }
 
@@ -157,7 +157,7 @@ impl State {
             Target::Earlier(to) => (self.rollback_version(name, *to, by)?, false),
         };
         let mut other = self.new_standby(name, found)?;
-        let assignment = upgrade.assignment.as_ref().ok_or_else(|| Refusal::Overtaken { name: name.clone() })?;
+        let assignment = upgrade.assignment.as_ref().ok_or_else(|| Refusal::ClusterChanged { name: name.clone() })?;
         self.check_standby_assignment(&other, assignment)?;
         other.assignment = Some(Arc::new(assignment.clone()));
         let version = other.current.version;
@@ -167,7 +167,7 @@ impl State {
             since: self.revision,
             since_at: self.now,
             drained: Revision::ZERO,
-            keeps: upgrade.keeps,
+            standby_period: upgrade.standby_period,
             other,
         };
         self.upgrades.standbys.insert(name.clone(), standby);
@@ -207,7 +207,7 @@ impl State {
         self.require_no_migration(name)?;
         let deployed = self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         if self.level < Supported::UPGRADES || deployed.assignment.is_none() {
-            return Err(Refusal::Overtaken { name: name.clone() });
+            return Err(Refusal::ClusterChanged { name: name.clone() });
         }
         let shape = version.shape(name, &BTreeMap::new())?;
         takes_over(name, deployed.shape.checked(), shape.checked())?;
@@ -229,7 +229,7 @@ impl State {
     /// Checks that the standby version's assignment is current and places every executor in a free slot.
     fn check_standby_assignment(&self, other: &Deployed, assignment: &Assignment) -> Result<(), Refusal> {
         let name = &other.name;
-        let overtaken = || Refusal::Overtaken { name: name.clone() };
+        let overtaken = || Refusal::ClusterChanged { name: name.clone() };
         let derived = assignment.parent == other.base_assignment
             && assignment.version == other.base_assignment.next()
             && assignment.topology == other.current.version;
@@ -238,7 +238,7 @@ impl State {
         }
         if !assignment.unplaced.is_empty() {
             let unplaced = u32::try_from(assignment.unplaced.len()).unwrap_or(u32::MAX);
-            return Err(Refusal::NoRoomBeside { name: name.clone(), unplaced });
+            return Err(Refusal::NoRoomForStandby { name: name.clone(), unplaced });
         }
         let is_free = |slot: &SlotId| !self.slots.contains_key(slot) && self.check_slot(slot).is_ok();
         if assignment.places.values().all(is_free) { Ok(()) } else { Err(overtaken()) }
@@ -248,7 +248,7 @@ impl State {
     pub(super) fn step_upgrade(&mut self, name: &TopologyName, since: Revision, to: &UpgradeStep) -> CommandResult {
         self.topologies.get(name).ok_or_else(|| self.unknown_topology(name))?;
         let Some(standby) = self.upgrades.standbys.get(name) else {
-            return Err(Refusal::Overtaken { name: name.clone() });
+            return Err(Refusal::ClusterChanged { name: name.clone() });
         };
         if standby.since != since {
             return self.require_no_upgrade(name).map(|()| (Reply::Done, Vec::new()));
@@ -262,11 +262,11 @@ impl State {
                 self.next_stage(name, Stage::Drain);
                 None
             }
-            (Stage::Drain, UpgradeStep::Hand) => {
-                self.next_stage(name, Stage::Hand);
+            (Stage::Drain, UpgradeStep::Transfer) => {
+                self.next_stage(name, Stage::Transfer);
                 None
             }
-            (Stage::Hand, UpgradeStep::Switch) => {
+            (Stage::Transfer, UpgradeStep::Switch) => {
                 self.switch_versions(name);
                 self.next_stage(name, Stage::Wait);
                 None
@@ -280,7 +280,7 @@ impl State {
                 self.retire_standby(name);
                 return Ok((Reply::Done, what.into_iter().collect()));
             }
-            (Stage::Prepare | Stage::Drain | Stage::Hand | Stage::Wait, UpgradeStep::Undo(why)) => {
+            (Stage::Prepare | Stage::Drain | Stage::Transfer | Stage::Wait, UpgradeStep::Undo(why)) => {
                 return Ok((Reply::Done, self.undo_upgrade(name, why.clone())));
             }
             _ => return self.require_no_upgrade(name).map(|()| (Reply::Done, Vec::new())),
@@ -331,7 +331,7 @@ impl State {
     /// Opens all executors by recording a switched migration in which none had a source slot.
     fn begin_opening(&mut self, name: &TopologyName) {
         let Some(now) = self.topologies.get(name).and_then(|deployed| deployed.assignment.as_ref()) else { return };
-        let change = Change { step: Step::Switch, other: Arc::new(all_unplaced(now)) };
+        let change = Migration { step: Step::Switch, other: Arc::new(all_unplaced(now)) };
         self.changes.insert(name.clone(), change);
         self.release_slots(name);
         self.claim_slots(name);
@@ -349,7 +349,7 @@ impl State {
             self.topologies.get(name).map_or(standby.other.current.version, |it| it.current.version)
         };
         match stage {
-            Stage::Prepare | Stage::Drain | Stage::Hand => {
+            Stage::Prepare | Stage::Drain | Stage::Transfer => {
                 let what = self.upgrade_event(name, version, Some(UpgradeStep::Undo(why)), None);
                 self.retire_standby(name);
                 what.into_iter().collect()
@@ -384,7 +384,7 @@ impl State {
 
     /// Removes the standby version and ensures that its number is never reused.
     fn retire_standby(&mut self, name: &TopologyName) {
-        let Some(version) = self.beside(name).map(|standby| standby.other.current.version) else { return };
+        let Some(version) = self.standby(name).map(|standby| standby.other.current.version) else { return };
         self.upgrades.rolled_back.insert(name.clone(), version);
         self.drop_standby(name);
     }
@@ -403,9 +403,9 @@ impl State {
 
     /// Ends the upgrade of a killed topology, which needs no standby version.
     pub(super) fn end_upgrade(&mut self, name: &TopologyName) -> Vec<EventKind> {
-        match self.beside(name).map(StandbyVersion::stage) {
+        match self.standby(name).map(StandbyVersion::stage) {
             None => Vec::new(),
-            Some(Stage::Prepare | Stage::Drain | Stage::Hand) => self.undo_upgrade(name, RollbackReason::Killed),
+            Some(Stage::Prepare | Stage::Drain | Stage::Transfer) => self.undo_upgrade(name, RollbackReason::Killed),
             Some(Stage::Return) => {
                 self.retire_standby(name);
                 Vec::new()
@@ -423,7 +423,7 @@ impl State {
     pub(super) fn end_upgrades(&mut self) {
         let names: Vec<_> = self.upgrades.standbys.keys().cloned().collect();
         for name in names {
-            let is_new = self.beside(&name).is_some_and(StandbyVersion::is_new);
+            let is_new = self.standby(&name).is_some_and(StandbyVersion::is_new);
             if is_new { self.retire_standby(&name) } else { self.drop_standby(&name) }
         }
     }
@@ -442,7 +442,7 @@ impl State {
         ran_ms: Option<u64>,
     ) -> Option<EventKind> {
         let deployed = self.topologies.get(name)?;
-        let standby = self.beside(name).map(|it| it.other.current.version);
+        let standby = self.standby(name).map(|it| it.other.current.version);
         let versions = [Some(deployed.current.version), standby];
         // If the standby version is already removed, take the old version from the history.
         let before = deployed.earlier.last().map(|it| it.version);
@@ -452,7 +452,7 @@ impl State {
 
     /// Fails if the topology has an upgrade in progress.
     pub(super) fn require_no_upgrade(&self, name: &TopologyName) -> Result<(), Refusal> {
-        match (self.topologies.get(name), self.beside(name)) {
+        match (self.topologies.get(name), self.standby(name)) {
             (Some(deployed), Some(standby)) => {
                 let (one, other) = (deployed.current.version, standby.other.current.version);
                 Err(Refusal::Upgrading { name: name.clone(), from: one.min(other), to: one.max(other) })

@@ -108,7 +108,10 @@ impl State {
         let mut events = Vec::new();
         for record in records {
             if self.worker_mut(&record.worker)?.registration.incarnation == record.incarnation {
-                events.push(EventKind::WorkerFate { name: record.worker.clone(), fate: record.fate });
+                events.push(EventKind::WorkerLiveness {
+                    name: record.worker.clone(),
+                    liveness_change: record.liveness_change,
+                });
             }
         }
         Ok((Reply::Done, events))

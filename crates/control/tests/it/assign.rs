@@ -31,7 +31,7 @@ fn a_valid_assignment_is_applied_unchanged() {
     let outcome = log.run(assignment_of("words", assignment.clone(), 3));
     assert_eq!(outcome.events[0].text(), "words has assignment 1: all 4 executors are placed");
     assert_eq!(**log.deployed("words").assignment().unwrap(), assignment);
-    assert!(log.deployed("words").is_assigned_as_it_is());
+    assert!(log.deployed("words").is_assignment_current());
     assert_eq!(log.state.slots().len(), 2);
     assert_eq!(log.state.slots_on(&crate::common::worker("w1")).count(), 1);
     assert_eq!(log.state.counts().placed, 4);
@@ -90,7 +90,7 @@ fn unplaced_executors_keep_their_reason() {
     assignment.unplaced.insert(executor(4, 4), Unplaced::NoFreeSlot { slots: 8 });
     let outcome = log.run(assignment_of("words", assignment, 0));
     assert_eq!(outcome.events[0].text(), "words has assignment 1: 3 executors are placed, 1 are not");
-    assert!(log.deployed("words").is_assigned_as_it_is());
+    assert!(log.deployed("words").is_assignment_current());
     let unplaced: Vec<_> = log.state.unplaced().collect();
     assert_eq!(unplaced, [(&name("words"), executor(4, 4), &Unplaced::NoFreeSlot { slots: 8 })]);
 }
@@ -163,11 +163,11 @@ fn an_update_or_rebalance_outdates_the_assignment() {
     let mut log = Log::with_words();
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     log.done(parallel("words", "count", 3));
-    assert!(!log.deployed("words").is_assigned_as_it_is());
+    assert!(!log.deployed("words").is_assignment_current());
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
-    assert!(log.deployed("words").is_assigned_as_it_is());
+    assert!(log.deployed("words").is_assignment_current());
     log.done(update("words", &words(3)));
-    assert!(!log.deployed("words").is_assigned_as_it_is());
+    assert!(!log.deployed("words").is_assignment_current());
 }
 
 #[test]
@@ -232,7 +232,8 @@ fn lost_colocated_executors_restart_in_the_same_slot() {
     // The goal has different executors, so following it alone would separate the two lost ones.
     let now = at(&[(1, 1, "dead"), (2, 2, "w2"), (3, 3, "dead"), (4, 4, "w2")]);
     let goal = at(&[(1, 2, "w1"), (3, 3, "w2"), (4, 4, "w2")]);
-    let regained =
-        now.regained(&checked, &goal, |it| now.places.get(it).filter(|slot| **slot != crate::common::slot("dead", 0)));
-    assert_eq!(regained, at(&[(1, 1, "w1"), (2, 2, "w2"), (3, 3, "w1"), (4, 4, "w2")]));
+    let with_failover = now.with_failover(&checked, &goal, |it| {
+        now.places.get(it).filter(|slot| **slot != crate::common::slot("dead", 0))
+    });
+    assert_eq!(with_failover, at(&[(1, 1, "w1"), (2, 2, "w2"), (3, 3, "w1"), (4, 4, "w2")]));
 }

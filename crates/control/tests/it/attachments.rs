@@ -52,7 +52,7 @@ fn an_attachment_is_retained_until_its_last_version_is_dropped() {
 
 #[test]
 fn an_upgrade_retains_its_attachments_unless_it_is_undone() {
-    for (steps, expected) in [(vec![], vec![2]), (vec![UpgradeStep::Undo(RollbackReason::ByHand)], vec![])] {
+    for (steps, expected) in [(vec![], vec![2]), (vec![UpgradeStep::Undo(RollbackReason::Manual)], vec![])] {
         let mut log = running(6);
         log.done(store(1, &[1]));
         upgrade(&mut log, Target::Submitted(attaching(1)), &steps);

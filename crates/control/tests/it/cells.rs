@@ -25,7 +25,7 @@ pub fn running(level: u64) -> Log {
 
 pub fn raise_level(log: &mut Log) {
     for (raft_id, member) in log.state.members().clone() {
-        let (name, address) = (member.seat.name, member.seat.address);
+        let (name, address) = (member.membership.name, member.membership.address);
         log.done(Command::ReportMember { raft_id, name, address, level: Supported::NEWEST });
     }
     log.done(Command::RaiseLevel(Supported::NEWEST));
@@ -33,11 +33,11 @@ pub fn raise_level(log: &mut Log) {
 
 /// Upgrades `words` to `to` on w2, and takes `steps`.
 pub fn upgrade(log: &mut Log, to: Target, steps: &[UpgradeStep]) {
-    let mut upgrade = Upgrade { name: name("words"), to, assignment: None, keeps: Duration::ZERO };
+    let mut upgrade = Upgrade { name: name("words"), to, assignment: None, standby_period: Duration::ZERO };
     upgrade.assignment = log.state.candidate(&upgrade).unwrap().map(|it| next_assignment(&it, &[slot("w2", 0)]));
     log.done(Command::Upgrade(Box::new(upgrade)));
     for to in steps.iter().cloned() {
-        let since = log.state.beside(&name("words")).unwrap().since();
+        let since = log.state.standby(&name("words")).unwrap().since();
         log.done(Command::StepUpgrade { name: name("words"), since, to });
     }
 }
@@ -111,7 +111,7 @@ fn cells_survive_updates_rollbacks_rebalances_and_upgrades() {
         log.assign("words", &[slot("w1", 0)]).reply.unwrap();
         assert_eq!(get(&log.state, &old), stored);
     }
-    upgrade(&mut log, Target::Earlier(None), &[UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]);
+    upgrade(&mut log, Target::Earlier(None), &[UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch]);
     assert_eq!([get(&log.state, &old), get(&log.state, &new)], [stored.clone(), stored]);
     assert_eq!(State::decode(&log.state.encode(), Supported::newest()).unwrap(), log.state);
 }
@@ -133,7 +133,7 @@ fn a_new_topology_of_the_same_name_starts_empty_and_refuses_old_slots() {
 fn a_restored_backup_has_the_cells() {
     let mut log = running(6);
     let version = put(&mut log, "key", b"one");
-    log.state = State::decode(&log.state.encode(), Supported::newest()).unwrap().reborn(NewEpoch {
+    log.state = State::decode(&log.state.encode(), Supported::newest()).unwrap().into_new_epoch(NewEpoch {
         by: RecoveryKind::Restored,
         at: log.state.now(),
         random: 1,
@@ -141,7 +141,7 @@ fn a_restored_backup_has_the_cells() {
         origin: Line::lossy("a"),
         master: (raft_id(9), raft_member("a", true)),
         packages: BTreeSet::new(),
-        heard: Epoch::ZERO,
+        latest_epoch: Epoch::ZERO,
     });
     assert_eq!(get(&log.state, &scope(&log, "w1", "words")), Some((version, b"one".to_vec())));
 }
@@ -150,7 +150,7 @@ fn a_restored_backup_has_the_cells() {
 fn cells_wait_until_all_masters_are_upgraded() {
     let mut log = running(5);
     let scope = scope(&log, "w1", "words");
-    assert!(matches!(log.state.cell(&scope, "key"), Err(Refusal::NotYetKnown { .. })));
+    assert!(matches!(log.state.cell(&scope, "key"), Err(Refusal::NeedsHigherLevel { .. })));
     assert!(log.refused(swap(&scope, "key", 0, b"x")).to_string().contains("requires feature level 6"));
     raise_level(&mut log);
     log.done(swap(&scope, "key", 0, b"x"));
@@ -158,7 +158,7 @@ fn cells_wait_until_all_masters_are_upgraded() {
 
 fn exceeded(log: &mut Log, command: Command) -> Limit {
     match log.refused(command) {
-        Refusal::TooMuch { what, .. } => what,
+        Refusal::LimitExceeded { what, .. } => what,
         other => panic!("{other}"),
     }
 }

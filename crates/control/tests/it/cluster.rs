@@ -50,8 +50,8 @@ fn a_worker_with_too_many_tags_or_slots_is_refused() {
     let mut tagged = registration(1, 4);
     tagged.tags = (0..65).map(|number| Line::lossy(&format!("tag-{number}"))).collect();
     let tagged = Command::RegisterWorker { name: worker("w1"), registration: tagged };
-    assert_eq!(log.refused(tagged), Refusal::TooMuch { what: Limit::Tags, most: 64 });
-    assert_eq!(log.refused(register("w1", 1, 1_025)), Refusal::TooMuch { what: Limit::Slots, most: 1_024 });
+    assert_eq!(log.refused(tagged), Refusal::LimitExceeded { what: Limit::Tags, most: 64 });
+    assert_eq!(log.refused(register("w1", 1, 1_025)), Refusal::LimitExceeded { what: Limit::Slots, most: 1_024 });
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn an_unknown_worker_is_refused_with_a_suggestion() {
     let records = vec![WorkerRecord {
         worker: worker("nod-1"),
         incarnation: WorkerIncarnation::new(1),
-        fate: LivenessChange::Back,
+        liveness_change: LivenessChange::Back,
     }];
     for command in [
         Command::Drain(worker("nod-1")),
@@ -101,15 +101,15 @@ fn a_worker_is_forgotten_once_nothing_is_placed_on_it() {
 fn liveness_records_emit_events_and_change_no_worker() {
     let mut log = Log::with_words();
     let before = log.state.workers().clone();
-    let record = |of: &str, incarnation, fate| WorkerRecord {
+    let record = |of: &str, incarnation, liveness_change| WorkerRecord {
         worker: worker(of),
         incarnation: WorkerIncarnation::new(incarnation),
-        fate,
+        liveness_change,
     };
     let records = vec![
         record("w1", 1, LivenessChange::Dead { silent_ms: 3_000 }),
         record("w1", 0, LivenessChange::Left),
-        record("w2", 1, LivenessChange::CutOff),
+        record("w2", 1, LivenessChange::Unreachable),
         record("w2", 1, LivenessChange::Back),
         record("w2", 1, LivenessChange::Left),
     ];
@@ -255,7 +255,7 @@ fn missing_packages_are_tracked_and_removed_masters_hold_none() {
 #[test]
 fn members_join_become_voters_and_leave_with_the_raft_membership() {
     let mut log = Log::new();
-    let mut members: BTreeMap<_, _> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
+    let mut members: BTreeMap<_, _> = log.state.members().iter().map(|(id, it)| (*id, it.membership.clone())).collect();
     let change = |log: &mut Log, members: &BTreeMap<_, _>| -> Vec<String> {
         log.revision += 1;
         let events = log.state.members_changed(Revision::new(log.revision), members);
@@ -284,7 +284,7 @@ fn a_membership_change_records_its_author_and_deduplicates_its_request() {
     let author = author(&log, 77);
     let seen = log.state.revision();
     assert_eq!(log.state.answered(author.request, author.at), Ok(None));
-    assert_eq!(log.state.members_as_at(seen), Ok(()));
+    assert_eq!(log.state.require_members_unchanged(seen), Ok(()));
     let members = BTreeMap::from([(raft_id(1), raft_member("a", true))]);
     log.revision += 1;
     let changed = Revision::new(log.revision);
@@ -298,10 +298,10 @@ fn a_membership_change_records_its_author_and_deduplicates_its_request() {
     assert_eq!(log.state.answered(author.request, later), Ok(Some(changed)));
     let much_later = author.at.plus(Duration::from_secs(300));
     assert!(matches!(log.state.answered(author.request, much_later), Err(Refusal::RequestTooOld { .. })));
-    let expected = Refusal::NotAsExpected { subject: Subject::Cluster, expected: seen, actual: changed };
-    assert_eq!(log.state.members_as_at(seen), Err(expected));
+    let expected = Refusal::RevisionMismatch { subject: Subject::Cluster, expected: seen, actual: changed };
+    assert_eq!(log.state.require_members_unchanged(seen), Err(expected));
     log.done(submit("other"));
-    assert_eq!(log.state.members_as_at(changed), Ok(()), "other commands are not membership changes");
+    assert_eq!(log.state.require_members_unchanged(changed), Ok(()), "other commands are not membership changes");
 }
 
 #[test]
@@ -311,9 +311,9 @@ fn the_membership_check_fails_once_events_are_compacted() {
     for round in 0..MAX_RETAINED_EVENTS {
         log.done(if round % 2 == 0 { Command::Drain(worker("w1")) } else { Command::Undrain(worker("w1")) });
     }
-    assert_eq!(log.state.members_as_at(seen).map_err(|it| it.code()), Ok(()));
+    assert_eq!(log.state.require_members_unchanged(seen).map_err(|it| it.code()), Ok(()));
     log.done(Command::Drain(worker("w2")));
-    assert_eq!(log.state.members_as_at(seen).map_err(|it| it.code()), Err(codes::NOT_AS_EXPECTED));
+    assert_eq!(log.state.require_members_unchanged(seen).map_err(|it| it.code()), Err(codes::NOT_AS_EXPECTED));
 }
 
 #[test]
@@ -327,7 +327,7 @@ fn a_membership_change_at_an_applied_revision_is_ignored() {
 #[test]
 fn a_membership_as_it_is_listed_leaves_even_the_revision_alone() {
     let log = Log::with_words();
-    let members: BTreeMap<_, _> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
+    let members: BTreeMap<_, _> = log.state.members().iter().map(|(id, it)| (*id, it.membership.clone())).collect();
     let mut restored = log.state.clone();
     assert_eq!(restored.members_changed(Revision::new(log.revision + 1), &members), []);
     assert_eq!(restored.digest(), log.state.digest());
@@ -350,7 +350,7 @@ fn new_commands_wait_until_all_masters_understand_them() {
     let raise = || Command::RaiseLevel(FeatureLevel::new(2));
     for upgraded in 1..=3 {
         assert_eq!(log.state.may_propose(&old), Ok(()));
-        let not_yet = Refusal::NotYetKnown { needed: FeatureLevel::new(2), current: FeatureLevel::new(1) };
+        let not_yet = Refusal::NeedsHigherLevel { needed: FeatureLevel::new(2), current: FeatureLevel::new(1) };
         assert_eq!(log.state.may_propose(&new), Err(not_yet.clone()));
         assert_eq!(log.refused(new.clone()), not_yet, "apply makes the same check");
         let refusal = log.refused(raise());
@@ -456,7 +456,7 @@ fn the_number_of_tokens_is_limited() {
     for number in 0..10_000 {
         log.done(with(number));
     }
-    assert_eq!(log.refused(with(10_000)), Refusal::TooMuch { what: Limit::Tokens, most: 10_000 });
+    assert_eq!(log.refused(with(10_000)), Refusal::LimitExceeded { what: Limit::Tokens, most: 10_000 });
     log.done(Command::RevokeToken(TokenId::new(3)));
     log.done(with(10_000));
 }

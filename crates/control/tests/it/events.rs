@@ -86,7 +86,7 @@ fn the_events_of_one_revision_are_dropped_together() {
         let record = |_| WorkerRecord {
             worker: worker("w1"),
             incarnation: WorkerIncarnation::new(1),
-            fate: LivenessChange::Back,
+            liveness_change: LivenessChange::Back,
         };
         Command::RecordWorkers((0..count).map(record).collect())
     };
@@ -114,7 +114,7 @@ fn event_samples() -> Vec<(EventKind, &'static str, &'static str, &'static str)>
     let (two, three) = (TopologyVersion::new(2), TopologyVersion::new(3));
     let (master, id) = (|| "b".parse().unwrap(), raft_id(2));
     let (user, token) = (|| "ann".parse().unwrap(), TokenId::new(0xab));
-    let fate = |fate| EventKind::WorkerFate { name: worker("node-1"), fate };
+    let liveness_change = |liveness_change| EventKind::WorkerLiveness { name: worker("node-1"), liveness_change };
     let assigned = |unplaced| {
         let (name, version) = (name("words"), AssignmentVersion::new(4));
         EventKind::TopologyAssigned { name, version, placed: 6, unplaced }
@@ -163,19 +163,19 @@ fn event_samples() -> Vec<(EventKind, &'static str, &'static str, &'static str)>
         (EventKind::WorkerOpened(node()), "worker-opened", worker, "node-1 accepts work again"),
         (EventKind::WorkerForgotten(node()), "worker-forgotten", worker, "node-1 was forgotten"),
         (
-            fate(LivenessChange::Dead { silent_ms: 3_100 }),
+            liveness_change(LivenessChange::Dead { silent_ms: 3_100 }),
             "worker-dead",
             worker,
             "node-1 is dead: no response from its daemon or slots for 3100 ms",
         ),
         (
-            fate(LivenessChange::CutOff),
+            liveness_change(LivenessChange::Unreachable),
             "worker-cut-off",
             worker,
             "node-1 is unreachable: the masters receive no heartbeats, but it is not confirmed dead",
         ),
-        (fate(LivenessChange::Back), "worker-back", worker, "node-1 is reachable again"),
-        (fate(LivenessChange::Left), "worker-left", worker, "node-1 left"),
+        (liveness_change(LivenessChange::Back), "worker-back", worker, "node-1 is reachable again"),
+        (liveness_change(LivenessChange::Left), "worker-left", worker, "node-1 left"),
         (
             EventKind::WorkerQuarantined { name: node(), until: UnixMillis::new(9) },
             "worker-quarantined",

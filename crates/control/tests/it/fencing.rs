@@ -23,7 +23,8 @@ fn at(workers: &[&str]) -> Vec<SlotId> {
 
 /// Returns the assignment that last reset slot 0 of each worker, or 0 if none did.
 fn resets(state: &State) -> [u64; 3] {
-    ["w1", "w2", "w3"].map(|worker| state.begun(&name("words"), &slot(worker, 0)).map_or(0, AssignmentVersion::get))
+    ["w1", "w2", "w3"]
+        .map(|worker| state.last_reset(&name("words"), &slot(worker, 0)).map_or(0, AssignmentVersion::get))
 }
 
 fn migrate(log: &mut Log, workers: &[&str]) {
@@ -60,9 +61,10 @@ fn a_migration_resets_only_slots_that_were_empty() {
 fn a_slots_last_incarnation_is_kept_while_the_topology_owns_the_slot() {
     let mut log = placed(5);
     let (words, one, incarnation) = (name("words"), slot("w1", 0), SlotIncarnation::new(7));
-    let lives = BTreeMap::from([(one.clone(), incarnation), (slot("w3", 0), incarnation)]);
-    log.done(Command::RecordLives { name: words.clone(), version: TopologyVersion::new(1), lives });
-    let ran = |state: &State, version, at: &SlotId| state.ran(&words, TopologyVersion::new(version), at);
+    let incarnations = BTreeMap::from([(one.clone(), incarnation), (slot("w3", 0), incarnation)]);
+    log.done(Command::RecordIncarnations { name: words.clone(), version: TopologyVersion::new(1), incarnations });
+    let ran =
+        |state: &State, version, at: &SlotId| state.running_incarnation(&words, TopologyVersion::new(version), at);
     assert_eq!(ran(&log.state, 1, &one), Some(incarnation));
     assert_eq!(ran(&log.state, 2, &one), None, "no other version ran in the slot");
     assert_eq!(ran(&log.state, 1, &slot("w3", 0)), None, "the topology does not own the slot");

@@ -191,7 +191,7 @@ fn observed(state: &State) -> BTreeMap<usize, TopologyModel> {
             versions: it.current().version.get(),
             killed: matches!(it.lifecycle(), squall_control::Lifecycle::Killed { .. }),
             now: it.assignment().map(|it| side(it)),
-            change: state.change(name).map(|change| (change.step, side(&change.other))),
+            change: state.migration(name).map(|change| (change.step, side(&change.other))),
         };
         (TOPOLOGIES.iter().position(|it| *it == name.as_str()).unwrap(), run)
     };

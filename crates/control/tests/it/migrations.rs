@@ -8,7 +8,7 @@ use crate::common::{
 };
 use proptest::prelude::*;
 use squall_control::{
-    Advance, Assign, Assignment, Audit, Change, Command, DecodeError, Envelope, Line, Misfit, NewEpoch, Rebalance,
+    Advance, Assign, Assignment, Audit, Command, DecodeError, Envelope, Line, Migration, Misfit, NewEpoch, Rebalance,
     RecoveryKind, Refusal, State, Submit, Supported, Unplaced,
 };
 use squall_types::cluster::{AssignmentVersion, Epoch, FeatureLevel, Revision, SlotId, Step, TopologyName, UnixMillis};
@@ -42,7 +42,7 @@ fn advance(log: &Log, to: Advance) -> Command {
 /// Returns the assignment's slots, and the migration's step and slots.
 fn sides(log: &Log) -> (Vec<SlotId>, Option<(Step, Vec<SlotId>)>) {
     let distinct = |slots: Vec<SlotId>| slots.into_iter().collect::<BTreeSet<_>>().into_iter().collect();
-    let change = log.state.change(&name("words"));
+    let change = log.state.migration(&name("words"));
     let other = change.map(|it| (it.step, distinct(it.other.places.values().cloned().collect())));
     (distinct(log.deployed("words").slots().cloned().collect()), other)
 }
@@ -132,7 +132,7 @@ fn a_migration_is_refused_below_its_feature_level() {
     assert!(log.state.level() < Supported::MOVES);
     let command = prepare(&log.state, &[slot("w2", 0)]);
     let needed = Supported::MOVES;
-    assert_eq!(log.refused(command), Refusal::NotYetKnown { needed, current: log.state.level() });
+    assert_eq!(log.refused(command), Refusal::NeedsHigherLevel { needed, current: log.state.level() });
 }
 
 /// The migration stages at which another command can arrive.
@@ -150,7 +150,7 @@ fn at(stage: Option<Step>) -> Log {
 }
 
 fn stage(log: &Log) -> Option<Step> {
-    log.state.change(&name("words")).map(|change| change.step)
+    log.state.migration(&name("words")).map(|change| change.step)
 }
 
 fn now(log: &Log) -> Assignment {
@@ -232,7 +232,7 @@ fn undo_restores_the_source_placement_and_finish_leaves_the_target_placement() {
     let prepared = now(&log);
     log.done(advance(&log, Advance::Switch));
     assert_eq!(now(&log), as_step(&goal, prepared.version));
-    assert_eq!(*log.state.change(&name("words")).unwrap().other, prepared);
+    assert_eq!(*log.state.migration(&name("words")).unwrap().other, prepared);
     log.done(advance(&log, Advance::Finish));
     assert_eq!(now(&log), as_step(&goal, prepared.version.next()));
 }
@@ -261,7 +261,7 @@ fn a_migration_reserves_its_source_slot_even_within_one_plan() {
     let mut log = two();
     let into_its_place = both(&log, &away, &one);
     assert_eq!(log.refused(Command::Prepare(into_its_place.clone())), taken("other", one.clone(), "words"));
-    assert_eq!(log.state.changes().count(), 0, "migrations start atomically");
+    assert_eq!(log.state.migrations().count(), 0, "migrations start atomically");
     log.done(Command::Assign(into_its_place));
 
     let mut log = two();
@@ -279,7 +279,7 @@ fn a_migration_reserves_its_source_slot_even_within_one_plan() {
     let mut log = two();
     log.done(prepare(&log.state, &[away]));
     log.done(Command::Assign(both(&log, &slot("w2", 1), &one)));
-    assert_eq!(log.state.changes().count(), 0, "a cancelled migration reserves no slot");
+    assert_eq!(log.state.migrations().count(), 0, "a cancelled migration reserves no slot");
 }
 
 #[test]
@@ -299,12 +299,12 @@ fn an_invalid_plan_starts_no_migration() {
         let mut assign = fine(&log);
         assign.assignments.values_mut().next_back().iter_mut().for_each(|it| spoil(it));
         assert_eq!(log.refused(Command::Prepare(assign)).code(), code);
-        assert_eq!(log.state.changes().count(), 0);
+        assert_eq!(log.state.migrations().count(), 0);
         let mut assign = fine(&log);
         assign.assignments.insert(name("nobody"), now(&log));
         assert_eq!(log.refused(Command::Prepare(assign)).code(), codes::UNKNOWN_TOPOLOGY);
         log.done(Command::Prepare(fine(&log)));
-        assert_eq!(log.state.changes().count(), 2);
+        assert_eq!(log.state.migrations().count(), 2);
     }
 }
 
@@ -330,7 +330,7 @@ fn a_topology_killed_during_a_migration_is_removed_and_its_name_can_be_reused() 
         let last = log.deployed("words").parent();
         log.advance_secs(1);
         log.done(Command::FinishKill(name("words")));
-        assert_eq!((log.state.changes().count(), log.state.slots().len(), log.state.retired()), (0, 0, last));
+        assert_eq!((log.state.migrations().count(), log.state.slots().len(), log.state.retired()), (0, 0, last));
         let late = Command::Advance { name: name("words"), parent: last, to: Advance::Switch };
         assert_eq!(log.refused(late.clone()).code(), codes::UNKNOWN_TOPOLOGY);
         log.done(submit("words"));
@@ -390,9 +390,9 @@ fn recovery_discards_migrations_and_keeps_only_the_assigned_slots() {
             origin: Line::lossy("offline on a"),
             master: (raft_id(9), raft_member("a", true)),
             packages: BTreeSet::new(),
-            heard: Epoch::ZERO,
+            latest_epoch: Epoch::ZERO,
         };
-        let state = log.state.clone().reborn(new_epoch);
+        let state = log.state.clone().into_new_epoch(new_epoch);
         let mut log = Log { revision: state.revision().get(), state, now: log.now + 2_000, requests: log.requests };
         assert_eq!((sides(&log), log.state.slots().len()), ((vec![slot(of, 0)], None), 1));
         assert_eq!((now(&log).parent, &now(&log).places), (last.version, &last.places));
@@ -427,7 +427,7 @@ fn a_migration_to_a_new_parallelism_can_be_cancelled_or_switched() {
     let mut log = at(None);
     let was = now(&log);
     log.done(parallel("words", "count", 1));
-    assert!(!log.deployed("words").is_assigned_as_it_is());
+    assert!(!log.deployed("words").is_assignment_current());
     let command = prepare(&log.state, &[slot("w1", 0), slot("w2", 0)]);
     let prepared = log.run(command);
     let text = prepared.events[0].text();
@@ -435,13 +435,13 @@ fn a_migration_to_a_new_parallelism_can_be_cancelled_or_switched() {
         text, "1 executor of words is starting in its target slot (assignment 4)",
         "only one of three executors moves"
     );
-    assert!(!log.deployed("words").is_assigned_as_it_is(), "the assignment is outdated until the switch");
+    assert!(!log.deployed("words").is_assignment_current(), "the assignment is outdated until the switch");
     let before = log.state.clone();
     log.done(advance(&log, Advance::Undo));
     assert_eq!(now(&log).places, was.places);
     let mut log = Log { state: before, ..log };
     log.done(advance(&log, Advance::Switch));
-    assert!(log.deployed("words").is_assigned_as_it_is());
+    assert!(log.deployed("words").is_assignment_current());
 }
 
 #[test]
@@ -458,7 +458,7 @@ fn executors_from_before_a_rebalance_can_be_reassigned_but_not_migrated() {
         assignments: [(name("words"), assignment.clone())].into(),
     };
     assert_eq!(log.done(Command::Assign(assign(&elsewhere))), ["topology-assigned"]);
-    assert!(!log.deployed("words").is_assigned_as_it_is(), "the new executors are not assigned yet");
+    assert!(!log.deployed("words").is_assignment_current(), "the new executors are not assigned yet");
     let (parent, version) = (elsewhere.version, elsewhere.version.next());
     let back = Assignment { parent, version, ..elsewhere };
     assert_eq!(log.refused(Command::Prepare(assign(&back))).code(), codes::ASSIGNMENT_MISFIT);
@@ -496,7 +496,7 @@ fn level_4_commands_are_refused_below_level_4() {
         ];
         for command in commands {
             let needed = FeatureLevel::new(4);
-            let not_yet = (level < 4).then(|| Refusal::NotYetKnown { needed, current: FeatureLevel::new(level) });
+            let not_yet = (level < 4).then(|| Refusal::NeedsHigherLevel { needed, current: FeatureLevel::new(level) });
             assert_eq!(log.state.may_propose(&command).err(), not_yet);
             let bytes = log.envelope(command.clone()).encode().unwrap();
             let read = Envelope::decode(&bytes, Supported::level(FeatureLevel::new(level)));
@@ -506,12 +506,12 @@ fn level_4_commands_are_refused_below_level_4() {
             }
         }
         assert_eq!(log.run(prepared).reply.is_ok(), level == 4);
-        assert_eq!(log.state.changes().count(), usize::from(level == 4));
+        assert_eq!(log.state.migrations().count(), usize::from(level == 4));
     }
 }
 
 /// Encodes the state with `changes` appended as a trailing section.
-fn with_changes(state: &State, changes: &BTreeMap<TopologyName, Change>) -> Vec<u8> {
+fn with_changes(state: &State, changes: &BTreeMap<TopologyName, Migration>) -> Vec<u8> {
     with_checksum([state.encode(), postcard::to_allocvec(changes).unwrap()].concat())
 }
 
@@ -526,8 +526,8 @@ fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
 fn an_inconsistent_migration_section_fails_to_decode() {
     let still = at(None).state;
     let moving = preparing().state;
-    let change = moving.change(&name("words")).unwrap().clone();
-    let of = |of: &str, change: &Change| BTreeMap::from([(name(of), change.clone())]);
+    let change = moving.migration(&name("words")).unwrap().clone();
+    let of = |of: &str, change: &Migration| BTreeMap::from([(name(of), change.clone())]);
     let fails = |bytes: &[u8]| {
         matches!(State::decode(bytes, Supported::newest()).unwrap_err(), DecodeError::Malformed { what: "state", .. })
     };
@@ -536,7 +536,7 @@ fn an_inconsistent_migration_section_fails_to_decode() {
     assert!(fails(&with_changes(&still, &of("nobody", &change))));
     assert!(fails(&with_changes(&moving, &of("words", &change))), "the section appears only once");
     let other = Assignment { topology: change.other.topology.next(), ..Assignment::clone(&change.other) };
-    let newer = Change { other: other.into(), ..change };
+    let newer = Migration { other: other.into(), ..change };
     assert!(fails(&with_changes(&still, &of("words", &newer))), "a migration cannot change the topology version");
     let mut old = Log::at_level(3);
     old.done(register("w1", 1, 4));

@@ -13,7 +13,7 @@ use squall_types::cluster::{AssignmentVersion, Revision, WorkerName};
 fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
     let worker = |(name, worker): (&WorkerName, &squall_control::Worker)| {
         let registration = &worker.registration;
-        let standing = match worker.admin {
+        let status = match worker.admin {
             _ if dead.contains(name) => WorkerStatus::Dead,
             Admin::Draining => WorkerStatus::Draining,
             Admin::Open => WorkerStatus::Open,
@@ -24,7 +24,7 @@ fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
             memory_mib: registration.capacity.memory_mib,
             tags: registration.tags.iter().map(ToString::to_string).collect(),
             zone: registration.zone.to_string(),
-            standing,
+            status,
             lost: BTreeSet::new(),
             kept: BTreeSet::new(),
         };
@@ -70,7 +70,7 @@ fn an_applied_plan_leaves_nothing_to_plan() {
     let mut log = Log::with_words();
     let made = settle(&mut log, &BTreeSet::new());
     assert_eq!(made.moves.len(), 4);
-    assert!(log.deployed("words").is_assigned_as_it_is());
+    assert!(log.deployed("words").is_assignment_current());
     assert!(settle(&mut log, &BTreeSet::new()).is_empty());
 }
 
@@ -136,7 +136,7 @@ proptest! {
                 }
             }
             settle(&mut log, &dead);
-            prop_assert!(log.state.topologies().values().all(Deployed::is_assigned_as_it_is));
+            prop_assert!(log.state.topologies().values().all(Deployed::is_assignment_current));
         }
     }
 }

@@ -18,7 +18,7 @@ fn new_epoch(at: u64) -> NewEpoch {
         origin: Line::lossy("offline on a"),
         master: (raft_id(9), raft_member("a", true)),
         packages: BTreeSet::from([blob(1)]),
-        heard: Epoch::ZERO,
+        latest_epoch: Epoch::ZERO,
     }
 }
 
@@ -43,7 +43,7 @@ fn continue_with(state: State, log: &Log) -> Log {
 fn recovery_preserves_everything_except_the_membership() {
     let log = populated();
     let before = log.state;
-    let after = before.clone().reborn(new_epoch(START + 60_000));
+    let after = before.clone().into_new_epoch(new_epoch(START + 60_000));
     assert_eq!(after.cluster(), before.cluster());
     assert_eq!(after.members().keys().collect::<Vec<_>>(), [&raft_id(9)]);
     assert_eq!(after.workers(), before.workers());
@@ -59,7 +59,7 @@ fn recovery_preserves_everything_except_the_membership() {
 fn recovery_advances_all_counters_far_beyond_the_old_epoch() {
     const FAR: u64 = 1_000_000_000;
     let log = populated();
-    let after = log.state.clone().reborn(new_epoch(START + 60_000));
+    let after = log.state.clone().into_new_epoch(new_epoch(START + 60_000));
     assert!(after.epoch() > log.state.epoch());
     assert!(after.revision().get() > log.state.revision().get() + FAR);
     assert!(after.retired().get() > log.state.retired().get() + FAR);
@@ -77,12 +77,13 @@ fn recovery_advances_all_counters_far_beyond_the_old_epoch() {
 #[test]
 fn restoring_a_backup_from_before_the_last_recovery_starts_a_newer_epoch() {
     let log = populated();
-    let recovered = log.state.clone().reborn(NewEpoch { by: RecoveryKind::Recovered, ..new_epoch(START + 60_000) });
+    let recovered =
+        log.state.clone().into_new_epoch(NewEpoch { by: RecoveryKind::Recovered, ..new_epoch(START + 60_000) });
     let mut recovered = continue_with(recovered, &log);
     recovered.assign("words", &[slot("w1", 1)]).reply.unwrap();
     recovered.done(submit("third"));
     let last = &recovered.state;
-    let restored = log.state.reborn(new_epoch(START + 60_001));
+    let restored = log.state.into_new_epoch(new_epoch(START + 60_001));
     assert!(restored.epoch() > last.epoch(), "{} {}", last.epoch(), restored.epoch());
     assert!(restored.revision() > last.revision(), "{} {}", last.revision(), restored.revision());
     let version = |state: &State| state.topologies()[&name("words")].parent();
@@ -96,24 +97,25 @@ fn restoring_a_backup_from_before_the_last_recovery_starts_a_newer_epoch() {
 #[test]
 fn a_slow_clock_still_starts_an_epoch_after_all_known_ones() {
     let log = populated();
-    let recovered = log.state.clone().reborn(new_epoch(START + 60_000));
-    assert!(recovered.clone().reborn(new_epoch(0)).epoch() > recovered.epoch());
-    assert_eq!(log.state.clone().reborn(new_epoch(0)).now(), log.state.now());
-    let restored = log.state.reborn(NewEpoch { heard: recovered.epoch(), ..new_epoch(0) });
+    let recovered = log.state.clone().into_new_epoch(new_epoch(START + 60_000));
+    assert!(recovered.clone().into_new_epoch(new_epoch(0)).epoch() > recovered.epoch());
+    assert_eq!(log.state.clone().into_new_epoch(new_epoch(0)).now(), log.state.now());
+    let restored = log.state.into_new_epoch(NewEpoch { latest_epoch: recovered.epoch(), ..new_epoch(0) });
     assert!(restored.epoch() > recovered.epoch(), "the epoch exceeds those known to other masters");
 }
 
 #[test]
 fn epochs_that_start_in_the_same_millisecond_differ_by_their_random_bits() {
     let state = populated().state;
-    let [one, other] = [1, 2].map(|random| state.clone().reborn(NewEpoch { random, ..new_epoch(START + 60_000) }));
+    let [one, other] =
+        [1, 2].map(|random| state.clone().into_new_epoch(NewEpoch { random, ..new_epoch(START + 60_000) }));
     assert_ne!(one.epoch(), other.epoch());
     assert!(one.revision().get() < 1 << 53, "the revision fits in a JSON number");
 }
 
 #[test]
 fn after_recovery_only_the_new_master_holds_packages() {
-    let after = populated().state.reborn(new_epoch(START));
+    let after = populated().state.into_new_epoch(new_epoch(START));
     assert_eq!(after.blobs()[&blob(1)].held_by, BTreeSet::from([raft_id(9)]));
     assert_eq!(after.blobs()[&blob(2)].held_by, BTreeSet::new());
     assert!(after.blobs()[&blob(1)].unused_since.is_none(), "a topology refers to it");
@@ -124,7 +126,7 @@ fn after_recovery_only_the_new_master_holds_packages() {
 #[test]
 fn the_recovery_event_records_its_actor_and_origin() {
     let log = populated();
-    let after = log.state.clone().reborn(new_epoch(START + 60_000));
+    let after = log.state.clone().into_new_epoch(new_epoch(START + 60_000));
     let event = after.events_since(after.revision()).unwrap().next().unwrap();
     assert!(
         matches!(event.what, EventKind::EpochBegun { by: RecoveryKind::Restored, epoch } if epoch == after.epoch())
@@ -140,7 +142,7 @@ fn the_recovery_event_records_its_actor_and_origin() {
 fn a_watcher_from_the_previous_epoch_resumes_only_if_no_events_can_be_missing() {
     let log = populated();
     let last = log.state.revision();
-    let after = log.state.reborn(new_epoch(START));
+    let after = log.state.into_new_epoch(new_epoch(START));
     let began = Revision::new(after.revision().get() - 1);
     for good in [Revision::new(1), last, last.next(), began, after.revision(), after.revision().next()] {
         assert!(after.events_since(good).is_ok(), "{good}");
@@ -154,7 +156,7 @@ fn a_watcher_from_the_previous_epoch_resumes_only_if_no_events_can_be_missing() 
 fn assignments_after_a_recovery_must_follow_the_new_epoch() {
     let log = populated();
     let stale = crate::common::next_assignment(log.deployed("words"), &[slot("w1", 1)]);
-    let mut log = continue_with(log.state.clone().reborn(new_epoch(START)), &log);
+    let mut log = continue_with(log.state.clone().into_new_epoch(new_epoch(START)), &log);
     let refused = log.refused(crate::common::assignment_of("words", stale, 1));
     assert!(matches!(refused, Refusal::StaleAssignment { .. }), "a plan from the old epoch is stale: {refused}");
     log.assign("words", &[slot("w1", 1)]).reply.unwrap();
@@ -166,7 +168,7 @@ fn requests_are_deduplicated_across_a_recovery() {
     let mut log = populated();
     let envelope = log.envelope(submit("fourth"));
     let first = log.apply(&envelope);
-    let mut log = continue_with(log.state.clone().reborn(new_epoch(log.now + 1_000)), &log);
+    let mut log = continue_with(log.state.clone().into_new_epoch(new_epoch(log.now + 1_000)), &log);
     let again = log.apply(&envelope);
     assert!(again.repeated && again.reply == first.reply);
     assert!(log.state.now().since(UnixMillis::new(START)) < Duration::from_secs(120));

@@ -32,7 +32,7 @@ fn messages() -> Vec<(Refusal, &'static str)> {
             "request expired: it was created 150 s before the cluster's current time and may already have been applied",
         ),
         (
-            Refusal::NotAsExpected {
+            Refusal::RevisionMismatch {
                 subject: Subject::Topology(words()),
                 expected: Revision::new(790),
                 actual: Revision::new(812),
@@ -44,7 +44,7 @@ fn messages() -> Vec<(Refusal, &'static str)> {
             "the request's timestamp is 150 s ahead of the cluster's time",
         ),
         (
-            Refusal::NotNow { name: words(), phase: Phase::Killed, step: Step::Activate },
+            Refusal::NotAllowedInPhase { name: words(), phase: Phase::Killed, step: Step::Activate },
             "topology word-count is killed, so this operation is not allowed: activate",
         ),
         (
@@ -128,7 +128,7 @@ fn messages() -> Vec<(Refusal, &'static str)> {
             "cannot raise the cluster's feature level from 1 to 2: master b has reported level 1",
         ),
         (
-            Refusal::NotYetKnown { needed: FeatureLevel::new(4), current: FeatureLevel::new(3) },
+            Refusal::NeedsHigherLevel { needed: FeatureLevel::new(4), current: FeatureLevel::new(3) },
             "this operation requires feature level 4, but the cluster is at level 3: not all masters support it yet",
         ),
         (
@@ -136,7 +136,7 @@ fn messages() -> Vec<(Refusal, &'static str)> {
             "cannot raise the cluster's feature level from 1 to 2: the level can only increase",
         ),
         (
-            Refusal::TooMuch { what: Limit::Description, most: 1_048_576 },
+            Refusal::LimitExceeded { what: Limit::Description, most: 1_048_576 },
             "too many bytes in a topology's description: the limit is 1048576",
         ),
     ]
@@ -190,7 +190,7 @@ fn each_refusal_suggests_a_next_step() {
         let step = refusal.next_step();
         assert!(step.len() > 15 && !step.ends_with('.'), "{refusal}: {step}");
     }
-    let alive = Refusal::NotNow { name: name("x"), phase: Phase::Active, step: Step::Finish };
+    let alive = Refusal::NotAllowedInPhase { name: name("x"), phase: Phase::Active, step: Step::Finish };
     assert!(alive.next_step().contains("lifecycle"));
 }
 
@@ -251,7 +251,10 @@ fn each_limit_names_its_quantity() {
         (Limit::Blobs, "packages in the cluster"),
         (Limit::Tokens, "tokens in the cluster"),
     ] {
-        assert_eq!(Refusal::TooMuch { what: limit, most: 7 }.to_string(), format!("too many {text}: the limit is 7"));
+        assert_eq!(
+            Refusal::LimitExceeded { what: limit, most: 7 }.to_string(),
+            format!("too many {text}: the limit is 7")
+        );
     }
 }
 

@@ -174,7 +174,10 @@ fn a_stale_expected_revision_is_refused() {
     envelope.expected = Some(seen);
     let refusal = log.apply(&envelope).reply.unwrap_err();
     assert_eq!(refusal.code(), codes::NOT_AS_EXPECTED);
-    assert_eq!(refusal, Refusal::NotAsExpected { subject: Subject::Topology(name("words")), expected: seen, actual });
+    assert_eq!(
+        refusal,
+        Refusal::RevisionMismatch { subject: Subject::Topology(name("words")), expected: seen, actual }
+    );
     let mut again = log.envelope(Command::Deactivate(name("words")));
     again.expected = Some(actual);
     assert!(log.apply(&again).reply.is_ok());

@@ -27,7 +27,7 @@ fn a_submitted_topology_is_active_at_version_one_with_its_executors_unassigned()
     assert_eq!(deployed.lifecycle(), Lifecycle::Active);
     assert_eq!(deployed.revision(), Revision::new(1));
     assert_eq!(deployed.shape().executors().len(), 4);
-    assert!(!deployed.is_assigned_as_it_is());
+    assert!(!deployed.is_assignment_current());
     let current = deployed.current();
     assert_eq!((current.submitted_at, current.submitted_by.as_ref().unwrap().as_str()), (log.state.now(), "ann"));
 }
@@ -159,7 +159,10 @@ fn a_killed_topology_refuses_other_operations() {
         (rollback(None), Step::Update),
     ];
     for (command, step) in steps {
-        assert_eq!(log.refused(command), Refusal::NotNow { name: name("words"), phase: Phase::Killed, step });
+        assert_eq!(
+            log.refused(command),
+            Refusal::NotAllowedInPhase { name: name("words"), phase: Phase::Killed, step }
+        );
     }
     assert_eq!(log.refused(submit("words")), Refusal::NameTaken(name("words")));
 }
@@ -182,7 +185,7 @@ fn a_killed_topology_is_removed_only_after_its_wait() {
 fn a_topology_must_be_killed_before_it_is_removed() {
     let mut log = Log::with_words();
     let refusal = log.refused(Command::FinishKill(name("words")));
-    assert_eq!(refusal, Refusal::NotNow { name: name("words"), phase: Phase::Active, step: Step::Finish });
+    assert_eq!(refusal, Refusal::NotAllowedInPhase { name: name("words"), phase: Phase::Active, step: Step::Finish });
 }
 
 #[test]
@@ -310,6 +313,6 @@ fn an_oversized_submission_is_refused_with_the_limit() {
     let away = Submit { options: Options { anti_affinity, ..Options::default() }, ..submission("words") };
     for (submit, what) in [(large, Limit::Description), (settings, Limit::Config), (away, Limit::AntiAffinity)] {
         let refusal = log.refused(Command::Submit(Box::new(submit)));
-        assert!(matches!(refusal, Refusal::TooMuch { what: it, .. } if it == what), "{refusal}");
+        assert!(matches!(refusal, Refusal::LimitExceeded { what: it, .. } if it == what), "{refusal}");
     }
 }

@@ -33,7 +33,7 @@ fn target(described: &Topology, package: u8) -> Target {
 
 /// Builds an upgrade to `to` on `slots`, as a leader would from the current state.
 fn upgrade(state: &State, to: Target, slots: &[SlotId]) -> Command {
-    let mut upgrade = Upgrade { name: name("words"), to, assignment: None, keeps: Duration::from_secs(60) };
+    let mut upgrade = Upgrade { name: name("words"), to, assignment: None, standby_period: Duration::from_secs(60) };
     let candidate = state.candidate(&upgrade);
     upgrade.assignment = candidate.ok().flatten().map(|it| next_assignment(&it, slots));
     Command::Upgrade(Box::new(upgrade))
@@ -44,7 +44,7 @@ fn to_two(state: &State) -> Command {
 }
 
 fn step(log: &Log, to: UpgradeStep) -> Command {
-    let since = log.state.beside(&name("words")).map_or(Revision::ZERO, squall_control::StandbyVersion::since);
+    let since = log.state.standby(&name("words")).map_or(Revision::ZERO, squall_control::StandbyVersion::since);
     Command::StepUpgrade { name: name("words"), since, to }
 }
 
@@ -54,7 +54,7 @@ type Sides = (u64, Vec<SlotId>, Option<(Stage, u64, Vec<SlotId>)>);
 fn sides(log: &Log) -> Sides {
     let distinct = |it: &squall_control::Deployed| it.slots().cloned().collect::<BTreeSet<_>>().into_iter().collect();
     let topology = log.deployed("words");
-    let standby = log.state.beside(&name("words"));
+    let standby = log.state.standby(&name("words"));
     let standby = standby.map(|it| (it.stage(), it.other().current().version.get(), distinct(it.other())));
     (topology.current().version.get(), distinct(topology), standby)
 }
@@ -63,16 +63,18 @@ fn sides(log: &Log) -> Sides {
 fn at(stage: Stage) -> Log {
     let mut log = running();
     log.done(to_two(&log.state));
-    for (reached, next) in
-        [(Stage::Prepare, UpgradeStep::Drain), (Stage::Drain, UpgradeStep::Hand), (Stage::Hand, UpgradeStep::Switch)]
-    {
+    for (reached, next) in [
+        (Stage::Prepare, UpgradeStep::Drain),
+        (Stage::Drain, UpgradeStep::Transfer),
+        (Stage::Transfer, UpgradeStep::Switch),
+    ] {
         if reached == stage {
             return log;
         }
         log.done(step(&log, next));
     }
     if stage == Stage::Return {
-        log.done(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
+        log.done(step(&log, UpgradeStep::Undo(RollbackReason::Manual)));
     }
     log
 }
@@ -90,18 +92,19 @@ fn the_new_version_is_standby_before_the_switch_and_the_old_one_after_it() {
     assert_eq!(begun.reply, Ok(Reply::Version(TopologyVersion::new(2))));
     assert_eq!(begun.events[0].text(), "version 2 of words is starting alongside version 1");
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Prepare, 2, new.clone()))));
-    for (to, stage, kind) in
-        [(UpgradeStep::Drain, Stage::Drain, "upgrade-draining"), (UpgradeStep::Hand, Stage::Hand, "upgrade-handing")]
-    {
+    for (to, stage, kind) in [
+        (UpgradeStep::Drain, Stage::Drain, "upgrade-draining"),
+        (UpgradeStep::Transfer, Stage::Transfer, "upgrade-handing"),
+    ] {
         assert_eq!(log.done(step(&log, to)), [kind]);
         assert_eq!(sides(&log), (1, old.clone(), Some((stage, 2, new.clone()))));
     }
     let versions =
-        |log: &Log| (log.deployed("words").parent(), log.state.beside(&name("words")).unwrap().other().parent());
+        |log: &Log| (log.deployed("words").parent(), log.state.standby(&name("words")).unwrap().other().parent());
     let before = versions(&log);
     assert_eq!(log.done(step(&log, UpgradeStep::Switch)), ["upgrade-switched"]);
     assert_eq!(sides(&log), (2, new.clone(), Some((Stage::Wait, 1, old))));
-    let change = log.state.change(&name("words")).unwrap();
+    let change = log.state.migration(&name("words")).unwrap();
     assert_eq!(
         (change.step, change.other.places.len()),
         (Step::Switch, 0),
@@ -120,11 +123,11 @@ fn the_new_version_is_standby_before_the_switch_and_the_old_one_after_it() {
 
 #[test]
 fn a_rollback_before_the_switch_changes_nothing_and_retires_the_version_number() {
-    for stage in [Stage::Prepare, Stage::Drain, Stage::Hand] {
+    for stage in [Stage::Prepare, Stage::Drain, Stage::Transfer] {
         let mut log = at(stage);
         let before = log.deployed("words").clone();
-        let said = Line::lossy("exit code 1");
-        let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::Failing { slot: slot("w2", 0), said })));
+        let message = Line::lossy("exit code 1");
+        let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::Failing { slot: slot("w2", 0), message })));
         let text = undone.events[0].text();
         assert!(text.contains("exit code 1") && text.ends_with("version 1 continues, and nothing is lost"), "{text}");
         assert_eq!((log.deployed("words"), sides(&log).2), (&before, None));
@@ -138,12 +141,12 @@ fn a_rollback_after_the_switch_resumes_the_old_version_once_the_new_one_stops() 
     let mut log = at(Stage::Wait);
     let ran = log.deployed("words").parent();
     log.advance_secs(7);
-    let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
+    let undone = log.run(step(&log, UpgradeStep::Undo(RollbackReason::Manual)));
     let text = undone.events[0].text();
     assert!(text.contains("an operator requested it") && text.contains("in 7.0 s are discarded"), "{text}");
     let (old, new) = (vec![slot("w1", 0), slot("w1", 1)], vec![slot("w2", 0), slot("w2", 1)]);
     assert_eq!(sides(&log), (1, old.clone(), Some((Stage::Return, 2, new))));
-    assert!(log.deployed("words").parent() > ran && log.state.change(&name("words")).is_none());
+    assert!(log.deployed("words").parent() > ran && log.state.migration(&name("words")).is_none());
     let finished = log.run(step(&log, UpgradeStep::Finish));
     assert_eq!(finished.events[0].text(), "version 2 of words has stopped; version 1 is running again");
     assert_eq!((sides(&log), log.state.slots().len(), is_used(&log, 2)), ((1, old, None), 2, false));
@@ -159,21 +162,21 @@ fn a_rollback_after_the_switch_resumes_the_old_version_once_the_new_one_stops() 
 fn upgrade_steps_cannot_be_skipped_or_repeated() {
     let all = [
         UpgradeStep::Drain,
-        UpgradeStep::Hand,
+        UpgradeStep::Transfer,
         UpgradeStep::Switch,
         UpgradeStep::Finish,
-        UpgradeStep::Undo(RollbackReason::ByHand),
+        UpgradeStep::Undo(RollbackReason::Manual),
     ];
     for (stage, fine) in [
         (Stage::Prepare, vec![0, 4]),
         (Stage::Drain, vec![1, 4]),
-        (Stage::Hand, vec![2, 4]),
+        (Stage::Transfer, vec![2, 4]),
         (Stage::Wait, vec![3, 4]),
         (Stage::Return, vec![3]),
     ] {
         for (number, upgrade_step) in all.iter().enumerate() {
             let mut log = at(stage);
-            let (fresh, stale) = (step(&log, upgrade_step.clone()), log.state.beside(&name("words")).unwrap().since());
+            let (fresh, stale) = (step(&log, upgrade_step.clone()), log.state.standby(&name("words")).unwrap().since());
             if fine.contains(&number) {
                 log.done(fresh);
                 let again = Command::StepUpgrade { name: name("words"), since: stale, to: upgrade_step.clone() };
@@ -191,7 +194,7 @@ fn upgrade_steps_cannot_be_skipped_or_repeated() {
 
 #[test]
 fn an_upgrade_blocks_updates_rollbacks_rebalances_and_migrations() {
-    for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait, Stage::Return] {
+    for stage in [Stage::Prepare, Stage::Drain, Stage::Transfer, Stage::Wait, Stage::Return] {
         let mut log = at(stage);
         let goal = next_assignment(log.deployed("words"), &[slot("w1", 3)]);
         let moves = Assign { planned_at: Revision::new(1), assignments: BTreeMap::from([(name("words"), goal)]) };
@@ -224,7 +227,7 @@ fn an_upgrade_needs_free_slots_for_all_executors() {
         it.places.remove(&executor);
         it.unplaced.insert(executor, Unplaced::NoWorkers);
     });
-    assert_eq!(log.refused(unplaced), Refusal::NoRoomBeside { name: name("words"), unplaced: 1 });
+    assert_eq!(log.refused(unplaced), Refusal::NoRoomForStandby { name: name("words"), unplaced: 1 });
     for edit in [
         &(|it: &mut Assignment| drop(it.places.insert(first(it), slot("w1", 0)))) as &dyn Fn(&mut Assignment),
         &|it| drop(it.places.insert(first(it), slot("w2", 9))),
@@ -233,7 +236,7 @@ fn an_upgrade_needs_free_slots_for_all_executors() {
         &|it| it.version = it.version.next(),
         &|it| it.topology = TopologyVersion::new(9),
     ] {
-        assert_eq!(log.refused(with(edit)), Refusal::Overtaken { name: name("words") });
+        assert_eq!(log.refused(with(edit)), Refusal::ClusterChanged { name: name("words") });
     }
     log.done(Command::Upgrade(fine));
     let taken = log.assign("words", &[slot("w2", 0)]).reply.unwrap_err();
@@ -247,14 +250,14 @@ fn an_upgrade_requires_level_5_and_an_assigned_topology() {
     log.done(crate::common::submit("words"));
     log.assign("words", &[slot("w1", 0)]).reply.unwrap();
     let to = Target::Submitted(Submit { update: true, ..submission("words") });
-    let candidate = Upgrade { name: name("words"), to: to.clone(), assignment: None, keeps: Duration::ZERO };
+    let candidate = Upgrade { name: name("words"), to: to.clone(), assignment: None, standby_period: Duration::ZERO };
     assert!(log.state.may_propose(&Command::Upgrade(Box::new(candidate.clone()))).is_err());
     assert!(log.state.candidate(&candidate).is_err());
     let mut log = Log::at_level(5);
     log.done(crate::common::submit("words"));
     assert!(log.state.candidate(&candidate).is_err(), "it was never placed");
     let mut log = Log::at_level(5);
-    let new = Upgrade { name: name("words"), to, assignment: None, keeps: Duration::ZERO };
+    let new = Upgrade { name: name("words"), to, assignment: None, standby_period: Duration::ZERO };
     assert_eq!(log.reply(Command::Upgrade(Box::new(new))), Reply::Version(TopologyVersion::new(1)), "it is submitted");
 }
 
@@ -268,7 +271,8 @@ fn an_upgrade_with_incompatible_state_is_refused_before_it_starts() {
         log.assign("words", &[slot("w1", 0)]).reply.unwrap();
         let mut new = words(4);
         edit(&mut new);
-        let upgrade = Upgrade { name: name("words"), to: target(&new, 2), assignment: None, keeps: Duration::ZERO };
+        let upgrade =
+            Upgrade { name: name("words"), to: target(&new, 2), assignment: None, standby_period: Duration::ZERO };
         log.state.candidate(&upgrade).map(|_| ()).map_err(|refusal| refusal.code())
     };
     let format = |version, reads_from| StateFormat { version, reads_from };
@@ -295,30 +299,31 @@ fn an_upgrade_with_incompatible_state_is_refused_before_it_starts() {
 #[test]
 fn a_changed_table_type_is_refused_unless_declared_compatible() {
     let entry = |value: &str| Entry { key: Form::new("str"), value: Form::new(value) };
-    let keeps = |topology: &mut Topology, value: &str| {
+    let add_table = |topology: &mut Topology, value: &str| {
         topology.components[1].keeps.insert("counts".into(), entry(value));
     };
     let upgraded = |was: &str, edit: &dyn Fn(&mut Topology)| {
         let mut log = running();
         let mut old = words(2);
-        keeps(&mut old, was);
+        add_table(&mut old, was);
         log.done(update("words", &old));
         log.assign("words", &[slot("w1", 0)]).reply.unwrap();
         let mut new = words(4);
         edit(&mut new);
-        let upgrade = Upgrade { name: name("words"), to: target(&new, 2), assignment: None, keeps: Duration::ZERO };
+        let upgrade =
+            Upgrade { name: name("words"), to: target(&new, 2), assignment: None, standby_period: Duration::ZERO };
         log.state.candidate(&upgrade).map(|_| ())
     };
-    assert_eq!(upgraded("i64", &|it| keeps(it, "i64")), Ok(()));
-    let refusal = upgraded("i64", &|it| keeps(it, "{count: i64}")).unwrap_err();
+    assert_eq!(upgraded("i64", &|it| add_table(it, "i64")), Ok(()));
+    let refusal = upgraded("i64", &|it| add_table(it, "{count: i64}")).unwrap_err();
     assert_eq!(refusal.code(), codes::STATE_UNREADABLE);
-    let said = refusal.to_string();
+    let message = refusal.to_string();
     assert!(
-        said.ends_with(r#"stores str → i64 in table "counts", but the new version expects str → {count: i64}"#),
-        "{said}"
+        message.ends_with(r#"stores str → i64 in table "counts", but the new version expects str → {count: i64}"#),
+        "{message}"
     );
     let counted = |it: &mut Topology| {
-        keeps(it, "{count: i64}");
+        add_table(it, "{count: i64}");
         it.components[1].state = StateFormat { version: 1, reads_from: 0 };
     };
     assert_eq!(upgraded("i64", &counted), Ok(()), "the state version declares compatibility");
@@ -332,14 +337,15 @@ fn a_changed_table_type_is_refused_unless_declared_compatible() {
 
 #[test]
 fn reassigning_the_old_version_during_drain_or_transfer_rolls_the_upgrade_back() {
-    for (stage, undone) in [(Stage::Prepare, false), (Stage::Drain, true), (Stage::Hand, true), (Stage::Return, false)]
+    for (stage, undone) in
+        [(Stage::Prepare, false), (Stage::Drain, true), (Stage::Transfer, true), (Stage::Return, false)]
     {
         let mut log = at(stage);
         let outcome = log.assign("words", &[slot("w1", 2)]);
         let kinds: Vec<_> = outcome.events.iter().map(squall_control::Event::kind).collect();
         let wanted: &[&str] = if undone { &["upgrade-undone", "topology-assigned"] } else { &["topology-assigned"] };
         assert_eq!(kinds, wanted, "{stage:?}");
-        assert_eq!(log.state.beside(&name("words")).is_none(), undone);
+        assert_eq!(log.state.standby(&name("words")).is_none(), undone);
     }
     let mut log = at(Stage::Wait);
     log.assign("words", &[slot("w2", 3)]).reply.unwrap();
@@ -348,7 +354,7 @@ fn reassigning_the_old_version_during_drain_or_transfer_rolls_the_upgrade_back()
 
 #[test]
 fn a_kill_removes_the_standby_version() {
-    for stage in [Stage::Prepare, Stage::Drain, Stage::Hand, Stage::Wait, Stage::Return] {
+    for stage in [Stage::Prepare, Stage::Drain, Stage::Transfer, Stage::Wait, Stage::Return] {
         let mut log = at(stage);
         log.done(kill("words", 0));
         assert_eq!((sides(&log).2, log.state.slots().len()), (None, 2), "{stage:?}");
@@ -362,11 +368,11 @@ fn a_kill_removes_the_standby_version() {
 fn deactivation_applies_to_both_versions() {
     let mut log = at(Stage::Wait);
     log.done(Command::Deactivate(name("words")));
-    log.done(step(&log, UpgradeStep::Undo(RollbackReason::ByHand)));
+    log.done(step(&log, UpgradeStep::Undo(RollbackReason::Manual)));
     assert_eq!(log.deployed("words").lifecycle().phase(), Phase::Inactive);
     let mut log = at(Stage::Prepare);
     log.done(Command::Deactivate(name("words")));
-    [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]
+    [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch]
         .into_iter()
         .for_each(|to| drop(log.done(step(&log, to))));
     assert_eq!(log.deployed("words").lifecycle().phase(), Phase::Inactive);
@@ -374,7 +380,7 @@ fn deactivation_applies_to_both_versions() {
 
 #[test]
 fn a_state_with_an_upgrade_round_trips_and_older_builds_reject_it() {
-    for stage in [Stage::Prepare, Stage::Hand, Stage::Wait, Stage::Return] {
+    for stage in [Stage::Prepare, Stage::Transfer, Stage::Wait, Stage::Return] {
         let log = at(stage);
         let bytes = log.state.encode();
         assert_eq!(State::decode(&bytes, Supported::newest()).unwrap(), log.state);
@@ -397,7 +403,7 @@ fn command(log: &Log, (kind, detail): (u8, u16)) -> Command {
     let package = 1 + u8::try_from(detail % 3).unwrap();
     let upgrade_steps = [
         UpgradeStep::Drain,
-        UpgradeStep::Hand,
+        UpgradeStep::Transfer,
         UpgradeStep::Switch,
         UpgradeStep::Finish,
         UpgradeStep::Undo(RollbackReason::Lost(slot("w1", 0))),
@@ -448,21 +454,21 @@ proptest! {
             let mut owned = BTreeSet::new();
             let mut used = BTreeSet::new();
             if let Some(topology) = log.state.topology(&name("words")) {
-                let change = log.state.change(&name("words")).into_iter().flat_map(|it| it.other.places.values());
+                let change = log.state.migration(&name("words")).into_iter().flat_map(|it| it.other.places.values());
                 owned.extend(topology.slots().chain(change).cloned());
                 used.extend(topology.versions().filter_map(|it| it.package));
                 let parent = topology.parent();
                 let last = newest.entry(topology.current().version).or_insert(parent);
                 prop_assert!(parent >= *last);
                 *last = parent;
-                if let Some(standby) = log.state.beside(&name("words")) {
+                if let Some(standby) = log.state.standby(&name("words")) {
                     prop_assert!(standby.other().slots().all(|slot| !owned.contains(slot)));
                     owned.extend(standby.other().slots().cloned());
                     used.extend(standby.other().current().package);
                 }
             } else {
                 newest.clear();
-                prop_assert!(log.state.beside(&name("words")).is_none());
+                prop_assert!(log.state.standby(&name("words")).is_none());
             }
             prop_assert_eq!(&owned, &log.state.slots().keys().cloned().collect());
             let far = UnixMillis::new(u64::MAX);

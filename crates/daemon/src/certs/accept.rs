@@ -17,7 +17,7 @@ use tonic::transport::server::Connected;
 
 use super::expiry::not_after;
 use super::fault::{End, TlsFault};
-use super::identity::{Identity, Shown};
+use super::identity::{Identity, PeerIdentity};
 use super::material::Material;
 use super::prefixed::Prefixed;
 
@@ -43,7 +43,7 @@ pub struct Peer {
     /// The remote address, if the network has addresses.
     pub address: Option<SocketAddr>,
     /// The identity in the client's certificate.
-    pub identity: Shown,
+    pub identity: PeerIdentity,
     /// The time at which its certificate expires. A connection can outlast it.
     pub expires_at: Option<UnixMillis>,
 }

@@ -25,7 +25,7 @@ pub enum Identity {
 
 /// The identity that a peer presented: `None` without a certificate, or an error if the CA signed the certificate but
 /// it contains no valid identity.
-pub type Shown = Result<Option<Identity>, NotAnIdentity>;
+pub type PeerIdentity = Result<Option<Identity>, NotAnIdentity>;
 
 impl Identity {
     /// Reads the identity from a certificate. The caller must already have verified its signature.
@@ -42,7 +42,7 @@ impl Identity {
         });
         match ours.collect::<Vec<_>>().as_slice() {
             [one] => one.parse(),
-            [] => Err(NotAnIdentity::Unsaid),
+            [] => Err(NotAnIdentity::MissingUri),
             _ => Err(NotAnIdentity::Ambiguous),
         }
     }
@@ -84,7 +84,7 @@ pub enum NotAnIdentity {
     Unreadable,
     /// The certificate has no `squall:` URI.
     #[error("the certificate has no squall: URI among its subject alternative names")]
-    Unsaid,
+    MissingUri,
     /// The certificate has several `squall:` URIs.
     #[error("the certificate has more than one squall: URI among its subject alternative names")]
     Ambiguous,

@@ -27,7 +27,7 @@ pub use authority::{Authority, CertError, DAY, Issued, Request};
 pub use connect::{Client, Secured};
 pub use expiry::{CertificateIssue, Expiry};
 pub use fault::{End, TlsFault};
-pub use identity::{Identity, NotAnIdentity, Shown};
+pub use identity::{Identity, NotAnIdentity, PeerIdentity};
 pub use material::{Material, MaterialError};
 pub(crate) use prefixed::Prefixed;
 pub use reload::DaemonCertificate;

@@ -41,7 +41,7 @@ pub enum Violation {
     },
     /// A worker would be declared dead in less than three heartbeat intervals.
     #[error("workers.dead_after ({}) is less than 3 × workers.heartbeat ({})", duration::format(*dead_after), duration::format(*heartbeat))]
-    TooImpatient {
+    TimeoutTooShort {
         /// The heartbeat interval.
         heartbeat: Duration,
         /// The silence after which a worker is declared dead.
@@ -101,7 +101,7 @@ impl Violation {
             Self::OffLoopbackPlain { .. } | Self::OffLoopbackTokenless { .. } => codes::OFF_LOOPBACK,
             Self::PartialTls { .. }
             | Self::NotAdvertised { .. }
-            | Self::TooImpatient { .. }
+            | Self::TimeoutTooShort { .. }
             | Self::NoPause { .. }
             | Self::MessageTooShort { .. }
             | Self::RepeatedMaster { .. }
@@ -122,7 +122,7 @@ impl Violation {
             Self::OffLoopbackTokenless { .. } => "remove tokens.required or, on a trusted network, set insecure = true",
             Self::PartialTls { .. } => "set all three, or none",
             Self::NotAdvertised { .. } => "set advertise to the host and port that other machines connect to",
-            Self::TooImpatient { .. } => "raise workers.dead_after, or lower workers.heartbeat",
+            Self::TimeoutTooShort { .. } => "raise workers.dead_after, or lower workers.heartbeat",
             Self::NoPause { .. } => "raise workers.heartbeat; 500ms is the default",
             Self::MessageTooShort { .. } => "raise limits.message; 8MiB is the default",
             Self::RepeatedMaster { .. } => "list each master once",
@@ -155,7 +155,7 @@ pub struct Exposure<'a> {
     /// The TLS settings.
     pub tls: &'a Tls,
     /// Whether authentication was explicitly disabled.
-    pub tokenless: bool,
+    pub tokens_disabled: bool,
 }
 
 impl Exposure<'_> {
@@ -167,7 +167,7 @@ impl Exposure<'_> {
         if [&self.tls.cert, &self.tls.key, &self.tls.ca].iter().all(|file| file.is_none()) {
             return Some(Violation::OffLoopbackPlain { key, address });
         }
-        self.tokenless.then_some(Violation::OffLoopbackTokenless { key, address })
+        self.tokens_disabled.then_some(Violation::OffLoopbackTokenless { key, address })
     }
 }
 

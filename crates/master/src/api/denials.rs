@@ -11,15 +11,15 @@ use squall_control::Line;
 use squall_types::cluster::{RequestId, UnixMillis, UserName};
 
 /// The capacity of the buffer, and the largest burst that is accepted.
-const MOST: usize = 32;
+const CAPACITY: usize = 32;
 /// The interval at which one more denial is accepted after a burst.
-const ONE_MORE: Duration = Duration::from_secs(300);
+const REFILL_INTERVAL: Duration = Duration::from_secs(300);
 /// The time for which repeats of a call from the same host are ignored.
-const AGAIN: Duration = Duration::from_secs(600);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 /// The number of hosts and calls that are remembered to detect repeats.
-const PLACES: usize = 256;
+const MAX_RECENT: usize = 256;
 /// The time for which a denial is offered to the leader. Its request id stays valid that long.
-const OFFERED: Duration = Duration::from_secs(110);
+const OFFERED_FOR: Duration = Duration::from_secs(110);
 
 /// A denied call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,18 +51,18 @@ struct Buffer {
 impl Denials {
     /// Buffers a denial, unless it is a repeat or exceeds the rate limit.
     pub(crate) fn take(&self, now: UnixMillis, denial: Denial) {
-        self.book().take(now, denial);
+        self.lock().take(now, denial);
     }
 
     /// Returns the denials to record, and drops those for which `is_known` returns `true`.
     pub(crate) fn waiting(&self, now: UnixMillis, is_known: impl Fn(RequestId) -> bool) -> Vec<Denial> {
-        let mut book = self.book();
-        let offered = |it: &Denial| now.since(it.request.made_at()) < OFFERED;
-        book.waiting.retain(|it| offered(it) && !is_known(it.request));
-        book.waiting.iter().cloned().collect()
+        let mut lock = self.lock();
+        let offered = |it: &Denial| now.since(it.request.made_at()) < OFFERED_FOR;
+        lock.waiting.retain(|it| offered(it) && !is_known(it.request));
+        lock.waiting.iter().cloned().collect()
     }
 
-    fn book(&self) -> MutexGuard<'_, Buffer> {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
         // A panic while the lock is held loses at most one denial.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -70,14 +70,14 @@ impl Denials {
 
 impl Buffer {
     fn take(&mut self, now: UnixMillis, denial: Denial) {
-        let made_up = now.since(self.since).as_secs() / ONE_MORE.as_secs();
+        let made_up = now.since(self.since).as_secs() / REFILL_INTERVAL.as_secs();
         if made_up > 0 {
             self.taken = self.taken.saturating_sub(made_up);
             self.since = now;
         }
-        self.recent.retain(|_, at| now.since(*at) < AGAIN);
+        self.recent.retain(|_, at| now.since(*at) < REPEAT_INTERVAL);
         let key = (host(denial.origin.as_str()).to_owned(), denial.call.to_string());
-        let full = self.taken >= MOST as u64 || self.waiting.len() >= MOST || self.recent.len() >= PLACES;
+        let full = self.taken >= CAPACITY as u64 || self.waiting.len() >= CAPACITY || self.recent.len() >= MAX_RECENT;
         if full || self.recent.contains_key(&key) {
             return;
         }
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_from_the_same_place_is_put_on_record_once_in_a_while() {
+    fn a_repeated_denial_is_recorded_only_once_per_interval() {
         let denials = Denials::default();
         for port in 0..1_000 {
             denials.take(at(0), denial(0, port, &format!("10.0.0.9:{port}"), "Cluster/Drain (SQ6203)"));
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hostile_client_gets_few_into_the_log_whatever_it_says() {
+    fn a_hostile_client_adds_few_entries_to_the_log() {
         let denials = Denials::default();
         let mut recorded = 0;
         for second in 0..86_400_u64 {
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_on_record_is_not_offered_again() {
+    fn a_recorded_denial_is_not_offered_again() {
         let denials = Denials::default();
         let [one, two] = [1, 2].map(|number| denial(0, number, &format!("10.0.0.{number}"), "Cluster/Drain (SQ6203)"));
         denials.take(at(0), one.clone());

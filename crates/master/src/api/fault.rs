@@ -19,7 +19,7 @@ impl Fault {
             tonic::Code::Unavailable | tonic::Code::ResourceExhausted | tonic::Code::DeadlineExceeded => Retry::Later,
             _ => Retry::No,
         };
-        let (cause, next_step) = (short(cause.to_string()), short(next_step.to_string()));
+        let (cause, next_step) = (truncate(cause.to_string()), truncate(next_step.to_string()));
         Self(Box::new(Failure { grpc, code, cause, next_step, retry, leader: None }))
     }
 
@@ -54,7 +54,7 @@ impl Fault {
 }
 
 /// Truncates text to fit into response headers and onto a screen. It may quote a caller's input of any length.
-fn short(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     const LONGEST: usize = 1_500;
     if text.len() > LONGEST {
         text.truncate(text.floor_char_boundary(LONGEST));
@@ -115,18 +115,20 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::InvalidAttachments(_)
         | Refusal::RequestFromTheFuture { .. } => tonic::Code::InvalidArgument,
         Refusal::NotAssigned { .. } => tonic::Code::PermissionDenied,
-        Refusal::TooMuch { .. } => tonic::Code::ResourceExhausted,
-        Refusal::StaleAssignment { .. } | Refusal::Overtaken { .. } | Refusal::NotNewer { .. } => tonic::Code::Aborted,
+        Refusal::LimitExceeded { .. } => tonic::Code::ResourceExhausted,
+        Refusal::StaleAssignment { .. } | Refusal::ClusterChanged { .. } | Refusal::NotNewer { .. } => {
+            tonic::Code::Aborted
+        }
         Refusal::RequestTooOld { .. }
-        | Refusal::NotAsExpected { .. }
+        | Refusal::RevisionMismatch { .. }
         | Refusal::CellChanged(_)
-        | Refusal::NotNow { .. }
+        | Refusal::NotAllowedInPhase { .. }
         | Refusal::Moving { .. }
         | Refusal::Upgrading { .. }
-        | Refusal::NoRoomBeside { .. }
+        | Refusal::NoRoomForStandby { .. }
         | Refusal::StateUnreadable { .. }
         | Refusal::TableUnreadable { .. }
-        | Refusal::KeyedOtherwise { .. }
+        | Refusal::KeyingChanged { .. }
         | Refusal::WaitNotOver { .. }
         | Refusal::KeyGroupsChanged { .. }
         | Refusal::UnknownBlob(_)
@@ -135,6 +137,6 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::StaleWorker { .. }
         | Refusal::WorkerInUse { .. }
         | Refusal::Level { .. }
-        | Refusal::NotYetKnown { .. } => tonic::Code::FailedPrecondition,
+        | Refusal::NeedsHigherLevel { .. } => tonic::Code::FailedPrecondition,
     }
 }

@@ -16,11 +16,11 @@ use crate::core::Core;
 use crate::error::NodeError;
 
 /// The polling interval while this master has no leader.
-const ROUND: Duration = Duration::from_secs(2);
+const LEADERLESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The polling interval while it has one.
-const LED: Duration = Duration::from_secs(5);
+const INTERVAL: Duration = Duration::from_secs(5);
 /// The number of masters that must agree. If only two masters differ, neither can tell which is misplaced.
-const FEWEST: usize = 2;
+const MIN_AGREEING: usize = 2;
 
 /// Polls the other masters and follows those that have moved. Returns if the listed masters belong to another cluster.
 pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
@@ -28,7 +28,7 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
         let asked = others(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
         let answers = futures_util::future::join_all(asked).await;
         let answers: Vec<_> = answers.into_iter().filter_map(|(answer, at)| Some((at, answer.ok()?))).collect();
-        if let Some((at, epoch)) = newer_life(core, &answers) {
+        if let Some((at, epoch)) = newer_epoch(core, &answers) {
             tracing::error!(
                 "{at} is in a newer cluster epoch ({epoch}) that excludes this master; leaving the cluster"
             );
@@ -40,10 +40,10 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
         let led = core.log.status().borrow().leader.is_some();
         let listed = me.listed.iter().filter(|at| **at != me.address).count();
         let of_listed = answers.into_iter().filter(|(at, _)| me.listed.contains(at)).map(|(_, it)| it);
-        if !led && let Some(theirs) = another(core.me.cluster, listed, &of_listed.collect::<Vec<_>>()) {
+        if !led && let Some(theirs) = majority_cluster(core.me.cluster, listed, &of_listed.collect::<Vec<_>>()) {
             return NodeError::Stray { ours: core.me.cluster, theirs };
         }
-        tokio::time::sleep(if led { LED } else { ROUND }).await;
+        tokio::time::sleep(if led { INTERVAL } else { LEADERLESS_INTERVAL }).await;
     }
 }
 
@@ -62,12 +62,12 @@ fn others(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
     let status = core.log.status().borrow().clone();
     let dialled = status.members.iter().filter(|(it, _)| it.id != me.id).filter_map(|(it, _)| status.address(it.id));
     let state = core.read();
-    let members = state.members().values().map(|it| it.seat.address.to_string());
+    let members = state.members().values().map(|it| it.membership.address.to_string());
     members.chain(dialled.map(str::to_owned)).chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
 }
 
 /// Finds a master in a later epoch of this cluster. A master that has no state yet knows no epoch, and finds none.
-fn newer_life(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Epoch)> {
+fn newer_epoch(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Epoch)> {
     let ours = {
         let state = core.read();
         (!state.members().is_empty()).then(|| state.epoch())?
@@ -77,12 +77,12 @@ fn newer_life(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Ep
 }
 
 /// Returns the cluster of most other masters, if none of them belongs to `ours`.
-fn another(ours: ClusterId, others: usize, answers: &[Identity]) -> Option<ClusterId> {
+fn majority_cluster(ours: ClusterId, others: usize, answers: &[Identity]) -> Option<ClusterId> {
     let mut known = answers.iter().filter_map(|it| it.cluster);
     let theirs = known.clone().next()?;
     let of_one = known.clone().all(|it| it == theirs) && theirs != ours;
     let many = known.by_ref().count();
-    (of_one && many >= FEWEST && many * 2 > others).then_some(theirs)
+    (of_one && many >= MIN_AGREEING && many * 2 > others).then_some(theirs)
 }
 
 #[cfg(test)]
@@ -112,8 +112,8 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_is_a_stray_where_most_of_the_others_belong_together_and_none_to_its_cluster() {
-        let found = |others, clusters: &[u64]| another(cluster(7), others, &answers(clusters));
+    fn a_disk_is_misplaced_if_most_other_masters_share_a_cluster_and_none_is_in_its_own() {
+        let found = |others, clusters: &[u64]| majority_cluster(cluster(7), others, &answers(clusters));
         assert_eq!(found(2, &[8, 8]), Some(cluster(8)));
         assert_eq!(found(4, &[8, 8, 8]), Some(cluster(8)));
         assert_eq!(found(4, &[8, 0, 8, 8]), Some(cluster(8)), "who is empty belongs to none");

@@ -56,7 +56,7 @@ pub(crate) struct Formation {
     me: RaftId,
     address: String,
     listed: Vec<String>,
-    heard: BTreeMap<String, Identity>,
+    responses: BTreeMap<String, Identity>,
 }
 
 /// The next step of the bootstrap.
@@ -147,7 +147,7 @@ impl Formation {
                 each.push(at);
             }
         }
-        Self { me: id, address, listed: each, heard: BTreeMap::new() }
+        Self { me: id, address, listed: each, responses: BTreeMap::new() }
     }
 
     /// Returns the addresses to poll, which may include this master's own.
@@ -156,20 +156,20 @@ impl Formation {
     }
 
     /// Starts a new round, and discards the responses of the previous one.
-    pub(crate) fn ask_anew(&mut self) {
-        self.heard.clear();
+    pub(crate) fn start_round(&mut self) {
+        self.responses.clear();
     }
 
     /// Records a listed master's response.
-    pub(crate) fn heard(&mut self, at: &str, identity: Identity) {
+    pub(crate) fn record_response(&mut self, at: &str, identity: Identity) {
         if self.listed.iter().any(|listed| listed == at) {
-            self.heard.insert(at.to_owned(), identity);
+            self.responses.insert(at.to_owned(), identity);
         }
     }
 
     /// Returns the highest feature level that all responding masters support.
     pub(crate) fn level(&self) -> FeatureLevel {
-        self.heard.values().map(|it| it.level).min().unwrap_or(FeatureLevel::ZERO)
+        self.responses.values().map(|it| it.level).min().unwrap_or(FeatureLevel::ZERO)
     }
 
     /// Decides from the responses of this round.
@@ -188,7 +188,7 @@ impl Formation {
 
     /// Decides from the existing clusters in the responses, if there are any.
     fn cluster(&self) -> Option<Decision> {
-        let known = self.heard.iter().filter_map(|(at, it)| Some((at, it.cluster?, it)));
+        let known = self.responses.iter().filter_map(|(at, it)| Some((at, it.cluster?, it)));
         let (at, cluster, _) = known.clone().next()?;
         if let Some((other, ..)) = known.clone().find(|(_, its, _)| *its != cluster) {
             return Some(Decision::Wait(Waiting::TwoClusters { one: at.clone(), other: other.clone() }));
@@ -203,18 +203,18 @@ impl Formation {
             at: at.clone(),
             cluster,
             address: self.address.clone(),
-            lost: self.heard.values().find_map(|it| it.member_there.clone()),
+            lost: self.responses.values().find_map(|it| it.member_there.clone()),
         }))
     }
 
     fn obstacle(&self) -> Option<Waiting> {
-        let silent: Vec<_> = self.listed.iter().filter(|at| !self.heard.contains_key(*at)).cloned().collect();
+        let silent: Vec<_> = self.listed.iter().filter(|at| !self.responses.contains_key(*at)).cloned().collect();
         if !silent.is_empty() {
             return Some(Waiting::Silent(silent));
         }
         let mut ids = BTreeMap::new();
         let mut names = BTreeMap::new();
-        for (at, it) in &self.heard {
+        for (at, it) in &self.responses {
             if it.id != self.me && it.listed != self.listed {
                 return Some(Waiting::OtherList { at: at.clone(), listed: it.listed.clone() });
             }
@@ -238,7 +238,7 @@ impl Formation {
     }
 
     fn founder(&self, at: &str) -> Option<Founder> {
-        let it = self.heard.get(at)?;
+        let it = self.responses.get(at)?;
         Some(Founder { id: it.id, name: it.name.clone(), address: at.to_owned() })
     }
 }

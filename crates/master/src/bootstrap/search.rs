@@ -17,9 +17,9 @@ use crate::http::Readiness;
 use squall_daemon::Peers;
 
 /// The polling interval.
-pub(super) const ROUND: Duration = Duration::from_millis(200);
+pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 /// The time that a master has to respond.
-pub(super) const ANSWER: Duration = Duration::from_secs(1);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 /// The interval at which an unchanged reason for waiting is logged again.
 const REMIND: Duration = Duration::from_secs(30);
 
@@ -55,9 +55,9 @@ pub(crate) struct Search<'a> {
 impl Search<'_> {
     /// Polls until this master has a cluster. If it founds one, `cluster` is its id and `now` gives its start time.
     pub(crate) async fn run(mut self, cluster: ClusterId, now: impl Fn() -> UnixMillis) -> Found {
-        let mut rounds = tokio::time::interval(ROUND);
+        let mut rounds = tokio::time::interval(INTERVAL);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut told = None;
+        let mut last_logged = None;
         loop {
             tokio::select! {
                 Some(offer) = self.offers.recv() => {
@@ -74,7 +74,7 @@ impl Search<'_> {
                             return Found::Founded { seed, state };
                         }
                         Decision::Join(cluster) => return Found::Joined(cluster),
-                        Decision::Wait(waiting) => self.tell(&waiting, &mut told),
+                        Decision::Wait(waiting) => self.log_waiting(&waiting, &mut last_logged),
                     }
                 }
             }
@@ -101,7 +101,7 @@ impl Search<'_> {
     }
 
     async fn ask_all(&mut self) {
-        self.formation.ask_anew();
+        self.formation.start_round();
         let listed: Vec<_> = self.formation.listed().to_vec();
         let (peers, me) = (self.peers, self.me);
         let asked = listed.into_iter().map(|at| async move { (ask(peers, &at, me).await, at) });
@@ -109,23 +109,23 @@ impl Search<'_> {
         self.faults.clear();
         for (answer, at) in answers {
             match answer {
-                Ok(identity) => self.formation.heard(&at, identity),
+                Ok(identity) => self.formation.record_response(&at, identity),
                 Err(fault) => self.faults.extend(fault.map(|fault| (at, fault))),
             }
         }
     }
 
-    fn tell(&self, waiting: &super::core::Waiting, told: &mut Option<(String, Instant)>) {
+    fn log_waiting(&self, waiting: &super::core::Waiting, last_logged: &mut Option<(String, Instant)>) {
         let faults = self.faults.iter().map(|(at, fault)| format!("; {at}: {}: {fault}", fault.code()));
         let faults: String = faults.collect();
         let next =
             self.faults.values().next().map_or_else(|| waiting.next_step(), |fault| fault.next_step().to_owned());
         let text = format!("{waiting}{faults}; next: {next}");
-        let again = told.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= REMIND);
+        let again = last_logged.as_ref().is_none_or(|(before, at)| *before != text || at.elapsed() >= REMIND);
         if again {
             tracing::info!("no cluster yet: {text}");
             self.readiness.send_replace(Readiness::NotReady { reason: format!("no cluster yet: {text}") });
-            *told = Some((text, Instant::now()));
+            *last_logged = Some((text, Instant::now()));
         }
     }
 }
@@ -134,15 +134,15 @@ impl Search<'_> {
 pub(super) async fn ask(peers: &Peers, at: &str, me: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
     let mut client = FormationClient::new(peers.channel(at));
     let request = internal::IdentifyRequest { address: me.address.clone(), raft_id: me.id.get() };
-    let answer = tokio::time::timeout(ANSWER, client.identify(request)).await.map_err(|_| None)?;
+    let answer = tokio::time::timeout(TIMEOUT, client.identify(request)).await.map_err(|_| None)?;
     let answer = answer.map_err(|status| TlsFault::find(&status, End::Client))?;
     wire::identity(answer.into_inner()).map_err(|_| None)
 }
 
 fn first_state(seed: &Seed, level: squall_types::cluster::FeatureLevel, at: UnixMillis) -> State {
-    let seat = |founder: &super::core::Founder| -> (RaftId, RaftMember) {
+    let membership = |founder: &super::core::Founder| -> (RaftId, RaftMember) {
         (founder.id, RaftMember { name: founder.name.clone(), address: Line::lossy(&founder.address), voter: true })
     };
-    let members = seed.founders.iter().map(seat).collect();
+    let members = seed.founders.iter().map(membership).collect();
     State::new(squall_control::Seed { cluster: seed.cluster, at, level, members })
 }

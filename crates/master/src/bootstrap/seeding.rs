@@ -5,7 +5,7 @@ use squall_proto::internal::{SeedRequest, formation_client::FormationClient};
 use squall_types::cluster::Revision;
 
 use super::core::{Founder, Seed};
-use super::search::{ANSWER, ROUND, ask};
+use super::search::{INTERVAL, TIMEOUT, ask};
 use super::{LocalMaster, wire};
 use crate::core::Core;
 
@@ -13,8 +13,8 @@ use crate::core::Core;
 pub(crate) async fn distribute_seed(core: &Core, me: &LocalMaster) {
     while let Some((seed, request)) = first_state(core) {
         let others = seed.founders.iter().filter(|founder| founder.id != me.id);
-        futures_util::future::join_all(others.map(|founder| bring(core, me, founder, &request))).await;
-        tokio::time::sleep(ROUND).await;
+        futures_util::future::join_all(others.map(|founder| offer(core, me, founder, &request))).await;
+        tokio::time::sleep(INTERVAL).await;
     }
 }
 
@@ -34,17 +34,17 @@ fn first_state(core: &Core) -> Option<(Seed, SeedRequest)> {
 fn seed_of(state: &State) -> Seed {
     let founder = |(id, member): (&_, &squall_control::Member)| Founder {
         id: *id,
-        name: member.seat.name.clone(),
-        address: member.seat.address.to_string(),
+        name: member.membership.name.clone(),
+        address: member.membership.address.to_string(),
     };
     Seed { cluster: state.cluster(), founders: state.members().iter().map(founder).collect() }
 }
 
 /// Offers the seed to a founder that has no cluster and still has the listed disk. The next poll shows the result.
-async fn bring(core: &Core, me: &LocalMaster, founder: &Founder, request: &SeedRequest) {
+async fn offer(core: &Core, me: &LocalMaster, founder: &Founder, request: &SeedRequest) {
     let Ok(identity) = ask(&core.peers, &founder.address, me).await else { return };
     if identity.id == founder.id && identity.cluster.is_none() {
         let mut client = FormationClient::new(core.peers.channel(&founder.address));
-        let _ = tokio::time::timeout(ANSWER, client.seed(request.clone())).await;
+        let _ = tokio::time::timeout(TIMEOUT, client.seed(request.clone())).await;
     }
 }

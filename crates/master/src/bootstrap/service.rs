@@ -34,8 +34,8 @@ impl Formation for FormationService {
         let status = core.map(|core| core.log.status().borrow().clone());
         let leader = core.map(|core| match &*core.leader.borrow() {
             Leader::Here => core.me.address.clone(),
-            Leader::There { address, .. } => address.clone(),
-            Leader::Nobody => String::new(),
+            Leader::Remote { address, .. } => address.clone(),
+            Leader::Unknown => String::new(),
         });
         let asked_by_leader = core.filter(|core| core.is_led_by(asker));
         let PendingReports { denials, wanted, lost } =
@@ -45,8 +45,8 @@ impl Formation for FormationService {
         // The replicated state follows a member that moves, while Raft keeps the address that it joined with.
         let member_there = core.and_then(|core| {
             let state = core.read();
-            let there = state.members().values().find(|it| it.seat.address.as_str() == request.get_ref().address);
-            there.map(|it| it.seat.name.to_string())
+            let there = state.members().values().find(|it| it.membership.address.as_str() == request.get_ref().address);
+            there.map(|it| it.membership.name.to_string())
         });
         Ok(Response::new(internal::Identity {
             name: self.me.name.to_string(),

@@ -53,113 +53,113 @@ fn waits(formation: &Formation) -> Waiting {
 }
 
 #[test]
-fn a_master_that_is_alone_founds_a_cluster_of_one_once_it_has_heard_itself() {
+fn a_single_master_founds_a_cluster_once_it_has_reached_itself() {
     let mut alone = formation(0, Vec::new());
     assert_eq!(waits(&alone), Waiting::Silent(list(1)));
-    alone.heard(&address(0), empty(0, list(1)));
+    alone.record_response(&address(0), empty(0, list(1)));
     assert_eq!(alone.level(), FeatureLevel::new(1));
     let Decision::Found(founders) = alone.decide() else { panic!() };
     assert_eq!(founders.iter().map(|it| it.id).collect::<Vec<_>>(), [id(0)]);
 }
 
 #[test]
-fn the_first_of_the_list_founds_and_the_others_wait_for_it() {
+fn the_first_listed_master_founds_the_cluster_and_the_others_wait() {
     let [mut first, mut second] = [0, 1].map(|number| formation(number, list(3)));
     for number in 0..3 {
-        first.heard(&address(number), empty(number, list(3)));
-        second.heard(&address(number), empty(number, list(3)));
+        first.record_response(&address(number), empty(number, list(3)));
+        second.record_response(&address(number), empty(number, list(3)));
     }
     assert!(matches!(first.decide(), Decision::Found(founders) if founders.len() == 3));
     assert_eq!(waits(&second), Waiting::First { first: address(0) });
 }
 
 #[test]
-fn nothing_is_founded_while_one_is_silent_nor_on_what_it_said_in_an_earlier_round() {
+fn founding_needs_a_response_from_every_master_in_the_same_round() {
     let mut first = formation(0, list(3));
-    (0..3).for_each(|number| first.heard(&address(number), empty(number, list(3))));
-    first.ask_anew();
-    (0..2).for_each(|number| first.heard(&address(number), empty(number, list(3))));
+    (0..3).for_each(|number| first.record_response(&address(number), empty(number, list(3))));
+    first.start_round();
+    (0..2).for_each(|number| first.record_response(&address(number), empty(number, list(3))));
     assert_eq!(waits(&first), Waiting::Silent(vec![address(2)]));
 }
 
 #[test]
-fn a_master_that_lost_its_disk_waits_and_names_the_way_back() {
+fn a_master_that_lost_its_disk_waits_and_advises_a_replacement() {
     let mut wiped = formation(0, list(3));
-    wiped.heard(&address(0), empty(0, list(3)));
+    wiped.record_response(&address(0), empty(0, list(3)));
     let knows_another_there = Identity { member_there: Some(name(0)), ..knowing(1, 7, false) };
-    wiped.heard(&address(1), knows_another_there);
+    wiped.record_response(&address(1), knows_another_there);
     let waiting = waits(&wiped);
     assert!(waiting.next_step().ends_with("squall masters replace m0"), "{}", waiting.next_step());
 }
 
 #[test]
-fn a_new_master_names_the_way_in_whether_it_lists_itself_or_not() {
+fn a_new_master_advises_adding_it_whether_or_not_it_lists_itself() {
     for listed in [list(3), list(6)] {
         let mut new = formation(5, listed);
-        new.heard(&address(1), knowing(1, 7, false));
+        new.record_response(&address(1), knowing(1, 7, false));
         assert!(waits(&new).next_step().ends_with("squall masters add m5:7400"));
     }
 }
 
 #[test]
-fn who_was_let_in_joins_whatever_the_others_don_t_answer() {
+fn an_added_master_joins_even_if_others_do_not_respond() {
     let mut new = formation(5, list(3));
-    new.heard(&address(1), knowing(1, 7, false));
-    new.heard(&address(2), knowing(2, 7, true));
+    new.record_response(&address(1), knowing(1, 7, false));
+    new.record_response(&address(2), knowing(2, 7, true));
     assert_eq!(new.decide(), Decision::Join(ClusterId::new(7).unwrap()));
 }
 
 #[test]
-fn a_founder_waits_for_the_first_state_until_something_is_decided() {
+fn a_founder_waits_for_the_seed_until_the_cluster_has_committed() {
     let mut new = formation(0, list(3));
     let undecided = |number| Identity { undecided: true, ..knowing(number, 7, true) };
-    new.heard(&address(1), undecided(1));
+    new.record_response(&address(1), undecided(1));
     assert_eq!(waits(&new), Waiting::Seed { at: address(1) });
-    new.heard(&address(2), knowing(2, 7, false));
+    new.record_response(&address(2), knowing(2, 7, false));
     assert_eq!(waits(&new), Waiting::Seed { at: address(1) }, "who doesn't know this one doesn't count");
-    new.heard(&address(2), knowing(2, 7, true));
+    new.record_response(&address(2), knowing(2, 7, true));
     assert_eq!(new.decide(), Decision::Join(ClusterId::new(7).unwrap()));
 }
 
 #[test]
-fn two_clusters_in_one_list_are_named() {
+fn two_clusters_in_one_list_are_reported() {
     let mut new = formation(0, list(3));
-    new.heard(&address(1), knowing(1, 7, true));
-    new.heard(&address(2), knowing(2, 8, false));
+    new.record_response(&address(1), knowing(1, 7, true));
+    new.record_response(&address(2), knowing(2, 8, false));
     assert_eq!(waits(&new), Waiting::TwoClusters { one: address(1), other: address(2) });
 }
 
 #[test]
-fn lists_that_differ_repeat_or_leave_out_are_named_before_anything_is_founded() {
+fn inconsistent_lists_are_reported_before_a_cluster_is_founded() {
     let mut other = formation(0, list(2));
-    other.heard(&address(0), empty(0, list(2)));
-    other.heard(&address(1), empty(1, list(3)));
+    other.record_response(&address(0), empty(0, list(2)));
+    other.record_response(&address(1), empty(1, list(3)));
     assert!(matches!(waits(&other), Waiting::OtherList { at, .. } if at == address(1)));
 
     let mut twice = formation(0, list(2));
-    twice.heard(&address(0), empty(0, list(2)));
-    twice.heard(&address(1), empty(0, list(2)));
+    twice.record_response(&address(0), empty(0, list(2)));
+    twice.record_response(&address(1), empty(0, list(2)));
     assert!(matches!(waits(&twice), Waiting::Twice { .. }));
 
     let mut namesakes = formation(0, list(2));
-    namesakes.heard(&address(0), empty(0, list(2)));
-    namesakes.heard(&address(1), Identity { name: name(0), ..empty(1, list(2)) });
+    namesakes.record_response(&address(0), empty(0, list(2)));
+    namesakes.record_response(&address(1), Identity { name: name(0), ..empty(1, list(2)) });
     assert!(matches!(waits(&namesakes), Waiting::Namesakes { .. }));
 
     let mut unlisted = formation(5, list(2));
-    (0..2).for_each(|number| unlisted.heard(&address(number), empty(number, list(2))));
+    (0..2).for_each(|number| unlisted.record_response(&address(number), empty(number, list(2))));
     assert_eq!(waits(&unlisted), Waiting::NotListed);
 
     let mut repeated = formation(0, [list(2), list(2)].concat());
-    (0..2).for_each(|number| repeated.heard(&address(number), empty(number, list(2))));
+    (0..2).for_each(|number| repeated.record_response(&address(number), empty(number, list(2))));
     assert!(matches!(repeated.decide(), Decision::Found(founders) if founders.len() == 2));
 }
 
 #[test]
-fn a_seed_is_for_those_whose_disk_it_names() {
+fn a_seed_is_accepted_only_by_the_disks_that_it_lists() {
     let cluster = ClusterId::new(7).unwrap();
     let mut first = formation(0, list(2));
-    (0..2).for_each(|number| first.heard(&address(number), empty(number, list(2))));
+    (0..2).for_each(|number| first.record_response(&address(number), empty(number, list(2))));
     let Decision::Found(founders) = first.decide() else { panic!() };
     let seed = Seed { cluster, founders };
     assert_eq!(formation(1, list(2)).accept(&seed), Ok(()));
@@ -169,7 +169,7 @@ fn a_seed_is_for_those_whose_disk_it_names() {
 /// One master's disk and process.
 #[derive(Debug)]
 struct Node {
-    life: u64,
+    disk: u64,
     formation: Formation,
     /// The cluster on its disk.
     cluster: Option<ClusterId>,
@@ -209,20 +209,20 @@ struct World {
     sent: Vec<Seed>,
     /// The clusters that have committed an entry.
     decided: BTreeSet<ClusterId>,
-    lives: u64,
+    disks: u64,
 }
 
 impl World {
     fn new(count: usize) -> Self {
-        let mut world = Self { nodes: Vec::new(), sent: Vec::new(), decided: BTreeSet::new(), lives: 0 };
+        let mut world = Self { nodes: Vec::new(), sent: Vec::new(), decided: BTreeSet::new(), disks: 0 };
         world.nodes = (0..count).map(|number| world.fresh(number, count)).collect();
         world
     }
 
     fn fresh(&mut self, number: usize, count: usize) -> Node {
-        self.lives += 1;
-        let formation = Formation::new(RaftId::new(self.lives).unwrap(), address(number), list(count));
-        Node { life: self.lives, formation, cluster: None, seed: None }
+        self.disks += 1;
+        let formation = Formation::new(RaftId::new(self.disks).unwrap(), address(number), list(count));
+        Node { disk: self.disks, formation, cluster: None, seed: None }
     }
 
     fn identity(&self, of: usize, asker: u64) -> Identity {
@@ -230,7 +230,7 @@ impl World {
         let mut seeds = self.sent.iter().filter(|seed| Some(seed.cluster) == node.cluster);
         let knows = seeds.any(|seed| seed.founders.iter().any(|founder| founder.id.get() == asker));
         Identity {
-            id: RaftId::new(node.life).unwrap(),
+            id: RaftId::new(node.disk).unwrap(),
             name: name(of),
             cluster: node.cluster,
             epoch: Epoch::ZERO,
@@ -253,14 +253,14 @@ impl World {
     fn round(&mut self, number: usize, answers: u8, seeds: u8) {
         let count = self.nodes.len();
         if self.nodes[number].cluster.is_none() {
-            let asker = self.nodes[number].life;
-            let heard: Vec<_> = (0..count)
+            let asker = self.nodes[number].disk;
+            let responses: Vec<_> = (0..count)
                 .filter(|other| answers >> other & 1 == 1)
                 .map(|other| (address(other), self.identity(other, asker)))
                 .collect();
             let node = &mut self.nodes[number];
-            node.formation.ask_anew();
-            heard.into_iter().for_each(|(at, identity)| node.formation.heard(&at, identity));
+            node.formation.start_round();
+            responses.into_iter().for_each(|(at, identity)| node.formation.record_response(&at, identity));
             match node.formation.decide() {
                 Decision::Found(founders) => {
                     let cluster = ClusterId::new(1_000 + self.sent.len() as u64).unwrap();
@@ -284,7 +284,7 @@ impl World {
             Step::Round { node, answers, seeds } => self.round(node % count, answers, seeds),
             Step::Restart { node } => {
                 let (number, node) = (node % count, &mut self.nodes[node % count]);
-                node.formation = Formation::new(RaftId::new(node.life).unwrap(), address(number), list(count));
+                node.formation = Formation::new(RaftId::new(node.disk).unwrap(), address(number), list(count));
             }
             Step::Late { seed, to } => {
                 if let Some(seed) = self.sent.get(seed).cloned() {
@@ -303,7 +303,7 @@ impl World {
     /// Returns the clusters whose seed is on a majority of their founders' disks.
     fn seeded(&self) -> Vec<ClusterId> {
         let has = |seed: &Seed| {
-            let named = |node: &&Node| seed.founders.iter().any(|it| it.id.get() == node.life);
+            let named = |node: &&Node| seed.founders.iter().any(|it| it.id.get() == node.disk);
             let with_it = |node: &&Node| node.seed.as_ref().is_some_and(|it| it.cluster == seed.cluster);
             self.nodes.iter().filter(named).filter(with_it).count() * 2 > seed.founders.len()
         };
@@ -318,7 +318,7 @@ impl World {
     fn alive(&self) -> usize {
         let holds = |seed: &&Seed| {
             let held = |node: &&Node| {
-                node.cluster == Some(seed.cluster) && seed.founders.iter().any(|it| it.id.get() == node.life)
+                node.cluster == Some(seed.cluster) && seed.founders.iter().any(|it| it.id.get() == node.disk)
             };
             self.nodes.iter().filter(held).count() * 2 > seed.founders.len()
         };
@@ -328,7 +328,7 @@ impl World {
 
 proptest! {
     #[test]
-    fn as_long_as_no_disk_is_lost_there_is_one_cluster_at_most_and_all_come_to_it(
+    fn without_disk_loss_all_masters_form_exactly_one_cluster(
         count in 1_usize..6, steps in steps(false),
     ) {
         let mut world = World::new(count);
@@ -344,7 +344,7 @@ proptest! {
     }
 
     #[test]
-    fn one_disk_that_is_lost_at_any_time_leaves_a_cluster_that_can_go_on(
+    fn losing_one_disk_at_any_time_leaves_a_working_cluster(
         count in 3_usize..6, steps in steps(false), lost in 0..5_usize,
     ) {
         let mut world = World::new(count);
@@ -358,7 +358,7 @@ proptest! {
     }
 
     #[test]
-    fn of_two_clusters_one_can_decide_at_most_even_if_disks_are_lost(count in 1_usize..6, steps in steps(true)) {
+    fn at_most_one_cluster_can_commit_even_if_disks_are_lost(count in 1_usize..6, steps in steps(true)) {
         let mut world = World::new(count);
         for step in &steps {
             world.step(step);

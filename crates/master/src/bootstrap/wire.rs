@@ -11,11 +11,11 @@ use super::core::{Founder, Identity, Seed};
 pub(crate) struct InvalidMessage(&'static str);
 
 /// The most masters that a list or a seed may have.
-const MOST: usize = 64;
+const MAX_MASTERS: usize = 64;
 
 /// Decodes a master's identity.
 pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, InvalidMessage> {
-    if answer.listed.len() > MOST {
+    if answer.listed.len() > MAX_MASTERS {
         return Err(InvalidMessage("list"));
     }
     Ok(Identity {
@@ -32,7 +32,7 @@ pub(crate) fn identity(answer: internal::Identity) -> Result<Identity, InvalidMe
 }
 
 pub(crate) fn seed(request: &internal::SeedRequest) -> Result<Seed, InvalidMessage> {
-    if request.members.len() > MOST {
+    if request.members.len() > MAX_MASTERS {
         return Err(InvalidMessage("list"));
     }
     let founder = |member: &internal::SeedMember| {

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_from_the_kernel_is_advertised_as_it_turned_out() {
+    fn a_port_chosen_by_the_kernel_is_advertised() {
         let mut config = MasterConfig::new("x");
         let bound = SocketAddr::from(([127, 0, 0, 1], 40_001));
         assert_eq!(config.advertised(bound).to_string(), "127.0.0.1:40001");
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_held_down_and_never_up() {
+    fn hold_level_can_only_lower_the_feature_level() {
         let held = |hold_level| MasterConfig { hold_level, ..MasterConfig::new("x") }.supported();
         assert_eq!(held(None), Supported::newest());
         assert_eq!(held(Some(2)).get(), FeatureLevel::new(2));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_wanted_off_loopback_unless_it_is_said_otherwise() {
+    fn tokens_are_required_off_loopback_by_default() {
         let mut config = MasterConfig::new("x");
         assert!(!config.wants_tokens());
         config.listen = "0.0.0.0:7400".parse().unwrap();

@@ -6,9 +6,9 @@ use super::{Exposure, MasterConfig, Violation, partial};
 
 impl MasterConfig {
     /// Returns all constraints that the configuration violates.
-    pub(super) fn breaks(&self) -> Vec<Violation> {
-        let tokenless = self.tokens.required == Some(false);
-        let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokenless };
+    pub(super) fn violations(&self) -> Vec<Violation> {
+        let tokens_disabled = self.tokens.required == Some(false);
+        let exposure = Exposure { insecure: self.insecure, tls: &self.tls, tokens_disabled };
         let http = self.http.listen.and_then(|address| exposure.at("http.listen", address));
         let mut broken: Vec<_> = exposure.at("listen", self.listen).into_iter().chain(http).collect();
         broken.extend(partial(&self.tls));
@@ -20,7 +20,7 @@ impl MasterConfig {
             broken.push(Violation::NoPause { heartbeat });
         }
         if dead_after < heartbeat.saturating_mul(3) {
-            broken.push(Violation::TooImpatient { heartbeat, dead_after });
+            broken.push(Violation::TimeoutTooShort { heartbeat, dead_after });
         }
         if self.limits.message.get() < 2 << 20 {
             broken.push(Violation::MessageTooShort { message: self.limits.message });

@@ -16,7 +16,7 @@ impl Configured for MasterConfig {
     }
 
     fn broken(&self) -> Vec<Violation> {
-        self.breaks()
+        self.violations()
     }
 
     fn warnings(&self) -> Vec<Warning> {

@@ -19,11 +19,11 @@ fn loaded(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> E
 /// Loads a configuration, and returns each error with its cause and next step.
 fn refused(file: &str, environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Vec<String> {
     let errors = load::<MasterConfig>(&layers(file, environment, flags), Some("/data".into())).unwrap_err();
-    let said = |error: &ConfigError| {
+    let describe = |error: &ConfigError| {
         let source = std::error::Error::source(error).map(|source| format!(": {source}")).unwrap_or_default();
         format!("{} {error}{source}; {}", error.code(), error.next_step())
     };
-    errors.iter().map(said).collect()
+    errors.iter().map(describe).collect()
 }
 
 fn in_project(path: &str) -> PathBuf {
@@ -40,7 +40,7 @@ fn held(path: &str, text: &str) {
 }
 
 #[test]
-fn the_commented_file_is_the_defaults() {
+fn the_commented_file_shows_the_defaults() {
     held("config/master.toml", &sample::<MasterConfig>());
     assert_eq!(loaded(&sample::<MasterConfig>(), &[], &[]).config, MasterConfig::new("/data"));
     let keys: Vec<_> = loaded(&sample::<MasterConfig>(), &[], &[])
@@ -71,7 +71,7 @@ fn values_are_accepted_as_other_tools_write_them() {
 }
 
 #[test]
-fn every_example_in_the_commented_file_is_taken() {
+fn every_example_in_the_commented_file_is_valid() {
     let uncommented: String = sample::<MasterConfig>().lines().map(|line| uncomment(line) + "\n").collect();
     let effective = loaded(&uncommented, &[], &[]);
     assert!(effective.shown().all(|shown| shown.origin != Origin::Default));
@@ -86,7 +86,7 @@ fn uncomment(line: &str) -> String {
 }
 
 #[test]
-fn the_page_is_what_the_code_says() {
+fn the_reference_page_matches_the_code() {
     let page = std::fs::read_to_string(in_project("docs/configuration.md")).unwrap();
     let (before, after) = page.split_once("## Settings of a master\n").unwrap();
     let after = after.split_once("\n## ").map_or("", |(_, after)| after);
@@ -95,7 +95,7 @@ fn the_page_is_what_the_code_says() {
 }
 
 #[test]
-fn a_later_layer_wins_and_each_value_knows_where_it_comes_from() {
+fn a_later_layer_wins_and_each_value_records_its_source() {
     let file = "listen = \"127.0.0.1:1\"\n[log]\nformat = \"json\"\nlevel = \"warn\"\n";
     let effective =
         loaded(file, &[("SQUALL_LISTEN", "127.0.0.1:2"), ("SQUALL_LOG_LEVEL", "debug")], &[("listen", "127.0.0.1:3")]);
@@ -127,7 +127,7 @@ fn values_are_typed_in_every_layer() {
 }
 
 #[test]
-fn an_unknown_setting_is_refused_with_the_nearest_in_every_layer() {
+fn an_unknown_setting_is_refused_with_a_suggestion_in_every_layer() {
     assert_eq!(
         refused("\nlisen = \"127.0.0.1:1\"\n", &[], &[]),
         ["SQ6003 m.toml:2: unknown setting lisen; did you mean listen?"]
@@ -155,7 +155,7 @@ fn an_unknown_setting_is_refused_with_the_nearest_in_every_layer() {
 }
 
 #[test]
-fn variables_of_others_are_let_be() {
+fn unrelated_environment_variables_are_ignored() {
     let others = [
         ("SQUALL_PORT", "tcp://10.0.0.1:7400"),
         ("SQUALL_SERVICE_HOST", "10.0.0.1"),
@@ -166,7 +166,7 @@ fn variables_of_others_are_let_be() {
 }
 
 #[test]
-fn a_value_of_the_wrong_kind_is_refused_with_what_would_be_right() {
+fn a_value_of_the_wrong_type_is_refused_with_the_expected_type() {
     for (file, hint) in [
         ("listen = 7400\n", "expected an IP address and a port"),
         ("listen = \"localhost\"\n", "such as 127.0.0.1:7400"),
@@ -190,20 +190,20 @@ fn a_value_of_the_wrong_kind_is_refused_with_what_would_be_right() {
 }
 
 #[test]
-fn all_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_at_once() {
     let errors = refused("listn = 1\n[log]\nformat = 1\n", &[], &[("limits.streams", "many")]);
     assert_eq!(errors.len(), 3, "{errors:?}");
 }
 
 #[test]
-fn a_file_that_is_no_toml_is_refused_with_the_line() {
+fn invalid_toml_is_refused_with_its_line() {
     let errors = refused("listen = \"127.0.0.1:1\"\nname = \n", &[], &[]);
     assert!(errors[0].starts_with("SQ6002 m.toml:2: invalid TOML"), "{errors:?}");
     assert!(refused("name = \"a\"\nname = \"b\"\n", &[], &[])[0].starts_with("SQ6002 m.toml:2"));
 }
 
 #[test]
-fn off_loopback_needs_tls_and_tokens_or_an_explicit_word() {
+fn off_loopback_needs_tls_and_tokens_or_insecure() {
     let open = "listen = \"0.0.0.0:7400\"\nadvertise = \"a:7400\"\n";
     let tls = "[tls]\ncert = \"c\"\nkey = \"k\"\nca = \"a\"\n";
     assert!(
@@ -212,8 +212,8 @@ fn off_loopback_needs_tls_and_tokens_or_an_explicit_word() {
         )
     );
     assert!(refused("[http]\nlisten = \"10.0.0.1:1\"\n", &[], &[])[0].starts_with("SQ6006 http.listen"));
-    let tokenless = format!("{open}{tls}[tokens]\nrequired = false\n");
-    assert!(refused(&tokenless, &[], &[])[0].contains("tokens.required = false"));
+    let tokens_disabled = format!("{open}{tls}[tokens]\nrequired = false\n");
+    assert!(refused(&tokens_disabled, &[], &[])[0].contains("tokens.required = false"));
 
     let safe = loaded(&format!("{open}{tls}"), &[], &[]).config;
     assert!(safe.wants_tokens() && safe.tls_files().is_some() && safe.warnings().is_empty());
@@ -223,7 +223,7 @@ fn off_loopback_needs_tls_and_tokens_or_an_explicit_word() {
 }
 
 #[test]
-fn settings_that_do_not_go_together_are_refused() {
+fn conflicting_settings_are_refused() {
     for (file, hint) in [
         ("listen = \"0.0.0.0:1\"\ninsecure = true\n", "set advertise"),
         ("[tls]\ncert = \"c\"\nca = \"a\"\n", "tls.key is missing"),
@@ -242,7 +242,7 @@ fn settings_that_do_not_go_together_are_refused() {
 }
 
 #[test]
-fn data_goes_where_the_system_the_user_or_the_service_keeps_it() {
+fn the_default_data_directory_depends_on_the_user_and_the_service() {
     let place = |root, variables: &[(&str, &str)]| {
         let lookup = |name: &str| variables.iter().find(|(it, _)| *it == name).map(|(_, value)| (*value).to_owned());
         default_data_dir("master", root, lookup).map(|path| path.display().to_string())
@@ -255,13 +255,13 @@ fn data_goes_where_the_system_the_user_or_the_service_keeps_it() {
 
     let homeless = load::<MasterConfig>(&Layers::default(), None).unwrap_err();
     assert_eq!(homeless.iter().map(|error| error.code().to_string()).collect::<Vec<_>>(), ["SQ6007"]);
-    let told = Layers { flags: vec![("data_dir".into(), "/d".into())], ..Layers::default() };
-    assert_eq!(load::<MasterConfig>(&told, None).unwrap().config.data_dir(), Path::new("/d"));
+    let with_flag = Layers { flags: vec![("data_dir".into(), "/d".into())], ..Layers::default() };
+    assert_eq!(load::<MasterConfig>(&with_flag, None).unwrap().config.data_dir(), Path::new("/d"));
 }
 
 proptest! {
     #[test]
-    fn no_file_and_no_word_panics_the_loader(file in "[a-z._\\[\\]=\" \n0-9#]{0,80}|\\PC{0,60}", word: String) {
+    fn loading_never_panics(file in "[a-z._\\[\\]=\" \n0-9#]{0,80}|\\PC{0,60}", word: String) {
         let keys = MasterConfig::settings().iter().map(|setting| (setting.key.to_owned(), word.clone())).collect();
         let _ = load::<MasterConfig>(&Layers { file: Some(("m".into(), file)), environment: Vec::new(), flags: keys }, None);
     }

@@ -87,11 +87,11 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
         match &event.what {
             EventKind::TopologyUpgrading { name, to, .. } => match to {
                 // By hand, or with the topology: that is no surprise.
-                Some(UpgradeStep::Undo(RollbackReason::ByHand | RollbackReason::Killed)) | None => {
+                Some(UpgradeStep::Undo(RollbackReason::Manual | RollbackReason::Killed)) | None => {
                     _ = latest.remove(name);
                 }
                 Some(UpgradeStep::Undo(_)) => _ = latest.insert(name, event.text()),
-                Some(UpgradeStep::Drain | UpgradeStep::Hand | UpgradeStep::Switch | UpgradeStep::Finish) => {}
+                Some(UpgradeStep::Drain | UpgradeStep::Transfer | UpgradeStep::Switch | UpgradeStep::Finish) => {}
             },
             EventKind::TopologySubmitted { name, .. } => _ = latest.remove(name),
             _ => {}
@@ -221,12 +221,12 @@ mod tests {
         loses(&mut history, 0);
         let before = reported(&history);
         history.upgrades("words", &[slot("w", 1)]);
-        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+        for step in [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch] {
             history.steps("words", step);
         }
         loses(&mut history, 1);
         assert!(reported(&history).contains("2 times"));
-        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
+        history.steps("words", UpgradeStep::Undo(RollbackReason::Manual));
         loses(&mut history, 1);
         assert!(before.contains("once") && reported(&history) == before);
         history.steps("words", UpgradeStep::Finish);

@@ -24,13 +24,13 @@ use squall_types::cluster::{RaftId, Revision, SlotId, TopologyName, TopologyVers
 use squall_types::codes;
 
 use crate::api::convert::{self, count};
-use crate::core::Me;
+use crate::core::MasterIdentity;
 use crate::health::issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
 use crate::soft_state::View;
 
 /// The inputs to a status or health response.
 pub(crate) struct ClusterSnapshot<'a> {
-    pub me: &'a Me,
+    pub me: &'a MasterIdentity,
     pub state: &'a State,
     pub raft: &'a Status,
     /// The leader's soft state, or `None` on another master.
@@ -91,7 +91,7 @@ impl ClusterSnapshot<'_> {
             concerns,
             revision: self.state.revision().get(),
             term: self.raft.term.get(),
-            leader: leader.map_or_else(String::new, |it| it.seat.name.to_string()),
+            leader: leader.map_or_else(String::new, |it| it.membership.name.to_string()),
             answered_by: self.me.name.to_string(),
             stale: self.stale,
             masters: count(counts.members),
@@ -119,7 +119,7 @@ impl ClusterSnapshot<'_> {
     fn slots_running(&self) -> usize {
         let Some(view) = self.view else { return 0 };
         let unheard =
-            |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.standing == WorkerStatus::Unheard);
+            |slot: &SlotId| view.workers.get(&slot.worker).is_some_and(|it| it.status == WorkerStatus::Unreported);
         let is_up = |(slot, topology): &(&SlotId, &Deployed)| {
             unheard(slot) || view.reported.of_version(slot, topology).is_some_and(SlotReport::is_running)
         };
@@ -162,15 +162,15 @@ impl ClusterSnapshot<'_> {
             let progress = self.raft.progress.iter().find(|it| it.id == *id);
             let matched = progress.map_or(0, |it| it.matched.get());
             let applied = if *id == self.me.id { self.raft.applied.get() } else { matched };
-            let role = match (self.raft.leader == Some(*id), member.seat.voter) {
+            let role = match (self.raft.leader == Some(*id), member.membership.voter) {
                 (true, _) => v1::MasterRole::Leader,
                 (false, true) => v1::MasterRole::Follower,
                 (false, false) => v1::MasterRole::Learner,
             };
             v1::Master {
-                name: member.seat.name.to_string(),
+                name: member.membership.name.to_string(),
                 raft_id: id.to_string(),
-                address: member.seat.address.to_string(),
+                address: member.membership.address.to_string(),
                 role: role.into(),
                 alive: self.is_alive(*id),
                 applied,
@@ -240,9 +240,9 @@ impl ClusterSnapshot<'_> {
             return concerns;
         }
         for (id, member) in self.state.members() {
-            let subject = format!("master {}", member.seat.name);
-            if !self.is_alive(*id) && !member.seat.voter && self.lag(*id).is_none() {
-                let cause = format!("the master at {} has not responded since it was added", member.seat.address);
+            let subject = format!("master {}", member.membership.name);
+            if !self.is_alive(*id) && !member.membership.voter && self.lag(*id).is_none() {
+                let cause = format!("the master at {} has not responded since it was added", member.membership.address);
                 concerns.push(amber(
                     subject,
                     codes::MASTER_AMBER,
@@ -250,8 +250,8 @@ impl ClusterSnapshot<'_> {
                     "wait; if this persists, check that the master is running",
                 ));
             } else if !self.is_alive(*id) {
-                let cause = format!("the master at {} is not responding", member.seat.address);
-                let name = &member.seat.name;
+                let cause = format!("the master at {} is not responding", member.membership.address);
+                let name = &member.membership.name;
                 let next_step = format!(
                     "start the master; if its disk is lost, start it on an empty one and run: squall masters \
                      replace {name}"
@@ -265,7 +265,7 @@ impl ClusterSnapshot<'_> {
                     cause,
                     "wait; if the master does not catch up, check its log and its disk",
                 ));
-            } else if !member.seat.voter {
+            } else if !member.membership.voter {
                 let cause = "the master is catching up and cannot vote yet";
                 concerns.push(amber(subject, codes::MASTER_AMBER, cause, "wait until the master has caught up"));
             }
@@ -274,7 +274,7 @@ impl ClusterSnapshot<'_> {
     }
 
     fn of_removed_master(&self) -> v1::Concern {
-        let Me { name, address, .. } = self.me;
+        let MasterIdentity { name, address, .. } = self.me;
         let cause =
             "this master is no longer a member of its cluster: it was removed, or the cluster was recovered without it";
         let next_step = format!(
@@ -288,8 +288,8 @@ impl ClusterSnapshot<'_> {
         let Some(view) = self.view else { return Vec::new() };
         let concern = |(name, seen): (&WorkerName, &WorkerView)| {
             let in_use = self.state.slots_on(name).next().is_some();
-            let next_step = match seen.standing {
-                WorkerStatus::Open | WorkerStatus::Unheard | WorkerStatus::Draining => return None,
+            let next_step = match seen.status {
+                WorkerStatus::Open | WorkerStatus::Unreported | WorkerStatus::Draining => return None,
                 WorkerStatus::Left if !in_use => return None,
                 WorkerStatus::Quarantined => format!(
                     "check the worker's log, network and load for why it keeps disconnecting; after \
@@ -300,7 +300,7 @@ impl ClusterSnapshot<'_> {
                      executors are reassigned"
                         .to_owned()
                 }
-                WorkerStatus::CutOff => {
+                WorkerStatus::Unreachable => {
                     "restart the worker daemon or fix its connection to the masters; its slots keep \
                      running. If the whole machine is down, another live worker must confirm that: \
                      start one if there is none"
@@ -309,10 +309,10 @@ impl ClusterSnapshot<'_> {
                 WorkerStatus::Left => "no action needed: its executors are being reassigned".to_owned(),
                 WorkerStatus::Dead => format!("restart the worker, or if it is permanently gone: squall forget {name}"),
             };
-            let cause = format!("the worker {}", seen.standing.words());
+            let cause = format!("the worker {}", seen.status.describe());
             Some(amber(format!("worker {name}"), codes::WORKER_AMBER, cause, next_step))
         };
-        let turned_away = view.turned_away.iter().map(|(name, why)| {
+        let rejected = view.rejected.iter().map(|(name, why)| {
             let next_step = format!(
                 "two daemons use this name, and the newer one holds it: rename the older one; or, to keep the \
                  older one as {name}, stop the newer one and restart the older"
@@ -324,7 +324,7 @@ impl ClusterSnapshot<'_> {
                 next_step,
             )
         });
-        view.workers.iter().filter_map(concern).chain(turned_away).collect()
+        view.workers.iter().filter_map(concern).chain(rejected).collect()
     }
 
     /// Reports unplaced executors, with one issue for each topology and reason.
@@ -367,7 +367,7 @@ impl ClusterSnapshot<'_> {
         let concern = |(id, member): (&RaftId, &squall_control::Member)| {
             let missing = self.state.missing_blobs(*id).count();
             let cause = format!("the master is missing {missing} of {held} packages");
-            let subject = format!("master {}", member.seat.name);
+            let subject = format!("master {}", member.membership.name);
             (missing > 0).then(|| {
                 amber(
                     subject,
@@ -397,7 +397,7 @@ impl ClusterSnapshot<'_> {
     }
 
     fn of_plans(&self) -> Vec<v1::Concern> {
-        let broken = self.view.map_or(&[][..], |view| &view.broken);
+        let violations = self.view.map_or(&[][..], |view| &view.violations);
         let concern = |rule: &String| {
             let cause = format!("a plan was rejected because it violates a placement rule: {rule}");
             red(
@@ -407,7 +407,7 @@ impl ClusterSnapshot<'_> {
                 "report this bug with a backup from `squall masters backup`; running topologies continue",
             )
         };
-        broken.iter().map(concern).collect()
+        violations.iter().map(concern).collect()
     }
 
     fn worker(&self, name: &WorkerName) -> v1::Worker {
@@ -418,7 +418,7 @@ impl ClusterSnapshot<'_> {
         let tags = || registration.tags.iter().map(squall_control::Line::as_str);
         v1::Worker {
             name: name.to_string(),
-            state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.standing)).into(),
+            state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.status)).into(),
             admin: match worker.admin {
                 Admin::Open => v1::WorkerAdmin::Open,
                 Admin::Draining => v1::WorkerAdmin::Draining,
@@ -468,12 +468,12 @@ struct Used {
     memory_mib: u64,
 }
 
-fn state(standing: WorkerStatus) -> v1::WorkerState {
-    match standing {
+fn state(status: WorkerStatus) -> v1::WorkerState {
+    match status {
         WorkerStatus::Open | WorkerStatus::Quarantined | WorkerStatus::Draining => v1::WorkerState::Alive,
-        WorkerStatus::Unheard => v1::WorkerState::Unspecified,
+        WorkerStatus::Unreported => v1::WorkerState::Unspecified,
         WorkerStatus::Suspect => v1::WorkerState::Suspect,
-        WorkerStatus::CutOff => v1::WorkerState::CutOff,
+        WorkerStatus::Unreachable => v1::WorkerState::CutOff,
         WorkerStatus::Left => v1::WorkerState::Left,
         WorkerStatus::Dead => v1::WorkerState::Dead,
     }

@@ -134,9 +134,9 @@ pub(crate) fn blocked(version: &Deployed, progress: &VersionProgress) -> Option<
 
 /// Reports the live workers that do not apply their desired state.
 pub(super) fn workers_behind(view: &View) -> Vec<v1::Concern> {
-    use WorkerStatus::{CutOff, Dead, Left};
+    use WorkerStatus::{Dead, Left, Unreachable};
     let is_live =
-        |name: &WorkerName| view.workers.get(name).is_some_and(|it| !matches!(it.standing, CutOff | Dead | Left));
+        |name: &WorkerName| view.workers.get(name).is_some_and(|it| !matches!(it.status, Unreachable | Dead | Left));
     let behind = view.applied.iter().filter(|(name, it)| it.behind_for >= APPLY && is_live(name));
     let issues = behind.map(|(name, it)| {
         let seconds = it.behind_for.as_secs();
@@ -301,9 +301,8 @@ mod tests {
 
     #[test]
     fn a_live_worker_that_stays_behind_is_reported() {
-        let issues = |standing, behind_for| {
-            let seen =
-                WorkerView { standing, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
+        let issues = |status, behind_for| {
+            let seen = WorkerView { status, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
             let applied = [(worker("w"), Applied { behind_for, ..Applied::default() })].into();
             workers_behind(&View { workers: [(worker("w"), seen)].into(), applied, ..View::default() }).len()
         };

@@ -36,7 +36,7 @@ fn reason(slot: &SlotId, topology: &Deployed, view: &View) -> Option<String> {
     if !view.workers.contains_key(&slot.worker) {
         return Some("no leader has heard from its worker".to_owned());
     }
-    if !view.is_heard(&slot.worker) {
+    if !view.is_connected(&slot.worker) {
         return Some("its worker is not connected".to_owned());
     }
     let Some(report) = view.reported.of_version(slot, topology) else {

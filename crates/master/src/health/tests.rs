@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall_control::leader::SlotReports;
 use squall_control::{Command, RollbackReason, UpgradeStep};
-use squall_raft::Standing as Vote;
+use squall_raft::MemberRole as Vote;
 use squall_types::cluster::{ClusterId, Revision};
 
 use super::*;
@@ -13,19 +13,24 @@ use crate::health::issues::{losses, undone};
 use crate::soft_state::{Roots, VersionProgress};
 use crate::testing::{History, blob, id, leading, running, slot, topology, voters, worker};
 
-fn me() -> Me {
-    Me { id: id(1), name: "m1".parse().unwrap(), address: "m1:7400".to_owned(), cluster: ClusterId::new(7).unwrap() }
+fn me() -> MasterIdentity {
+    MasterIdentity {
+        id: id(1),
+        name: "m1".parse().unwrap(),
+        address: "m1:7400".to_owned(),
+        cluster: ClusterId::new(7).unwrap(),
+    }
 }
 
 fn view(workers: &[(&str, WorkerStatus)]) -> View {
-    let seen = |standing| WorkerView {
-        standing,
+    let seen = |status| WorkerView {
+        status,
         silent: Duration::ZERO,
         lost: std::collections::BTreeSet::new(),
         kept: std::collections::BTreeSet::new(),
         leaving: false,
     };
-    let workers: BTreeMap<_, _> = workers.iter().map(|(name, standing)| (worker(name), seen(*standing))).collect();
+    let workers: BTreeMap<_, _> = workers.iter().map(|(name, status)| (worker(name), seen(*status))).collect();
     View { workers, ..View::default() }
 }
 
@@ -38,7 +43,12 @@ fn reporting(name: &str, mut view: View) -> View {
 }
 
 /// Returns the severity, subject and code of each health issue.
-fn said(history: &History, raft: &Status, view: Option<&View>, stale: bool) -> Vec<(v1::Health, String, String)> {
+fn health_issues(
+    history: &History,
+    raft: &Status,
+    view: Option<&View>,
+    stale: bool,
+) -> Vec<(v1::Health, String, String)> {
     let me = me();
     let status = ClusterSnapshot { me: &me, state: &history.state, raft, view, stale, now: history.now }.status();
     let worst = status.concerns.iter().map(v1::Concern::health).max().unwrap_or(v1::Health::Green);
@@ -52,14 +62,14 @@ fn concern(health: v1::Health, subject: &str, code: &str) -> (v1::Health, String
 }
 
 #[test]
-fn a_cluster_in_which_all_is_well_is_green() {
+fn a_healthy_cluster_is_green() {
     let mut history = History::new(3);
     history.registers("w1", 1, "w1:7500");
     history.stores(blob(1), &[1, 2, 3]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w1", 0)]);
     let well = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
-    assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), []);
+    assert_eq!(health_issues(&history, &leading(&voters(3)), Some(&well), false), []);
 }
 
 #[test]
@@ -82,7 +92,7 @@ fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
     ] {
         let concerns = of_topologies(&history.state, &view, history.now, None);
         let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &view.reported);
-        assert_eq!(convert::judged(summary, &concerns).health(), v1::Health::Amber, "{reason}");
+        assert_eq!(convert::with_issues(summary, &concerns).health(), v1::Health::Amber, "{reason}");
         assert_eq!(concerns[0].cause, format!("slot w1/0 sends no metrics, so its state is unknown: {reason}"));
     }
 }
@@ -98,14 +108,14 @@ fn the_issue_of_a_slot_is_listed_once_and_counts_for_its_topology() {
     let issue = amber("worker w1".to_owned(), codes::SLOT_OUT_OF_MEMORY, "slot 0 of words was killed", "wait");
     seen.concerns.insert(worker("w1"), vec![issue]);
     let expected = concern(v1::Health::Amber, "worker w1", "SQ8032");
-    assert_eq!(said(&history, &leading(&voters(1)), Some(&seen), false), [expected]);
+    assert_eq!(health_issues(&history, &leading(&voters(1)), Some(&seen), false), [expected]);
     let concerns = of_topologies(&history.state, &seen, history.now, Some(&topology("words")));
     let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &seen.reported);
-    assert_eq!(convert::judged(summary, &concerns).health(), v1::Health::Amber);
+    assert_eq!(convert::with_issues(summary, &concerns).health(), v1::Health::Amber);
 }
 
 #[test]
-fn a_topology_of_whose_tuples_many_fail_is_amber() {
+fn a_topology_with_many_failing_tuples_is_amber() {
     let mut history = History::new(3);
     history.registers("w1", 1, "w1:7500");
     history.stores(blob(1), &[1, 2, 3]);
@@ -114,19 +124,19 @@ fn a_topology_of_whose_tuples_many_fail_is_amber() {
     let mut seen = reporting("w1", view(&[("w1", WorkerStatus::Open)]));
     for (ended, failed, is_amber) in [(0, 0, false), (1_000, 99, false), (1_000, 100, true), (1, 1, true)] {
         seen.roots = [("words".to_owned(), Roots { ended, failed })].into();
-        let concerns = said(&history, &leading(&voters(3)), Some(&seen), false);
+        let concerns = health_issues(&history, &leading(&voters(3)), Some(&seen), false);
         let amber = concern(v1::Health::Amber, "topology words", "SQ8020");
         assert_eq!(concerns, if is_amber { vec![amber] } else { vec![] }, "{failed} of {ended}");
     }
 }
 
 #[test]
-fn a_daemon_that_is_not_let_in_is_named() {
+fn a_rejected_daemon_is_reported() {
     let mut history = History::new(3);
     history.registers("w1", 5, "w1:7500");
     let mut seen = view(&[("w1", WorkerStatus::Dead)]);
-    seen.turned_away = [(worker("w1"), "this is its life 4".to_owned())].into();
-    let concerns = said(&history, &leading(&voters(3)), Some(&seen), false);
+    seen.rejected = [(worker("w1"), "this is its life 4".to_owned())].into();
+    let concerns = health_issues(&history, &leading(&voters(3)), Some(&seen), false);
     let amber = |code| concern(v1::Health::Amber, "worker w1", code);
     assert_eq!(concerns, [amber("SQ6518"), amber("SQ5011")]);
 }
@@ -137,14 +147,14 @@ fn a_topology_without_a_program_is_red_once_it_is_placed() {
     history.registers("w1", 1, "w1:7500");
     history.submits("words", None);
     let well = view(&[("w1", WorkerStatus::Open)]);
-    assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), [], "it isn't placed yet");
+    assert_eq!(health_issues(&history, &leading(&voters(3)), Some(&well), false), [], "it isn't placed yet");
     history.assigns("words", &[slot("w1", 0)]);
     let red = concern(v1::Health::Red, "topology words", "SQ6528");
-    assert_eq!(said(&history, &leading(&voters(3)), Some(&well), false), [red]);
+    assert_eq!(health_issues(&history, &leading(&voters(3)), Some(&well), false), [red]);
 }
 
 #[test]
-fn masters_that_are_silent_behind_or_without_a_vote_are_amber() {
+fn masters_that_are_silent_behind_or_not_voters_are_amber() {
     let mut history = History::new(3);
     let mut raft = leading(&voters(3));
     let mut progress = raft.progress.to_vec();
@@ -152,74 +162,73 @@ fn masters_that_are_silent_behind_or_without_a_vote_are_amber() {
     raft.commit = Revision::new(1_000 + FAR_BEHIND + 1);
     raft.progress = progress.into();
     let amber = |name: &str| concern(v1::Health::Amber, name, "SQ6517");
-    assert_eq!(said(&history, &raft, Some(&view(&[])), false), [amber("master m2"), amber("master m3")]);
+    assert_eq!(health_issues(&history, &raft, Some(&view(&[])), false), [amber("master m2"), amber("master m3")]);
 
-    let seats =
-        history.state.members().iter().map(|(id, it)| {
-            (*id, squall_control::RaftMember { voter: it.seat.name.as_str() != "m3", ..it.seat.clone() })
-        });
-    let seats = seats.collect();
-    history.state.members_changed(history.state.revision().next(), &seats);
+    let memberships = history.state.members().iter().map(|(id, it)| {
+        (*id, squall_control::RaftMember { voter: it.membership.name.as_str() != "m3", ..it.membership.clone() })
+    });
+    let memberships = memberships.collect();
+    history.state.members_changed(history.state.revision().next(), &memberships);
     let learner = leading(&[(1, Vote::Voter), (2, Vote::Voter), (3, Vote::Learner)]);
-    assert_eq!(said(&history, &learner, Some(&view(&[])), false), [amber("master m3")]);
+    assert_eq!(health_issues(&history, &learner, Some(&view(&[])), false), [amber("master m3")]);
 }
 
 #[test]
-fn without_a_leader_it_is_red_and_names_the_way_on() {
+fn a_cluster_without_a_leader_is_red_and_advises_recovery() {
     let history = History::new(3);
     let mut raft = leading(&voters(3));
     (raft.role, raft.leader, raft.progress) = (Role::Follower, None, [].into());
-    assert_eq!(said(&history, &raft, None, true), [concern(v1::Health::Red, "cluster", "SQ6521")]);
+    assert_eq!(health_issues(&history, &raft, None, true), [concern(v1::Health::Red, "cluster", "SQ6521")]);
     let me = me();
     let known =
         ClusterSnapshot { me: &me, state: &history.state, raft: &raft, view: None, stale: true, now: history.now };
     assert!(known.concerns()[0].next_step.contains("squall masters recover"));
     raft.role = Role::Removed;
-    assert_eq!(said(&history, &raft, None, true), [concern(v1::Health::Red, "master m1", "SQ6527")]);
+    assert_eq!(health_issues(&history, &raft, None, true), [concern(v1::Health::Red, "master m1", "SQ6527")]);
 }
 
 #[test]
-fn each_worker_that_is_not_well_is_amber_and_one_that_left_only_while_it_has_work() {
+fn an_unhealthy_worker_is_amber_and_one_that_left_only_while_it_has_slots() {
     let mut history = History::new(1);
     (1..=4).for_each(|number| history.registers(&format!("w{number}"), 1, "w:7500"));
     history.stores(blob(1), &[1]);
     history.submits("words", Some(blob(1)));
     history.assigns("words", &[slot("w3", 0)]);
     let seen = view(&[
-        ("w1", WorkerStatus::Unheard),
+        ("w1", WorkerStatus::Unreported),
         ("w2", WorkerStatus::Left),
         ("w3", WorkerStatus::Left),
-        ("w4", WorkerStatus::CutOff),
+        ("w4", WorkerStatus::Unreachable),
     ]);
     let amber = |name: &str| concern(v1::Health::Amber, name, "SQ6518");
     let silent = concern(v1::Health::Amber, "topology words", "SQ8029");
     assert_eq!(
-        said(&history, &leading(&voters(1)), Some(&seen), false),
+        health_issues(&history, &leading(&voters(1)), Some(&seen), false),
         [amber("worker w3"), silent, amber("worker w4")]
     );
 }
 
 #[test]
-fn packages_that_masters_lack_are_amber_and_one_that_a_topology_needs_and_nobody_has_is_red() {
+fn a_missing_copy_is_amber_and_a_needed_package_without_copies_is_red() {
     let mut history = History::new(2);
     history.stores(blob(1), &[1]);
     history.stores(blob(2), &[]);
     history.stores(blob(3), &[]);
     history.submits("words", Some(blob(2)));
-    let said = said(&history, &leading(&voters(2)), Some(&view(&[])), false);
+    let health_issues = health_issues(&history, &leading(&voters(2)), Some(&view(&[])), false);
     let lost = concern(v1::Health::Red, &format!("blob {}", blob(2).short()), "SQ6520");
-    assert_eq!(said, [lost, concern(v1::Health::Amber, "master m2", "SQ6520")]);
+    assert_eq!(health_issues, [lost, concern(v1::Health::Amber, "master m2", "SQ6520")]);
 }
 
 #[test]
-fn a_plan_that_breaks_a_rule_is_red() {
-    let broken = View { broken: vec!["a rule".to_owned()], ..view(&[]) };
-    let said = said(&History::new(1), &leading(&voters(1)), Some(&broken), false);
-    assert_eq!(said, [concern(v1::Health::Red, "cluster", "SQ6508")]);
+fn a_plan_that_violates_a_rule_is_red() {
+    let broken = View { violations: vec!["a rule".to_owned()], ..view(&[]) };
+    let health_issues = health_issues(&History::new(1), &leading(&voters(1)), Some(&broken), false);
+    assert_eq!(health_issues, [concern(v1::Health::Red, "cluster", "SQ6508")]);
 }
 
 #[test]
-fn state_that_was_lost_is_a_concern_for_ten_minutes() {
+fn lost_state_is_reported_for_ten_minutes() {
     let mut history = History::new(1);
     history.registers("w1", 1, "w1:7500");
     history.submits("words", None);
@@ -245,7 +254,7 @@ fn state_that_was_lost_is_a_concern_for_ten_minutes() {
 }
 
 #[test]
-fn a_topology_answers_for_no_other_that_had_its_name() {
+fn a_topology_does_not_inherit_the_issues_of_an_earlier_one_with_its_name() {
     let mut history = History::new(1);
     history.registers("w1", 1, "w1:7500");
     history.submits("words", None);

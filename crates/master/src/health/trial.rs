@@ -21,7 +21,7 @@ const RECORDS: Measure = |it| it.records;
 
 /// Judges the current version of a topology whose previous version is on standby.
 pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Verdict {
-    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait && !it.keeps().is_zero());
+    let standby = state.standby(name).filter(|it| it.stage() == Stage::Wait && !it.standby_period().is_zero());
     let Some((standby, new)) = standby.zip(state.topology(name)) else { return Verdict::Passed };
     if !is_compared(new) {
         return Verdict::Passed;
@@ -48,7 +48,7 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
             report.is_running() && !report.lifecycle_busy && after.steady.get(slot) == Some(&report.incarnation)
         })
     };
-    let has_started = now.since(standby.since_at()) >= OBSERVE && state.change(name).is_none();
+    let has_started = now.since(standby.since_at()) >= OBSERVE && state.migration(name).is_none();
     // Between generations, a version with checkpoints has no pending rows and looks idle.
     let is_recovering = view.checkpoints.iter().any(|it| {
         (it.stats.failures > 0 || !it.stats.waiting_for.is_empty()) && new.slots().any(|slot| *slot == it.slot)
@@ -62,7 +62,7 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
 
 /// Returns `true` if a topology's current version has no metrics, or rejects more records than its standby version.
 pub(super) fn may_reject_more(state: &State, view: &View, topology: &Deployed) -> bool {
-    let before = state.beside(topology.name()).and_then(|standby| view.progress_of(standby.other()));
+    let before = state.standby(topology.name()).and_then(|standby| view.progress_of(standby.other()));
     view.progress_of(topology).is_none_or(|after| before.is_some_and(|before| rejects_more(before, after)))
 }
 
@@ -138,7 +138,7 @@ mod tests {
         history.submits("words", None);
         history.assigns("words", &[slot("w", 0)]);
         history.upgrades("words", &[slot("w", 1)]);
-        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+        for step in [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch] {
             history.steps("words", step);
         }
         let parent = history.state.topology(&name).unwrap().parent();
@@ -205,7 +205,7 @@ mod tests {
         let is_suspect = |history: &History, view: &View| {
             may_reject_more(&history.state, view, history.state.topology(&name).unwrap())
         };
-        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+        for step in [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch] {
             history.steps("words", step);
         }
         view.progress.insert(("words".to_owned(), 1), VersionProgress::replay_records(&slot("w", 0), &[(90, 10); 9]));

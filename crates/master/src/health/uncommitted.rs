@@ -119,7 +119,7 @@ fn missing_slot(view: &View, topology: &Deployed) -> Option<String> {
         return Some("its executors have no slot".to_owned());
     }
     let is_missing = |slot: &&SlotId| {
-        !view.is_heard(&slot.worker) || view.reported.of_version(slot, topology).is_some_and(SlotReport::is_down)
+        !view.is_connected(&slot.worker) || view.reported.of_version(slot, topology).is_some_and(SlotReport::is_down)
     };
     topology.slots().find(is_missing).map(|slot| format!("slot {slot} is down or cannot be reached"))
 }

@@ -65,7 +65,7 @@ impl Leadership {
         tasks.spawn(proposals::record(core.clone(), recorded));
         tasks.spawn(promotion::run(core.clone()));
         tasks.spawn(member_poll::run(core.clone(), self.settings.supported));
-        tasks.spawn(crate::stores::packages::chase(core.clone()));
+        tasks.spawn(crate::stores::packages::repair_copies(core.clone()));
         self.leading.send_replace(Some(Arc::new(handle)));
         self.publish(Leader::Here);
         let lost =
@@ -75,7 +75,7 @@ impl Leadership {
             Some(ended) = tasks.join_next() => Err(NodeError::part("a leader task", ended)),
         };
         tracing::info!("this master is no longer the leader");
-        self.publish(Leader::Nobody);
+        self.publish(Leader::Unknown);
         self.leading.send_replace(None);
         tasks.shutdown().await;
         ended
@@ -84,13 +84,13 @@ impl Leadership {
     fn leader_of(&self, status: &Status) -> Leader {
         let other = status.leader.filter(|id| *id != self.core.me.id);
         let reached = other.and_then(|id| Some((id, status.address(id)?.to_owned())));
-        reached.map_or(Leader::Nobody, |(id, address)| Leader::There { id, address })
+        reached.map_or(Leader::Unknown, |(id, address)| Leader::Remote { id, address })
     }
 
     fn publish(&self, leader: Leader) {
         self.leader.send_if_modified(|known| {
             let changed = *known != leader;
-            if let Leader::There { address, .. } = &leader
+            if let Leader::Remote { address, .. } = &leader
                 && changed
             {
                 tracing::info!("following the leader at {address}");

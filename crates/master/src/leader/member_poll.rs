@@ -12,20 +12,20 @@ use squall_types::cluster::{FeatureLevel, MasterName, RaftId, Role};
 use tokio::time::MissedTickBehavior;
 
 use crate::bootstrap::{self, Identity};
-use crate::core::{Core, Me, ProposalMeta};
-use crate::leader::pending_reports::{MOST_LOST, PendingReports};
+use crate::core::{Core, MasterIdentity, ProposalMeta};
+use crate::leader::pending_reports::{MAX_LOST, PendingReports};
 
 /// The polling interval.
-const ROUND: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a member has to respond.
-const ANSWER: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The most denials that are recorded for one member in one round.
-const MOST_DENIALS: usize = 8;
+const MAX_DENIALS: usize = 8;
 
 /// Polls until it is dropped.
 pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
-    let mut rounds = tokio::time::interval(ROUND);
+    let mut rounds = tokio::time::interval(INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
@@ -33,15 +33,15 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
             let (state, status) = (core.read(), core.log.status().borrow().clone());
             let others = state.members().iter().filter(|(id, _)| **id != core.me.id);
             // Prefer Raft's address, because the state still has the old one of a member that has moved.
-            let reached = |id: RaftId, seat: &RaftMember| {
-                status.address(id).map_or_else(|| seat.address.to_string(), str::to_owned)
+            let reached = |id: RaftId, membership: &RaftMember| {
+                status.address(id).map_or_else(|| membership.address.to_string(), str::to_owned)
             };
-            others.map(|(id, member)| (*id, reached(*id, &member.seat))).collect()
+            others.map(|(id, member)| (*id, reached(*id, &member.membership))).collect()
         };
         let asked = others.into_iter().map(|(id, address)| ask(&core, id, address));
         let answers = futures_util::future::join_all(asked).await;
-        for present in answers.into_iter().flatten().chain([myself(&core, supported)]) {
-            for (meta, command) in commands(&core, present) {
+        for response in answers.into_iter().flatten().chain([myself(&core, supported)]) {
+            for (meta, command) in commands(&core, response) {
                 if let Err(fault) = core.decide(meta, command).await {
                     tracing::debug!(code = %fault.code(), "recording of a member's report postponed");
                 }
@@ -54,7 +54,7 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
 }
 
 /// A member's response.
-struct Present {
+struct Response {
     id: RaftId,
     name: MasterName,
     address: String,
@@ -63,14 +63,14 @@ struct Present {
 }
 
 /// Returns this master's own response, without using the network.
-fn myself(core: &Core, supported: Supported) -> Present {
-    let Me { id, name, address, .. } = core.me.clone();
-    Present { id, name, address, level: supported.get(), waiting: PendingReports::of(core) }
+fn myself(core: &Core, supported: Supported) -> Response {
+    let MasterIdentity { id, name, address, .. } = core.me.clone();
+    Response { id, name, address, level: supported.get(), waiting: PendingReports::of(core) }
 }
 
-async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
+async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     let mut client = FormationClient::new(core.peers.channel(&address));
-    let answer = tokio::time::timeout(ANSWER, client.identify(core.me.asks())).await.ok()?.ok()?;
+    let answer = tokio::time::timeout(TIMEOUT, client.identify(core.me.identify_request())).await.ok()?.ok()?;
     let mut answer = answer.into_inner();
     if answer.raft_id == id.get() {
         core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));
@@ -78,7 +78,7 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
     let waiting = PendingReports {
         denials: std::mem::take(&mut answer.denials),
         wanted: answer.wanted_token.take(),
-        lost: answer.lost_packages.iter().take(MOST_LOST).filter_map(|id| id.parse().ok()).collect(),
+        lost: answer.lost_packages.iter().take(MAX_LOST).filter_map(|id| id.parse().ok()).collect(),
     };
     let now_ms = answer.now_ms;
     let Identity { id: found, name, level, .. } = bootstrap::identity(answer).ok()?;
@@ -86,16 +86,16 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Present> {
         core.shared.clocks.masters.record(&name, now_ms);
     }
     // A master with another disk may have taken over the address.
-    (found == id).then_some(Present { id, name, address, level, waiting })
+    (found == id).then_some(Response { id, name, address, level, waiting })
 }
 
 /// Returns the commands that a member's response calls for.
-fn commands(core: &Core, present: Present) -> Vec<(ProposalMeta, Command)> {
-    let Present { id, name, address, level, waiting: PendingReports { denials, wanted, lost } } = present;
+fn commands(core: &Core, response: Response) -> Vec<(ProposalMeta, Command)> {
+    let Response { id, name, address, level, waiting: PendingReports { denials, wanted, lost } } = response;
     let lost = (!lost.is_empty()).then(|| Command::LoseBlobs { master: id, ids: lost.into_iter().collect() });
     let report = report(&core.read(), id, &name, &Line::lossy(&address), level);
     let own = report.into_iter().chain(lost).map(|command| (core.own(), command));
-    let denied = denials.into_iter().take(MOST_DENIALS).filter_map(|it| denied(core, it));
+    let denied = denials.into_iter().take(MAX_DENIALS).filter_map(|it| denied(core, it));
     let token = wanted.and_then(|wanted| token(core, &name, wanted));
     own.chain(denied).chain(token).collect()
 }
@@ -127,8 +127,8 @@ fn token(core: &Core, of: &MasterName, wanted: internal::WantedToken) -> Option<
 
 /// Returns the command that updates a member's name, address or feature level, if any has changed.
 fn report(state: &State, id: RaftId, name: &MasterName, address: &Line, level: FeatureLevel) -> Option<Command> {
-    let Member { seat, level: known } = state.members().get(&id)?;
-    if (&seat.name, &seat.address, *known) == (name, address, level) {
+    let Member { membership, level: known } = state.members().get(&id)?;
+    if (&membership.name, &membership.address, *known) == (name, address, level) {
         return None;
     }
     Some(Command::ReportMember { raft_id: id, name: name.clone(), address: address.clone(), level })

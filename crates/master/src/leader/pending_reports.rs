@@ -10,7 +10,7 @@ use crate::core::Core;
 use crate::tokens::wanted::Wanted;
 
 /// Maximum number of lost packages in one report.
-pub(crate) const MOST_LOST: usize = 64;
+pub(crate) const MAX_LOST: usize = 64;
 
 /// The reports that one master holds for the leader.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl PendingReports {
         };
         let there = core.read().tokens().any(|(id, _)| id == wanted.id);
         if there {
-            match Wanted::is_there(&core.data_dir) {
+            match Wanted::remove(&core.data_dir) {
                 Ok(()) => tracing::info!("created bootstrap token {} for {}", wanted.id, wanted.user),
                 Err(error) => tracing::warn!("cannot remove the token request file: {error}"),
             }
@@ -59,7 +59,7 @@ impl PendingReports {
 fn lost(core: &Core) -> Vec<BlobId> {
     let state = core.read();
     let named = state.blobs().iter().filter(|(_, blob)| blob.held_by.contains(&core.me.id)).map(|(id, _)| *id);
-    named.filter(|id| core.blobs.size(*id).is_none()).take(MOST_LOST).collect()
+    named.filter(|id| core.blobs.size(*id).is_none()).take(MAX_LOST).collect()
 }
 
 fn denial(denial: Denial) -> internal::Denial {

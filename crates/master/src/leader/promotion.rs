@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall_control::State;
-use squall_raft::{Standing, Status};
+use squall_raft::{MemberRole, Status};
 use squall_types::cluster::RaftId;
 
 use crate::core::Core;
@@ -17,7 +17,7 @@ const MAX_LAG: u64 = 64;
 /// Returns one learner that has the log and all packages. Raft allows one membership change at a time.
 fn caught_up(state: &State, raft: &Status) -> Option<RaftId> {
     let mut learners =
-        raft.members.iter().filter(|(_, standing)| *standing == Standing::Learner).map(|(member, _)| member.id);
+        raft.members.iter().filter(|(_, role)| *role == MemberRole::Learner).map(|(member, _)| member.id);
     learners.find(|id| {
         let progress = raft.progress.iter().find(|it| it.id == *id && it.recent_active && !it.snapshot);
         let has_log = progress.is_some_and(|it| it.matched.get() + MAX_LAG >= raft.commit.get());
@@ -57,7 +57,7 @@ mod tests {
     fn a_learner_is_promoted_once_it_has_the_log_and_the_packages() {
         let mut history = History::new(3);
         history.stores(blob(1), &[1]);
-        let mut raft = leading(&[(1, Standing::Voter), (2, Standing::Learner), (3, Standing::Learner)]);
+        let mut raft = leading(&[(1, MemberRole::Voter), (2, MemberRole::Learner), (3, MemberRole::Learner)]);
         assert_eq!(caught_up(&history.state, &raft), None, "both lack a package");
         history.stores(blob(1), &[2, 3]);
         assert_eq!(caught_up(&history.state, &raft), Some(id(2)), "one at a time");

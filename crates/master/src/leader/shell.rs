@@ -265,7 +265,7 @@ impl Shell {
             reported: self.leader.reports().clone(),
             concerns: self.issues.clone(),
             certificates: crate::health::certificates::all(&self.core),
-            turned_away: self.rejected.iter().map(|(name, (_, reason))| (name.clone(), reason.clone())).collect(),
+            rejected: self.rejected.iter().map(|(name, (_, reason))| (name.clone(), reason.clone())).collect(),
             tickets: self.streams.tickets(),
             roots: self.stats.roots(now),
             components: self.stats.components(now),
@@ -273,7 +273,7 @@ impl Shell {
             progress: self.stats.progress(now),
             applied: self.applied.snapshot(now),
             clocks: self.core.clock_issues(),
-            broken: violations,
+            violations,
             stuck,
             blocked,
         }
@@ -305,7 +305,7 @@ async fn run_planner(core: Arc<Core>, request: Box<PlanRequest>) -> Event {
         let began = Instant::now();
         (request.run(), began.elapsed())
     };
-    let (plan, elapsed) = core.env.aside(timed).await;
+    let (plan, elapsed) = core.env.run_blocking(timed).await;
     core.metrics.plan_seconds.observe(elapsed.as_secs_f64());
     for rule in plan.violations() {
         tracing::error!(code = %codes::PLAN_BREAKS_RULES, "rejected a plan that violates a placement rule: {rule}");

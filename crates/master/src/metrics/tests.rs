@@ -18,14 +18,14 @@ fn filled() -> Metrics {
 }
 
 #[test]
-fn names_and_help_are_those_of_the_golden_file() {
+fn names_and_help_texts_match_the_golden_file() {
     let text = filled().text();
     let described: String = text.lines().filter(|line| line.starts_with('#')).map(|line| format!("{line}\n")).collect();
     assert_eq!(described, include_str!("golden.txt"));
 }
 
 #[test]
-fn each_node_counts_for_itself() {
+fn each_node_has_its_own_registry() {
     let (one, other) = (Metrics::new("1"), Metrics::new("1"));
     one.stalls.inc();
     assert!(one.text().contains("squall_master_stalls_total 1\n"));
@@ -33,7 +33,7 @@ fn each_node_counts_for_itself() {
 }
 
 #[test]
-fn labels_and_units_stand_as_prometheus_wants_them() {
+fn labels_and_units_follow_prometheus_conventions() {
     let text = filled().text();
     assert!(text.contains("squall_master_requests_total{method=\"Cluster/Status\",code=\"OK\"} 1\n"), "{text}");
     assert!(text.contains("squall_build_info{version=\"1.2.3\"} 1\n"), "{text}");

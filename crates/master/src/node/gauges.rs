@@ -19,11 +19,11 @@ use crate::metrics::{Kind, Metrics};
 use crate::soft_state::{SlotMetrics, View};
 
 /// The interval between updates.
-const ROUND: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Updates the gauges until it is dropped.
 pub(super) async fn keep(core: Arc<Core>, metrics: Metrics) {
-    let mut rounds = tokio::time::interval(ROUND);
+    let mut rounds = tokio::time::interval(INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut following = Instant::now();
     loop {
@@ -72,16 +72,15 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
         kind(&metrics.masters, "alive", others_alive + 1);
         kind(&metrics.masters, "silent", counts.members.saturating_sub(others_alive + 1));
     }
-    for (name, standing) in [
+    for (name, status) in [
         ("alive", &[WorkerStatus::Open, WorkerStatus::Quarantined, WorkerStatus::Draining][..]),
-        ("unheard", &[WorkerStatus::Unheard]),
+        ("unheard", &[WorkerStatus::Unreported]),
         ("suspect", &[WorkerStatus::Suspect]),
-        ("cut_off", &[WorkerStatus::CutOff]),
+        ("cut_off", &[WorkerStatus::Unreachable]),
         ("dead", &[WorkerStatus::Dead]),
         ("left", &[WorkerStatus::Left]),
     ] {
-        let among =
-            view.map_or(0, |view| view.workers.values().filter(|seen| standing.contains(&seen.standing)).count());
+        let among = view.map_or(0, |view| view.workers.values().filter(|seen| status.contains(&seen.status)).count());
         kind(&metrics.workers, name, among);
     }
     let (finished, others): (Vec<_>, Vec<_>) = state.topologies().values().partition(|it| it.is_finished());
@@ -111,7 +110,7 @@ fn whole(number: u64) -> i64 {
 }
 
 /// Publishes the master's readiness. It is ready while it is a member of a cluster that has a leader.
-pub(super) async fn tell_readiness(core: Arc<Core>, readiness: watch::Sender<Readiness>, health: HealthReporter) {
+pub(super) async fn publish_readiness(core: Arc<Core>, readiness: watch::Sender<Readiness>, health: HealthReporter) {
     let (mut leader, mut status) = (core.leader.clone(), core.log.status());
     let mut was_removed = false;
     loop {
@@ -123,8 +122,8 @@ pub(super) async fn tell_readiness(core: Arc<Core>, readiness: watch::Sender<Rea
         was_removed = removed;
         let now = match &*leader.borrow_and_update() {
             _ if removed => not_ready("this master is no longer a member of its cluster"),
-            Leader::Here | Leader::There { .. } => Readiness::Ready,
-            Leader::Nobody => not_ready("the masters have no leader"),
+            Leader::Here | Leader::Remote { .. } => Readiness::Ready,
+            Leader::Unknown => not_ready("the masters have no leader"),
         };
         let serves = if now == Readiness::Ready { ServingStatus::Serving } else { ServingStatus::NotServing };
         // Update gRPC health first, so that a caller that waits for readiness finds the master serving.

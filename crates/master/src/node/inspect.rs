@@ -24,6 +24,6 @@ impl Node {
     pub fn workers(&self) -> Option<BTreeMap<WorkerName, WorkerStatus>> {
         let leading = self.formed.get()?.leading.borrow().clone()?;
         let workers = leading.liveness.borrow();
-        Some(workers.iter().map(|(name, view)| (name.clone(), view.standing)).collect())
+        Some(workers.iter().map(|(name, view)| (name.clone(), view.status)).collect())
     }
 }

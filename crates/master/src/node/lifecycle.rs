@@ -34,7 +34,7 @@ use crate::api::services::topologies::TopologiesService;
 use crate::bootstrap::{self, Formation, Found, LocalMaster, Offer, Search};
 use crate::certs::DaemonCertificate;
 use crate::config::MasterConfig;
-use crate::core::{Core, Leader, Me};
+use crate::core::{Core, Leader, MasterIdentity};
 use crate::env::Env;
 use crate::error::NodeError;
 use crate::health::certificates::CertificateHealth;
@@ -81,18 +81,20 @@ pub(crate) async fn blobs(config: &MasterConfig, env: &Env) -> Result<BlobStore,
 impl Lifecycle {
     pub(super) async fn run(mut self) -> Result<(), NodeError> {
         let stop = self.stop.clone();
-        let come = tokio::select! {
-            come = self.come() => come?,
+        let find_cluster = tokio::select! {
+            find_cluster = self.find_cluster() => find_cluster?,
             () = stop.cancelled() => return Ok(()),
         };
-        let Joined { cluster, state } = come;
+        let Joined { cluster, state } = find_cluster;
         let (machine, shared) = Machine::new(state, self.supported);
         #[cfg(feature = "simulation")]
         let machine = machine.with_planted(&self.env);
-        let Running { handle, service, ended } = self.store.start(&self.me, &self.env, self.peers.apart(), machine)?;
-        let (leader, leads) = watch::channel(Leader::Nobody);
+        let Running { handle, service, ended } =
+            self.store.start(&self.me, &self.env, self.peers.with_own_connections(), machine)?;
+        let (leader, leads) = watch::channel(Leader::Unknown);
         let (leading, is_leading) = watch::channel(None);
-        let me = Me { id: self.me.id, name: self.me.name.clone(), address: self.me.address.clone(), cluster };
+        let me =
+            MasterIdentity { id: self.me.id, name: self.me.name.clone(), address: self.me.address.clone(), cluster };
         let core = Arc::new(Core {
             me,
             env: self.env.clone(),
@@ -113,18 +115,18 @@ impl Lifecycle {
             dry_run: Semaphore::new(1),
         });
         open(&self.middleware, self.message, &self.formed, &core, service);
-        let mut parts = JoinSet::new();
+        let mut tasks = JoinSet::new();
         let leadership = Leadership { core: core.clone(), leader, leading, settings: self.settings };
-        parts.spawn(leadership.run());
-        parts.spawn(log_ends(ended));
-        parts.spawn(belongs(core.clone(), self.me.clone()));
-        parts.spawn(never_ends(packages::sweep(core.clone())));
-        parts.spawn(never_ends(checkpoint_files::maintain(core.clone())));
-        parts.spawn(never_ends(gauges::tell_readiness(core.clone(), self.readiness, self.health)));
-        parts.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
-        parts.spawn(never_ends(sown(core.clone(), self.me.clone())));
+        tasks.spawn(leadership.run());
+        tasks.spawn(watch_log(ended));
+        tasks.spawn(check_cluster(core.clone(), self.me.clone()));
+        tasks.spawn(never_ends(packages::sweep(core.clone())));
+        tasks.spawn(never_ends(checkpoint_files::maintain(core.clone())));
+        tasks.spawn(never_ends(gauges::publish_readiness(core.clone(), self.readiness, self.health)));
+        tasks.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
+        tasks.spawn(never_ends(send_seed(core.clone(), self.me.clone())));
         let ended = tokio::select! {
-            Some(ended) = parts.join_next() => {
+            Some(ended) = tasks.join_next() => {
                 ended.unwrap_or_else(|error| Err(NodeError::part("a master task", Err(error))))
             }
             () = stop.cancelled() => return Ok(()),
@@ -137,7 +139,7 @@ impl Lifecycle {
     }
 
     /// Returns the cluster on the disk, or searches for one if the disk is empty.
-    async fn come(&mut self) -> Result<Joined, NodeError> {
+    async fn find_cluster(&mut self) -> Result<Joined, NodeError> {
         if let Some(cluster) = self.store.cluster() {
             return Ok(Joined { cluster, state: empty(cluster) });
         }
@@ -210,7 +212,7 @@ fn open(
 }
 
 /// Waits for the log to stop, and fails unless it was shut down.
-async fn log_ends(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), NodeError> {
+async fn watch_log(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), NodeError> {
     match ended.await {
         Ok(None) => Ok(()),
         Ok(Some(reason)) => Err(NodeError::Log(reason)),
@@ -219,11 +221,11 @@ async fn log_ends(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), Node
 }
 
 /// Fails once the disk turns out to belong to another cluster.
-async fn belongs(core: Arc<Core>, me: Arc<LocalMaster>) -> Result<(), NodeError> {
+async fn check_cluster(core: Arc<Core>, me: Arc<LocalMaster>) -> Result<(), NodeError> {
     Err(bootstrap::stray(&core, &me).await)
 }
 
-async fn sown(core: Arc<Core>, me: Arc<LocalMaster>) {
+async fn send_seed(core: Arc<Core>, me: Arc<LocalMaster>) {
     bootstrap::distribute_seed(&core, &me).await;
     std::future::pending::<()>().await;
 }

@@ -29,13 +29,13 @@ use crate::error::{NodeError, chain};
 use crate::http::Readiness;
 use crate::metrics::{Kind, Metrics};
 use lifecycle::Lifecycle;
-pub(crate) use lifecycle::blobs as packages_of;
+pub(crate) use lifecycle::blobs as open_packages;
 pub use run::run;
 use squall_control::leader::Settings;
 use squall_daemon::{Peers, Prober};
 
 /// The time that a master has to transfer leadership and stop its log.
-const FAREWELL: Duration = Duration::from_millis(1_500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// A running master.
 pub struct Node {
@@ -94,7 +94,7 @@ impl Node {
         let formed = Arc::new(OnceLock::new());
         let stop = CancellationToken::new();
         let security = Security { tls: secured.certificate.is_some(), tokens: config.wants_tokens() };
-        let monitoring = monitoring::Monitored {
+        let monitoring = monitoring::HttpServer {
             server: secured.server.clone(),
             metrics: metrics.clone(),
             readiness: is_ready.clone(),
@@ -110,7 +110,7 @@ impl Node {
         let supported = config.supported();
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;
-        let served = serve::Served {
+        let served = serve::GrpcServer {
             server: secured.server,
             middleware: middleware.clone(),
             formation: FormationService { me: me.clone(), supported, offers, formed: formed.clone() },
@@ -214,8 +214,8 @@ impl Node {
     pub async fn shutdown(self) -> Result<(), NodeError> {
         if let Some(core) = self.formed.get() {
             let handed_over = core.log.clone().shutdown();
-            match tokio::time::timeout(FAREWELL, handed_over).await {
-                Ok(Some(next)) => tracing::info!("transferred leadership to {}", called(core, next)),
+            match tokio::time::timeout(SHUTDOWN_TIMEOUT, handed_over).await {
+                Ok(Some(next)) => tracing::info!("transferred leadership to {}", name_of(core, next)),
                 Ok(None) => {}
                 Err(_) => tracing::warn!("timed out stopping the Raft log"),
             }
@@ -254,8 +254,8 @@ async fn watch_certificate(
     Ok(())
 }
 
-fn called(core: &Core, master: RaftId) -> String {
-    core.read().members().get(&master).map_or_else(|| master.to_string(), |it| it.seat.name.to_string())
+fn name_of(core: &Core, master: RaftId) -> String {
+    core.read().members().get(&master).map_or_else(|| master.to_string(), |it| it.membership.name.to_string())
 }
 
 fn myself(config: &MasterConfig, address: SocketAddr, name: &MasterName, id: RaftId) -> LocalMaster {

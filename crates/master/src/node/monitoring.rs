@@ -20,7 +20,7 @@ use crate::metrics::{Kind, Metrics};
 use crate::tokens::{Caller, Denied};
 
 /// The inputs of the HTTP server.
-pub(super) struct Monitored {
+pub(super) struct HttpServer {
     pub server: Server,
     pub metrics: Metrics,
     pub readiness: watch::Receiver<Readiness>,
@@ -38,7 +38,7 @@ pub(super) struct Bound {
     dashboard: Option<Dashboard>,
 }
 
-impl Monitored {
+impl HttpServer {
     pub(super) async fn bind(self, address: Option<SocketAddr>) -> Result<Option<Bound>, NodeError> {
         let Some(address) = address else { return Ok(None) };
         let failed = |error| NodeError::Monitoring(Arc::new(error));

@@ -22,7 +22,7 @@ const KEEPALIVE: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_millis(200);
 
 /// The inputs of the gRPC server.
-pub(super) struct Served {
+pub(super) struct GrpcServer {
     pub server: Server,
     pub middleware: Arc<Middleware>,
     pub formation: FormationService,
@@ -32,7 +32,7 @@ pub(super) struct Served {
     pub stop: CancellationToken,
 }
 
-impl Served {
+impl GrpcServer {
     pub(super) async fn run<H: Health>(self, incoming: Incoming, health: HealthServer<H>) -> Result<(), NodeError> {
         let Self { server, middleware, formation, metrics, streams, message, stop } = self;
         let reflection = squall_proto::reflection(squall_proto::DESCRIPTORS, squall_proto::Services::All);

@@ -95,12 +95,12 @@ impl Store {
             contents: self.contents,
             writer: env.disks.writer(self.disk),
             address: me.address.clone(),
-            dial: Arc::new(Dialled(peers)),
+            dial: Arc::new(PeerDialer(peers)),
             seed: env.random.number(),
-            keeping: env.keeping,
+            retention: env.retention,
             #[cfg(feature = "simulation")]
             planted: env.planted.and_then(|bug| match bug {
-                crate::injected_bugs::Planted::Log(bug) => Some(bug),
+                crate::injected_bugs::InjectedBug::Log(bug) => Some(bug),
                 _ => None,
             }),
         };
@@ -113,9 +113,9 @@ fn failed(error: StorageError) -> NodeError {
 }
 
 /// Provides the Raft host with channels to other masters.
-struct Dialled(Peers);
+struct PeerDialer(Peers);
 
-impl Dial for Dialled {
+impl Dial for PeerDialer {
     fn channel(&self, address: &str) -> Channel {
         self.0.channel(address)
     }

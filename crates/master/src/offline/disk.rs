@@ -10,7 +10,7 @@ use squall_raft::{Contents, Disk, Replayed, replay};
 use squall_types::cluster::BlobId;
 
 use super::{Offline, OfflineError};
-use crate::node::packages_of;
+use crate::node::open_packages;
 use crate::stores::machine::{self, Machine};
 
 /// A locked disk, on which no master can start.
@@ -30,7 +30,7 @@ pub(super) fn existing(offline: &Offline<'_>) -> Result<Option<OfflineDisk>, Off
 }
 
 /// Opens the disk, and creates an empty log if it has none.
-pub(super) fn made(offline: &Offline<'_>) -> Result<OfflineDisk, OfflineError> {
+pub(super) fn create(offline: &Offline<'_>) -> Result<OfflineDisk, OfflineError> {
     let data_dir = &offline.config.data_dir;
     let failed = |source| OfflineError::NotMade { data_dir: data_dir.clone(), source };
     std::fs::create_dir_all(data_dir).map_err(failed)?;
@@ -64,13 +64,13 @@ impl OfflineDisk {
     }
 
     /// Copies the log so that the recovery can be undone, and returns the copy's path.
-    pub(super) fn keep_aside(&self, offline: &Offline<'_>) -> Result<PathBuf, OfflineError> {
+    pub(super) fn back_up(&self, offline: &Offline<'_>) -> Result<PathBuf, OfflineError> {
         let log = offline.config.log_file();
         let seconds = offline.env.clock.now().get() / 1_000;
-        let aside = offline.config.data_dir.join(format!("raft.before-recovery-{seconds}.redb"));
-        let copied = std::fs::copy(&log, &aside).and_then(|_| File::open(&aside)?.sync_all());
-        copied.map_err(|source| OfflineError::NotKept { to: aside.clone(), source })?;
-        Ok(aside)
+        let run_blocking = offline.config.data_dir.join(format!("raft.before-recovery-{seconds}.redb"));
+        let copied = std::fs::copy(&log, &run_blocking).and_then(|_| File::open(&run_blocking)?.sync_all());
+        copied.map_err(|source| OfflineError::NotKept { to: run_blocking.clone(), source })?;
+        Ok(run_blocking)
     }
 
     pub(super) fn write(mut self, batch: &Batch) -> Result<(), OfflineError> {
@@ -86,7 +86,7 @@ pub(super) struct Packages {
 
 /// Looks for the cluster's packages on the disk. Their content is verified when they are first read.
 pub(super) async fn packages(offline: &Offline<'_>, state: &State) -> Result<Packages, OfflineError> {
-    let store = packages_of(offline.config, offline.env).await?;
+    let store = open_packages(offline.config, offline.env).await?;
     let mut packages = Packages { here: BTreeSet::new(), missing: Vec::new() };
     for (id, blob) in state.blobs() {
         if store.size(*id) == Some(blob.size) {

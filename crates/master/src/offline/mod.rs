@@ -10,7 +10,7 @@ mod others;
 use std::path::PathBuf;
 
 use squall_control::{Counts, Line, NewEpoch, RaftMember, RecoveryKind, State, Supported};
-use squall_raft::store::rebirth;
+use squall_raft::store::recovery_batch;
 use squall_raft::{Member, Members};
 use squall_types::cluster::{BlobId, ClusterId, Epoch, MasterName, RaftId, Revision, Term, UnixMillis, UserName};
 
@@ -97,15 +97,15 @@ impl Offline<'_> {
         }
         let others = others::of(&state, &self.address(), &self.config.masters);
         let answers = self.ask(others).await;
-        others::none_leads(state.cluster(), &answers)?;
-        let disk = there.map_or_else(|| disk::made(self), Ok)?;
+        others::require_no_leader(state.cluster(), &answers)?;
+        let disk = there.map_or_else(|| disk::create(self), Ok)?;
         let voters = state.members().iter().map(|(id, it)| Member {
             id: *id,
-            name: it.seat.name.clone(),
-            address: it.seat.address.to_string(),
+            name: it.membership.name.clone(),
+            address: it.membership.address.to_string(),
         });
-        let (members, heard) = (Members::of_voters(voters), others::latest(&answers));
-        self.begin(Found { disk, members, term: Term::new(1), state, heard }, RecoveryKind::Restored).await
+        let (members, latest_epoch) = (Members::of_voters(voters), others::latest(&answers));
+        self.begin(Found { disk, members, term: Term::new(1), state, latest_epoch }, RecoveryKind::Restored).await
     }
 
     /// Previews a recovery, and changes nothing.
@@ -122,7 +122,7 @@ impl Offline<'_> {
     /// Fails as [`survey`](Self::survey) does, or if the disk cannot be written.
     pub async fn recover(&self) -> Result<Begun, OfflineError> {
         let (found, _) = self.look().await?;
-        let kept = found.disk.keep_aside(self)?;
+        let kept = found.disk.back_up(self)?;
         let mut begun = self.begin(found, RecoveryKind::Recovered).await?;
         begun.kept = Some(kept);
         Ok(begun)
@@ -134,7 +134,7 @@ impl Offline<'_> {
         let (replayed, state) = disk.replayed()?.ok_or_else(nothing)?;
         let others = others::of(&state, &self.address(), &[]);
         let answers = self.ask(others).await;
-        others::none_leads(state.cluster(), &answers)?;
+        others::require_no_leader(state.cluster(), &answers)?;
         let survey = Survey {
             cluster: state.cluster(),
             epoch: state.epoch(),
@@ -147,13 +147,13 @@ impl Offline<'_> {
             missing: packages(self, &state).await?.missing,
             others: others::members(&state, &self.name(), &answers),
         };
-        let heard = others::latest(&answers);
-        Ok((Found { disk, members: replayed.members, term: replayed.term, state, heard }, survey))
+        let latest_epoch = others::latest(&answers);
+        Ok((Found { disk, members: replayed.members, term: replayed.term, state, latest_epoch }, survey))
     }
 
     /// Replaces the disk's log with the initial state of the new epoch.
     async fn begin(&self, found: Found, by: RecoveryKind) -> Result<Begun, OfflineError> {
-        let Found { disk, members: before, term, state, heard } = found;
+        let Found { disk, members: before, term, state, latest_epoch } = found;
         let (name, address) = (self.name(), self.address());
         let id = RaftId::new(self.env.random.number() | 1).expect("an odd number is not 0");
         let packages = packages(self, &state).await?;
@@ -166,12 +166,12 @@ impl Offline<'_> {
             origin: self.origin.clone(),
             master: (id, RaftMember { name: name.clone(), address: Line::lossy(&address), voter: true }),
             packages: packages.here,
-            heard,
+            latest_epoch,
         };
-        let state = state.reborn(birth);
+        let state = state.into_new_epoch(birth);
         let identity = squall_raft::Identity { name: name.clone(), id, cluster: Some(state.cluster()) };
-        let members = before.succeeded_by(Member { id, name: name.clone(), address: address.clone() });
-        disk.write(&rebirth(identity, members, state.encode(), state.revision(), term))?;
+        let members = before.replaced_by(Member { id, name: name.clone(), address: address.clone() });
+        disk.write(&recovery_batch(identity, members, state.encode(), state.revision(), term))?;
         Ok(Begun {
             cluster: state.cluster(),
             epoch: state.epoch(),
@@ -205,5 +205,5 @@ struct Found {
     term: Term,
     state: State,
     /// The latest epoch that other masters know.
-    heard: Epoch,
+    latest_epoch: Epoch,
 }

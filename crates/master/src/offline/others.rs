@@ -13,7 +13,7 @@ use crate::config::HostPort;
 use squall_daemon::Peers;
 
 /// The time that a master has to identify itself.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Another member of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(super) struct Answer {
 
 /// Returns the addresses in the state and in the configuration, except this master's.
 pub(super) fn of(state: &State, me: &str, listed: &[HostPort]) -> Vec<String> {
-    let members = state.members().values().map(|member| member.seat.address.to_string());
+    let members = state.members().values().map(|member| member.membership.address.to_string());
     let all: BTreeSet<_> = members.chain(listed.iter().map(ToString::to_string)).collect();
     all.into_iter().filter(|address| address != me).collect()
 }
@@ -61,7 +61,7 @@ pub(super) async fn ask(offline: &Offline<'_>, addresses: Vec<String>) -> Vec<An
     let asked = addresses.into_iter().map(|address| {
         let (mut client, request) = (FormationClient::new(peers.channel(&address)), request.clone());
         async move {
-            let answer = tokio::time::timeout(PATIENCE, client.identify(request)).await;
+            let answer = tokio::time::timeout(TIMEOUT, client.identify(request)).await;
             Answer { address, identity: answer.ok().and_then(Result::ok).map(tonic::Response::into_inner) }
         }
     });
@@ -69,9 +69,9 @@ pub(super) async fn ask(offline: &Offline<'_>, addresses: Vec<String>) -> Vec<An
 }
 
 /// Checks that no response reports a leader or another cluster.
-pub(super) fn none_leads(ours: ClusterId, answers: &[Answer]) -> Result<(), OfflineError> {
-    let heard = answers.iter().filter_map(|it| Some((&it.address, it.identity.as_ref()?)));
-    for (at, identity) in heard {
+pub(super) fn require_no_leader(ours: ClusterId, answers: &[Answer]) -> Result<(), OfflineError> {
+    let responses = answers.iter().filter_map(|it| Some((&it.address, it.identity.as_ref()?)));
+    for (at, identity) in responses {
         match ClusterId::new(identity.cluster_id) {
             Some(theirs) if theirs != ours => return Err(OfflineError::OtherCluster { at: at.clone(), theirs, ours }),
             Some(_) if !identity.leader.is_empty() => {
@@ -91,7 +91,7 @@ pub(super) fn latest(answers: &[Answer]) -> Epoch {
 
 /// Returns the other members, each with its response.
 pub(super) fn members(state: &State, me: &MasterName, answers: &[Answer]) -> Vec<Other> {
-    let heard = |address: &str, id: RaftId| {
+    let response = |address: &str, id: RaftId| {
         let identity = answers.iter().find(|it| it.address == address).and_then(|it| it.identity.as_ref());
         match identity {
             None => Answers::No,
@@ -99,13 +99,13 @@ pub(super) fn members(state: &State, me: &MasterName, answers: &[Answer]) -> Vec
             Some(_) => Answers::AsAnother,
         }
     };
-    let others = state.members().iter().filter(|(_, member)| member.seat.name != *me);
+    let others = state.members().iter().filter(|(_, member)| member.membership.name != *me);
     let other = |(id, member): (&RaftId, &squall_control::Member)| Other {
-        name: member.seat.name.clone(),
+        name: member.membership.name.clone(),
         raft_id: *id,
-        address: member.seat.address.to_string(),
-        voter: member.seat.voter,
-        answers: heard(member.seat.address.as_str(), *id),
+        address: member.membership.address.to_string(),
+        voter: member.membership.voter,
+        answers: response(member.membership.address.as_str(), *id),
     };
     others.map(other).collect()
 }
@@ -124,12 +124,12 @@ mod tests {
     }
 
     #[test]
-    fn a_rebirth_begins_only_while_nobody_leads_and_in_this_cluster_alone() {
+    fn a_recovery_needs_all_masters_to_be_leaderless_and_of_this_cluster() {
         let silent = Answer { address: "m1:7400".to_owned(), identity: None };
-        assert!(none_leads(cluster(7), &[silent, answer(7, ""), answer(0, "")]).is_ok());
-        let lives = none_leads(cluster(7), &[answer(7, ""), answer(7, "m3:7400")]).unwrap_err();
-        assert_eq!(lives.code().to_string(), "SQ6525");
-        assert!(lives.next_step().contains("--connect m3:7400"), "{}", lives.next_step());
-        assert_eq!(none_leads(cluster(7), &[answer(8, "")]).unwrap_err().code().to_string(), "SQ6526");
+        assert!(require_no_leader(cluster(7), &[silent, answer(7, ""), answer(0, "")]).is_ok());
+        let error = require_no_leader(cluster(7), &[answer(7, ""), answer(7, "m3:7400")]).unwrap_err();
+        assert_eq!(error.code().to_string(), "SQ6525");
+        assert!(error.next_step().contains("--connect m3:7400"), "{}", error.next_step());
+        assert_eq!(require_no_leader(cluster(7), &[answer(8, "")]).unwrap_err().code().to_string(), "SQ6526");
     }
 }

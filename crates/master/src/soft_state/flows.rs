@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_named_with_whom_it_waits_for_by_what_was_so_last() {
+    fn back_pressure_is_reported_by_edge_from_the_latest_interval() {
         let full = "`pass` waits for `sink`, whose queue is full; `sink` is busy 100% of the time";
         let before = slow(1_000, 0, 10, 99);
         assert_eq!(waits(&slow(2_000, 900, 20, 99), &before), [full]);

@@ -14,7 +14,7 @@ use super::view::{CheckpointReport, ComponentReport, SlotMetrics};
 use crate::api::convert;
 
 /// Slots report once a second, so older samples are ignored.
-const SILENT: Duration = Duration::from_secs(5);
+const MAX_AGE: Duration = Duration::from_secs(5);
 
 /// A slot's latest metrics.
 #[derive(Debug)]
@@ -49,8 +49,8 @@ impl Stats {
 
     /// Forgets the metrics of slots that a worker no longer reports.
     pub(crate) fn retain_reported(&mut self, worker: &WorkerName, reported: &SlotReports) {
-        let is_gone = |slot: &SlotId, heard: &mut Sample| {
-            reported.at(slot).is_none_or(|report| report.topology != heard.stats.topology)
+        let is_gone = |slot: &SlotId, sample: &mut Sample| {
+            reported.at(slot).is_none_or(|report| report.topology != sample.stats.topology)
         };
         let at = |number| SlotId { worker: worker.clone(), number };
         self.0.extract_if(at(0)..=at(u16::MAX), is_gone).for_each(drop);
@@ -59,9 +59,9 @@ impl Stats {
     /// Returns the outcomes of each topology's roots between the last two samples of its slots.
     pub(crate) fn roots(&self, now: Instant) -> BTreeMap<String, Roots> {
         let mut roots: BTreeMap<_, Roots> = BTreeMap::new();
-        for heard in self.0.values().filter(|it| now.duration_since(it.at) < SILENT) {
-            let since = heard.before.as_ref().unwrap_or(&Mark::default()).roots_since(&heard.stats);
-            let sum = roots.entry(heard.stats.topology.clone()).or_default();
+        for sample in self.0.values().filter(|it| now.duration_since(it.at) < MAX_AGE) {
+            let since = sample.before.as_ref().unwrap_or(&Mark::default()).roots_since(&sample.stats);
+            let sum = roots.entry(sample.stats.topology.clone()).or_default();
             *sum = Roots { ended: sum.ended + since.ended, failed: sum.failed + since.failed };
         }
         roots
@@ -70,7 +70,7 @@ impl Stats {
     /// Returns the progress of each topology version whose slots have recent metrics.
     pub(crate) fn progress(&self, now: Instant) -> BTreeMap<(String, u64), VersionProgress> {
         let mut versions = BTreeMap::new();
-        for (slot, sample) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT) {
+        for (slot, sample) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < MAX_AGE) {
             let version = versions.entry((sample.stats.topology.clone(), sample.version)).or_default();
             sample.history.report(now, slot, &sample.stats, version);
         }
@@ -80,11 +80,12 @@ impl Stats {
     /// Returns the recent reports of spouts, and of components that have a problem.
     pub(crate) fn components(&self, now: Instant) -> Vec<ComponentReport> {
         let mut reports = Vec::new();
-        for (slot, heard) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT) {
-            let relevant = heard.stats.components.iter().filter(|it| it.problem.is_some() || !it.task_times.is_empty());
+        for (slot, sample) in self.0.iter().filter(|(_, it)| now.duration_since(it.at) < MAX_AGE) {
+            let relevant =
+                sample.stats.components.iter().filter(|it| it.problem.is_some() || !it.task_times.is_empty());
             reports.extend(relevant.map(|it| ComponentReport {
                 slot: slot.clone(),
-                topology: heard.stats.topology.clone(),
+                topology: sample.stats.topology.clone(),
                 component: it.component.clone(),
                 task_times: it.task_times.clone(),
                 problem: it.problem.clone(),
@@ -95,11 +96,11 @@ impl Stats {
 
     /// Returns the recent reports of checkpoint coordinators.
     pub(crate) fn checkpoints(&self, now: Instant) -> Vec<CheckpointReport> {
-        let report = |(slot, heard): (&SlotId, &Sample)| {
-            let stats = heard.stats.checkpoints.clone()?;
-            Some(CheckpointReport { slot: slot.clone(), topology: heard.stats.topology.clone(), stats })
+        let report = |(slot, sample): (&SlotId, &Sample)| {
+            let stats = sample.stats.checkpoints.clone()?;
+            Some(CheckpointReport { slot: slot.clone(), topology: sample.stats.topology.clone(), stats })
         };
-        self.0.iter().filter(|(_, it)| now.duration_since(it.at) < SILENT).filter_map(report).collect()
+        self.0.iter().filter(|(_, it)| now.duration_since(it.at) < MAX_AGE).filter_map(report).collect()
     }
 
     /// Returns the metrics of these slots. Samples from slots that a topology has left are ignored.
@@ -112,15 +113,15 @@ impl Stats {
     ) -> SlotMetrics {
         let mut counted = SlotMetrics::default();
         for (slot, topology) in slots {
-            let heard = self.0.get(slot).filter(|it| it.stats.topology == topology.as_str());
+            let sample = self.0.get(slot).filter(|it| it.stats.topology == topology.as_str());
             let is_linked = is_linked(&slot.worker);
-            match heard.filter(|it| is_linked && now.duration_since(it.at) < SILENT) {
-                Some(heard) => {
-                    counted.flows.add(&heard.stats, heard.before.as_ref());
-                    counted.slots.push(heard.stats.clone());
+            match sample.filter(|it| is_linked && now.duration_since(it.at) < MAX_AGE) {
+                Some(sample) => {
+                    counted.flows.add(&sample.stats, sample.before.as_ref());
+                    counted.slots.push(sample.stats.clone());
                 }
                 None => {
-                    let ever = heard.is_some();
+                    let ever = sample.is_some();
                     let report = reported.of(slot, topology).filter(|it| !it.is_running());
                     let why = match report {
                         _ if !is_linked => "its worker is not connected".to_owned(),
@@ -163,12 +164,12 @@ mod tests {
         linked: bool,
     ) -> (Vec<(String, u64)>, Vec<String>) {
         let counted = stats.of(now, slots.iter().map(|(slot, name)| (slot, name)), reported, |_| linked);
-        let heard = counted.slots.into_iter().map(|it| (it.topology, it.at_ns)).collect();
-        (heard, counted.silent.into_iter().map(|it| it.why).collect())
+        let sample = counted.slots.into_iter().map(|it| (it.topology, it.at_ns)).collect();
+        (sample, counted.silent.into_iter().map(|it| it.why).collect())
     }
 
     #[test]
-    fn figures_are_those_of_the_life_that_is_reported_and_carry_its_name() {
+    fn only_samples_of_the_reported_incarnation_count_and_they_get_its_topology() {
         let (w, mut reported, mut stats, now) = (worker("w"), SlotReports::default(), Stats::default(), Instant::now());
         reported.update(&w, &[report(0, "b", 2), report(1, "a", 1)]);
         for (number, incarnation, at_ns) in [(0, 2, 10), (0, 1, 99), (1, 1, 20), (7, 1, 30)] {
@@ -184,25 +185,27 @@ mod tests {
     }
 
     #[test]
-    fn of_roots_those_count_that_ended_since_the_word_before_while_it_is_fresh() {
+    fn roots_are_counted_since_the_previous_sample_while_the_latest_is_recent() {
         let (w, mut reported, mut stats, now) = (worker("w"), SlotReports::default(), Stats::default(), Instant::now());
         reported.update(&w, &[report(0, "a", 1), report(1, "a", 1)]);
-        let said = |number, is_spout, acked, failed| {
+        let sample_of = |number, is_spout, acked, failed| {
             let component =
                 v1::ComponentStats { component: "c".to_owned(), is_spout, acked, failed, ..Default::default() };
             v1::SlotStats { components: vec![component], ..counted(number, 1, 10) }
         };
-        for stats_now in [said(0, true, 100, 7), said(0, true, 110, 9), said(1, true, 5, 1), said(1, true, 6, 1)] {
+        for stats_now in
+            [sample_of(0, true, 100, 7), sample_of(0, true, 110, 9), sample_of(1, true, 5, 1), sample_of(1, true, 6, 1)]
+        {
             stats.add(now, &w, stats_now, &reported);
         }
         assert_eq!(stats.roots(now), [("a".to_owned(), Roots { ended: 13, failed: 2 })].into());
-        assert_eq!(stats.roots(now + SILENT), BTreeMap::new());
-        stats.add(now, &w, said(1, false, 6, 50), &reported);
+        assert_eq!(stats.roots(now + MAX_AGE), BTreeMap::new());
+        stats.add(now, &w, sample_of(1, false, 6, 50), &reported);
         assert_eq!(stats.roots(now)["a"].failed, 2, "rows of a bolt are none");
     }
 
     #[test]
-    fn what_is_gone_or_silent_has_no_figures_and_is_named_if_it_should_run() {
+    fn an_assigned_slot_without_recent_metrics_is_listed_with_the_reason() {
         let (w, mut reported, mut stats, now) = (worker("w"), SlotReports::default(), Stats::default(), Instant::now());
         reported.update(&w, &[report(0, "a", 1)]);
         stats.add(now, &w, counted(0, 1, 10), &reported);
@@ -210,10 +213,10 @@ mod tests {
         let silent = |why: &str| (vec![], vec![why.to_owned()]);
         assert_eq!(of((&stats, &reported), now, &[], true), (vec![], vec![]), "it was moved away");
         assert_eq!(of((&stats, &reported), now, &slots, false), silent("its worker is not connected"));
-        assert_eq!(of((&stats, &reported), now + SILENT, &slots, true), silent("no recent metrics"));
+        assert_eq!(of((&stats, &reported), now + MAX_AGE, &slots, true), silent("no recent metrics"));
         let failed = SlotReport { text: "failed once".to_owned(), ..report(0, "a", 0) };
         reported.update(&w, &[SlotReport { state: SlotState::Waiting, ..failed }]);
         let why = "its process is not running: failed once";
-        assert_eq!(of((&stats, &reported), now + SILENT, &slots, true), silent(why));
+        assert_eq!(of((&stats, &reported), now + MAX_AGE, &slots, true), silent(why));
     }
 }

@@ -42,7 +42,7 @@ pub(crate) struct View {
     /// The health issues of the masters' certificates.
     pub certificates: Vec<v1::Concern>,
     /// Daemons rejected because a newer one registered their name, with the reason.
-    pub turned_away: BTreeMap<WorkerName, String>,
+    pub rejected: BTreeMap<WorkerName, String>,
     /// The secrets that authenticate this leader to connected workers.
     pub tickets: BTreeMap<WorkerName, String>,
     /// Root tuple outcomes per topology, over about one second.
@@ -58,7 +58,7 @@ pub(crate) struct View {
     /// The coordinators of topologies with checkpoints.
     pub checkpoints: Vec<CheckpointReport>,
     /// Rules that the last plan broke.
-    pub broken: Vec<String>,
+    pub violations: Vec<String>,
     /// Executors that should leave a worker which is being drained, and can't.
     pub stuck: Vec<Stuck>,
     /// Topologies that wait for each other's slots.
@@ -72,14 +72,14 @@ impl View {
     }
 
     /// Returns whether the worker's daemon has a stream to this leader.
-    pub(crate) fn is_heard(&self, worker: &WorkerName) -> bool {
+    pub(crate) fn is_connected(&self, worker: &WorkerName) -> bool {
         self.tickets.contains_key(worker)
     }
 
     /// Counts live workers. One that has not reconnected since an election counts until its lease expires.
     pub(crate) fn alive(&self) -> usize {
-        use WorkerStatus::{Draining, Open, Quarantined, Unheard};
-        let up = |seen: &&WorkerView| matches!(seen.standing, Open | Quarantined | Draining | Unheard);
+        use WorkerStatus::{Draining, Open, Quarantined, Unreported};
+        let up = |seen: &&WorkerView| matches!(seen.status, Open | Quarantined | Draining | Unreported);
         self.workers.values().filter(up).count()
     }
 }

@@ -42,7 +42,7 @@ mod tests {
     const START: UnixMillis = UnixMillis::new(1_790_000_000_000);
 
     #[test]
-    fn it_goes_on_from_the_state_s_time_as_time_passes_and_never_back() {
+    fn the_clock_advances_from_the_states_time_and_never_goes_back() {
         let (own, begun) = (ClusterTime::default(), Instant::now());
         let after = |seconds| begun + Duration::from_secs(seconds);
         let at = |seconds| START.plus(Duration::from_secs(seconds));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use squall_control::{Author, Envelope, Line, Outcome, RaftMember, State, Supported};
-use squall_raft::{Fatal, Members, Standing, StateMachine};
+use squall_raft::{Fatal, MemberRole, Members, StateMachine};
 use squall_types::cluster::{ClusterId, RaftId, Revision, UnixMillis};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -94,8 +94,8 @@ impl StateMachine for Machine {
     }
 
     fn members_changed_by(&mut self, index: Revision, members: &Members, note: &[u8]) {
-        let (seats, author) = (seats(members), Author::decode(note));
-        self.change(|state| state.members_changed_by(index, &seats, author.as_ref()));
+        let (memberships, author) = (memberships(members), Author::decode(note));
+        self.change(|state| state.members_changed_by(index, &memberships, author.as_ref()));
     }
 }
 
@@ -106,12 +106,12 @@ pub(crate) fn empty(cluster: ClusterId) -> State {
 }
 
 /// Converts Raft's members to those of the replicated state.
-pub(crate) fn seats(members: &Members) -> BTreeMap<RaftId, RaftMember> {
-    let seat = |(member, standing): (&squall_raft::Member, Standing)| {
+pub(crate) fn memberships(members: &Members) -> BTreeMap<RaftId, RaftMember> {
+    let membership = |(member, status): (&squall_raft::Member, MemberRole)| {
         let address = Line::lossy(&member.address);
-        (member.id, RaftMember { name: member.name.clone(), address, voter: standing == Standing::Voter })
+        (member.id, RaftMember { name: member.name.clone(), address, voter: status == MemberRole::Voter })
     };
-    members.iter().map(seat).collect()
+    members.iter().map(membership).collect()
 }
 
 fn fatal(error: squall_control::DecodeError) -> Fatal {
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_followed_knows_what_time_it_is_for_the_cluster_as_soon_as_it_leads() {
+    fn a_follower_knows_the_cluster_time_as_soon_as_it_becomes_the_leader() {
         const AT: UnixMillis = UnixMillis::new(1_790_000_000_000);
         let (mut machine, shared) = Machine::new(empty(ClusterId::new(1).unwrap()), Supported::newest());
         let command = Command::Audit(Audit::BackupTaken);

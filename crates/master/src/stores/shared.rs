@@ -28,8 +28,8 @@ impl Shared {
 
     /// Locks the state for reading. Never hold the guard across an await or a second read: a writer that arrives
     /// between two reads would deadlock. With debug assertions, a nested read always panics.
-    pub(crate) fn read(&self) -> Reading<'_> {
-        Reading { _only: Only::new(), state: self.state.read().unwrap_or_else(PoisonError::into_inner) }
+    pub(crate) fn read(&self) -> StateGuard<'_> {
+        StateGuard { _nesting: NestingCheck::new(), state: self.state.read().unwrap_or_else(PoisonError::into_inner) }
     }
 
     /// Returns the cluster time. This reads the state, so do not call it while holding a read guard.
@@ -44,12 +44,12 @@ impl Shared {
 }
 
 /// A read guard of the state.
-pub(crate) struct Reading<'a> {
+pub(crate) struct StateGuard<'a> {
     state: RwLockReadGuard<'a, State>,
-    _only: Only,
+    _nesting: NestingCheck,
 }
 
-impl Deref for Reading<'_> {
+impl Deref for StateGuard<'_> {
     type Target = State;
 
     fn deref(&self) -> &State {
@@ -60,9 +60,9 @@ impl Deref for Reading<'_> {
 thread_local!(static READS: Cell<bool> = const { Cell::new(false) });
 
 /// Detects nested reads on one thread.
-struct Only;
+struct NestingCheck;
 
-impl Only {
+impl NestingCheck {
     fn new() -> Self {
         if cfg!(debug_assertions) {
             assert!(!READS.replace(true), "nested read of the replicated state");
@@ -71,7 +71,7 @@ impl Only {
     }
 }
 
-impl Drop for Only {
+impl Drop for NestingCheck {
     fn drop(&mut self) {
         if cfg!(debug_assertions) {
             READS.set(false);
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_is_read_again_once_it_is_let_go() {
+    fn the_state_can_be_read_again_after_its_guard_is_dropped() {
         let shared = shared();
         let first = shared.read().revision();
         assert_eq!(shared.read().revision(), first);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "nested read of the replicated state")]
-    fn to_read_the_state_while_it_is_read_is_found_without_a_change_that_waits() {
+    fn a_nested_read_panics_even_without_a_waiting_writer() {
         let shared = shared();
         let _held = shared.read();
         let _second = shared.read();

@@ -17,7 +17,7 @@ use squall_daemon::Sha256;
 use squall_types::cluster::{BlobId, MasterName, Role, UnixMillis, UserName, WorkerName};
 use squall_types::{Code, codes};
 
-use crate::certs::{Identity, NotAnIdentity, Shown};
+use crate::certs::{Identity, NotAnIdentity, PeerIdentity};
 
 const PREFIX: &str = "sqt_";
 const DIGITS: usize = 64;
@@ -168,14 +168,14 @@ impl Caller {
     /// and missing.
     pub fn identify(
         authorization: Option<&str>,
-        certificate: &Shown,
+        certificate: &PeerIdentity,
         lookup: impl FnOnce(&SecretHash) -> Option<Token>,
         now: UnixMillis,
         required: bool,
     ) -> Result<Self, Denied> {
         if let Some(header) = authorization {
             let secret = Secret::from_header(header).ok_or(Denied::Unknown)?;
-            let token = lookup(&secret.hash()).filter(|token| token.is_good(now)).ok_or(Denied::Unknown)?;
+            let token = lookup(&secret.hash()).filter(|token| token.is_valid_at(now)).ok_or(Denied::Unknown)?;
             return Ok(Self::User { name: token.user, role: token.role });
         }
         match certificate {

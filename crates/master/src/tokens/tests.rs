@@ -24,7 +24,7 @@ fn identify(
 }
 
 #[test]
-fn a_good_token_names_its_holder_and_role() {
+fn a_valid_token_identifies_its_user_and_role() {
     let secret = Secret::new([7; 32]);
     for scheme in ["Bearer", "bearer", "BEARER"] {
         let header = format!("{scheme} {}", secret.reveal());
@@ -38,7 +38,7 @@ fn a_good_token_names_its_holder_and_role() {
 }
 
 #[test]
-fn a_certificate_that_names_nobody_may_nothing_even_where_nobody_is_asked() {
+fn a_certificate_without_an_identity_is_refused_even_if_authentication_is_optional() {
     let secret = Secret::new([7; 32]);
     for required in [true, false] {
         let denied = identify(None, Some("squall:boss:eve"), None, required).unwrap_err();
@@ -53,7 +53,7 @@ fn a_certificate_that_names_nobody_may_nothing_even_where_nobody_is_asked() {
 }
 
 #[test]
-fn an_unknown_expired_or_malformed_token_is_refused_even_where_none_is_wanted() {
+fn an_unknown_expired_or_malformed_token_is_refused_even_if_authentication_is_optional() {
     let secret = Secret::new([7; 32]);
     let header = format!("Bearer {}", secret.reveal());
     let other = token(&Secret::new([8; 32]), Role::Admin, None);
@@ -77,7 +77,7 @@ fn an_unknown_expired_or_malformed_token_is_refused_even_where_none_is_wanted() 
 }
 
 #[test]
-fn without_a_token_the_certificate_counts_and_without_both_what_is_required() {
+fn without_a_token_the_certificate_identifies_the_caller() {
     let by = |certificate| identify(None, Some(certificate), None, true).unwrap();
     assert_eq!(by("squall:user:read:bob").may(Role::Operate).unwrap_err().code().number(), 6203);
     assert_eq!(by("squall:user:admin:bob").may(Role::Admin), Ok(()));
@@ -87,7 +87,7 @@ fn without_a_token_the_certificate_counts_and_without_both_what_is_required() {
 }
 
 #[test]
-fn a_worker_speaks_for_itself_alone_and_no_person_for_a_daemon() {
+fn a_worker_acts_only_as_itself_and_a_user_never_as_a_daemon() {
     let by = |certificate| identify(None, Some(certificate), None, true).unwrap();
     let (node_1, node_2) = ("node-1".parse().unwrap(), "node-2".parse().unwrap());
     let worker = by("squall:worker:node-1");
@@ -106,7 +106,7 @@ fn a_worker_speaks_for_itself_alone_and_no_person_for_a_daemon() {
 }
 
 #[test]
-fn a_secret_is_shown_by_nothing_but_reveal() {
+fn only_reveal_shows_a_secret() {
     let secret = Secret::new([0xab; 32]);
     assert_eq!(secret.reveal(), format!("sqt_{}", "ab".repeat(32)));
     assert!(!format!("{secret:?}").contains("ab"));
@@ -114,14 +114,14 @@ fn a_secret_is_shown_by_nothing_but_reveal() {
 
 proptest! {
     #[test]
-    fn a_secret_is_read_back_and_each_has_its_own_hash(one: [u8; 32], two: [u8; 32]) {
+    fn secrets_round_trip_and_have_distinct_hashes(one: [u8; 32], two: [u8; 32]) {
         let (a, b) = (Secret::new(one), Secret::new(two));
         prop_assert_eq!(Secret::parse(a.reveal()), Some(a.clone()));
         prop_assert_eq!(a.hash() == b.hash(), one == two);
     }
 
     #[test]
-    fn no_header_panics_and_only_whole_secrets_are_read(text in "\\PC{0,80}|sqt_[0-9a-fA-F]{60,66}") {
+    fn parsing_a_header_never_panics_and_accepts_only_complete_secrets(text in "\\PC{0,80}|sqt_[0-9a-fA-F]{60,66}") {
         let _ = identify(Some(&text), None, None, false);
         if let Some(secret) = Secret::parse(&text) {
             prop_assert_eq!(secret.reveal(), text);

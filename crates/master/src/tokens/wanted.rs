@@ -98,7 +98,7 @@ impl Wanted {
     ///
     /// # Errors
     /// Fails if the file cannot be removed.
-    pub fn is_there(data_dir: &Path) -> io::Result<()> {
+    pub fn remove(data_dir: &Path) -> io::Result<()> {
         fs::remove_file(file(data_dir))
     }
 }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_is_found_once_and_its_secret_is_nowhere() {
+    fn a_request_is_read_until_it_is_removed_and_holds_no_secret() {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path().join("data");
         assert!(Wanted::read(folder.path()).unwrap().is_none());
@@ -123,13 +123,13 @@ mod tests {
         assert_eq!(Wanted::read(&data_dir).unwrap(), Some(wanted(2)));
         assert_eq!(fs::metadata(file(&data_dir)).unwrap().mode() & 0o777, 0o600);
         assert!(!fs::read_to_string(file(&data_dir)).unwrap().contains(Secret::new([7; 32]).reveal()));
-        Wanted::is_there(&data_dir).unwrap();
+        Wanted::remove(&data_dir).unwrap();
         assert!(Wanted::read(&data_dir).unwrap().is_none());
         assert_eq!(fs::read_dir(&data_dir).unwrap().count(), 0, "no drafts are left");
     }
 
     #[test]
-    fn what_others_could_have_written_is_not_believed() {
+    fn a_request_that_others_could_have_written_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         wanted(1).ask(folder.path()).unwrap();
         let open = fs::Permissions::from_mode(0o622);

@@ -22,7 +22,7 @@ async fn a_topology_is_submitted_placed_run_and_killed() {
     assert!(reason.cause.contains("no worker") && reason.next_step.contains("start a worker"), "{reason:?}");
 
     let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
-    let desired = worker.told(|desired| !desired.slots.is_empty()).await;
+    let desired = worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     assert!(desired.slots.iter().all(|slot| slot.topology == "words" && slot.active));
     let topology = master.get("words").await.unwrap();
     assert!(topology.executors.iter().all(|executor| executor.slot.as_ref().unwrap().worker == "w1"));
@@ -30,14 +30,14 @@ async fn a_topology_is_submitted_placed_run_and_killed() {
 
     let kill = v1::KillRequest { mutation: mutation(), name: "words".to_owned(), wait_ms: Some(0) };
     within(master.topologies().kill(kill)).await.unwrap();
-    worker.told(|desired| desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| desired.slots.is_empty()).await;
     let gone = Failure::from_status(&master.get("words").await.unwrap_err()).unwrap();
     assert_eq!((gone.grpc, gone.code.to_string().as_str()), (tonic::Code::NotFound, "SQ5001"));
     master.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_master_says_that_it_serves_and_what() {
+async fn a_master_serves_health_and_reflection() {
     let master = alone().await;
     let health = within(HealthClient::new(master.channel()).check(HealthCheckRequest::default())).await.unwrap();
     assert_eq!(health.into_inner().status(), ServingStatus::Serving);

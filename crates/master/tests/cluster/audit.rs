@@ -40,7 +40,7 @@ async fn members_revision(master: &Master) -> u64 {
 }
 
 #[tokio::test]
-async fn changes_of_the_masters_say_whose_they_are_are_made_once_and_only_if_nothing_has_changed() {
+async fn membership_changes_record_their_author_and_are_idempotent_and_conditional() {
     let mut three = Three::formed().await;
     let lost = three.follower();
     three.kill(lost).await;
@@ -102,7 +102,7 @@ async fn leadership_is_transferred_once_for_each_request() {
 }
 
 #[tokio::test]
-async fn the_first_token_comes_from_the_data_directory_and_who_is_turned_away_is_on_record() {
+async fn the_first_token_comes_from_the_data_directory_and_denied_calls_are_recorded() {
     let mut data_dir = None;
     let master = alone_with(|config| {
         config.tokens.required = Some(true);

@@ -27,7 +27,7 @@ async fn a_retry_with_the_same_request_id_is_answered_and_not_run_again() {
 }
 
 #[tokio::test]
-async fn a_change_of_what_was_changed_meanwhile_is_refused() {
+async fn a_change_with_a_stale_expected_revision_is_refused() {
     let master = alone().await;
     let seen = submit(&master, "words", 1).await.unwrap().applied.unwrap().revision;
     let deactivate = |expected| {
@@ -54,7 +54,7 @@ async fn raw(master: &Master, path: &'static str, encoding: Option<&'static str>
 }
 
 #[tokio::test]
-async fn what_no_service_ever_sees_is_refused_with_a_code_and_a_next_step_too() {
+async fn errors_from_the_transport_also_have_a_code_and_a_next_step() {
     let master = alone().await;
     let get = "/squall.v1.Topologies/Get";
     for (path, encoding, grpc, wanted) in [
@@ -71,7 +71,7 @@ async fn what_no_service_ever_sees_is_refused_with_a_code_and_a_next_step_too() 
 }
 
 #[tokio::test]
-async fn what_can_t_be_read_is_refused_and_its_field_named() {
+async fn an_invalid_field_is_refused_by_name() {
     let master = alone().await;
     let activate = |mutation, name: &str| v1::ActivateRequest { mutation, name: name.to_owned() };
     let bad_id = Some(v1::Mutation { request_id: "7".to_owned(), expected_revision: None });
@@ -89,7 +89,7 @@ async fn what_can_t_be_read_is_refused_and_its_field_named() {
 }
 
 #[tokio::test]
-async fn a_topology_that_is_not_valid_is_told_all_its_problems() {
+async fn an_invalid_topology_is_refused_with_all_its_problems() {
     let master = alone().await;
     let mut bad = header("words", 1);
     bad.description = bad.description.replace("\"from\":\"words\"", "\"from\":\"wrods\"");
@@ -131,7 +131,7 @@ async fn a_dry_run_shows_what_would_move_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_topology_s_versions_are_listed_and_one_is_gone_back_to() {
+async fn versions_are_listed_and_can_be_rolled_back_to() {
     let master = alone().await;
     submit(&master, "words", 1).await.unwrap();
     let options = v1::SubmitOptions { update: true, ..v1::SubmitOptions::default() };
@@ -175,7 +175,7 @@ async fn a_token_is_shown_once_listed_without_its_secret_and_revoked() {
 }
 
 #[tokio::test]
-async fn why_says_what_decided_in_words() {
+async fn why_explains_a_placement() {
     let master = alone().await;
     submit(&master, "words", 1).await.unwrap();
     let request = v1::WhyRequest { topology: "words".to_owned(), executor: "count".to_owned() };
@@ -199,7 +199,7 @@ async fn from(address: [u8; 4], master: &Master) -> tonic::transport::Channel {
 }
 
 #[tokio::test]
-async fn who_has_too_much_under_way_is_refused_and_the_others_are_not() {
+async fn a_client_with_too_many_calls_in_flight_is_refused_and_others_are_not() {
     let master = alone_with(|config| config.limits.in_flight = 4).await;
     let greedy = TopologiesClient::new(from([127, 0, 0, 2], &master).await);
     let submitting = |mut client: TopologiesClient<_>| async move {
@@ -227,7 +227,7 @@ async fn who_has_too_much_under_way_is_refused_and_the_others_are_not() {
 }
 
 #[tokio::test]
-async fn a_message_that_never_ends_is_given_up() {
+async fn a_message_that_never_ends_times_out() {
     let master = alone().await;
     // A gRPC client would enforce the deadline itself, and race with the master's answer.
     let socket = TokioIo::new(tokio::net::TcpStream::connect(master.node.address()).await.unwrap());

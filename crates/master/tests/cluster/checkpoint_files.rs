@@ -25,7 +25,7 @@ fn code(status: tonic::Status) -> Code {
 async fn start(master: &Master) -> Worker {
     let mut worker = Worker::attach(master, hello("w1")).await.unwrap();
     submit(master, "words", 1).await.unwrap();
-    worker.told(|desired| !desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     let swap = Some(CellSwap { expected: 0, value: "head".into() });
     let operation = Some(CellOperation { key: HEAD_KEY.to_owned(), swap });
     let request = AccessRequest { worker: "w1".to_owned(), topology: "words".to_owned(), store_id: 0, operation };

@@ -13,7 +13,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
 use crate::packages::{package, put};
-use crate::support::{Master, Worker, config, header, hello, mutation, now, said, submission, submit, until, within};
+use crate::support::{
+    Master, Worker, config, header, hello, mutation, now, submission, submit, until, within, worker_message,
+};
 use crate::three::Three;
 
 /// A clock that runs a number of milliseconds ahead.
@@ -40,7 +42,7 @@ async fn start_by(disk: &TempDir, clock: Ahead) -> Master {
 }
 
 #[tokio::test]
-async fn what_a_leader_with_a_clock_a_year_ahead_does_leaves_the_next_one_s_requests_young_enough() {
+async fn a_leader_whose_clock_is_a_year_ahead_does_not_expire_later_requests() {
     let disk = tempfile::tempdir().unwrap();
     let master = start(&disk, Duration::ZERO).await;
     submit(&master, "words", 1).await.unwrap();
@@ -49,7 +51,7 @@ async fn what_a_leader_with_a_clock_a_year_ahead_does_leaves_the_next_one_s_requ
     let wrong = start(&disk, Duration::from_secs(365 * 24 * 3_600)).await;
     // Cover both client requests and the leader's own commands: a worker registers and gets work.
     let mut worker = Worker::attach(&wrong, hello("w1")).await.unwrap();
-    worker.told(|desired| !desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     let kill = v1::KillRequest { mutation: mutation(), name: "words".to_owned(), wait_ms: Some(600_000) };
     within(wrong.topologies().kill(kill)).await.unwrap();
     within(wrong.node.shutdown()).await.unwrap();
@@ -60,7 +62,7 @@ async fn what_a_leader_with_a_clock_a_year_ahead_does_leaves_the_next_one_s_requ
 }
 
 #[tokio::test]
-async fn a_package_may_take_longer_to_come_than_request_ids_are_good_for() {
+async fn an_upload_may_outlast_the_lifetime_of_its_request_id() {
     use v1::put_blob_request::Part;
     let (disk, clock) = (tempfile::tempdir().unwrap(), Ahead(Arc::default()));
     let master = start_by(&disk, clock.clone()).await;
@@ -157,14 +159,14 @@ async fn a_workers_wrong_clock_is_reported_and_does_not_lock_its_name() {
     let first = Worker::attach(&master, started(ahead)).await.unwrap();
     until(async || {
         let beat = v1::Heartbeat { now_ms: now().get() + DAY_MS, ..v1::Heartbeat::default() };
-        first.up.send(said(v1::worker_message::Kind::Heartbeat(beat))).await.unwrap();
+        first.up.send(worker_message(v1::worker_message::Kind::Heartbeat(beat))).await.unwrap();
         clock_issues(&master).await.concat().starts_with("worker w1: the clock is ")
     })
     .await;
-    first.up.send(said(v1::worker_message::Kind::Goodbye(v1::Goodbye {}))).await.unwrap();
+    first.up.send(worker_message(v1::worker_message::Kind::Goodbye(v1::Goodbye {}))).await.unwrap();
     // Its successor has a correct clock and an empty disk.
     until(async || {
-        let hello = tokio_stream::once(said(v1::worker_message::Kind::Hello(started(now().get()))));
+        let hello = tokio_stream::once(worker_message(v1::worker_message::Kind::Hello(started(now().get()))));
         let mut link = v1::worker_link_client::WorkerLinkClient::new(master.channel());
         let answer = link.link(hello).await.unwrap().into_inner().message().await.ok().flatten();
         let Some(v1::master_message::Kind::Welcome(welcome)) = answer.and_then(|it| it.kind) else { return false };

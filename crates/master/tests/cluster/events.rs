@@ -18,7 +18,7 @@ async fn next(events: &mut Streaming<v1::Event>) -> v1::Event {
 }
 
 #[tokio::test]
-async fn who_watches_from_a_revision_sees_what_was_and_what_comes() {
+async fn a_watch_from_a_revision_sends_past_and_future_events() {
     let master = alone().await;
     let submitted = submit(&master, "words", 1).await.unwrap().applied.unwrap().revision;
     let mut events = watch(&master, submitted, &["topology words"]).await;
@@ -39,7 +39,7 @@ async fn who_watches_from_a_revision_sees_what_was_and_what_comes() {
 }
 
 #[tokio::test]
-async fn only_what_is_asked_for_is_shown() {
+async fn a_watch_sends_only_the_selected_subjects() {
     let master = alone().await;
     let mut events = watch(&master, 0, &["topology two"]).await;
     submit(&master, "one", 1).await.unwrap();
@@ -48,7 +48,7 @@ async fn only_what_is_asked_for_is_shown() {
 }
 
 #[tokio::test]
-async fn what_there_is_up_to_a_revision_comes_and_then_the_end() {
+async fn a_watch_up_to_a_revision_ends_there() {
     let master = alone().await;
     let first = submit(&master, "one", 1).await.unwrap().applied.unwrap().revision;
     let last = submit(&master, "two", 1).await.unwrap().applied.unwrap().revision;
@@ -73,11 +73,11 @@ async fn what_there_is_up_to_a_revision_comes_and_then_the_end() {
 }
 
 #[tokio::test]
-async fn a_master_that_stops_says_so_and_does_not_end_the_events() {
+async fn a_master_that_stops_ends_watches_with_an_error() {
     let master = alone().await;
     let mut events = watch(&master, 0, &[]).await;
     let stopping = master.shutdown();
-    let told = async {
+    let reported = async {
         loop {
             match within(events.message()).await {
                 Ok(Some(_)) => {}
@@ -85,8 +85,8 @@ async fn a_master_that_stops_says_so_and_does_not_end_the_events() {
             }
         }
     };
-    let (told, ()) = tokio::join!(told, stopping);
-    assert!(told.is_err(), "{told:?}");
+    let (reported, ()) = tokio::join!(reported, stopping);
+    assert!(reported.is_err(), "{reported:?}");
 }
 
 #[tokio::test]
@@ -97,7 +97,7 @@ async fn a_master_without_a_leader_sends_its_watchers_to_another() {
     for number in (0..3).filter(|number| *number != left) {
         three.kill(number).await;
     }
-    let told = within(events.message()).await.unwrap_err();
-    assert_eq!(told.code(), tonic::Code::Unavailable);
-    assert_eq!(Failure::from_status(&told).unwrap().code, codes::NO_LEADER, "{told:?}");
+    let reported = within(events.message()).await.unwrap_err();
+    assert_eq!(reported.code(), tonic::Code::Unavailable);
+    assert_eq!(Failure::from_status(&reported).unwrap().code, codes::NO_LEADER, "{reported:?}");
 }

@@ -11,7 +11,7 @@ mod clocks;
 mod deployments;
 mod events;
 mod packages;
-mod reborn;
+mod recovery;
 mod store;
 mod support;
 mod three;

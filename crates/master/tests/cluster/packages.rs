@@ -41,7 +41,7 @@ pub async fn get(master: &Master, id: &str, offset: u64) -> Result<Vec<u8>, Stat
 }
 
 #[tokio::test]
-async fn a_package_comes_back_as_it_went_and_is_listed() {
+async fn an_uploaded_package_is_listed_and_downloads_unchanged() {
     let master = alone().await;
     let (id, bytes) = package(3_000_000);
     assert_eq!(put(&master, &id, bytes.len(), 0, &bytes).await.unwrap().received, 3_000_000);
@@ -53,7 +53,7 @@ async fn a_package_comes_back_as_it_went_and_is_listed() {
 }
 
 #[tokio::test]
-async fn an_upload_that_broke_off_goes_on_where_it_was() {
+async fn an_interrupted_upload_resumes() {
     let master = alone().await;
     let (id, bytes) = package(2_500_000);
     put(&master, &id, bytes.len(), 0, &bytes[..1_000_000]).await.unwrap_err();
@@ -67,7 +67,7 @@ async fn an_upload_that_broke_off_goes_on_where_it_was() {
 }
 
 #[tokio::test]
-async fn what_came_as_a_whole_and_is_not_what_it_says_does_not_become_it_by_going_on() {
+async fn resuming_does_not_publish_complete_content_with_the_wrong_hash() {
     let master = alone().await;
     let (id, bytes) = package(1_000_000);
     let mut other = bytes.clone();
@@ -79,7 +79,7 @@ async fn what_came_as_a_whole_and_is_not_what_it_says_does_not_become_it_by_goin
 }
 
 #[tokio::test]
-async fn what_is_not_what_it_says_is_refused_and_not_kept() {
+async fn content_with_the_wrong_hash_is_refused_and_discarded() {
     let master = alone().await;
     let (id, bytes) = package(1_000);
     let other = vec![0; bytes.len()];
@@ -89,7 +89,7 @@ async fn what_is_not_what_it_says_is_refused_and_not_kept() {
 }
 
 #[tokio::test]
-async fn a_submit_brings_its_package_or_names_one_that_is_there() {
+async fn a_submission_uploads_its_package_or_names_a_stored_one() {
     let master = alone().await;
     let (id, bytes) = package(1_500_000);
     let header = |name| v1::SubmitHeader { package: id.clone(), package_size: 1_500_000, ..header(name, 1) };
@@ -105,7 +105,7 @@ async fn a_submit_brings_its_package_or_names_one_that_is_there() {
 }
 
 #[tokio::test]
-async fn a_package_that_is_not_there_is_not_found_and_says_so_with_its_code() {
+async fn a_missing_package_is_not_found_and_has_an_error_code() {
     let master = alone().await;
     let (id, bytes) = package(1_000);
     let status = get(&master, &id, 0).await.unwrap_err();

@@ -26,7 +26,7 @@ async fn only_one_of_two_swaps_wins_and_refusals_stay_out_of_the_log() {
     let master = alone().await;
     let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
-    worker.told(|desired| !desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     let call = |worker, swap| access(master.channel(), worker, swap);
     assert_eq!(call("w1", None).await, Ok(CellResult::default()));
     let (a, b) = tokio::join!(call("w1", Some((0, "a"))), call("w1", Some((0, "b"))));

@@ -181,14 +181,14 @@ impl Worker {
     pub async fn attach_over(channel: Channel, hello: v1::Hello) -> Result<Self, tonic::Status> {
         use v1::master_message::Kind;
         let (up, upward) = mpsc::channel(16);
-        up.send(said(v1::worker_message::Kind::Hello(hello))).await.unwrap();
+        up.send(worker_message(v1::worker_message::Kind::Hello(hello))).await.unwrap();
         let upward = tokio_stream::wrappers::ReceiverStream::new(upward);
         let mut down = within(WorkerLinkClient::new(channel).link(upward)).await?.into_inner();
-        let mut said = Vec::new();
+        let mut received = Vec::new();
         for _ in 0..2 {
-            said.push(within(down.message()).await?.unwrap().kind.unwrap());
+            received.push(within(down.message()).await?.unwrap().kind.unwrap());
         }
-        let [Kind::Welcome(welcome), Kind::Desired(first)] = <[Kind; 2]>::try_from(said).unwrap() else {
+        let [Kind::Welcome(welcome), Kind::Desired(first)] = <[Kind; 2]>::try_from(received).unwrap() else {
             panic!("a worker is welcomed, and told what to run")
         };
         Ok(Self { up, down, welcome, first })
@@ -205,7 +205,7 @@ impl Worker {
     }
 
     /// Waits for a desired state that satisfies `wanted`.
-    pub async fn told(&mut self, wanted: impl Fn(&v1::DesiredState) -> bool) -> v1::DesiredState {
+    pub async fn wait_for_desired(&mut self, wanted: impl Fn(&v1::DesiredState) -> bool) -> v1::DesiredState {
         loop {
             match self.next().await.expect("the stream goes on") {
                 v1::master_message::Kind::Desired(desired) if wanted(&desired) => return desired,
@@ -215,7 +215,7 @@ impl Worker {
     }
 }
 
-pub fn said(kind: v1::worker_message::Kind) -> v1::WorkerMessage {
+pub fn worker_message(kind: v1::worker_message::Kind) -> v1::WorkerMessage {
     v1::WorkerMessage { kind: Some(kind) }
 }
 

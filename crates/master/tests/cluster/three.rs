@@ -85,8 +85,8 @@ impl Three {
     /// Waits until a master is not ready for a reason that contains `what`.
     pub async fn waits(&self, number: usize, what: &str) {
         let mut readiness = self.get(number).node.readiness();
-        let says = |it: &squall_daemon::http::Readiness| format!("{it:?}").contains(what);
-        tokio::time::timeout(std::time::Duration::from_secs(20), readiness.wait_for(says))
+        let has_reason = |it: &squall_daemon::http::Readiness| format!("{it:?}").contains(what);
+        tokio::time::timeout(std::time::Duration::from_secs(20), readiness.wait_for(has_reason))
             .await
             .unwrap_or_else(|_| panic!("{:?}", self.get(number).node.readiness().borrow().clone()))
             .unwrap();
@@ -118,7 +118,7 @@ impl Three {
 }
 
 #[tokio::test]
-async fn three_empty_masters_form_one_cluster_and_any_takes_any_call() {
+async fn three_empty_masters_form_one_cluster_and_each_serves_every_call() {
     let three = Three::formed().await;
     let status = three.get(0).status().await;
     assert_eq!((status.masters, status.masters_alive, status.stale), (3, 3, false), "{status:?}");
@@ -134,7 +134,7 @@ async fn three_empty_masters_form_one_cluster_and_any_takes_any_call() {
 }
 
 #[tokio::test]
-async fn a_master_that_has_no_cluster_yet_says_that_it_does_not_serve() {
+async fn a_master_without_a_cluster_reports_that_it_is_not_serving() {
     let mut three = Three::new();
     three.start(0).await;
     let mut health = HealthClient::new(three.get(0).channel());
@@ -158,7 +158,7 @@ async fn a_master_that_is_removed_while_it_runs_no_longer_serves() {
 }
 
 #[tokio::test]
-async fn when_the_leader_dies_the_next_call_to_another_works() {
+async fn after_the_leader_dies_the_next_call_to_another_master_succeeds() {
     let mut three = Three::formed().await;
     submit(three.get(0), "words", 1).await.unwrap();
     let (leader, follower) = (three.leader().await, three.follower());
@@ -175,7 +175,7 @@ async fn when_the_leader_dies_the_next_call_to_another_works() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_told_to_stop_hands_over_first() {
+async fn a_leader_transfers_leadership_before_it_shuts_down() {
     let mut three = Three::formed().await;
     let leader = three.leader().await;
     let Master { node } = three.nodes[leader].take().unwrap();
@@ -184,7 +184,7 @@ async fn a_leader_that_is_told_to_stop_hands_over_first() {
 }
 
 #[tokio::test]
-async fn a_leader_that_can_t_be_removed_is_called_by_its_name() {
+async fn the_refusal_to_remove_the_leader_names_it() {
     let three = Three::formed().await;
     let name = format!("m{}", three.leader().await);
     let remove = v1::RemoveMasterRequest { mutation: mutation(), name: name.clone() };
@@ -193,7 +193,7 @@ async fn a_leader_that_can_t_be_removed_is_called_by_its_name() {
 }
 
 #[tokio::test]
-async fn without_a_majority_what_is_known_is_told_and_marked_as_stale() {
+async fn without_a_majority_reads_are_served_and_marked_as_stale() {
     let mut three = Three::formed().await;
     submit(three.get(0), "words", 1).await.unwrap();
     let left = three.follower();
@@ -208,15 +208,15 @@ async fn without_a_majority_what_is_known_is_told_and_marked_as_stale() {
 }
 
 #[tokio::test]
-async fn a_worker_s_stream_is_carried_to_the_leader_by_any_master() {
+async fn any_master_forwards_a_workers_stream_to_the_leader() {
     let three = Three::formed().await;
     let mut worker = Worker::attach(three.get(three.follower()), hello("w1")).await.unwrap();
     submit(three.get(three.leader().await), "words", 1).await.unwrap();
-    worker.told(|desired| !desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
 }
 
 #[tokio::test]
-async fn a_package_is_on_every_master_soon_and_comes_from_any() {
+async fn a_package_is_replicated_to_every_master_and_served_by_any() {
     let three = Three::formed().await;
     let (id, bytes) = package(2_000_000);
     put(three.get(three.follower()), &id, bytes.len(), 0, &bytes).await.unwrap();
@@ -235,7 +235,7 @@ async fn a_package_is_on_every_master_soon_and_comes_from_any() {
 }
 
 #[tokio::test]
-async fn a_package_that_only_one_disk_has_is_brought_to_a_majority_before_a_submit_is_taken() {
+async fn a_package_with_one_copy_is_replicated_to_a_majority_before_a_submission() {
     let mut three = Three::formed().await;
     let (id, bytes) = package(10_000);
     put(three.get(0), &id, bytes.len(), 0, &bytes).await.unwrap();
@@ -290,7 +290,7 @@ async fn a_master_that_lost_its_disk_waits_and_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_replacement_that_was_cut_off_after_its_first_step_says_what_is_left_to_do() {
+async fn a_replacement_interrupted_after_its_first_step_reports_the_remaining_one() {
     let mut three = Three::formed().await;
     let (lost, leader) = (three.follower(), three.leader().await);
     three.kill(lost).await;
@@ -302,7 +302,7 @@ async fn a_replacement_that_was_cut_off_after_its_first_step_says_what_is_left_t
     let remove = v1::RemoveMasterRequest { mutation: mutation(first_step), name: name.clone() };
     within(three.get(leader).cluster().remove_master(remove)).await.unwrap();
     let replace = v1::ReplaceMasterRequest { mutation: mutation(whole), name };
-    let told = within(three.get(leader).cluster().replace_master(replace)).await.unwrap_err();
-    let next_step = Failure::from_status(&told).unwrap().next_step;
-    assert!(next_step.contains("squall masters add"), "{told:?}");
+    let reported = within(three.get(leader).cluster().replace_master(replace)).await.unwrap_err();
+    let next_step = Failure::from_status(&reported).unwrap().next_step;
+    assert!(next_step.contains("squall masters add"), "{reported:?}");
 }

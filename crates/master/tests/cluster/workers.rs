@@ -4,14 +4,14 @@ use squall_proto::v1::master_message::Kind as Down;
 use squall_proto::v1::worker_message::Kind as Up;
 use squall_proto::{Failure, v1};
 
-use crate::support::{Master, Worker, alone, config, hello, mutation, said, start, submit, within};
+use crate::support::{Master, Worker, alone, config, hello, mutation, start, submit, within, worker_message};
 
 async fn workers(master: &Master) -> Vec<v1::Worker> {
     within(master.cluster().workers(v1::WorkersRequest {})).await.unwrap().into_inner().workers
 }
 
 #[tokio::test]
-async fn a_worker_is_welcomed_told_what_to_run_and_answered_each_beat() {
+async fn a_worker_gets_a_welcome_its_desired_state_and_heartbeat_responses() {
     let master = alone().await;
     let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
     let welcome = &worker.welcome;
@@ -19,7 +19,7 @@ async fn a_worker_is_welcomed_told_what_to_run_and_answered_each_beat() {
     assert_eq!(welcome.cluster_id, master.status().await.cluster_id);
     assert!(worker.first.slots.is_empty() && worker.first.epoch == 1);
     let beat = v1::Heartbeat { number: 7, ..v1::Heartbeat::default() };
-    worker.up.send(said(Up::Heartbeat(beat))).await.unwrap();
+    worker.up.send(worker_message(Up::Heartbeat(beat))).await.unwrap();
     let answer = within(worker.down.message()).await.unwrap().unwrap().kind.unwrap();
     assert_eq!(answer, Down::Heartbeat(v1::MasterHeartbeat { number: 7, ..Default::default() }));
     let seen = workers(&master).await.remove(0);
@@ -27,7 +27,7 @@ async fn a_worker_is_welcomed_told_what_to_run_and_answered_each_beat() {
 }
 
 #[tokio::test]
-async fn a_worker_of_another_cluster_is_turned_away() {
+async fn a_worker_of_another_cluster_is_rejected() {
     let master = alone().await;
     let stranger = v1::Hello { cluster_id: "c-0000000000000001".to_owned(), ..hello("w1") };
     let Err(status) = Worker::attach(&master, stranger).await else { panic!("it was let in") };
@@ -36,7 +36,7 @@ async fn a_worker_of_another_cluster_is_turned_away() {
 }
 
 #[tokio::test]
-async fn a_worker_whose_name_has_had_a_later_life_is_turned_away_and_named_until_it_is_newer() {
+async fn a_worker_with_a_stale_incarnation_is_rejected_and_reported_until_it_has_a_newer_one() {
     let master = alone().await;
     drop(Worker::attach(&master, v1::Hello { incarnation: 5, ..hello("w1") }).await.unwrap());
     let Err(status) = Worker::attach(&master, hello("w1")).await else { panic!("it was let in") };
@@ -48,10 +48,10 @@ async fn a_worker_whose_name_has_had_a_later_life_is_turned_away_and_named_until
 }
 
 #[tokio::test]
-async fn a_worker_that_speaks_out_of_turn_is_turned_away() {
+async fn a_worker_that_violates_the_protocol_is_rejected() {
     let master = alone().await;
     let worker = Worker::attach(&master, hello("w1")).await.unwrap();
-    worker.up.send(said(Up::Hello(hello("w1")))).await.unwrap();
+    worker.up.send(worker_message(Up::Hello(hello("w1")))).await.unwrap();
     assert_eq!(ends(worker).await.code.to_string(), "SQ6511");
 }
 
@@ -66,12 +66,12 @@ async fn ends(mut worker: Worker) -> Failure {
 }
 
 #[tokio::test]
-async fn a_worker_whose_other_stream_is_listened_to_is_told_so_and_is_heard_once_it_calls_again() {
+async fn a_worker_whose_stream_is_replaced_gets_an_error_and_can_reconnect() {
     let master = alone().await;
-    let lives = Worker::attach(&master, hello("w1")).await.unwrap();
+    let current = Worker::attach(&master, hello("w1")).await.unwrap();
     // A stream that the worker has abandoned may arrive last.
     let late = Worker::attach(&master, hello("w1")).await.unwrap();
-    let why = ends(lives).await;
+    let why = ends(current).await;
     assert!(why.code.to_string() == "SQ6511" && why.cause.contains("replaced this one"), "{why:?}");
     drop(late);
     let _again = Worker::attach(&master, hello("w1")).await.unwrap();
@@ -79,11 +79,11 @@ async fn a_worker_whose_other_stream_is_listened_to_is_told_so_and_is_heard_once
 }
 
 #[tokio::test]
-async fn what_is_decided_reaches_all_workers_of_a_topology() {
+async fn an_assignment_reaches_all_workers_of_a_topology() {
     let master = alone().await;
     let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
-    let running = worker.told(|desired| desired.slots.iter().any(|slot| slot.active)).await;
+    let running = worker.wait_for_desired(|desired| desired.slots.iter().any(|slot| slot.active)).await;
     let slot = &running.slots[0];
     assert_eq!((slot.topology.as_str(), slot.executors.len()), ("words", 2));
     let own = slot.peers[0].clone();
@@ -91,24 +91,24 @@ async fn what_is_decided_reaches_all_workers_of_a_topology() {
     assert!(slot.description.contains("\"count\""));
     let deactivate = v1::DeactivateRequest { mutation: mutation(), name: "words".to_owned() };
     within(master.topologies().deactivate(deactivate)).await.unwrap();
-    let stopped = worker.told(|desired| desired.slots.iter().all(|slot| !slot.active)).await;
+    let stopped = worker.wait_for_desired(|desired| desired.slots.iter().all(|slot| !slot.active)).await;
     assert!(stopped.revision > running.revision && !stopped.slots.is_empty());
 }
 
 #[tokio::test]
-async fn where_a_slot_is_found_is_told_to_all_that_send_to_it_and_told_again_when_it_changes() {
+async fn a_slots_address_is_sent_to_its_peers_whenever_it_changes() {
     let master = alone().await;
     let mut worker = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
-    let number = worker.told(|desired| !desired.slots.is_empty()).await.slots[0].number;
+    let number = worker.wait_for_desired(|desired| !desired.slots.is_empty()).await.slots[0].number;
     for (incarnation, address) in [(1, "w1:9001"), (2, "w1:9001"), (3, "w1:9002")] {
         let (topology, address) = ("words".to_owned(), address.to_owned());
         let report =
             v1::SlotReport { number, topology, incarnation, address: address.clone(), ..v1::SlotReport::default() };
         let beat = v1::Heartbeat { reports: vec![report], ..v1::Heartbeat::default() };
-        worker.up.send(said(Up::Heartbeat(beat))).await.unwrap();
+        worker.up.send(worker_message(Up::Heartbeat(beat))).await.unwrap();
         worker
-            .told(|desired| {
+            .wait_for_desired(|desired| {
                 let peer = &desired.slots[0].peers[0];
                 peer.incarnation == incarnation && peer.address == address
             })
@@ -117,13 +117,13 @@ async fn where_a_slot_is_found_is_told_to_all_that_send_to_it_and_told_again_whe
 }
 
 #[tokio::test]
-async fn a_worker_that_says_goodbye_has_left_and_its_work_goes_elsewhere() {
+async fn a_worker_that_says_goodbye_has_left_and_its_executors_are_reassigned() {
     let master = alone().await;
     let one = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
     let mut two = Worker::attach(&master, hello("w2")).await.unwrap();
-    one.up.send(said(Up::Goodbye(v1::Goodbye {}))).await.unwrap();
-    let moved = two.told(|desired| !desired.slots.is_empty()).await;
+    one.up.send(worker_message(Up::Goodbye(v1::Goodbye {}))).await.unwrap();
+    let moved = two.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     assert!(moved.slots[0].executors.iter().all(|executor| executor.slot.as_ref().unwrap().worker == "w2"));
     let left = workers(&master).await.into_iter().find(|worker| worker.name == "w1").unwrap();
     assert_eq!(left.state(), v1::WorkerState::Left);
@@ -137,22 +137,22 @@ async fn a_worker_that_says_goodbye_has_left_and_its_work_goes_elsewhere() {
 }
 
 #[tokio::test]
-async fn what_a_worker_runs_moves_before_it_says_goodbye_and_it_is_told_when_nothing_more_will() {
+async fn a_leaving_workers_executors_migrate_and_it_is_told_when_none_is_left_to_move() {
     let master = alone().await;
     let mut one = Worker::attach(&master, hello("w1")).await.unwrap();
     submit(&master, "words", 1).await.unwrap();
-    one.told(|desired| !desired.slots.is_empty()).await;
+    one.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     // No other worker can take its executors yet.
     settles(&mut one).await;
     let mut two = Worker::attach(&master, hello("w2")).await.unwrap();
-    two.told(|desired| !desired.slots.is_empty()).await;
+    two.wait_for_desired(|desired| !desired.slots.is_empty()).await;
 }
 
 /// Sends heartbeats with `leaving` set, until the leader responds that no more executors will move.
 async fn settles(worker: &mut Worker) {
     loop {
         let beat = v1::Heartbeat { leaving: true, ..v1::Heartbeat::default() };
-        worker.up.send(said(Up::Heartbeat(beat))).await.unwrap();
+        worker.up.send(worker_message(Up::Heartbeat(beat))).await.unwrap();
         while let Some(kind) = within(worker.down.message()).await.unwrap().unwrap().kind {
             match kind {
                 Down::Heartbeat(answer) if answer.settled => return,
@@ -164,7 +164,7 @@ async fn settles(worker: &mut Worker) {
 }
 
 #[tokio::test]
-async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
+async fn a_silent_worker_is_declared_dead_and_its_executors_are_reassigned() {
     let master =
         crate::support::alone_with(|config| config.workers.dead_after = std::time::Duration::from_millis(600)).await;
     let mut silent = Worker::attach(&master, hello("w1")).await.unwrap();
@@ -174,7 +174,7 @@ async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
         let mut beats = tokio::time::interval(std::time::Duration::from_millis(50));
         loop {
             beats.tick().await;
-            alive.up.send(said(Up::Heartbeat(v1::Heartbeat::default()))).await.unwrap();
+            alive.up.send(worker_message(Up::Heartbeat(v1::Heartbeat::default()))).await.unwrap();
         }
     };
     let (up, down) = (alive.up.clone(), &mut alive.down);
@@ -186,7 +186,7 @@ async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
                 // The worker's probe fails too, as the leader's does.
                 Down::Probe(probe) => {
                     let result = v1::ProbeResult { id: probe.id, answered: false };
-                    up.send(said(Up::ProbeResult(result))).await.unwrap();
+                    up.send(worker_message(Up::ProbeResult(result))).await.unwrap();
                 }
                 _ => {}
             }
@@ -207,15 +207,15 @@ async fn a_worker_that_falls_silent_is_found_dead_and_its_work_moves() {
 }
 
 /// Sends a worker's heartbeats, and reports each probe as unanswered.
-async fn lives_on(worker: &mut Worker) {
+async fn keep_alive(worker: &mut Worker) {
     let mut beats = tokio::time::interval(std::time::Duration::from_millis(50));
     loop {
         tokio::select! {
-            _ = beats.tick() => worker.up.send(said(Up::Heartbeat(v1::Heartbeat::default()))).await.unwrap(),
+            _ = beats.tick() => worker.up.send(worker_message(Up::Heartbeat(v1::Heartbeat::default()))).await.unwrap(),
             message = worker.down.message() => {
                 if let Some(Down::Probe(probe)) = message.unwrap().unwrap().kind {
                     let result = v1::ProbeResult { id: probe.id, answered: false };
-                    worker.up.send(said(Up::ProbeResult(result))).await.unwrap();
+                    worker.up.send(worker_message(Up::ProbeResult(result))).await.unwrap();
                 }
             }
         }
@@ -229,7 +229,7 @@ async fn place_on(master: &Master, worker: &mut Worker) {
         crate::support::until(async || workers(master).await[0].executors == 2).await;
     };
     tokio::select! {
-        () = lives_on(worker) => {}
+        () = keep_alive(worker) => {}
         () = placed => {}
     }
 }
@@ -247,7 +247,7 @@ async fn stands(master: &Master, name: &str, wanted: v1::WorkerState) {
 }
 
 #[tokio::test]
-async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_others_have_witnessed() {
+async fn a_death_before_an_election_is_detected_from_other_workers_observations() {
     let disk = tempfile::tempdir().unwrap();
     let configured = || {
         let mut config = config(&disk);
@@ -267,7 +267,7 @@ async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_othe
     let witnessed = vec![v1::Witnessed { worker: "w1".to_owned(), silent_ms: 60_000 }];
     let mut two = Worker::attach(&master, v1::Hello { witnessed, ..hello("w2") }).await.unwrap();
     tokio::select! {
-        () = lives_on(&mut two) => {}
+        () = keep_alive(&mut two) => {}
         () = stands(&master, "w1", v1::WorkerState::Dead) => {}
     }
     let dead = workers(&master).await.into_iter().find(|worker| worker.name == "w1").unwrap();
@@ -275,7 +275,7 @@ async fn a_worker_that_died_before_an_election_is_found_by_the_silence_that_othe
 }
 
 #[tokio::test]
-async fn a_worker_speaks_of_others_by_names_that_are_names_or_is_turned_away() {
+async fn a_worker_that_reports_an_invalid_worker_name_is_rejected() {
     let master = alone().await;
     let witnessed = vec![v1::Witnessed { worker: "no name".to_owned(), silent_ms: 1 }];
     let Err(status) = Worker::attach(&master, v1::Hello { witnessed, ..hello("w1") }).await else { panic!("let in") };
@@ -283,7 +283,7 @@ async fn a_worker_speaks_of_others_by_names_that_are_names_or_is_turned_away() {
 }
 
 #[tokio::test]
-async fn the_last_worker_is_cut_off_and_keeps_its_work_until_another_finds_it_dead() {
+async fn the_last_worker_stays_unreachable_and_keeps_its_executors_until_another_confirms_its_death() {
     let master =
         crate::support::alone_with(|config| config.workers.dead_after = std::time::Duration::from_millis(600)).await;
     let mut last = Worker::attach(&master, hello("w1")).await.unwrap();
@@ -293,7 +293,7 @@ async fn the_last_worker_is_cut_off_and_keeps_its_work_until_another_finds_it_de
     assert_eq!(workers(&master).await[0].executors, 2, "nothing is moved, for there is nowhere to move it");
     let mut two = Worker::attach(&master, hello("w2")).await.unwrap();
     tokio::select! {
-        () = lives_on(&mut two) => {}
+        () = keep_alive(&mut two) => {}
         () = stands(&master, "w1", v1::WorkerState::Dead) => {}
     }
 }

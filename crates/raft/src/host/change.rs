@@ -8,9 +8,9 @@ use squall_types::cluster::{RaftId, Revision};
 
 use super::{Change, Host, Responder, reply_to};
 use crate::error::{ChangeError, StopReason};
-use crate::handle::Terms;
+use crate::handle::ChangeConditions;
 use crate::machine::StateMachine;
-use crate::members::{Member, Members, Standing};
+use crate::members::{Member, MemberRole, Members};
 
 /// The maximum lag, in entries, at which a learner is promoted. A lagging voter would slow down commits.
 const MAX_PROMOTION_LAG: u64 = 256;
@@ -23,21 +23,26 @@ pub(super) struct PendingChange {
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(super) fn change(&mut self, change: Change, terms: Terms, answer: Responder<Revision, ChangeError>) {
-        match self.propose_change(change, terms) {
+    pub(super) fn change(
+        &mut self,
+        change: Change,
+        conditions: ChangeConditions,
+        answer: Responder<Revision, ChangeError>,
+    ) {
+        match self.propose_change(change, conditions) {
             Ok((index, term)) => self.pending_change = Some(PendingChange { index, term, answer }),
             Err(error) => reply_to(answer, Err(error)),
         }
     }
 
-    fn propose_change(&mut self, change: Change, terms: Terms) -> Result<(u64, u64), ChangeError> {
+    fn propose_change(&mut self, change: Change, conditions: ChangeConditions) -> Result<(u64, u64), ChangeError> {
         if !self.is_leader() {
             return Err(ChangeError::NotLeader { leader: self.leader() });
         }
         if self.pending_change.is_some() || self.raw.raft.has_pending_conf() {
             return Err(ChangeError::InProgress);
         }
-        if terms.seen.is_some_and(|seen| seen != self.members) {
+        if conditions.seen.is_some_and(|seen| seen != self.members) {
             return Err(ChangeError::Changed);
         }
         let (kind, id, context) = self.validate_change(change)?;
@@ -45,7 +50,7 @@ impl<M: StateMachine> Host<M> {
         single.set_change_type(kind);
         let mut proposal = ConfChangeV2::default();
         proposal.mut_changes().push(single);
-        proposal.context = terms.note.into();
+        proposal.context = conditions.note.into();
         self.raw.propose_conf_change(context, proposal).map_err(|_| ChangeError::InProgress)?;
         Ok((self.raw.raft.raft_log.last_index(), self.raw.raft.term))
     }
@@ -65,8 +70,8 @@ impl<M: StateMachine> Host<M> {
                 Ok((ConfChangeType::AddLearnerNode, id, encode(&member)))
             }
             Change::Promote(id) => {
-                let (_, standing) = self.members.get(id).ok_or(ChangeError::UnknownMember { id })?;
-                if standing == Standing::Voter {
+                let (_, member_role) = self.members.get(id).ok_or(ChangeError::UnknownMember { id })?;
+                if member_role == MemberRole::Voter {
                     return Err(ChangeError::NotALearner { id });
                 }
                 let behind = self.raw.raft.raft_log.committed.saturating_sub(self.matched(id));
@@ -76,11 +81,11 @@ impl<M: StateMachine> Host<M> {
                 Ok((ConfChangeType::AddNode, id, Vec::new()))
             }
             Change::Remove(id) => {
-                let (_, standing) = self.members.get(id).ok_or(ChangeError::UnknownMember { id })?;
+                let (_, member_role) = self.members.get(id).ok_or(ChangeError::UnknownMember { id })?;
                 if id == self.id {
                     return Err(ChangeError::Leads { id });
                 }
-                if standing == Standing::Voter {
+                if member_role == MemberRole::Voter {
                     self.quorum_without(id)?;
                 }
                 Ok((ConfChangeType::RemoveNode, id, Vec::new()))
@@ -133,10 +138,10 @@ pub(crate) fn apply_to_members(members: &mut Members, entry: &Entry, change: &Co
         let Some(id) = RaftId::new(single.node_id) else { continue };
         match single.get_change_type() {
             ConfChangeType::RemoveNode => members.remove(id),
-            ConfChangeType::AddNode => members.set_standing(id, Standing::Voter),
+            ConfChangeType::AddNode => members.set_role(id, MemberRole::Voter),
             ConfChangeType::AddLearnerNode => {
                 if let Some(member) = decode(&entry.context) {
-                    members.put(member, Standing::Learner);
+                    members.put(member, MemberRole::Learner);
                 }
             }
         }

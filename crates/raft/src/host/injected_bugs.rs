@@ -4,11 +4,11 @@ use raft::Storage as _;
 
 use super::Host;
 use crate::machine::StateMachine;
-use crate::members::Standing;
+use crate::members::MemberRole;
 
 /// A bug to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
+pub enum InjectedBug {
     /// Votes and acknowledgements are sent before their data is durable.
     SkippedFsync,
     /// The term is persisted without the vote.
@@ -27,23 +27,23 @@ pub enum Planted {
 
 impl<M: StateMachine> Host<M> {
     /// Sets or clears the injected bug.
-    pub(crate) fn with_planted(mut self, bug: Option<Planted>) -> Self {
+    pub(crate) fn with_planted(mut self, bug: Option<InjectedBug>) -> Self {
         self.planted = bug;
         self
     }
 
-    pub(super) fn has(&self, bug: Planted) -> bool {
+    pub(super) fn has(&self, bug: InjectedBug) -> bool {
         self.planted == Some(bug)
     }
 
-    /// Implements [`Planted::LearnerCounted`].
+    /// Implements [`InjectedBug::LearnerCounted`].
     pub(super) fn count_learners(&mut self) {
-        if !self.has(Planted::LearnerCounted) || !self.is_leader() {
+        if !self.has(InjectedBug::LearnerCounted) || !self.is_leader() {
             return;
         }
         let mut matched: Vec<u64> = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).collect();
         matched.sort_unstable_by(|a, b| b.cmp(a));
-        let voters = self.members.iter().filter(|(_, standing)| *standing == Standing::Voter).count();
+        let voters = self.members.iter().filter(|(_, member_role)| *member_role == MemberRole::Voter).count();
         let index = matched[voters / 2].min(self.raw.raft.raft_log.persisted);
         if self.raw.store().term(index).is_ok_and(|term| term == self.raw.raft.term) {
             self.raw.raft.raft_log.commit_to(index);

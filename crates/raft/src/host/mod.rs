@@ -28,11 +28,11 @@ use self::read::Reads;
 use self::ready::InFlight;
 use self::transfer::PendingTransfer;
 use crate::error::{ChangeError, ProposeError, ReadError, StopReason, TransferError};
-use crate::handle::Terms;
+use crate::handle::ChangeConditions;
 use crate::log::Log;
 use crate::logger::logger;
 use crate::machine::{Applied, StateMachine};
-use crate::members::{Member, Members, Standing};
+use crate::members::{Member, MemberRole, Members};
 use crate::status::{Health, Progress, Role, Status, member_address};
 use crate::store::{self, Batch, Contents, StorageError};
 
@@ -44,7 +44,7 @@ const ALIVE_TICKS: u64 = 16;
 
 /// The snapshot and log compaction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keeping {
+pub struct Retention {
     /// The number of applied entries between snapshots.
     pub snapshot_every: u64,
     /// The number of entries retained before a snapshot, for followers that lag slightly.
@@ -54,7 +54,7 @@ pub struct Keeping {
     pub bytes: usize,
 }
 
-impl Default for Keeping {
+impl Default for Retention {
     fn default() -> Self {
         Self { snapshot_every: 10_000, tail: 5_000, bytes: 64 << 20 }
     }
@@ -96,7 +96,7 @@ pub(crate) enum Input<R> {
     },
     Change {
         change: Change,
-        terms: Terms,
+        conditions: ChangeConditions,
         answer: Responder<Revision, ChangeError>,
     },
     Transfer {
@@ -130,8 +130,8 @@ pub(crate) struct Host<M: StateMachine> {
     members: Arc<Members>,
     /// Addresses that peers have announced. They cover members that this master does not know yet, and those that have
     /// moved since they joined.
-    heard_from: Arc<BTreeMap<RaftId, String>>,
-    keeping: Keeping,
+    announced_addresses: Arc<BTreeMap<RaftId, String>>,
+    retention: Retention,
     seed: u64,
     ticks: u64,
     last_contact: BTreeMap<u64, u64>,
@@ -152,7 +152,7 @@ pub(crate) struct Host<M: StateMachine> {
     pending_transfer: Option<PendingTransfer>,
     out: Output,
     #[cfg(any(test, feature = "planted"))]
-    planted: Option<injected_bugs::Planted>,
+    planted: Option<injected_bugs::InjectedBug>,
 }
 
 impl<M: StateMachine> Host<M> {
@@ -163,11 +163,11 @@ impl<M: StateMachine> Host<M> {
         cluster: ClusterId,
         contents: Contents,
         mut machine: M,
-        keeping: Keeping,
+        retention: Retention,
         seed: u64,
     ) -> Result<Self, StopReason> {
         let Some(log) = contents.log else {
-            return Self::with(id, cluster, Log::empty(contents.hard), machine, Arc::default(), keeping, seed);
+            return Self::with(id, cluster, Log::empty(contents.hard), machine, Arc::default(), retention, seed);
         };
         log.validate().map_err(StopReason::Storage)?;
         let image = store::decode_image(&log.snapshot.image).map_err(StopReason::Storage)?;
@@ -177,7 +177,7 @@ impl<M: StateMachine> Host<M> {
         let damaged =
             || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: store::Flaw::Content });
         let log = Log::restored(log).map_err(|_| damaged())?;
-        Self::with(id, cluster, log, machine, Arc::new(image.members), keeping, seed)
+        Self::with(id, cluster, log, machine, Arc::new(image.members), retention, seed)
     }
 
     fn with(
@@ -186,7 +186,7 @@ impl<M: StateMachine> Host<M> {
         log: Log,
         machine: M,
         members: Arc<Members>,
-        keeping: Keeping,
+        retention: Retention,
         seed: u64,
     ) -> Result<Self, StopReason> {
         let applied = log.snapshot_index();
@@ -200,8 +200,8 @@ impl<M: StateMachine> Host<M> {
             removed: members.was_removed(id),
             fenced: false,
             members,
-            heard_from: Arc::default(),
-            keeping,
+            announced_addresses: Arc::default(),
+            retention,
             seed,
             ticks: 0,
             last_contact: BTreeMap::new(),
@@ -237,10 +237,10 @@ impl<M: StateMachine> Host<M> {
         match input {
             Input::Tick => self.tick(),
             Input::Peer { message, stored } => self.receive(message, stored),
-            Input::Address { id, address } => drop(Arc::make_mut(&mut self.heard_from).insert(id, address)),
+            Input::Address { id, address } => drop(Arc::make_mut(&mut self.announced_addresses).insert(id, address)),
             Input::Propose { command, answer } => self.propose(command, answer),
             Input::Read { answer } => self.reads.enqueue(answer),
-            Input::Change { change, terms, answer } => self.change(change, terms, answer),
+            Input::Change { change, conditions, answer } => self.change(change, conditions, answer),
             Input::Transfer { to, answer } => self.transfer(to, answer),
             Input::Unreachable(id) => self.raw.report_unreachable(id.get()),
             Input::SnapshotSent { to, stored } => self.snapshot_sent(to, stored),
@@ -412,7 +412,7 @@ impl<M: StateMachine> Host<M> {
             StateRole::Leader => Role::Leader,
             StateRole::Candidate | StateRole::PreCandidate => Role::Candidate,
             StateRole::Follower => match self.members.get(self.id) {
-                Some((_, Standing::Voter)) => Role::Follower,
+                Some((_, MemberRole::Voter)) => Role::Follower,
                 _ => Role::Learner,
             },
         }
@@ -420,7 +420,7 @@ impl<M: StateMachine> Host<M> {
 
     /// Returns a member's last known address.
     pub(crate) fn address(&self, id: RaftId) -> Option<&str> {
-        member_address(&self.heard_from, &self.members, id)
+        member_address(&self.announced_addresses, &self.members, id)
     }
 
     pub(crate) fn status(&self) -> Status {
@@ -435,7 +435,7 @@ impl<M: StateMachine> Host<M> {
             applied: Revision::new(self.applied),
             last: Revision::new(self.raw.raft.raft_log.last_index()),
             members: self.members.clone(),
-            heard_from: self.heard_from.clone(),
+            announced_addresses: self.announced_addresses.clone(),
             progress: self.progress(),
             health: Health::Running,
         }

@@ -112,7 +112,7 @@ impl<M: StateMachine> Host<M> {
         }
         if let Some(number) = self.reads.issue() {
             #[cfg(any(test, feature = "planted"))]
-            if self.has(super::injected_bugs::Planted::ReadWithoutQuorum) && self.is_leader() {
+            if self.has(super::injected_bugs::InjectedBug::ReadWithoutQuorum) && self.is_leader() {
                 self.reads.confirm(number, self.applied);
                 return;
             }

@@ -75,7 +75,7 @@ impl<M: StateMachine> Host<M> {
         if self.hard_is_dirty && (ready.must_sync() || !batch.is_empty()) {
             batch.hard = Some(self.raw.store().hard());
             #[cfg(any(test, feature = "planted"))]
-            if self.has(super::injected_bugs::Planted::VoteNotStored) {
+            if self.has(super::injected_bugs::InjectedBug::VoteNotStored) {
                 batch.hard = batch.hard.map(|hard| HardState { vote: 0, ..hard });
             }
             self.hard_is_dirty = false;
@@ -84,7 +84,7 @@ impl<M: StateMachine> Host<M> {
 
     fn submit(&mut self, batch: Batch, ready: u64, messages: Vec<Message>) {
         #[cfg(any(test, feature = "planted"))]
-        if self.has(super::injected_bugs::Planted::SkippedFsync) && batch.snapshot.is_none() {
+        if self.has(super::injected_bugs::InjectedBug::SkippedFsync) && batch.snapshot.is_none() {
             self.write(batch);
             self.raw.on_persist_ready(ready);
             self.out.messages.extend(messages);

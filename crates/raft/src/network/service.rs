@@ -208,7 +208,7 @@ mod tests {
             applied: Revision::ZERO,
             last: Revision::ZERO,
             members: Arc::default(),
-            heard_from: Arc::default(),
+            announced_addresses: Arc::default(),
             progress: [].into(),
             health: Health::Running,
         };

@@ -170,7 +170,7 @@ pub fn seed(identity: Identity, voters: Vec<Member>, state: Vec<u8>) -> Batch {
 
 /// Returns the batch that replaces the log in a disaster recovery. `members` must all be voters, and `at` is the log
 /// index of `state`.
-pub fn rebirth(identity: Identity, members: Members, state: Vec<u8>, at: Revision, term: Term) -> Batch {
+pub fn recovery_batch(identity: Identity, members: Members, state: Vec<u8>, at: Revision, term: Term) -> Batch {
     let voters = members.voters().map(|member| member.id.get()).collect();
     Batch { clear: true, ..initial_batch(identity, members, voters, state, (at.get(), term.get())) }
 }

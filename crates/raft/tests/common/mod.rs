@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use squall_raft::store::seed;
 use squall_raft::{
-    Contents, Dial, Disk, Fatal, Identity, Keeping, Member, Members, Raft, RedbDisk, Running, Settings, StateMachine,
+    Contents, Dial, Disk, Fatal, Identity, Member, Members, Raft, RedbDisk, Retention, Running, Settings, StateMachine,
     Status, StopReason, StorageError, Writer, start,
 };
 use squall_types::cluster::{ClusterId, MasterName, RaftId, Revision};
@@ -102,7 +102,7 @@ impl Node {
             address: member.address.clone(),
             dial: Arc::new(Loopback),
             seed: member.id.get(),
-            keeping: Keeping { snapshot_every, tail, ..Keeping::default() },
+            retention: Retention { snapshot_every, tail, ..Retention::default() },
             #[cfg(feature = "planted")]
             planted: None,
         };

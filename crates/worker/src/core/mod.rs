@@ -30,7 +30,7 @@ pub use link::{Masters, Next};
 pub use liveness::{Liveness, Neighbours, neighbours};
 pub use persisted::PersistedState;
 #[cfg(feature = "planted")]
-pub use planted::Planted;
+pub use planted::InjectedBug;
 pub use process::{Activity, Beat, Exit, HealthIssue, Identity};
 pub use report::{Report, State};
 
@@ -96,7 +96,7 @@ pub enum Event {
         result: Result<u32, StartError>,
     },
     /// A new process completed its handshake.
-    Greeted {
+    HandshakeCompleted {
         /// The slot number.
         number: u16,
         /// The process's incarnation.
@@ -233,7 +233,7 @@ pub struct Core {
     leaving: bool,
     dirty: bool,
     #[cfg(feature = "planted")]
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
 }
 
 impl Core {
@@ -275,7 +275,7 @@ impl Core {
             Event::Found { number, found } => self.on_found(now, number, found),
             Event::Fetched { package, result } => self.packages.fetched(package, result, now),
             Event::Started { number, incarnation, result } => self.on_started(now, random, number, incarnation, result),
-            Event::Greeted { number, incarnation } => self.on_greeted(now, number, incarnation),
+            Event::HandshakeCompleted { number, incarnation } => self.on_greeted(now, number, incarnation),
             Event::Beat { number, incarnation, beat } => self.on_heartbeat(now, number, incarnation, beat),
             Event::Exited { number, incarnation, exit } => self.on_exited(now, random, number, incarnation, exit),
             Event::MasterContact => self.last_master_contact = Some(now),
@@ -348,7 +348,7 @@ impl Core {
     fn apply_desired(&mut self, now: Duration, desired: Desired) {
         let refused = refusal(&self.persisted, &desired);
         #[cfg(feature = "planted")]
-        let refused = refused.filter(|_| !self.has(Planted::OlderStateObeyed));
+        let refused = refused.filter(|_| !self.has(InjectedBug::OlderStateObeyed));
         if let Some(why) = refused {
             self.refused = Some(why);
             return;

@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 impl Core {
     pub(super) fn on_found(&mut self, now: Duration, number: u16, found: Option<(u32, Identity)>) {
         #[cfg(feature = "planted")]
-        let found = found.filter(|_| !self.has(super::Planted::AdoptedTwice));
+        let found = found.filter(|_| !self.has(super::InjectedBug::AdoptedTwice));
         let Some(slot) = self.slots.get_mut(&number).filter(|slot| matches!(slot.state, ProcessState::Unknown)) else {
             return;
         };

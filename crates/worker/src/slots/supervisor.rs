@@ -424,7 +424,7 @@ impl Supervisor {
     }
 
     fn greeted(&self) -> Event {
-        Event::Greeted { number: self.context.number, incarnation: self.incarnation }
+        Event::HandshakeCompleted { number: self.context.number, incarnation: self.incarnation }
     }
 
     fn beat(&self, beat: internal::Beat) -> Event {

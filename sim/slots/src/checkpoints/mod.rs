@@ -15,7 +15,7 @@ use squall::store::MemoryStore;
 use squall_types::cluster::{SlotId, WorkerName};
 use tokio::time::Instant;
 
-use crate::dice::Dice;
+use crate::dice::SeededRng;
 use crate::fault::{FROM, HEALED};
 use crate::oracle::Oracle;
 use topology::{Row, expected};
@@ -82,7 +82,7 @@ impl Trap {
     pub const ZOMBIE: Duration = Duration::from_secs(6);
 
     /// Returns a seed's traps in the order of the times from which they wait. Some wait during another's recovery.
-    fn all(dice: &Dice) -> Vec<(Instant, Self)> {
+    fn all(dice: &SeededRng) -> Vec<(Instant, Self)> {
         let pick = |count: usize| usize::try_from(dice.below(count as u64)).unwrap_or(0);
         let trap = |ms| {
             let trap = Self { point: Self::POINTS[pick(Self::POINTS.len())], crash: Self::CRASHES[pick(4)] };
@@ -120,7 +120,7 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub fn new(oracle: &Oracle, dice: &Dice, began: Instant) -> Self {
+    pub fn new(oracle: &Oracle, dice: &SeededRng, began: Instant) -> Self {
         let state = Arc::new(Mutex::new(State { traps: Trap::all(dice), missing: expected(), ..State::default() }));
         Self { oracle: oracle.clone(), store: Arc::default(), is_external: dice.below(2) == 0, began, state }
     }

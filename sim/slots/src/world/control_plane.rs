@@ -56,7 +56,7 @@ impl World {
                 self.streams.remove(&name);
             } else if let Some(machine) = self.machines.iter_mut().find(|it| it.name == name) {
                 match wire::desired(cluster(), &name, desired) {
-                    Ok(desired) => machine.hear(now, core::Event::Desired(desired)),
+                    Ok(desired) => machine.deliver(now, core::Event::Desired(desired)),
                     Err(error) => self.oracle.violated(format!("{name} cannot decode its desired state: {error}")),
                 }
             }
@@ -72,18 +72,18 @@ impl World {
             match event.what {
                 EventKind::TopologyUpgrading { to: Some(UpgradeStep::Switch), .. } => self.oracle.switches(),
                 EventKind::TopologyUpgrading { to: Some(UpgradeStep::Undo(_)), ran_ms: Some(_), version, .. } => {
-                    self.oracle.goes_back(version);
-                    self.oracle.owns_up();
+                    self.oracle.rolled_back(version);
+                    self.oracle.loss_reported();
                 }
                 EventKind::Audited(Audit::StateLost { .. }) if self.audit.is_some() => {
                     self.oracle.violated("state that is in checkpoints is reported as lost".to_owned());
                 }
                 EventKind::Audited(Audit::StateLost { .. }) => {
-                    self.oracle.given_up();
-                    self.oracle.owns_up();
+                    self.oracle.failed_over();
+                    self.oracle.loss_reported();
                 }
                 // Lost executors restart elsewhere.
-                EventKind::TopologyAssigned { .. } => self.oracle.given_up(),
+                EventKind::TopologyAssigned { .. } => self.oracle.failed_over(),
                 _ => {}
             }
         }
@@ -100,7 +100,7 @@ impl World {
         let mut events = Vec::new();
         for machine in &self.machines {
             let (worker, is_reachable) = (machine.name.clone(), self.reaches_leader(&machine.name));
-            let Some((registration, reports)) = machine.says(now).filter(|_| is_reachable) else {
+            let Some((registration, reports)) = machine.heartbeat(now).filter(|_| is_reachable) else {
                 self.streams.remove(&worker);
                 // Only a worker that can be reached closes its connection.
                 if is_reachable && self.connected.remove(&worker) {

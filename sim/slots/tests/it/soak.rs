@@ -5,7 +5,7 @@ use std::process::Command;
 #[test]
 fn every_planted_bug_is_found() {
     let output = Command::new(env!("CARGO_BIN_EXE_squall-sim-slots")).arg("hunt").output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{said}");
-    assert_eq!(said.matches(": found by seed ").count(), 10, "{said}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{stdout}");
+    assert_eq!(stdout.matches(": found by seed ").count(), 10, "{stdout}");
 }

@@ -33,7 +33,7 @@ pub(super) fn add_standby(input: &mut Input, name: &TopologyName, version: &Depl
 
 /// Returns the target of a topology's migration, while it is being prepared.
 pub(super) fn prepared<'s>(state: &'s State, name: &TopologyName) -> Option<&'s Arc<Assignment>> {
-    state.change(name).filter(|migration| migration.step == Step::Prepare).map(|migration| &migration.other)
+    state.migration(name).filter(|migration| migration.step == Step::Prepare).map(|migration| &migration.other)
 }
 
 fn planned_worker(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -> plan::Worker {
@@ -44,7 +44,7 @@ fn planned_worker(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -
         memory_mib: registration.capacity.memory_mib,
         tags: registration.tags.iter().map(ToString::to_string).collect(),
         zone: registration.zone.to_string(),
-        standing: effective_status(worker, view, now),
+        status: effective_status(worker, view, now),
         lost: view.map(|view| view.lost.clone()).unwrap_or_default(),
         kept: view.map(|view| view.kept.clone()).unwrap_or_default(),
     }

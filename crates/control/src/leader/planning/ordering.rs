@@ -31,7 +31,7 @@ pub(super) fn order(state: &State, input: &Input, decisions: Decisions) -> Decis
     // An immediate assignment triggers no plan by itself.
     again |= !now.is_empty() && (!blocked.is_empty() || !waiting.is_empty());
     let mut decisions = Decisions { now, moves, interim, again, blocked: Vec::new() };
-    if decisions.is_empty() && !blocked.is_empty() && state.changes().next().is_none() {
+    if decisions.is_empty() && !blocked.is_empty() && state.migrations().next().is_none() {
         break_deadlock(current, waiting, &mut decisions);
         if decisions.is_empty() {
             decisions.blocked = blocked;
@@ -47,7 +47,7 @@ pub(super) fn order(state: &State, input: &Input, decisions: Decisions) -> Decis
 fn avoid_occupied_slots(mut owners: Owners<'_>, now: Assignments) -> (Assignments, Owners<'_>) {
     let state = owners.state;
     owners.slots.retain(|slot, owner| {
-        let is_changing = state.change(owner).is_some() || state.beside(owner).is_some();
+        let is_changing = state.migration(owner).is_some() || state.standby(owner).is_some();
         is_changing || now.get(owner).is_none_or(|goal| goal.places.values().any(|it| it == slot))
     });
     now.iter().for_each(|(name, goal)| owners.claim(name, goal));
@@ -172,7 +172,7 @@ mod tests {
     /// Orders the goals on workers with `slots` slots each, applies the result, and describes it.
     fn ordered(history: &mut History, slots: u16, now: Goals<'_>, moves: Goals<'_>) -> String {
         let mut input = planning::input(&history.state, &BTreeMap::new(), history.now);
-        input.workers.values_mut().for_each(|it| (it.standing, it.slots) = (WorkerStatus::Open, slots));
+        input.workers.values_mut().for_each(|it| (it.status, it.slots) = (WorkerStatus::Open, slots));
         let goals = |goals: Goals<'_>| {
             goals.iter().flat_map(|(name, worker)| history.places(name, &[slot(worker, 0)]).assignments).collect()
         };
@@ -215,7 +215,7 @@ mod tests {
         let mut history = cluster(&[]);
         history.assigns("b", &[slot("w1", 1)]);
         let mut input = planning::input(&history.state, &BTreeMap::new(), history.now);
-        input.workers.values_mut().for_each(|it| (it.standing, it.slots) = (WorkerStatus::Open, 2));
+        input.workers.values_mut().for_each(|it| (it.status, it.slots) = (WorkerStatus::Open, 2));
         let goals = |a, b| {
             let goals = [("a", a), ("b", b)].map(|(name, number)| history.places(name, &[slot("w1", number)]));
             goals.into_iter().flat_map(|it| it.assignments).collect::<Assignments>()

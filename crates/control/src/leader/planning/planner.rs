@@ -190,7 +190,7 @@ const fn affects_plans(what: &EventKind) -> bool {
         | EventKind::TopologyAssigned { .. }
         | EventKind::TopologyMoving { .. }
         | EventKind::TopologyUpgrading { .. }
-        | EventKind::WorkerFate { .. }
+        | EventKind::WorkerLiveness { .. }
         | EventKind::MasterJoined { .. }
         | EventKind::MasterVote { .. }
         | EventKind::MasterLeft { .. }
@@ -227,7 +227,8 @@ mod tests {
         let before = places(history);
         let (commands, again) = Planner::default().commands(&history.state, plan, Duration::ZERO);
         commands.into_iter().for_each(|command| history.done(command));
-        for (executor, slot) in before.places.iter().filter(|(_, slot)| workers[&slot.worker].standing.keeps()) {
+        for (executor, slot) in before.places.iter().filter(|(_, slot)| workers[&slot.worker].status.keeps_executors())
+        {
             assert_eq!(places(history).places.get(executor), Some(slot), "{slot} lost {executor} without a migration");
         }
         again

@@ -76,7 +76,7 @@ impl PlannerStatus {
         state.slots_on(worker).all(|(slot, name)| {
             let stays = self.stuck.iter().any(|it| it.topology == *name && it.slot == *slot)
                 || self.blocked.iter().any(|it| it.topology == *name);
-            stays && state.change(name).is_none()
+            stays && state.migration(name).is_none()
         })
     }
 }

@@ -113,9 +113,9 @@ mod tests {
         history.submits("words", None);
         history.assigns("words", &[slot("w1", 0), slot("w3", 0)]);
         let mut input = planning::input(&history.state, &BTreeMap::new(), history.now);
-        input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Open);
+        input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Open);
         input.workers.get_mut(&worker("w1")).unwrap().memory_mib = 64;
-        input.workers.get_mut(&worker("w3")).unwrap().standing = WorkerStatus::Dead;
+        input.workers.get_mut(&worker("w3")).unwrap().status = WorkerStatus::Dead;
         input.topologies.get_mut(&topology("words")).unwrap().options.hard_memory = true;
         (history, input)
     }

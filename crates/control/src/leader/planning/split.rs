@@ -31,7 +31,7 @@ pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assi
             continue;
         };
         // A preparation that has lost a slot is undone first.
-        let step = state.change(&name).map(|migration| migration.step);
+        let step = state.migration(&name).map(|migration| migration.step);
         if step == Some(Step::Prepare) {
             continue;
         }
@@ -49,15 +49,17 @@ pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assi
             false => state.level() >= Supported::TASKS_STAY && current.places.values().any(&is_lost),
         };
         let checked = topology.shape().checked();
-        let restarted = || Some(current.regained(checked, &goal, live_slot)).filter(|it| fits_alone(input, &name, it));
+        let restarted =
+            || Some(current.with_failover(checked, &goal, live_slot)).filter(|it| fits_alone(input, &name, it));
         // Lost executors that fit only once the survivors have moved stay unplaced, and start in that migration.
         let nowhere = Assignment { places: BTreeMap::new(), ..goal.clone() };
-        let unplaced = || current.places.values().any(&is_lost).then(|| current.regained(checked, &nowhere, live_slot));
+        let unplaced =
+            || current.places.values().any(&is_lost).then(|| current.with_failover(checked, &nowhere, live_slot));
         if let Some(interim) = needs_failover.then(|| restarted().or_else(unplaced)).flatten() {
             decisions.again |= step.is_none();
             decisions.interim = true;
             decisions.now.insert(name, interim);
-        } else if step.is_none() && state.beside(&name).is_none() {
+        } else if step.is_none() && state.standby(&name).is_none() {
             decisions.moves.insert(name, goal);
         }
     }

@@ -47,8 +47,7 @@ pub(crate) fn running(number: u16, topology: &str) -> SlotReport {
 
 /// Returns workers with these statuses.
 pub(crate) fn statuses(statuses: &[(&str, WorkerStatus)]) -> Workers {
-    let view =
-        |standing| WorkerView { standing, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
+    let view = |status| WorkerView { status, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
     statuses.iter().map(|(name, status)| (worker(name), view(*status))).collect()
 }
 
@@ -66,12 +65,12 @@ impl History {
     }
 
     pub(crate) fn at_level(masters: u64, level: FeatureLevel) -> Self {
-        let seat = |number: u64| RaftMember {
+        let membership = |number: u64| RaftMember {
             name: format!("m{number}").parse().unwrap(),
             address: Line::lossy(&format!("m{number}:7400")),
             voter: true,
         };
-        let members = (1..=masters).map(|number| (id(number), seat(number))).collect();
+        let members = (1..=masters).map(|number| (id(number), membership(number))).collect();
         let state = State::new(Seed { cluster: ClusterId::new(7).unwrap(), at: START, level, members });
         Self { state, now: START, requests: 0 }
     }
@@ -202,7 +201,8 @@ impl History {
             update: true,
         };
         let to = Target::Submitted(submit);
-        let mut upgrade = Upgrade { name: topology(name), to, assignment: None, keeps: Duration::from_secs(60) };
+        let mut upgrade =
+            Upgrade { name: topology(name), to, assignment: None, standby_period: Duration::from_secs(60) };
         let candidate = self.state.candidate(&upgrade).unwrap().unwrap();
         let executors = candidate.shape().executors().keys().copied();
         upgrade.assignment = Some(Assignment {
@@ -217,7 +217,7 @@ impl History {
 
     /// Takes the next step of an upgrade.
     pub(crate) fn steps(&mut self, name: &str, to: UpgradeStep) {
-        let since = self.state.beside(&topology(name)).unwrap().since();
+        let since = self.state.standby(&topology(name)).unwrap().since();
         self.done(Command::StepUpgrade { name: topology(name), since, to });
     }
 

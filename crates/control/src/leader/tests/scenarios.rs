@@ -13,7 +13,7 @@ use crate::{Advance, Command, EventKind, Line, Stage, UNUSED_BLOB_RETENTION};
 #[test]
 fn a_submitted_topology_is_placed_and_its_slots_learn_each_others_addresses() {
     let cluster = Cluster::running(&["w1", "w2"]);
-    assert!(cluster.topology("words").is_assigned_as_it_is());
+    assert!(cluster.topology("words").is_assignment_current());
     for place in cluster.slots("words") {
         let desired = cluster.workers[&place.worker].desired.as_ref().unwrap();
         let peers = &desired.slots[0].peers;
@@ -73,7 +73,7 @@ fn a_drain_migrates_executors_even_if_the_leader_changes() {
         let (drained, assignments) = (cluster.bolt_slot().worker, cluster.assignments());
         cluster.history.done(Command::Drain(drained.clone()));
         cluster.handle(Vec::new());
-        assert!(cluster.history.state.change(&topology("words")).is_some());
+        assert!(cluster.history.state.migration(&topology("words")).is_some());
         assert!(!cluster.status.is_settled(&cluster.history.state, &drained));
         if changes_leader {
             cluster.elect();
@@ -93,7 +93,7 @@ fn a_migration_that_is_not_prepared_is_undone_and_retried_after_a_pause() {
     cluster.history.done(Command::Drain(worker("w1")));
     cluster.run_for(31);
     let is_undone = |event: &EventKind| matches!(event, EventKind::TopologyMoving { to: Some(Advance::Undo), .. });
-    assert_eq!((cluster.count_events(is_undone), cluster.history.state.changes().count()), (1, 0));
+    assert_eq!((cluster.count_events(is_undone), cluster.history.state.migrations().count()), (1, 0));
     cluster.workers.get_mut(&worker("w2")).unwrap().is_frozen = false;
     cluster.run_for(2);
     assert_eq!(cluster.slots("words"), [slot("w2", 0)].into());
@@ -113,7 +113,7 @@ fn a_job_proposes_nothing_while_its_last_proposal_is_in_flight() {
     cluster.handle(held.into_iter().map(|it| Event::Proposed { job: it.job, succeeded: false }).collect());
     cluster.run_for(2);
     assert_eq!(cluster.slots("words"), [slot("w2", 0)].into(), "failed proposals are made again");
-    assert!(cluster.topology("other").is_assigned_as_it_is());
+    assert!(cluster.topology("other").is_assignment_current());
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn a_request_for_a_plan_is_handled_only_by_a_plan_that_starts_after_it() {
         cluster.handle(vec![event]);
     }
     assert_eq!(cluster.status.handled, 3);
-    assert!(cluster.topology("third").is_assigned_as_it_is());
+    assert!(cluster.topology("third").is_assignment_current());
 }
 
 /// Runs `a` on w1 and `b` on w2, and then swaps the workers' tags, so that each topology needs the other's worker.
@@ -181,10 +181,10 @@ fn an_upgrade_finishes_after_its_standby_period_unless_the_new_version_is_worse(
         let mut cluster = Cluster::running(&["w1"]);
         cluster.history.upgrades("words", &[slot("w1", 3)]);
         cluster.run_for(2);
-        assert_eq!(cluster.history.state.beside(&topology("words")).unwrap().stage(), Stage::Wait);
+        assert_eq!(cluster.history.state.standby(&topology("words")).unwrap().stage(), Stage::Wait);
         cluster.assessment.verdict = verdict;
         cluster.run_for(60);
-        assert!(cluster.history.state.beside(&topology("words")).is_none());
+        assert!(cluster.history.state.standby(&topology("words")).is_none());
         assert_eq!(cluster.topology("words").current().version.get(), version);
     }
 }

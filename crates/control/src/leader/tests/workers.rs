@@ -28,9 +28,9 @@ fn a_leaving_worker_is_drained_without_a_command() {
     let mut cluster = Cluster::running(&["w1"]);
     cluster.join("w2", 4, &[]);
     cluster.handle(vec![heartbeat("w1", vec![running(0, "words")], true)]);
-    assert_eq!(workers(&cluster)[&worker("w1")].standing, WorkerStatus::Draining);
-    assert_eq!(cluster.leader.liveness(context(&cluster))[&worker("w1")].standing, WorkerStatus::Open);
-    let migration = cluster.history.state.change(&topology("words")).unwrap();
+    assert_eq!(workers(&cluster)[&worker("w1")].status, WorkerStatus::Draining);
+    assert_eq!(cluster.leader.liveness(context(&cluster))[&worker("w1")].status, WorkerStatus::Open);
+    let migration = cluster.history.state.migration(&topology("words")).unwrap();
     assert!(migration.other.places.values().all(|it| it.worker == worker("w2")));
 }
 
@@ -50,7 +50,7 @@ fn a_worker_that_leaves_with_its_executors_loses_their_state_at_once() {
     cluster.join("w2", 4, &[]);
     cluster.workers.remove(&worker("w1"));
     cluster.handle(vec![Event::Left(worker("w1")), Event::Disconnected(worker("w1"))]);
-    assert_eq!(workers(&cluster)[&worker("w1")].standing, WorkerStatus::Left);
+    assert_eq!(workers(&cluster)[&worker("w1")].status, WorkerStatus::Left);
     assert_eq!((cluster.slots("words"), cluster.losses()), ([slot("w2", 0)].into(), 1));
 }
 
@@ -70,7 +70,7 @@ fn the_last_worker_keeps_its_executors_because_no_other_can_confirm_its_death() 
     let mut cluster = Cluster::running(&["w1"]);
     cluster.workers.clear();
     cluster.run_for(10);
-    assert_eq!(workers(&cluster)[&worker("w1")].standing, WorkerStatus::CutOff);
+    assert_eq!(workers(&cluster)[&worker("w1")].status, WorkerStatus::Unreachable);
     assert_eq!((cluster.slots("words"), cluster.losses()), ([slot("w1", 0)].into(), 0));
     cluster.join("w2", 4, &[]);
     cluster.run_for(10);
@@ -85,7 +85,7 @@ fn a_stall_of_the_host_is_counted_and_is_not_a_workers_silence() {
     cluster.now += Duration::from_secs(60);
     cluster.handle(vec![Event::Tick]);
     assert_eq!(cluster.leader.stalls(), 1);
-    assert!(workers(&cluster).values().all(|it| it.standing == WorkerStatus::Open));
+    assert!(workers(&cluster).values().all(|it| it.status == WorkerStatus::Open));
     assert_eq!(cluster.slots("words"), slots);
 }
 
@@ -128,7 +128,7 @@ fn a_new_version_is_placed_in_slots_of_its_own() {
         update: true,
     };
     let to = Target::Submitted(submit);
-    let mut upgrade = Upgrade { name: topology("words"), to, assignment: None, keeps: Duration::ZERO };
+    let mut upgrade = Upgrade { name: topology("words"), to, assignment: None, standby_period: Duration::ZERO };
     let place =
         |upgrade: &Upgrade| place_standby(&cluster.history.state, &workers(&cluster), upgrade, cluster.history.now);
     let unknown = Upgrade { name: topology("other"), ..upgrade.clone() };

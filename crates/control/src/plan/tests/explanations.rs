@@ -82,8 +82,8 @@ fn exclusions_are_reported_in_the_order_of_the_checks() {
     assert_eq!(kept_off(&world), [Exclusion::AntiAffinity("b".parse().unwrap())]);
     world.edit("a", |it| it.components[0].tags = ["gpu".to_owned()].into());
     assert_eq!(kept_off(&world), vec![Exclusion::Tags(vec!["gpu".to_owned()]); 4]);
-    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::CutOff);
-    assert_eq!(kept_off(&world), vec![Exclusion::WorkerStatus(WorkerStatus::CutOff); 4]);
+    world.input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Unreachable);
+    assert_eq!(kept_off(&world), vec![Exclusion::WorkerStatus(WorkerStatus::Unreachable); 4]);
 }
 
 #[test]
@@ -144,11 +144,11 @@ fn the_verdict_describes_leaving_stuck_and_unplaced_executors() {
     let at = of_a(&world, 0).at.unwrap().worker;
     world.set_status(at.as_str(), WorkerStatus::Dead);
     assert!(of_a(&world, 0).verdict().ends_with(&format!("with the next plan: {at} is dead")));
-    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
+    world.input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Draining);
     assert!(of_a(&world, 0).verdict().contains(" for now, though "), "{}", of_a(&world, 0));
     world.edit("a", |it| it.current = None);
     assert!(of_a(&world, 0).verdict().starts_with("it cannot be placed: no worker is available"));
-    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Open);
+    world.input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Open);
     assert_eq!(of_a(&world, 0).verdict(), "it is unplaced; the next plan will place it");
 }
 
@@ -156,8 +156,8 @@ proptest! {
     #[test]
     fn each_worker_is_a_candidate_or_excluded_and_unplaced_executors_have_no_candidates((mut world, steps) in history()) {
         for step in steps {
-            for (worker, standing) in world.input.workers.values_mut().zip(step) {
-                worker.standing = standing;
+            for (worker, status) in world.input.workers.values_mut().zip(step) {
+                worker.status = status;
             }
             world.adopt(&plan(&world.input));
             for (name, executor) in all_executors(&world.input) {
@@ -182,8 +182,8 @@ proptest! {
 
     #[test]
     fn the_best_candidate_is_where_the_planner_would_put_it((mut world, steps) in history(), which in any::<prop::sample::Index>()) {
-        for (worker, standing) in world.input.workers.values_mut().zip(&steps[0]) {
-            worker.standing = *standing;
+        for (worker, status) in world.input.workers.values_mut().zip(&steps[0]) {
+            worker.status = *status;
         }
         let made = plan(&world.input);
         world.adopt(&made);

@@ -42,8 +42,20 @@ const WORKERS: usize = 5;
 const TOPOLOGIES: usize = 4;
 
 fn any_status() -> impl Strategy<Value = WorkerStatus> {
-    use WorkerStatus::{CutOff, Dead, Draining, Left, Open, Quarantined, Suspect, Unheard};
-    prop::sample::select(vec![Open, Open, Open, Quarantined, Draining, Draining, Unheard, Suspect, CutOff, Left, Dead])
+    use WorkerStatus::{Dead, Draining, Left, Open, Quarantined, Suspect, Unreachable, Unreported};
+    prop::sample::select(vec![
+        Open,
+        Open,
+        Open,
+        Quarantined,
+        Draining,
+        Draining,
+        Unreported,
+        Suspect,
+        Unreachable,
+        Left,
+        Dead,
+    ])
 }
 
 fn any_change() -> impl Strategy<Value = ClusterChange> {
@@ -52,7 +64,7 @@ fn any_change() -> impl Strategy<Value = ClusterChange> {
     let needs = needs.prop_map(|(cpu_percent, memory_mib)| Resources { cpu_percent, memory_mib });
     let place: Range<usize> = 0..3;
     prop_oneof![
-        6 => (worker.clone(), any_status()).prop_map(|(it, standing)| ClusterChange::Status(it, standing)),
+        6 => (worker.clone(), any_status()).prop_map(|(it, status)| ClusterChange::Status(it, status)),
         1 => (worker.clone(), 0_u16..4).prop_map(|(it, slots)| ClusterChange::Slots(it, slots)),
         2 => (worker.clone(), 0_u64..400, 0_u64..9_000).prop_map(|(it, cpu, memory)| ClusterChange::Capacity(it, cpu, memory)),
         1 => (worker.clone(), bit).prop_map(|(it, lost)| ClusterChange::Lost(it, lost)),
@@ -89,7 +101,7 @@ fn apply_change(mut world: World, what: &ClusterChange) -> World {
         world.input.topologies.get_mut(&name(it).parse().unwrap()).into_iter().for_each(change);
     };
     match what {
-        ClusterChange::Status(it, standing) => worker(&mut world, *it, &|it| it.standing = *standing),
+        ClusterChange::Status(it, status) => worker(&mut world, *it, &|it| it.status = *status),
         ClusterChange::Slots(it, slots) => worker(&mut world, *it, &|it| it.slots = *slots),
         ClusterChange::Capacity(it, cpu, memory) => {
             worker(&mut world, *it, &|it| (it.cpu_percent, it.memory_mib) = (*cpu, *memory));

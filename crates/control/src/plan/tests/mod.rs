@@ -36,7 +36,7 @@ impl World {
                 memory_mib: 8_192,
                 tags: BTreeSet::new(),
                 zone: format!("zone-{}", number % 2),
-                standing: WorkerStatus::Open,
+                status: WorkerStatus::Open,
                 lost: BTreeSet::new(),
                 kept: BTreeSet::new(),
             };
@@ -66,8 +66,8 @@ impl World {
         self
     }
 
-    pub(crate) fn set_status(&mut self, worker: &str, standing: WorkerStatus) {
-        self.input.workers.get_mut(&worker.parse::<WorkerName>().unwrap()).unwrap().standing = standing;
+    pub(crate) fn set_status(&mut self, worker: &str, status: WorkerStatus) {
+        self.input.workers.get_mut(&worker.parse::<WorkerName>().unwrap()).unwrap().status = status;
     }
 
     pub(crate) fn edit(&mut self, topology: &str, edit: impl FnOnce(&mut Topology)) {
@@ -168,11 +168,11 @@ fn a_returning_worker_gets_no_executors_until_a_rebalance() {
 
 #[test]
 fn suspect_and_unreachable_workers_keep_their_executors_and_get_no_new_ones() {
-    for standing in [WorkerStatus::Suspect, WorkerStatus::CutOff, WorkerStatus::Unheard] {
+    for status in [WorkerStatus::Suspect, WorkerStatus::Unreachable, WorkerStatus::Unreported] {
         let mut world = world().workers(2, 2).topology("a", &[("spout", 4)]);
         world.settle();
-        world.set_status("w0", standing);
-        assert!(plan(&world.input).is_empty(), "{standing:?}");
+        world.set_status("w0", status);
+        assert!(plan(&world.input).is_empty(), "{status:?}");
         world = world.topology("b", &[("spout", 4)]);
         world.settle();
         assert_eq!(world.workers_of("b").into_keys().collect::<Vec<_>>(), ["w1"]);
@@ -275,16 +275,16 @@ fn a_rebalanced_component_gets_its_new_executors_and_the_rest_stays() {
     assert_eq!(before.into_values().sum::<usize>() + 2, world.workers_of("a").into_values().sum::<usize>());
 }
 
-fn standing() -> impl Strategy<Value = WorkerStatus> {
+fn status() -> impl Strategy<Value = WorkerStatus> {
     let all = [
         WorkerStatus::Open,
         WorkerStatus::Open,
         WorkerStatus::Open,
         WorkerStatus::Quarantined,
         WorkerStatus::Draining,
-        WorkerStatus::Unheard,
+        WorkerStatus::Unreported,
         WorkerStatus::Suspect,
-        WorkerStatus::CutOff,
+        WorkerStatus::Unreachable,
         WorkerStatus::Left,
         WorkerStatus::Dead,
     ];
@@ -316,7 +316,7 @@ fn history() -> impl Strategy<Value = (World, Vec<Vec<WorkerStatus>>)> {
         made.input.workers.values_mut().step_by(2).for_each(|worker| {
             worker.tags.insert("gpu".to_owned());
         });
-        let steps = proptest::collection::vec(proptest::collection::vec(standing(), workers), 3);
+        let steps = proptest::collection::vec(proptest::collection::vec(status(), workers), 3);
         (Just(made), steps)
     })
 }
@@ -325,8 +325,8 @@ proptest! {
     #[test]
     fn plans_are_valid_deterministic_and_converge_in_one_step((mut world, steps) in history()) {
         for step in steps {
-            for (worker, standing) in world.input.workers.values_mut().zip(step) {
-                worker.standing = standing;
+            for (worker, status) in world.input.workers.values_mut().zip(step) {
+                worker.status = status;
             }
             let made = plan(&world.input);
             prop_assert_eq!(check(&world.input, &made), []);

@@ -67,7 +67,7 @@ fn executors_leave_a_removed_or_lost_slot() {
     assert_eq!((reasons, from), ([Reason::SlotGone(slot("w1", 0))].into(), [worker("w1")].into()));
 
     let mut world = placed();
-    world.set_status("w1", WorkerStatus::CutOff);
+    world.set_status("w1", WorkerStatus::Unreachable);
     world.input.workers.get_mut(&worker("w1")).unwrap().lost.insert(0);
     let (reasons, from) = moves(&plan_and_apply(&mut world));
     assert_eq!((reasons, from), ([Reason::SlotLost(slot("w1", 0))].into(), [worker("w1")].into()));
@@ -185,11 +185,11 @@ fn moves_and_stuck_executors_have_display_text() {
     let text: BTreeSet<String> = made.moves.iter().map(ToString::to_string).collect();
     assert!(text.iter().all(|line| line.starts_with("> a/") && line.ends_with(": w2 is dead")), "{text:?}");
 
-    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Draining);
+    world.input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Draining);
     let stuck = plan(&world.input).stuck;
     assert!(stuck[0].to_string().ends_with("for now: no worker is available; start a worker, or undrain one"));
 
-    world.input.workers.values_mut().for_each(|worker| worker.standing = WorkerStatus::Dead);
+    world.input.workers.values_mut().for_each(|worker| worker.status = WorkerStatus::Dead);
     let ended = plan(&world.input).moves[0].to_string();
     assert!(ended.starts_with("- a/spout [1 1] w"), "{ended}");
 }
@@ -306,7 +306,7 @@ proptest! {
             (it.slots, it.cpu_percent) = (slots, cpu_percent);
             it.lost = lost.then_some(0).into_iter().collect();
             it.tags = tagged.then(|| "gpu".to_owned()).into_iter().collect();
-            it.standing = match (drained, dead) {
+            it.status = match (drained, dead) {
                 (true, _) => WorkerStatus::Draining,
                 (_, true) => WorkerStatus::Dead,
                 _ => WorkerStatus::Open,

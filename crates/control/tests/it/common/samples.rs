@@ -44,7 +44,7 @@ pub fn kind(command: &Command) -> &'static str {
         Command::Advance { .. } => "advance",
         Command::Upgrade(_) => "upgrade",
         Command::StepUpgrade { .. } => "step-upgrade",
-        Command::RecordLives { .. } => "record-lives",
+        Command::RecordIncarnations { .. } => "record-lives",
         Command::SwapCell(_) => "swap-cell",
         Command::RewindClock(_) => "rewind-clock",
     }
@@ -86,7 +86,7 @@ pub fn all() -> Vec<Command> {
         Command::RecordWorkers(vec![WorkerRecord {
             worker: worker("w1"),
             incarnation: WorkerIncarnation::new(3),
-            fate: LivenessChange::Dead { silent_ms: 3_100 },
+            liveness_change: LivenessChange::Dead { silent_ms: 3_100 },
         }]),
         Command::Quarantine { worker: worker("w1"), until: Some(UnixMillis::new(1_790_000_060_000)), strikes: 2 },
         Command::ForgetWorker(worker("w1")),
@@ -140,24 +140,27 @@ fn upgrades() -> [Command; 5] {
             name: name("words"),
             to: Target::Submitted(Submit { update: true, ..submission("words") }),
             assignment: Some(assignment()),
-            keeps: Duration::from_secs(60),
+            standby_period: Duration::from_secs(60),
         })),
         Command::Upgrade(Box::new(Upgrade {
             name: name("words"),
             to: Target::Earlier(Some(TopologyVersion::new(2))),
             assignment: None,
-            keeps: Duration::ZERO,
+            standby_period: Duration::ZERO,
         })),
         Command::StepUpgrade { name: name("words"), since: Revision::new(30), to: UpgradeStep::Switch },
         Command::StepUpgrade {
             name: name("words"),
             since: Revision::new(31),
-            to: UpgradeStep::Undo(RollbackReason::Unreadable { slot: slot("w1", 2), said: Line::lossy("SQ2307: no") }),
+            to: UpgradeStep::Undo(RollbackReason::Unreadable {
+                slot: slot("w1", 2),
+                message: Line::lossy("SQ2307: no"),
+            }),
         },
-        Command::RecordLives {
+        Command::RecordIncarnations {
             name: name("words"),
             version: TopologyVersion::new(2),
-            lives: BTreeMap::from([(slot("w1", 0), SlotIncarnation::new(7))]),
+            incarnations: BTreeMap::from([(slot("w1", 0), SlotIncarnation::new(7))]),
         },
     ]
 }

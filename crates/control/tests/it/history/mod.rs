@@ -75,7 +75,7 @@ fn command(step: &Step, state: &State) -> Command {
             name: name(of),
             to: (detail < 100).then(|| TopologyVersion::new(u64::from(detail % 4))),
         },
-        11..=12 if state.change(&name(of)).is_some() => Command::Advance {
+        11..=12 if state.migration(&name(of)).is_some() => Command::Advance {
             name: name(of),
             parent: state.topology(&name(of)).map_or(AssignmentVersion::ZERO, squall_control::Deployed::parent),
             to: [Advance::Switch, Advance::Switch, Advance::Finish, Advance::Undo][usize::from(detail % 4)],
@@ -88,7 +88,7 @@ fn command(step: &Step, state: &State) -> Command {
         19 => Command::RecordWorkers(vec![WorkerRecord {
             worker: worker(on),
             incarnation: WorkerIncarnation::new(u64::from(detail % 3)),
-            fate: LivenessChange::Dead { silent_ms: detail.into() },
+            liveness_change: LivenessChange::Dead { silent_ms: detail.into() },
         }]),
         20 if detail < 32 => Command::LoseBlobs {
             master: raft_id(u64::from(detail % 4) + 1),
@@ -114,7 +114,7 @@ fn command(step: &Step, state: &State) -> Command {
         _ if detail < 192 => {
             let behind = state.members().iter().find(|(_, it)| it.level < Supported::MOVES);
             behind.filter(|_| detail > 8).map_or(Command::RaiseLevel(Supported::MOVES), |(id, it)| {
-                let (name, address) = (it.seat.name.clone(), it.seat.address.clone());
+                let (name, address) = (it.membership.name.clone(), it.membership.address.clone());
                 Command::ReportMember { raft_id: *id, name, address, level: Supported::MOVES }
             })
         }
@@ -128,7 +128,7 @@ fn upgrade(of: &str, detail: u8, state: &State) -> Command {
     let package = packages.get(usize::from(detail) % packages.len().max(1)).copied();
     let submitted = Submit { package, update: true, ..submit(of, detail, state) };
     let to = if detail.is_multiple_of(5) { Target::Earlier(None) } else { Target::Submitted(submitted) };
-    let mut upgrade = Upgrade { name: name(of), to, assignment: None, keeps: Duration::from_secs(60) };
+    let mut upgrade = Upgrade { name: name(of), to, assignment: None, standby_period: Duration::from_secs(60) };
     let slots =
         slots(state, 1 + usize::from(detail % 2), |slot| detail.is_multiple_of(9) || !state.slots().contains_key(slot));
     let candidate = state.candidate(&upgrade).ok().flatten();
@@ -139,14 +139,14 @@ fn upgrade(of: &str, detail: u8, state: &State) -> Command {
 /// Builds a step for an upgrade in progress, usually the valid next one.
 fn step_upgrade(of: &str, detail: u8, state: &State) -> Command {
     let any = state.upgrades().next().map(|(name, _)| name.clone());
-    let name = Some(name(of)).filter(|name| state.beside(name).is_some() || any.is_none()).or(any).unwrap();
-    let standby = state.beside(&name);
+    let name = Some(name(of)).filter(|name| state.standby(name).is_some() || any.is_none()).or(any).unwrap();
+    let standby = state.standby(&name);
     let to = match standby.map(StandbyVersion::stage) {
-        _ if detail.is_multiple_of(7) => UpgradeStep::Undo(RollbackReason::ByHand),
+        _ if detail.is_multiple_of(7) => UpgradeStep::Undo(RollbackReason::Manual),
         _ if detail.is_multiple_of(11) => UpgradeStep::Switch,
         Some(Stage::Prepare) | None => UpgradeStep::Drain,
-        Some(Stage::Drain) => UpgradeStep::Hand,
-        Some(Stage::Hand) => UpgradeStep::Switch,
+        Some(Stage::Drain) => UpgradeStep::Transfer,
+        Some(Stage::Transfer) => UpgradeStep::Switch,
         Some(Stage::Wait | Stage::Return) => UpgradeStep::Finish,
     };
     Command::StepUpgrade { name: name.clone(), since: standby.map_or(Revision::ZERO, StandbyVersion::since), to }
@@ -225,7 +225,7 @@ fn running() -> Vec<Next> {
     let report = |of: usize| -> Box<dyn Fn(&State) -> Command> {
         Box::new(move |state| {
             let (id, it) = state.members().iter().nth(of).unwrap();
-            let (name, address) = (it.seat.name.clone(), it.seat.address.clone());
+            let (name, address) = (it.membership.name.clone(), it.membership.address.clone());
             Command::ReportMember { raft_id: *id, name, address, level: Supported::NEWEST }
         })
     };
@@ -289,11 +289,11 @@ fn check(state: &State) -> Result<(), TestCaseError> {
                 used.entry(package).or_default().insert((name.clone(), version.version));
             }
         }
-        let standby = state.beside(name).map(StandbyVersion::other);
+        let standby = state.standby(name).map(StandbyVersion::other);
         if let Some((other, package)) = standby.and_then(|it| Some((it, it.current().package?))) {
             used.entry(package).or_default().insert((name.clone(), other.current().version));
         }
-        let others = state.change(name).into_iter().flat_map(|change| change.other.places.values());
+        let others = state.migration(name).into_iter().flat_map(|change| change.other.places.values());
         let others = others.chain(standby.into_iter().flat_map(squall_control::Deployed::slots));
         for slot in it.slots().chain(others) {
             let owner = slots.entry(slot.clone()).or_insert(name);
@@ -301,7 +301,7 @@ fn check(state: &State) -> Result<(), TestCaseError> {
             prop_assert!(state.worker(&slot.worker).is_some(), "{slot} is on a worker that was forgotten");
         }
     }
-    for (name, change) in state.changes() {
+    for (name, change) in state.migrations() {
         prop_assert!(state.level() >= Supported::MOVES);
         let it = state.topology(name).and_then(|it| it.assignment().cloned());
         prop_assert!(
@@ -437,7 +437,7 @@ fn generated_histories_cover_every_upgrade_step() {
                 Command::Upgrade(_) => drop(taken.insert("begun")),
                 Command::StepUpgrade { to, .. } => drop(taken.insert(match to {
                     UpgradeStep::Drain => "drained",
-                    UpgradeStep::Hand => "handed over",
+                    UpgradeStep::Transfer => "handed over",
                     UpgradeStep::Switch => "switched to",
                     UpgradeStep::Finish => "finished",
                     UpgradeStep::Undo(_) => "undone",

@@ -41,14 +41,14 @@ fn record() -> String {
     let newest = Supported::NEWEST;
     for (number, step) in steps.iter().enumerate() {
         if number == STEPS / 2 {
-            let seats: Vec<_> = log.state.members().iter().map(|(id, it)| (*id, it.seat.clone())).collect();
-            let report = |(raft_id, seat): (_, RaftMember)| Command::ReportMember {
+            let memberships: Vec<_> = log.state.members().iter().map(|(id, it)| (*id, it.membership.clone())).collect();
+            let report = |(raft_id, membership): (_, RaftMember)| Command::ReportMember {
                 raft_id,
-                name: seat.name,
-                address: seat.address,
+                name: membership.name,
+                address: membership.address,
                 level: newest,
             };
-            for command in seats.into_iter().map(report).chain([Command::RaiseLevel(newest)]) {
+            for command in memberships.into_iter().map(report).chain([Command::RaiseLevel(newest)]) {
                 let envelope = log.envelope(command);
                 log.apply(&envelope);
                 envelopes.push(envelope);

@@ -48,7 +48,7 @@ impl World {
             "kill-worker" => self.set_status(&rest, WorkerStatus::Dead)?,
             "return" | "undrain" => self.set_status(&rest, WorkerStatus::Open)?,
             "drain" => self.set_status(&rest, WorkerStatus::Draining)?,
-            "cut-off" => self.set_status(&rest, WorkerStatus::CutOff)?,
+            "cut-off" => self.set_status(&rest, WorkerStatus::Unreachable)?,
             "quarantine" => self.set_status(&rest, WorkerStatus::Quarantined)?,
             "leave" => self.set_status(&rest, WorkerStatus::Left)?,
             "lose-slot" => self.mark(&rest, |worker| &mut worker.lost)?,
@@ -73,7 +73,7 @@ impl World {
             memory_mib: number(&settings, "memory", 8_192)?,
             tags: tags.split(',').filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
             zone: settings.get("zone").copied().unwrap_or_default().to_owned(),
-            standing: WorkerStatus::Open,
+            status: WorkerStatus::Open,
             lost: BTreeSet::new(),
             kept: BTreeSet::new(),
         };
@@ -86,8 +86,8 @@ impl World {
         self.input.workers.get_mut(&name).ok_or_else(|| format!("there is no worker {name}"))
     }
 
-    fn set_status(&mut self, words: &[&str], standing: WorkerStatus) -> Result<(), ScriptError> {
-        self.worker(split(words)?.0)?.standing = standing;
+    fn set_status(&mut self, words: &[&str], status: WorkerStatus) -> Result<(), ScriptError> {
+        self.worker(split(words)?.0)?.status = status;
         Ok(())
     }
 

@@ -76,7 +76,7 @@ pub(crate) fn executor(topology: &Deployed, id: ExecutorId) -> v1::Executor {
 }
 
 /// Returns the executors that are still unplaced.
-pub(crate) fn without_place(topology: &Deployed) -> Vec<v1::Executor> {
+pub(crate) fn unplaced_executors(topology: &Deployed) -> Vec<v1::Executor> {
     executors(topology).into_iter().filter(|executor| executor.slot.is_none() && !topology.is_finished()).collect()
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::Topolo
 }
 
 /// Lowers a topology's health to that of its worst issue.
-pub(crate) fn judged(mut summary: v1::TopologySummary, concerns: &[v1::Concern]) -> v1::TopologySummary {
+pub(crate) fn with_issues(mut summary: v1::TopologySummary, concerns: &[v1::Concern]) -> v1::TopologySummary {
     let own = concerns.iter().filter(|concern| topology_of(concern) == Some(&summary.name)).map(v1::Concern::health);
     summary.health = own.chain([summary.health()]).max().unwrap_or_default().into();
     summary
@@ -194,28 +194,28 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
 
 /// Returns `true` if a migration is in progress, or the topology is waiting for a plan.
 pub(crate) fn is_moving(state: &State, name: &TopologyName) -> bool {
-    let is_to = |it: &Deployed| !it.is_assigned_as_it_is() || it.evenly_since().is_some();
-    state.change(name).is_some() || state.topology(name).is_some_and(is_to)
+    let is_to = |it: &Deployed| !it.is_assignment_current() || it.evenly_since().is_some();
+    state.migration(name).is_some() || state.topology(name).is_some_and(is_to)
 }
 
 /// Describes a topology's standby version.
-pub(crate) fn beside(beside: &StandbyVersion, reported: &SlotReports) -> v1::Beside {
+pub(crate) fn standby(standby: &StandbyVersion, reported: &SlotReports) -> v1::Beside {
     use v1::beside::Stage as Shown;
-    let stage = match beside.stage() {
+    let stage = match standby.stage() {
         Stage::Prepare => Shown::Prepare,
         Stage::Drain => Shown::Drain,
-        Stage::Hand => Shown::Hand,
+        Stage::Transfer => Shown::Hand,
         Stage::Wait => Shown::Wait,
         Stage::Return => Shown::Return,
     };
-    let ends_at = (beside.stage() == Stage::Wait).then(|| beside.since_at().plus(beside.keeps()));
+    let ends_at = (standby.stage() == Stage::Wait).then(|| standby.since_at().plus(standby.standby_period()));
     v1::Beside {
-        version: beside.other().current().version.get(),
+        version: standby.other().current().version.get(),
         stage: stage.into(),
-        since_ms: beside.since_at().get(),
+        since_ms: standby.since_at().get(),
         ends_at_ms: millis(ends_at),
-        executors: executors(beside.other()),
-        slots: slots(beside.other(), reported),
+        executors: executors(standby.other()),
+        slots: slots(standby.other(), reported),
         on_trial: false,
     }
 }
@@ -263,7 +263,7 @@ pub(crate) fn event(state: &State, event: &Event) -> v1::Event {
     let text = match &event.what {
         // The event holds only a Raft id, so add the master's name.
         EventKind::Audited(Audit::LeadershipTransferred { to }) => {
-            let name = state.members().get(to).map(|member| &member.seat.name);
+            let name = state.members().get(to).map(|member| &member.membership.name);
             name.map_or_else(|| event.text(), |name| format!("leadership was transferred to {name}"))
         }
         _ => event.text(),
@@ -294,7 +294,7 @@ mod tests {
     use crate::testing::{History, blob, slot, topology, worker};
 
     #[test]
-    fn a_topology_is_well_only_if_its_processes_are() {
+    fn a_topology_is_green_only_if_its_processes_are_running() {
         let mut history = History::new(1);
         (1..=2).for_each(|number| history.registers(&format!("w{number}"), 1, "w:7500"));
         history.stores(blob(1), &[1]);

@@ -62,8 +62,10 @@ impl Forwarding<'_> {
         let until = self.until - RESPONSE_MARGIN;
         match self.leader(until, forwarded).await? {
             Leader::Here => dispatch(&mut self.routes, request).await,
-            Leader::There { address, .. } => Ok(self.there(&address, request).await.unwrap_or_else(Status::into_http)),
-            Leader::Nobody => Err(self.nobody()),
+            Leader::Remote { address, .. } => {
+                Ok(self.forward_to(&address, request).await.unwrap_or_else(Status::into_http))
+            }
+            Leader::Unknown => Err(self.no_leader()),
         }
     }
 
@@ -75,12 +77,12 @@ impl Forwarding<'_> {
         let mut last = None;
         loop {
             let leader = match self.leader(until, forwarded).await {
-                Ok(Leader::Nobody) => break,
+                Ok(Leader::Unknown) => break,
                 Ok(leader) => leader,
                 Err(fault) => return Err(fault),
             };
             match self.attempt(&leader, copy(&head, &kept, false), until).await {
-                Some(response) if !may_be_tried_again(&response) => return Ok(response),
+                Some(response) if !is_retryable(&response) => return Ok(response),
                 response => last = response.or(last),
             }
             if Instant::now() + PAUSE >= until {
@@ -91,7 +93,7 @@ impl Forwarding<'_> {
         if stale {
             return dispatch(&mut self.routes, copy(&head, &kept, true)).await;
         }
-        last.map_or_else(|| Err(self.nobody()), Ok)
+        last.map_or_else(|| Err(self.no_leader()), Ok)
     }
 
     /// Returns the leader's response, or `None` if the leader changes first.
@@ -103,8 +105,10 @@ impl Forwarding<'_> {
                 Leader::Here => {
                     dispatch(&mut self.routes.clone(), request).await.unwrap_or_else(|it| Status::from(it).into_http())
                 }
-                Leader::There { address, .. } => self.there(address, request).await.unwrap_or_else(Status::into_http),
-                Leader::Nobody => Status::from(self.nobody()).into_http(),
+                Leader::Remote { address, .. } => {
+                    self.forward_to(address, request).await.unwrap_or_else(Status::into_http)
+                }
+                Leader::Unknown => Status::from(self.no_leader()).into_http(),
             }
         };
         tokio::select! {
@@ -127,21 +131,21 @@ impl Forwarding<'_> {
         let mut watch = self.core.leader.clone();
         let known = |leader: &Leader| match leader {
             Leader::Here => true,
-            Leader::There { .. } => !forwarded,
-            Leader::Nobody => false,
+            Leader::Remote { .. } => !forwarded,
+            Leader::Unknown => false,
         };
         let until = if forwarded { until.min(Instant::now() + PAUSE) } else { until };
         if self.is_removed() {
-            return Ok(Leader::Nobody);
+            return Ok(Leader::Unknown);
         }
         match timeout_at(until, watch.wait_for(known)).await {
             Ok(Ok(leader)) => Ok(leader.clone()),
-            _ if forwarded => Err(self.in_a_circle()),
-            _ => Ok(Leader::Nobody),
+            _ if forwarded => Err(self.forwarding_loop()),
+            _ => Ok(Leader::Unknown),
         }
     }
 
-    async fn there(&self, address: &str, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+    async fn forward_to(&self, address: &str, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let context = request.extensions_mut().remove::<RequestContext>();
         let headers = request.headers_mut();
         let origin = context.as_ref().and_then(|it| HeaderValue::from_str(it.origin.as_str()).ok());
@@ -183,7 +187,7 @@ impl Forwarding<'_> {
         self.core.log.status().borrow().role == Role::Removed
     }
 
-    fn nobody(&self) -> Fault {
+    fn no_leader(&self) -> Fault {
         if self.is_removed() {
             let cause = "this master is no longer a member of its cluster";
             let next_step = "connect to another master, and stop this one";
@@ -194,11 +198,11 @@ impl Forwarding<'_> {
         Fault::new(tonic::Code::Unavailable, codes::NO_LEADER_IN_TIME, cause, next_step)
     }
 
-    fn in_a_circle(&self) -> Fault {
+    fn forwarding_loop(&self) -> Fault {
         let cause = "the call was forwarded to a master that is not the leader";
         let leader = match &*self.core.leader.borrow() {
-            Leader::There { address, .. } => Some(address.clone()),
-            Leader::Here | Leader::Nobody => None,
+            Leader::Remote { address, .. } => Some(address.clone()),
+            Leader::Here | Leader::Unknown => None,
         };
         Fault::new(tonic::Code::Unavailable, codes::FORWARDED_IN_A_CIRCLE, cause, "try again").with_leader(leader)
     }
@@ -213,8 +217,8 @@ fn copy(head: &http::request::Parts, kept: &Bytes, stale: bool) -> Request<Body>
 }
 
 /// Returns `true` if a response says that the master was not the leader or lost its leadership.
-fn may_be_tried_again(response: &Response<Body>) -> bool {
-    const AGAIN: [Code; 6] = [
+fn is_retryable(response: &Response<Body>) -> bool {
+    const RETRYABLE: [Code; 6] = [
         codes::NOT_LEADER,
         codes::NO_LEADER,
         codes::OUTCOME_UNKNOWN,
@@ -223,7 +227,7 @@ fn may_be_tried_again(response: &Response<Body>) -> bool {
         codes::MASTER_REMOVED,
     ];
     let status = Status::from_header_map(response.headers());
-    status.and_then(|status| Failure::from_status(&status)).is_some_and(|failure| AGAIN.contains(&failure.code))
+    status.and_then(|status| Failure::from_status(&status)).is_some_and(|failure| RETRYABLE.contains(&failure.code))
 }
 
 fn innermost(error: &dyn std::error::Error) -> String {

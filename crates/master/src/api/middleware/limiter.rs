@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub(super) struct Limiter {
     /// The limit for all clients together.
-    most: usize,
+    limit: usize,
     /// The limit for one client.
-    most_of_one: usize,
+    per_client_limit: usize,
     taken: Mutex<Taken>,
 }
 
@@ -27,8 +27,8 @@ pub(super) enum LimitExceeded {
     #[error("too many requests in flight on this master")]
     All,
     /// The limit for one client.
-    #[error("too many requests in flight on this master from {from}: the limit per address is {most}")]
-    One { from: IpAddr, most: usize },
+    #[error("too many requests in flight on this master from {from}: the limit per address is {limit}")]
+    One { from: IpAddr, limit: usize },
 }
 
 /// Counts as one request in flight until dropped.
@@ -39,20 +39,20 @@ pub(super) struct Permit {
 }
 
 impl Limiter {
-    /// Allows `most` requests at once, and half as many for each client.
-    pub(super) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { most, most_of_one: (most / 2).max(1), taken: Mutex::default() })
+    /// Allows `limit` requests at once, and half as many for each client.
+    pub(super) fn new(limit: usize) -> Arc<Self> {
+        Arc::new(Self { limit, per_client_limit: (limit / 2).max(1), taken: Mutex::default() })
     }
 
     /// Admits a request. Only the total limit applies if the client's address is unknown.
     pub(super) fn take(self: &Arc<Self>, of: Option<IpAddr>) -> Result<Permit, LimitExceeded> {
         let mut taken = self.taken();
         if let Some(from) = of
-            && taken.of.get(&from).is_some_and(|own| *own >= self.most_of_one)
+            && taken.of.get(&from).is_some_and(|own| *own >= self.per_client_limit)
         {
-            return Err(LimitExceeded::One { from, most: self.most_of_one });
+            return Err(LimitExceeded::One { from, limit: self.per_client_limit });
         }
-        if taken.all >= self.most {
+        if taken.all >= self.limit {
             return Err(LimitExceeded::All);
         }
         taken.all += 1;
@@ -92,11 +92,11 @@ mod tests {
     }
 
     #[test]
-    fn one_client_has_half_and_all_together_have_all() {
+    fn one_client_may_use_half_of_the_total_limit() {
         let limiter = Limiter::new(5);
         let greedy: Vec<_> = (0..2).map(|_| limiter.take(at(1)).unwrap()).collect();
         let refused = limiter.take(at(1)).unwrap_err();
-        assert_eq!(refused, LimitExceeded::One { from: at(1).unwrap(), most: 2 });
+        assert_eq!(refused, LimitExceeded::One { from: at(1).unwrap(), limit: 2 });
         let others = [limiter.take(at(2)).unwrap(), limiter.take(None).unwrap(), limiter.take(None).unwrap()];
         assert_eq!(limiter.take(at(2)).unwrap_err(), LimitExceeded::All);
         drop(greedy);
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_room_for_one_anybody_can_have_it() {
+    fn a_limit_of_one_admits_any_client() {
         let limiter = Limiter::new(1);
         let only = limiter.take(at(1)).unwrap();
         assert_eq!(limiter.take(at(2)).unwrap_err(), LimitExceeded::All);

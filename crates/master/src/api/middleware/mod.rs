@@ -103,7 +103,7 @@ impl Middleware {
         let call = table::call(&path);
         let counted = count::CallTimer::new(&self.metrics, call);
         let answer = match call {
-            Some(call) => self.bring(call, request, forming).await,
+            Some(call) => self.serve(call, request, forming).await,
             None => dispatch(&mut forming.clone(), request).await,
         };
         let response = answer.unwrap_or_else(|fault| Status::from(fault).into_http());
@@ -112,7 +112,7 @@ impl Middleware {
         response
     }
 
-    async fn bring(&self, call: &Call, mut request: Request<Body>, mut forming: Routes) -> Answer<Response<Body>> {
+    async fn serve(&self, call: &Call, mut request: Request<Body>, mut forming: Routes) -> Answer<Response<Body>> {
         let formed = self.formed.get();
         if call.place == Place::Always {
             self.admit(call, &request, formed.map(|(core, _)| &**core))?;
@@ -169,7 +169,7 @@ impl Middleware {
         let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
         let peer = request.extensions().get::<Peer>();
         let identity = peer.map_or(&Ok(None), |peer| &peer.identity);
-        let asked = AccessRequest {
+        let access_request = AccessRequest {
             call,
             authorization: header(http::header::AUTHORIZATION.as_str()),
             identity,
@@ -183,17 +183,17 @@ impl Middleware {
         let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
         let origin = origin(first.or(address));
         let admitted = match core {
-            Some(core) => admit(&asked, Some(&core.read()), core.env.clock.now()),
-            None => admit(&asked, None, UnixMillis::ZERO),
+            Some(core) => admit(&access_request, Some(&core.read()), core.env.clock.now()),
+            None => admit(&access_request, None, UnixMillis::ZERO),
         };
-        let principal = admitted.map_err(|turned| self.turned_away(call, turned, &origin, core))?;
-        let (caller, actor) = (caller::effective(&asked, &principal, header(ROLE)), principal.actor);
+        let principal = admitted.map_err(|rejection| self.deny(call, rejection, &origin, core))?;
+        let (caller, actor) = (caller::effective(&access_request, &principal, header(ROLE)), principal.actor);
         Ok(RequestContext { caller, actor, origin, stale: false, request: None })
     }
 
     /// Buffers a denial for the audit log if there is a cluster, and returns the error for the caller.
-    fn turned_away(&self, call: &Call, turned: Rejection, origin: &Line, core: Option<&Core>) -> Fault {
-        let Rejection { denied, actor } = turned;
+    fn deny(&self, call: &Call, rejection: Rejection, origin: &Line, core: Option<&Core>) -> Fault {
+        let Rejection { denied, actor } = rejection;
         if let Some(core) = core {
             let path = call.path.trim_start_matches("/squall.").trim_start_matches("v1.");
             let call = Line::lossy(&format!("{path} ({})", denied.code()));
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_caller_s_deadline_is_read_in_each_unit_and_nonsense_is_none() {
+    fn a_deadline_is_parsed_in_each_unit_and_an_invalid_one_is_ignored() {
         for (text, wanted) in [
             ("2H", Some(Duration::from_secs(7_200))),
             ("3M", Some(Duration::from_secs(180))),
@@ -271,7 +271,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn no_deadline_panics_its_reader(text in "\\PC{0,10}|[0-9]{0,9}[HMSmun]") {
+        fn parsing_a_deadline_never_panics(text in "\\PC{0,10}|[0-9]{0,9}[HMSmun]") {
             let _ = timeout(&text);
         }
     }

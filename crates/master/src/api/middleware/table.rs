@@ -134,7 +134,7 @@ mod tests {
     const OF_SLOTS: [&str; 1] = ["Slot"];
 
     #[test]
-    fn every_call_of_the_protos_stands_in_the_table_once_and_its_stream_is_known() {
+    fn the_table_lists_each_method_once_and_knows_whether_it_streams() {
         let files = prost_types::FileDescriptorSet::decode(squall_proto::DESCRIPTORS).unwrap();
         let mut declared = BTreeSet::new();
         for file in &files.file {
@@ -154,13 +154,13 @@ mod tests {
     }
 
     #[test]
-    fn what_only_looks_like_squall_s_is_no_call() {
+    fn an_unknown_method_of_a_squall_service_is_not_found() {
         assert_eq!(call("/squall.v1.Cluster/Nuke"), None);
         assert_eq!(call("/grpc.health.v1.Health/Check").map(|call| call.access), Some(Access::Open));
     }
 
     #[test]
-    fn nobody_who_may_only_read_can_change_anything() {
+    fn the_read_role_can_change_nothing() {
         let reading = [
             "Plan", "List", "Get", "Versions", "Status", "Workers", "Masters", "Watch", "Why", "Logs", "Stats", "Views",
         ];

@@ -36,7 +36,7 @@ impl ClusterService {
     /// Calls `show` on a snapshot of the cluster: a linearizable one if there is a leader, and otherwise one marked as
     /// stale.
     // Callers pass closures, because a method path is not general enough in its lifetimes.
-    async fn known<T>(&self, stale: bool, show: impl FnOnce(&ClusterSnapshot<'_>) -> T) -> Answer<T> {
+    async fn with_snapshot<T>(&self, stale: bool, show: impl FnOnce(&ClusterSnapshot<'_>) -> T) -> Answer<T> {
         let view = if stale {
             None
         } else {
@@ -83,7 +83,7 @@ impl Cluster for ClusterService {
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        let mut status = self.known(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
+        let mut status = self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
         if stale {
             // A certificate may be the reason that there is no leader.
             status.concerns.extend(crate::health::certificates::own(&self.0));
@@ -94,7 +94,7 @@ impl Cluster for ClusterService {
 
     async fn workers(&self, request: Request<v1::WorkersRequest>) -> Result<Response<v1::WorkersResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        Ok(Response::new(self.known(stale, |known: &ClusterSnapshot<'_>| known.workers()).await?))
+        Ok(Response::new(self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.workers()).await?))
     }
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -115,9 +115,9 @@ impl Cluster for ClusterService {
 
     async fn forget_worker(&self, request: Request<v1::ForgetWorkerRequest>) -> Result<Response<v1::Applied>, Status> {
         let worker: WorkerName = read::parsed("worker", &request.get_ref().worker)?;
-        let is_heard = self.0.leading()?.view().await?.is_heard(&worker);
+        let is_connected = self.0.leading()?.view().await?.is_connected(&worker);
         // If the worker has slots, the state machine's refusal gives the better reason.
-        if is_heard && self.0.read().slots_on(&worker).next().is_none() {
+        if is_connected && self.0.read().slots_on(&worker).next().is_none() {
             let cause = format!("cannot forget worker {worker}: its daemon is running");
             let next_step = "stop the daemon first (SIGTERM), which migrates its executors; a running daemon would register \
                  again at once";
@@ -128,7 +128,7 @@ impl Cluster for ClusterService {
 
     async fn masters(&self, request: Request<v1::MastersRequest>) -> Result<Response<v1::MastersResponse>, Status> {
         let stale = read::context(&request)?.stale;
-        Ok(Response::new(self.known(stale, |known: &ClusterSnapshot<'_>| known.masters()).await?))
+        Ok(Response::new(self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.masters()).await?))
     }
 
     async fn add_master(&self, request: Request<v1::AddMasterRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -165,7 +165,7 @@ impl Cluster for ClusterService {
         let request = request.into_inner();
         let meta = read::meta(request.mutation, context)?;
         let to = if request.to.is_empty() { None } else { Some(self.named(&request.to)?) };
-        members::as_seen(&self.0, &meta)?;
+        members::check_expected_revision(&self.0, &meta)?;
         let to = match self.transferred(&meta).await? {
             // On a retry, the transfer is complete if this master was the target, and is repeated otherwise.
             Some(before) => before,
@@ -192,7 +192,7 @@ impl Cluster for ClusterService {
         let flows =
             if stale { Flows::default() } else { self.0.leading()?.slot_metrics(Some(topology.clone())).await?.flows };
         let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows);
-        Ok(Response::new(self.known(stale, why).await??))
+        Ok(Response::new(self.with_snapshot(stale, why).await??))
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<Self::BackupStream>, Status> {

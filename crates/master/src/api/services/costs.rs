@@ -8,10 +8,13 @@ use squall_types::cluster::{SlotId, TopologyName};
 use squall_types::duration;
 
 /// Describes an upgrade that starts the new version alongside the old one.
-pub(crate) fn beside(old: &Deployed, new: &Assignment, keeps: Duration) -> String {
+pub(crate) fn standby(old: &Deployed, new: &Assignment, standby_period: Duration) -> String {
     let slots = distinct(new).len();
-    let until =
-        if keeps.is_zero() { "the switch".to_owned() } else { format!("{} after the switch", duration::format(keeps)) };
+    let until = if standby_period.is_zero() {
+        "the switch".to_owned()
+    } else {
+        format!("{} after the switch", duration::format(standby_period))
+    };
     if old.has_checkpoints() {
         let pause = "processing pauses between the old version's last checkpoint and the new version's restore";
         return format!("{}: {slots} more slot(s) until {until}; {pause}", old.name());
@@ -69,7 +72,7 @@ mod tests {
     use crate::testing::{History, slot, topology};
 
     #[test]
-    fn only_what_runs_and_has_to_move_costs_something() {
+    fn only_moving_a_running_executor_has_a_cost() {
         let mut history = History::new(1);
         history.registers("w1", 1, "w1:7500");
         history.submits("one", None);
@@ -80,8 +83,8 @@ mod tests {
         let mut other = goal(&history);
         assert_eq!(costs(&history, &other), None);
         other.places.values_mut().for_each(|place| *place = slot("w1", 1));
-        let said = costs(&history, &other).unwrap();
-        assert!(said.starts_with("one: ") && said.contains("move while they run"), "{said}");
+        let description = costs(&history, &other).unwrap();
+        assert!(description.starts_with("one: ") && description.contains("move while they run"), "{description}");
         other.topology = other.topology.next();
         assert!(costs(&history, &other).unwrap().contains("processing stops"), "it is of another version");
     }

@@ -24,7 +24,7 @@ pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanRespons
     let view = core.leading()?.view().await?;
     let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
     let state = core.read().clone();
-    core.env.aside(move || planned(&state, &view, what, at, requests)).await
+    core.env.run_blocking(move || planned(&state, &view, what, at, requests)).await
 }
 
 fn planned(
@@ -55,9 +55,10 @@ fn planned(
     }
     costs.extend(version.as_ref().and_then(|it| checkpoint_rules::one_way(state, &it.name, &it.to)));
     let command = match version {
-        Some(it) if upgrade::is_beside(state, &it.name, it.has_program, it.how) => {
-            let keeps = if costs.is_empty() { it.how.keeps } else { std::time::Duration::ZERO };
-            let mut response = upgraded(state, view, &UpgradeOptions { keeps, ..it.how }.to(it.name, it.to), at)?;
+        Some(it) if upgrade::is_blue_green(state, &it.name, it.has_program, it.how) => {
+            let standby_period = if costs.is_empty() { it.how.standby_period } else { std::time::Duration::ZERO };
+            let mut response =
+                upgraded(state, view, &UpgradeOptions { standby_period, ..it.how }.to(it.name, it.to), at)?;
             response.costs.extend(costs);
             return Ok(response);
         }
@@ -172,12 +173,12 @@ fn lost_in_place(state: &State, version: &Versioned) -> Vec<v1::StateMove> {
 fn undone(state: &State, request: &v1::RollbackRequest) -> Answer<Option<v1::PlanResponse>> {
     let (name, to) = read::earlier(request)?;
     let Some((_, old)) = upgrade::to_undo(state, &name, to, false)? else { return Ok(None) };
-    let (Some(topology), Some(beside)) = (state.topology(&name), state.beside(&name)) else { return Ok(None) };
-    let new = if beside.is_new() { beside.other() } else { topology };
+    let (Some(topology), Some(standby)) = (state.topology(&name), state.standby(&name)) else { return Ok(None) };
+    let new = if standby.is_new() { standby.other() } else { topology };
     let runs = |version| format!("version {} stops, and version {version} continues", new.current().version);
     // Before the switch, the new version has no state of its own.
     let since = format!("version {old} resumes from its state at the switchover");
-    let is_kept = beside.is_new() || beside.other().has_checkpoints();
+    let is_kept = standby.is_new() || standby.other().has_checkpoints();
     let states = if is_kept { Vec::new() } else { state_moves::lost(new, &since) };
     let (revision, moves) = (state.revision().get(), ended(new, &runs(old)));
     Ok(Some(v1::PlanResponse { revision, moves, states, ..v1::PlanResponse::default() }))
@@ -188,7 +189,7 @@ fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> An
     let StandbyPlacement { candidate, assignment, plan } = planning::place_standby(state, &view.workers, upgrade, at)?;
     if !assignment.unplaced.is_empty() {
         let unplaced = convert::count(assignment.unplaced.len());
-        return Err(Refusal::NoRoomBeside { name: upgrade.name.clone(), unplaced }.into());
+        return Err(Refusal::NoRoomForStandby { name: upgrade.name.clone(), unplaced }.into());
     }
     let old = state.topology(&upgrade.name);
     let from = old.map_or(0, |it| it.current().version.get());
@@ -214,7 +215,7 @@ fn upgraded(state: &State, view: &View, upgrade: &Upgrade, at: UnixMillis) -> An
     response.moves.splice(0..0, moved);
     if let Some(old) = old {
         response.states = state_moves::inherited(old, &candidate);
-        response.costs = vec![costs::beside(old, &assignment, upgrade.keeps)];
+        response.costs = vec![costs::standby(old, &assignment, upgrade.standby_period)];
     }
     Ok(response)
 }
@@ -307,7 +308,7 @@ mod tests {
     use crate::testing::{History, blob, slot};
 
     #[test]
-    fn going_back_from_an_upgrade_ends_the_new_version_and_what_it_has_counted() {
+    fn rolling_back_an_upgrade_ends_the_new_version_and_discards_its_state() {
         let mut history = History::new(1);
         history.registers("w", 1, "w:7500");
         history.stores(blob(1), &[1]);
@@ -323,13 +324,13 @@ mod tests {
             assert_eq!((ended.from.map(|slot| slot.number), ended.to), (Some(1), None));
             assert_eq!(ended.reason, "version 2 stops, and version 1 continues");
         }
-        [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch]
+        [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch]
             .into_iter()
             .for_each(|stride| history.steps("words", stride));
         let planned = undone(&history).unwrap().unwrap();
         assert_eq!(planned.moves[0].reason, "version 2 stops, and version 1 continues");
         assert_eq!(planned.states[0].text, "version 1 resumes from its state at the switchover");
-        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
+        history.steps("words", UpgradeStep::Undo(RollbackReason::Manual));
         assert!(undone(&history).is_err(), "it is being undone");
     }
 }

@@ -29,12 +29,12 @@ pub(super) fn predecessor<'a>(state: &'a State, name: &TopologyName, to: &Target
     state.topology(name).filter(|old| !old.has_checkpoints() && has_checkpoints(old, to))
 }
 
-/// Plans the replacement of `old` by a version with checkpoints, which starts alongside it if `is_beside`.
-pub(super) fn plan(state: &State, reported: &SlotReports, old: &Deployed, is_beside: bool) -> Answer<Enabling> {
+/// Plans the replacement of `old` by a version with checkpoints, which starts alongside it if `is_blue_green`.
+pub(super) fn plan(state: &State, reported: &SlotReports, old: &Deployed, is_blue_green: bool) -> Answer<Enabling> {
     let (name, version, mark) = (old.name(), old.current().version, mark(state, old)?);
     let slots: BTreeSet<_> = old.slots().collect();
     let loss = |slot| losses::of_slot(state, slot, name, reported);
-    if is_beside {
+    if is_blue_green {
         // These losses were recorded when the processes died.
         let down = slots.into_iter().filter(|slot| reported.of_version(slot, old).is_some_and(SlotReport::is_down));
         let warn = |slot| format!("slot {slot} of version {version} is down, so its keyed state is lost");
@@ -56,7 +56,7 @@ pub(super) fn plan(state: &State, reported: &SlotReports, old: &Deployed, is_bes
 fn mark(state: &State, old: &Deployed) -> Answer<Option<Command>> {
     let name = old.name();
     // The other version of an upgrade may need its checkpoints.
-    if let Some(standby) = state.beside(name) {
+    if let Some(standby) = state.standby(name) {
         let (one, other) = (old.current().version, standby.other().current().version);
         return Err(Refusal::Upgrading { name: name.clone(), from: one.min(other), to: one.max(other) }.into());
     }
@@ -94,8 +94,8 @@ mod tests {
         history
     }
 
-    fn planned(history: &History, reported: &SlotReports, is_beside: bool) -> Answer<Enabling> {
-        plan(&history.state, reported, history.state.topology(&topology("words")).unwrap(), is_beside)
+    fn planned(history: &History, reported: &SlotReports, is_blue_green: bool) -> Answer<Enabling> {
+        plan(&history.state, reported, history.state.topology(&topology("words")).unwrap(), is_blue_green)
     }
 
     #[test]
@@ -109,7 +109,7 @@ mod tests {
         let location = SwapCell { scope, key: LOCATION_KEY.to_owned(), expected: Revision::ZERO, value: [1].into() };
         history.done(Command::SwapCell(Box::new(location)));
         assert!(mark(&history).is_err(), "version 2 may need its checkpoints");
-        history.steps("words", UpgradeStep::Undo(RollbackReason::ByHand));
+        history.steps("words", UpgradeStep::Undo(RollbackReason::Manual));
         for _ in 0..2 {
             history.done(mark(&history).unwrap().unwrap());
             assert_eq!(*history.state.topology_cell(&name, FIRST_VERSION_KEY).unwrap().value, *b"3");

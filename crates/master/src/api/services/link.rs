@@ -26,42 +26,42 @@ use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMes
 use crate::tokens::{Caller, Denied};
 
 /// The time that a worker has to send its hello.
-const HELLO: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The capacity of the queue to a worker. A worker that lets it fill up misses heartbeat responses, and reconnects.
-const DOWN: usize = 64;
+const OUTBOUND_QUEUE: usize = 64;
 /// The most slots that a worker may have or report.
-const MOST_SLOTS: usize = 1_024;
+const MAX_SLOTS: usize = 1_024;
 /// The most workers that one heartbeat may report on.
-const MOST_WITNESSED: usize = 4_096;
+const MAX_WITNESSED: usize = 4_096;
 
-/// The largest message from a worker. It fits the reports of [`MOST_SLOTS`] slots, whatever `limits.message` is.
+/// The largest message from a worker. It fits the reports of [`MAX_SLOTS`] slots, whatever `limits.message` is.
 pub(crate) const MAX_MESSAGE: usize = 32 << 20;
 /// The most tags that a registration can hold.
 const MAX_TAGS: usize = 64;
 
 /// The most health issues that are kept for one worker.
-const MOST_CONCERNS: usize = 64;
+const MAX_ISSUES: usize = 64;
 
 /// The `WorkerLink` service.
 #[derive(Clone)]
 pub(crate) struct LinkService(pub Arc<Core>);
 
 /// The stream to a worker.
-type Down = Pin<Box<dyn Stream<Item = Result<v1::MasterMessage, Status>> + Send>>;
+type Outbound = Pin<Box<dyn Stream<Item = Result<v1::MasterMessage, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl WorkerLink for LinkService {
-    type LinkStream = Down;
+    type LinkStream = Outbound;
 
-    async fn link(&self, request: Request<Streaming<v1::WorkerMessage>>) -> Result<Response<Down>, Status> {
+    async fn link(&self, request: Request<Streaming<v1::WorkerMessage>>) -> Result<Response<Outbound>, Status> {
         let leading = self.0.leading()?;
-        let (down, downward) = mpsc::channel(DOWN);
+        let (outbound, receiver) = mpsc::channel(OUTBOUND_QUEUE);
         let context = read::context(&request)?;
-        let serving = Serving { core: self.0.clone(), leading, context, up: request.into_inner(), down };
+        let serving = LinkHandler { core: self.0.clone(), leading, context, inbound: request.into_inner(), outbound };
         // The handler is part of the response stream, so it is dropped when the worker disconnects.
         let served = futures_util::stream::once(serving.run())
             .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
-        let messages = tokio_stream::wrappers::ReceiverStream::new(downward).map(Ok);
+        let messages = tokio_stream::wrappers::ReceiverStream::new(receiver).map(Ok);
         Ok(Response::new(Box::pin(futures_util::stream::select(messages, served))))
     }
 }
@@ -77,35 +77,35 @@ pub(super) fn may_be(caller: &Caller, worker: &WorkerName) -> Answer<()> {
 }
 
 /// The handler of one worker's stream.
-struct Serving {
+struct LinkHandler {
     core: Arc<Core>,
     leading: Arc<LeaderHandle>,
     context: RequestContext,
-    up: Streaming<v1::WorkerMessage>,
-    down: mpsc::Sender<v1::MasterMessage>,
+    inbound: Streaming<v1::WorkerMessage>,
+    outbound: mpsc::Sender<v1::MasterMessage>,
 }
 
-impl Serving {
+impl LinkHandler {
     async fn run(mut self) -> Answer<()> {
         let hello = self.hello().await?;
         let worker: WorkerName = read::parsed("hello.name", &hello.name)?;
         may_be(&self.context.caller, &worker)?;
         let registration = registration(&hello)?;
         let (reports, witnessed) = (reports(&hello.reports)?, witnessed(&hello.witnessed)?);
-        self.belongs(&hello)?;
+        self.check_cluster(&hello)?;
         if let Some(next_incarnation) = self.next_incarnation(&worker, &hello).await? {
             let welcome = v1::Welcome { next_incarnation, ..v1::Welcome::default() };
-            let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+            let _ = self.outbound.send(message(v1::master_message::Kind::Welcome(welcome))).await;
             // The worker hangs up once it has read that.
-            let _ = tokio::time::timeout(HELLO, self.up.message()).await;
+            let _ = tokio::time::timeout(HELLO_TIMEOUT, self.inbound.message()).await;
             return Ok(());
         }
         self.register(&worker, &registration).await?;
         let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         self.welcome(ticket.clone()).await;
-        let (incarnation, down) = (registration.incarnation, self.down.clone());
+        let (incarnation, outbound) = (registration.incarnation, self.outbound.clone());
         let applied = Revision::new(hello.revision);
-        let attached = Attached { worker, incarnation, slots: reports, witnessed, applied, outbound: down, ticket };
+        let attached = Attached { worker, incarnation, slots: reports, witnessed, applied, outbound, ticket };
         let (link, replaced) = self.leading.attach(attached).await?;
         let ended = tokio::select! {
             ended = self.listen(&link) => ended,
@@ -117,19 +117,19 @@ impl Serving {
     }
 
     async fn hello(&mut self) -> Answer<v1::Hello> {
-        let first = tokio::time::timeout(HELLO, self.up.message())
+        let first = tokio::time::timeout(HELLO_TIMEOUT, self.inbound.message())
             .await
-            .map_err(|_| out_of_turn("the worker did not send a hello message"))?;
+            .map_err(|_| protocol_error("the worker did not send a hello message"))?;
         match first.ok().flatten().and_then(|message| message.kind) {
             Some(Kind::Hello(hello)) => Ok(hello),
-            Some(_) | None => Err(out_of_turn("the worker's first message was not a hello")),
+            Some(_) | None => Err(protocol_error("the worker's first message was not a hello")),
         }
     }
 
-    fn belongs(&self, hello: &v1::Hello) -> Answer<()> {
+    fn check_cluster(&self, hello: &v1::Hello) -> Answer<()> {
         let cluster = self.core.me.cluster;
-        let belongs = hello.cluster_id.is_empty() || hello.cluster_id == cluster.to_string();
-        if belongs { Ok(()) } else { Err(stranger(&hello.cluster_id, cluster)) }
+        let check_cluster = hello.cluster_id.is_empty() || hello.cluster_id == cluster.to_string();
+        if check_cluster { Ok(()) } else { Err(wrong_cluster(&hello.cluster_id, cluster)) }
     }
 
     /// Returns the incarnation that a daemon must take if it only looks older than the registered one.
@@ -143,8 +143,8 @@ impl Serving {
         }
         let was_wrong = known < hello.started_ms || known > self.core.wall_time().plus(MAX_SKEW).get();
         let view = self.leading.view().await?;
-        let status = view.workers.get(worker).map(|it| it.standing);
-        let is_gone = matches!(status, Some(WorkerStatus::CutOff | WorkerStatus::Left | WorkerStatus::Dead));
+        let status = view.workers.get(worker).map(|it| it.status);
+        let is_gone = matches!(status, Some(WorkerStatus::Unreachable | WorkerStatus::Left | WorkerStatus::Dead));
         Ok((was_wrong && is_gone).then(|| known.saturating_add(1)))
     }
 
@@ -177,13 +177,13 @@ impl Serving {
                 cluster_id: self.core.me.cluster.to_string(),
                 epoch: state.epoch().get(),
                 heartbeat_ms: self.leading.heartbeat_millis(),
-                masters: state.members().values().map(|member| member.seat.address.to_string()).collect(),
+                masters: state.members().values().map(|member| member.membership.address.to_string()).collect(),
                 ticket,
                 next_incarnation: 0,
             }
         };
         // If the worker has disconnected, `listen` finds out.
-        let _ = self.down.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+        let _ = self.outbound.send(message(v1::master_message::Kind::Welcome(welcome))).await;
     }
 
     /// Returns `true` if no more executors will leave the worker.
@@ -196,19 +196,19 @@ impl Serving {
         let on_link = |message| LeaderMessage::Link(link.clone(), message);
         loop {
             let next = tokio::select! {
-                next = self.up.message() => next,
-                () = self.leading.ended.cancelled() => return Err(self.core.leading().err().unwrap_or_else(|| out_of_turn("another leader has taken over"))),
+                next = self.inbound.message() => next,
+                () = self.leading.ended.cancelled() => return Err(self.core.leading().err().unwrap_or_else(|| protocol_error("another leader has taken over"))),
             };
             let Ok(Some(message)) = next else { return Ok(()) };
-            let said = match message.kind.ok_or_else(|| out_of_turn("the worker sent an empty message"))? {
-                Kind::Hello(_) => return Err(out_of_turn("the worker sent a second hello")),
+            let to_leader = match message.kind.ok_or_else(|| protocol_error("the worker sent an empty message"))? {
+                Kind::Hello(_) => return Err(protocol_error("the worker sent a second hello")),
                 Kind::Heartbeat(beat) => {
                     let settled = beat.leaving && self.is_settled(&link.worker);
                     let answer = v1::MasterHeartbeat { number: beat.number, settled, next_bytes: 0 };
                     // If the queue is full, the worker misses the response and times out by itself.
-                    let _ = self.down.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
+                    let _ = self.outbound.try_send(self::message(v1::master_message::Kind::Heartbeat(answer)));
                     let (reports, witnessed) = (reports(&beat.reports)?, witnessed(&beat.witnessed)?);
-                    let concerns = beat.concerns.into_iter().take(MOST_CONCERNS).collect();
+                    let concerns = beat.concerns.into_iter().take(MAX_ISSUES).collect();
                     self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
                     let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
                     on_link(LinkMessage::Heartbeat { slots: reports, issues: concerns, witnessed, applied, leaving })
@@ -219,14 +219,14 @@ impl Serving {
                 }
                 Kind::Goodbye(_) => on_link(LinkMessage::Goodbye),
             };
-            self.leading.send(said).await?;
+            self.leading.send(to_leader).await?;
         }
     }
 }
 
 pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
     let capacity = hello.capacity.unwrap_or_default();
-    let slots = u16::try_from(hello.slots).ok().filter(|slots| usize::from(*slots) <= MOST_SLOTS);
+    let slots = u16::try_from(hello.slots).ok().filter(|slots| usize::from(*slots) <= MAX_SLOTS);
     let tags = hello.tags.iter().map(|tag| Line::new(tag).map_err(|error| Fault::field("hello.tags", error)));
     let platform = hello.platform.parse::<Platform>().ok().filter(|_| hello.tags.len() < MAX_TAGS);
     let tags = tags.chain(platform.map(|platform| Ok(platforms::host_tag(&platform))));
@@ -235,15 +235,15 @@ pub(super) fn registration(hello: &v1::Hello) -> Answer<Registration> {
         address: read::parsed("hello.address", &hello.address)?,
         zone: read::parsed("hello.zone", &hello.zone)?,
         tags: tags.collect::<Answer<_>>()?,
-        slots: slots.ok_or_else(|| Fault::field("hello.slots", format!("the limit per worker is {MOST_SLOTS}")))?,
+        slots: slots.ok_or_else(|| Fault::field("hello.slots", format!("the limit per worker is {MAX_SLOTS}")))?,
         capacity: Capacity { cpu_percent: capacity.cpu_percent, memory_mib: capacity.memory_mib },
     })
 }
 
 /// Validates and decodes slot reports.
 pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<SlotReport>> {
-    if reports.len() > MOST_SLOTS {
-        return Err(Fault::field("reports", format!("a worker may have at most {MOST_SLOTS} slots")));
+    if reports.len() > MAX_SLOTS {
+        return Err(Fault::field("reports", format!("a worker may have at most {MAX_SLOTS} slots")));
     }
     for report in reports {
         Line::new(&report.address).map_err(|error| Fault::field("reports.address", error))?;
@@ -255,18 +255,18 @@ pub(super) fn reports(reports: &[v1::SlotReport]) -> Answer<Vec<SlotReport>> {
 }
 
 /// Validates and decodes a worker's observations of other workers.
-pub(super) fn witnessed(said: &[v1::Witnessed]) -> Answer<Vec<Witnessed>> {
-    if said.len() > MOST_WITNESSED {
-        return Err(Fault::field("witnessed", format!("at most {MOST_WITNESSED} workers may be listed")));
+pub(super) fn witnessed(entries: &[v1::Witnessed]) -> Answer<Vec<Witnessed>> {
+    if entries.len() > MAX_WITNESSED {
+        return Err(Fault::field("witnessed", format!("at most {MAX_WITNESSED} workers may be listed")));
     }
     let one = |it: &v1::Witnessed| -> Answer<Witnessed> {
         let worker = read::parsed("witnessed.worker", &it.worker)?;
         Ok(Witnessed { worker, silent: Duration::from_millis(it.silent_ms) })
     };
-    said.iter().map(one).collect()
+    entries.iter().map(one).collect()
 }
 
-fn out_of_turn(cause: &str) -> Fault {
+fn protocol_error(cause: &str) -> Fault {
     Fault::new(
         tonic::Code::InvalidArgument,
         codes::LINK_OUT_OF_TURN,
@@ -283,7 +283,7 @@ fn replaced_by_another() -> Fault {
     Fault::new(tonic::Code::Aborted, codes::LINK_OUT_OF_TURN, cause, next_step)
 }
 
-fn stranger(theirs: &str, ours: ClusterId) -> Fault {
+fn wrong_cluster(theirs: &str, ours: ClusterId) -> Fault {
     let cause = format!("the worker belongs to cluster {}, not {ours}", Line::lossy(theirs));
     let next_step = "configure the worker with its own cluster's masters; or, to move it to this cluster, start it on an \
          empty data directory";
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_is_who_its_certificate_says_and_no_other() {
+    fn a_worker_may_use_only_the_name_in_its_certificate() {
         let named = |name: &str| -> WorkerName { name.parse().unwrap() };
         let caller = Caller::Worker(named("w1"));
         assert!(may_be(&caller, &named("w1")).is_ok());

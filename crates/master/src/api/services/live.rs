@@ -188,7 +188,7 @@ impl Worker {
         let known = ticket.zip(address);
         let (ticket, address) =
             known.ok_or_else(|| Status::unavailable("the worker is not connected to the leader"))?;
-        Ok(Self { client: SlotLiveClient::new(core.workers.apart().channel(&address)), ticket })
+        Ok(Self { client: SlotLiveClient::new(core.workers.with_own_connections().channel(&address)), ticket })
     }
 
     fn request<T>(&self, message: T) -> Result<Request<T>, Status> {

@@ -22,21 +22,21 @@ use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
 
 /// The capacity of the queue to a slow caller.
-const WAITING: usize = 16;
+const QUEUE: usize = 16;
 /// The interval at which the topology's slots are checked while following.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most slots that are read at once.
-const MOST_SLOTS: usize = 512;
+const MAX_SLOTS: usize = 512;
 /// The most components that a request may name.
-const MOST_COMPONENTS: usize = 256;
+const MAX_COMPONENTS: usize = 256;
 
 pub(crate) type Lines = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
 
 /// Returns the log lines that a request selects.
 pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<Lines> {
     let name: TopologyName = read::parsed("name", &request.name)?;
-    if request.components.len() > MOST_COMPONENTS {
-        return Err(Fault::field("components", format!("at most {MOST_COMPONENTS} components may be listed")));
+    if request.components.len() > MAX_COMPONENTS {
+        return Err(Fault::field("components", format!("at most {MAX_COMPONENTS} components may be listed")));
     }
     core.barrier().await?;
     {
@@ -51,8 +51,8 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
             }
         }
     }
-    let (lines, receiver) = mpsc::channel(WAITING);
-    let reading = Reading { core: core.clone(), name, request, lines };
+    let (lines, receiver) = mpsc::channel(QUEUE);
+    let reading = LogReader { core: core.clone(), name, request, lines };
     // The reader is part of the response stream, so it is dropped when the caller disconnects.
     let read = futures_util::stream::once(reading.run())
         .filter_map(|ended| async move { ended.err().map(|fault| Err(fault.into())) });
@@ -60,30 +60,31 @@ pub(crate) async fn lines(core: &Arc<Core>, request: v1::LogsRequest) -> Answer<
     Ok(Box::pin(futures_util::stream::select(receiver, read)))
 }
 
-struct Reading {
+struct LogReader {
     core: Arc<Core>,
     name: TopologyName,
     request: v1::LogsRequest,
     lines: mpsc::Sender<Result<v1::LogsResponse, Status>>,
 }
 
-impl Reading {
+impl LogReader {
     async fn run(self) -> Answer<()> {
-        let mut under_way = JoinSet::new();
+        let mut readers = JoinSet::new();
         // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
         // twice.
-        let (mut open, mut had) = (BTreeSet::new(), had(&self.request));
+        let (mut open, mut positions) = (BTreeSet::new(), positions(&self.request));
         let mut left = self.left().await?;
         loop {
             let is_gone = self.core.read().topology(&self.name).is_none();
             let slots = self.slots().await?.into_iter().map(|it| (it, self.request.follow));
-            for ((slot, way), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false))) {
-                if open.len() < MOST_SLOTS && open.insert(slot.clone()) {
-                    let asked = ReadLogs { follow: goes_on, ..asked(&self.request, &slot, had.get(&slot)) };
+            for ((slot, endpoint), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false)))
+            {
+                if open.len() < MAX_SLOTS && open.insert(slot.clone()) {
+                    let asked = ReadLogs { follow: goes_on, ..asked(&self.request, &slot, positions.get(&slot)) };
                     let (core, lines) = (self.core.clone(), self.lines.clone());
-                    under_way.spawn(async move {
+                    readers.spawn(async move {
                         let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
-                        let notice = follow(&core, &slot, way, asked, &mut marks, &lines).await.err();
+                        let notice = follow(&core, &slot, endpoint, asked, &mut marks, &lines).await.err();
                         if let Some(notice) = notice {
                             let slot = Some(convert::slot(&slot));
                             let _ = lines.send(Ok(v1::LogsResponse { slot, notice, ..Default::default() })).await;
@@ -93,20 +94,20 @@ impl Reading {
                 }
             }
             if !self.request.follow {
-                while under_way.join_next().await.is_some() {}
+                while readers.join_next().await.is_some() {}
                 return Ok(());
             }
-            let until = tokio::time::sleep(LOOK);
+            let until = tokio::time::sleep(CHECK_INTERVAL);
             tokio::pin!(until);
             loop {
                 tokio::select! {
                     // The processes of a removed topology have had time to write their last lines.
                     () = &mut until => if is_gone { return Ok(()) } else { break },
                     () = self.lines.closed() => return Ok(()),
-                    Some(ended) = under_way.join_next() => {
+                    Some(ended) = readers.join_next() => {
                         if let Ok((slot, marks)) = ended {
                             open.remove(&slot);
-                            had.insert(slot, marks);
+                            positions.insert(slot, marks);
                         }
                     }
                 }
@@ -129,12 +130,12 @@ impl Reading {
             let Some(it) = self.core.read().worker(&worker).map(|it| it.registration.address.to_string()) else {
                 continue;
             };
-            let way = WorkerEndpoint { address: it, ticket: Some(ticket) };
+            let endpoint = WorkerEndpoint { address: it, ticket: Some(ticket) };
             let (core, topology) = (self.core.clone(), self.name.to_string());
             asked.spawn(async move {
-                let found = tokio::time::timeout(LOOK, find(&core, &way, topology)).await;
+                let found = tokio::time::timeout(CHECK_INTERVAL, find(&core, &endpoint, topology)).await;
                 let slot = |number| {
-                    Some((SlotId { worker: worker.clone(), number: u16::try_from(number).ok()? }, way.clone()))
+                    Some((SlotId { worker: worker.clone(), number: u16::try_from(number).ok()? }, endpoint.clone()))
                 };
                 found.ok().flatten().unwrap_or_default().into_iter().filter_map(slot).collect::<Vec<_>>()
             });
@@ -148,14 +149,14 @@ impl Reading {
         let state = self.core.read();
         // The topology may have been removed while it was followed.
         let Some(topology) = state.topology(&self.name) else { return Ok(BTreeMap::new()) };
-        let way = |slot: &SlotId| WorkerEndpoint {
+        let endpoint = |slot: &SlotId| WorkerEndpoint {
             address: state.worker(&slot.worker).map_or_else(String::new, |it| it.registration.address.to_string()),
             ticket: tickets.get(&slot.worker).cloned(),
         };
         // Include the standby version, whose logs matter most while it fails to start.
-        let beside = state.beside(&self.name).map(StandbyVersion::other);
-        let wanted = [topology].into_iter().chain(beside).flat_map(|it| wanted(it, &self.request.components));
-        Ok(wanted.map(|slot| (slot.clone(), way(slot))).collect())
+        let standby = state.standby(&self.name).map(StandbyVersion::other);
+        let wanted = [topology].into_iter().chain(standby).flat_map(|it| wanted(it, &self.request.components));
+        Ok(wanted.map(|slot| (slot.clone(), endpoint(slot))).collect())
     }
 }
 
@@ -193,24 +194,24 @@ impl Marks {
 }
 
 /// Returns the positions that the caller reached in an earlier stream.
-fn had(request: &v1::LogsRequest) -> BTreeMap<SlotId, Marks> {
-    let mut had = BTreeMap::<_, Marks>::new();
+fn positions(request: &v1::LogsRequest) -> BTreeMap<SlotId, Marks> {
+    let mut positions = BTreeMap::<_, Marks>::new();
     for place in &request.after {
         let slot = place
             .slot
             .as_ref()
             .and_then(|it| Some(SlotId { worker: it.worker.parse().ok()?, number: u16::try_from(it.number).ok()? }));
         if let Some(slot) = slot {
-            *had.entry(slot).or_default().of(place.source()) = place.mark;
+            *positions.entry(slot).or_default().of(place.source()) = place.mark;
         }
     }
-    had
+    positions
 }
 
-fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadLogs {
+fn asked(request: &v1::LogsRequest, slot: &SlotId, positions: Option<&Marks>) -> ReadLogs {
     ReadLogs {
-        stdout_after: had.and_then(|marks| marks.stdout),
-        stderr_after: had.and_then(|marks| marks.stderr),
+        stdout_after: positions.and_then(|marks| marks.stdout),
+        stderr_after: positions.and_then(|marks| marks.stderr),
         number: slot.number.into(),
         topology: request.name.clone(),
         follow: request.follow,
@@ -222,16 +223,16 @@ fn asked(request: &v1::LogsRequest, slot: &SlotId, had: Option<&Marks>) -> ReadL
 }
 
 /// Builds a request with the worker's ticket, or returns `None` if there is no ticket.
-fn with_ticket<T>(way: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
+fn with_ticket<T>(endpoint: &WorkerEndpoint, asked: T) -> Option<tonic::Request<T>> {
     let mut request = tonic::Request::new(asked);
-    request.metadata_mut().insert(slot::TICKET, way.ticket.as_deref()?.parse().ok()?);
+    request.metadata_mut().insert(slot::TICKET, endpoint.ticket.as_deref()?.parse().ok()?);
     Some(request)
 }
 
 /// Asks a worker which of its slots have log files of a topology.
-async fn find(core: &Core, way: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
-    let request = with_ticket(way, FindLogs { topology })?;
-    let found = SlotLogsClient::new(core.workers.channel(&way.address)).find(request).await;
+async fn find(core: &Core, endpoint: &WorkerEndpoint, topology: String) -> Option<Vec<u32>> {
+    let request = with_ticket(endpoint, FindLogs { topology })?;
+    let found = SlotLogsClient::new(core.workers.channel(&endpoint.address)).find(request).await;
     Some(found.ok()?.into_inner().numbers)
 }
 
@@ -239,15 +240,15 @@ async fn find(core: &Core, way: &WorkerEndpoint, topology: String) -> Option<Vec
 async fn follow(
     core: &Core,
     slot: &SlotId,
-    way: WorkerEndpoint,
+    endpoint: WorkerEndpoint,
     asked: ReadLogs,
     marks: &mut Marks,
     lines: &mpsc::Sender<Result<v1::LogsResponse, Status>>,
 ) -> Result<(), String> {
-    let Some(request) = with_ticket(&way, asked) else {
+    let Some(request) = with_ticket(&endpoint, asked) else {
         return Err(format!("worker {} is not connected to the leader", slot.worker));
     };
-    let mut client = SlotLogsClient::new(core.workers.channel(&way.address));
+    let mut client = SlotLogsClient::new(core.workers.channel(&endpoint.address));
     let lost = |status: Status| match Failure::from_status(&status) {
         Some(failure) if failure.code == codes::NO_PATTERN => Some(Err(failure.into())),
         _ => None,
@@ -287,7 +288,7 @@ mod tests {
     use crate::testing::{History, slot, topology};
 
     #[test]
-    fn slots_are_those_that_run_what_is_named() {
+    fn components_select_the_slots_that_run_them() {
         let mut history = History::new(1);
         (1..=2).for_each(|number| history.registers(&format!("w{number}"), 1, &format!("w{number}:7500")));
         history.submits("words", None);
@@ -303,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_that_was_read_before_is_read_on_from_there() {
+    fn a_slot_resumes_from_the_callers_position() {
         let mut request = v1::LogsRequest { name: "t".to_owned(), follow: true, tail: Some(5), ..Default::default() };
         assert_eq!(asked(&request, &slot("w1", 3), None).tail, Some(5));
         let mark = v1::LogMark { file: 7, offset: 8 };
@@ -313,9 +314,9 @@ mod tests {
             mark: Some(mark),
         };
         request.after = vec![at(v1::LogSource::Stderr)];
-        let had = had(&request);
-        let again = asked(&request, &slot("w1", 3), had.get(&slot("w1", 3)));
+        let positions = positions(&request);
+        let again = asked(&request, &slot("w1", 3), positions.get(&slot("w1", 3)));
         assert_eq!((again.number, again.tail, again.stdout_after, again.stderr_after), (3, Some(5), None, Some(mark)));
-        assert_eq!(asked(&request, &slot("w1", 4), had.get(&slot("w1", 4))).tail, Some(5));
+        assert_eq!(asked(&request, &slot("w1", 4), positions.get(&slot("w1", 4))).tail, Some(5));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use squall_control::{Author, State};
 use squall_proto::internal::{self, formation_client::FormationClient};
 use squall_proto::v1;
-use squall_raft::{ChangeError, Member, Members, Terms, TransferError};
+use squall_raft::{ChangeConditions, ChangeError, Member, Members, TransferError};
 use squall_types::cluster::{MasterName, RaftId, RequestId, Revision};
 use squall_types::{Code, Retry, codes, nearest};
 
@@ -15,15 +15,15 @@ use crate::bootstrap;
 use crate::core::{Core, Leader, ProposalMeta};
 
 /// The time that a master has to identify itself.
-const IDENTIFY: Duration = Duration::from_secs(2);
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time to wait for the new leader to become known.
-const TAKEOVER: Duration = Duration::from_secs(2);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up a member by name.
 pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
-    let found = state.members().iter().find(|(_, member)| member.seat.name == *name).map(|(id, _)| *id);
+    let found = state.members().iter().find(|(_, member)| member.membership.name == *name).map(|(id, _)| *id);
     found.ok_or_else(|| {
-        let known = state.members().values().map(|member| member.seat.name.as_str());
+        let known = state.members().values().map(|member| member.membership.name.as_str());
         let meant = nearest(name.as_str(), known).map_or_else(String::new, |near| format!("; did you mean {near}?"));
         let cause = format!("there is no master {name}{meant}");
         Fault::new(tonic::Code::NotFound, codes::NO_SUCH_MASTER, cause, "squall masters lists the members")
@@ -31,7 +31,7 @@ pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
 }
 
 /// The status of a request to change the members.
-enum Begun {
+enum RequestStatus {
     /// The request was already applied, at this revision.
     Done(Revision),
     /// The change must be made, on condition that the members are still these.
@@ -39,7 +39,7 @@ enum Begun {
 }
 
 /// Checks whether a request was already applied, and whether the members are still as its caller expects.
-async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
+async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<RequestStatus> {
     core.barrier().await?;
     core.repair_time(Some(meta.request.made_at())).await?;
     let now = core.wall_time();
@@ -47,60 +47,60 @@ async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<Begun> {
     let members = core.log.status().borrow().members.clone();
     let state = core.read();
     if let Some(revision) = state.answered(meta.request, now)? {
-        return Ok(Begun::Done(revision));
+        return Ok(RequestStatus::Done(revision));
     }
-    meta.expected.map_or(Ok(()), |expected| state.members_as_at(expected))?;
-    Ok(Begun::ToDo(members))
+    meta.expected.map_or(Ok(()), |expected| state.require_members_unchanged(expected))?;
+    Ok(RequestStatus::ToDo(members))
 }
 
 /// Returns the conditions of a membership change. Its note names the author, once all masters can decode that.
-fn terms(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> Terms {
+fn conditions(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> ChangeConditions {
     let ProposalMeta { request, actor, origin, .. } = meta.clone();
     let author = Author { request, at: core.wall_time(), actor, origin };
     let note = if core.read().level() >= Author::LEVEL { author.encode() } else { Vec::new() };
-    Terms { seen: Some(members), note }
+    ChangeConditions { seen: Some(members), note }
 }
 
 /// Adds a master with an empty disk as a learner.
 pub(crate) async fn add(core: &Arc<Core>, meta: &ProposalMeta, address: &str) -> Answer<v1::Applied> {
     let members = match begin(core, meta).await? {
-        Begun::Done(revision) => return Ok(repeated(revision)),
-        Begun::ToDo(members) => members,
+        RequestStatus::Done(revision) => return Ok(repeated(revision)),
+        RequestStatus::ToDo(members) => members,
     };
     let newcomer = newcomer(core, address).await?;
-    applied(core, core.log.on_terms(terms(core, meta, members)).add_learner(newcomer).await)
+    applied(core, core.log.with_conditions(conditions(core, meta, members)).add_learner(newcomer).await)
 }
 
 /// Removes a master.
 pub(crate) async fn remove(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
     let members = match begin(core, meta).await? {
-        Begun::Done(revision) => return Ok(repeated(revision)),
-        Begun::ToDo(members) => members,
+        RequestStatus::Done(revision) => return Ok(repeated(revision)),
+        RequestStatus::ToDo(members) => members,
     };
     let id = named(&core.read(), name)?;
-    applied(core, core.log.on_terms(terms(core, meta, members)).remove(id).await)
+    applied(core, core.log.with_conditions(conditions(core, meta, members)).remove(id).await)
 }
 
 /// Replaces a master's lost disk: removes the old Raft id, then adds the new one. The second step completes the
 /// request.
 pub(crate) async fn replace(core: &Arc<Core>, meta: &ProposalMeta, name: &MasterName) -> Answer<v1::Applied> {
     let out = ProposalMeta { request: first_step(meta.request), ..meta.clone() };
-    let begun = begin(core, meta).await;
+    let request_status = begin(core, meta).await;
     let now = core.wall_time();
     // On a retry after only the first step, the members differ from those that the caller expects, and lack the old id.
-    if !matches!(begun, Ok(Begun::Done(_))) && core.read().answered(out.request, now)?.is_some() {
+    if !matches!(request_status, Ok(RequestStatus::Done(_))) && core.read().answered(out.request, now)?.is_some() {
         return Err(half_done(name));
     }
-    let members = match begun? {
-        Begun::Done(revision) => return Ok(repeated(revision)),
-        Begun::ToDo(members) => members,
+    let members = match request_status? {
+        RequestStatus::Done(revision) => return Ok(repeated(revision)),
+        RequestStatus::ToDo(members) => members,
     };
     let old = named(&core.read(), name)?;
     let address = core.address_of(old).ok_or_else(|| changed(core, ChangeError::UnknownMember { id: old }))?;
     let newcomer = newcomer(core, &address).await?;
-    applied(core, core.log.on_terms(terms(core, &out, members)).remove(old).await)?;
+    applied(core, core.log.with_conditions(conditions(core, &out, members)).remove(old).await)?;
     let left = without(core, old).await;
-    let added = core.log.on_terms(terms(core, meta, left)).add_learner(newcomer).await;
+    let added = core.log.with_conditions(conditions(core, meta, left)).add_learner(newcomer).await;
     applied(core, added).map_err(|fault| {
         let cause = format!("{name} was removed, but adding its replacement failed: {}", fault.failure().cause);
         let next_step = format!("squall masters add {address}");
@@ -129,7 +129,7 @@ async fn without(core: &Core, removed: RaftId) -> Arc<Members> {
     let mut status = core.log.status();
     // If the log has stopped or is this slow, the next step fails.
     let known = status.wait_for(|status| status.members.was_removed(removed));
-    let _ = tokio::time::timeout(TAKEOVER, known).await;
+    let _ = tokio::time::timeout(TAKEOVER_TIMEOUT, known).await;
     status.borrow().members.clone()
 }
 
@@ -153,8 +153,8 @@ async fn newcomer(core: &Arc<Core>, address: &str) -> Answer<Member> {
 }
 
 async fn identify(core: &Core, address: &str) -> Result<internal::Identity, tonic::Status> {
-    let mut request = tonic::Request::new(core.me.asks());
-    request.set_timeout(IDENTIFY);
+    let mut request = tonic::Request::new(core.me.identify_request());
+    request.set_timeout(IDENTIFY_TIMEOUT);
     Ok(FormationClient::new(core.peers.channel(address)).identify(request).await?.into_inner())
 }
 
@@ -187,13 +187,14 @@ fn changed(core: &Core, error: ChangeError) -> Fault {
         ChangeError::NotLeader { leader } => leader.and_then(|id| core.address_of(id)),
         _ => None,
     };
-    raft_fault(grpc, error.code(), called(core, &error), error.next_step(), error.retry()).with_leader(leader)
+    raft_fault(grpc, error.code(), with_name(core, &error), error.next_step(), error.retry()).with_leader(leader)
 }
 
 /// Formats a Raft error with the member's name in place of its id.
-fn called(core: &Core, error: &ChangeError) -> String {
+fn with_name(core: &Core, error: &ChangeError) -> String {
     let text = error.to_string();
-    let name = error.member().and_then(|id| core.read().members().get(&id).map(|it| (id, it.seat.name.to_string())));
+    let name =
+        error.member().and_then(|id| core.read().members().get(&id).map(|it| (id, it.membership.name.to_string())));
     name.map_or_else(|| text.clone(), |(id, name)| text.replace(&id.to_string(), &name))
 }
 
@@ -204,7 +205,7 @@ fn raft_fault(grpc: tonic::Code, code: Code, cause: impl ToString, next_step: &s
 /// Returns the next leader: the requested one, or the voter with the longest log.
 pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<RaftId> {
     let status = core.log.status().borrow().clone();
-    let voter = |id: RaftId| core.read().members().get(&id).is_some_and(|member| member.seat.voter);
+    let voter = |id: RaftId| core.read().members().get(&id).is_some_and(|member| member.membership.voter);
     let alive = status.progress.iter().filter(|it| it.recent_active && voter(it.id));
     let target = match wanted {
         Some(wanted) if wanted == core.me.id => Some(wanted),
@@ -215,8 +216,8 @@ pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<Raf
 }
 
 /// Checks that the members have not changed since the revision that the caller expects.
-pub(crate) fn as_seen(core: &Core, meta: &ProposalMeta) -> Answer<()> {
-    Ok(meta.expected.map_or(Ok(()), |expected| core.read().members_as_at(expected))?)
+pub(crate) fn check_expected_revision(core: &Core, meta: &ProposalMeta) -> Answer<()> {
+    Ok(meta.expected.map_or(Ok(()), |expected| core.read().require_members_unchanged(expected))?)
 }
 
 /// Transfers leadership, and returns the new leader's name.
@@ -225,10 +226,12 @@ pub(crate) async fn transfer(core: &Arc<Core>, to: RaftId) -> Answer<String> {
         core.log.transfer(Some(to)).await.map_err(|error| transferred(core, error))?;
         let mut leader = core.leader.clone();
         // The transfer has succeeded even if this master does not know the new leader yet.
-        let _ = tokio::time::timeout(TAKEOVER, leader.wait_for(|leader| matches!(leader, Leader::There { .. }))).await;
+        let _ =
+            tokio::time::timeout(TAKEOVER_TIMEOUT, leader.wait_for(|leader| matches!(leader, Leader::Remote { .. })))
+                .await;
     }
     let state = core.read();
-    Ok(state.members().get(&to).map_or_else(|| to.to_string(), |member| member.seat.name.to_string()))
+    Ok(state.members().get(&to).map_or_else(|| to.to_string(), |member| member.membership.name.to_string()))
 }
 
 fn transferred(core: &Core, error: TransferError) -> Fault {

@@ -18,7 +18,7 @@ use crate::api::request_context::RequestContext;
 use crate::core::ProposalMeta;
 
 /// The most entries of a map or a list in a request.
-const MOST_ENTRIES: usize = 10_000;
+const MAX_ENTRIES: usize = 10_000;
 
 /// Returns the context that the middleware attached to a request.
 pub(crate) fn context<T>(request: &tonic::Request<T>) -> Answer<RequestContext> {
@@ -49,10 +49,10 @@ pub(crate) fn meta(mutation: Option<v1::Mutation>, context: RequestContext) -> A
 }
 
 fn few(field: &str, count: usize) -> Answer<()> {
-    if count <= MOST_ENTRIES {
+    if count <= MAX_ENTRIES {
         Ok(())
     } else {
-        Err(Fault::field(field, format!("{count} entries exceed the limit of {MOST_ENTRIES}")))
+        Err(Fault::field(field, format!("{count} entries exceed the limit of {MAX_ENTRIES}")))
     }
 }
 

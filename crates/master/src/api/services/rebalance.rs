@@ -11,7 +11,7 @@ use crate::api::fault::Answer;
 /// Returns the options for a version with more tasks. It runs the same program, so the old version needs no standby
 /// period.
 pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
-    UpgradeOptions { update: true, in_place, keeps: Duration::ZERO, reset_parallelism: false }
+    UpgradeOptions { update: true, in_place, standby_period: Duration::ZERO, reset_parallelism: false }
 }
 
 /// Returns a version with enough tasks for a rebalance, or `None` if the current one has enough or has no program.
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn only_more_executors_than_tasks_take_a_version_which_has_one_for_each() {
+    fn only_more_executors_than_tasks_create_a_version_with_one_task_each() {
         let mut history = History::new(1);
         history.stores(blob(1), &[1]);
         history.submits("words", Some(blob(1)));
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_program_gets_its_tasks_at_once() {
+    fn a_topology_without_a_program_gets_its_tasks_at_once() {
         let mut history = History::new(1);
         history.submits("words", None);
         assert!(grown(&history.state, &to(64)).unwrap().is_none());

@@ -67,7 +67,7 @@ pub(super) fn undo(
     request: &v1::RollbackRequest,
     now: UnixMillis,
 ) -> Undo {
-    let standby = state.beside(name).filter(|it| it.stage() == Stage::Wait);
+    let standby = state.standby(name).filter(|it| it.stage() == Stage::Wait);
     let Some((standby, new)) = standby.zip(state.topology(name)) else { return Undo::Resume(None) };
     if standby.other().has_checkpoints() {
         // The old version resumes from the newest checkpoint, which has the current state.
@@ -98,7 +98,9 @@ pub(super) fn undo(
 fn damaged_slot<'a>(version: &'a Deployed, view: &View) -> Option<&'a SlotId> {
     let is_intact = |report: &SlotReport| report.is_running() && report.failures == 0;
     let mut slots = version.slots();
-    slots.find(|slot| !view.is_heard(&slot.worker) || !view.reported.of_version(slot, version).is_some_and(is_intact))
+    slots.find(|slot| {
+        !view.is_connected(&slot.worker) || !view.reported.of_version(slot, version).is_some_and(is_intact)
+    })
 }
 
 /// Rehearses a hand-back on a copy of the state, so that the standby is only given up if the upgrade can begin.
@@ -120,7 +122,7 @@ fn hand_back(
     checkpoint_rules::admit(&after, name, &Target::Earlier(None), upgrade::UpgradeOptions::back(false))?;
     let (to, warnings) = target(&after, name, None, reset_parallelism)?;
     // The old version was running a moment ago, so the version that is rolled back need not stay on standby.
-    let mut upgrade = Upgrade { name: name.clone(), to, assignment: None, keeps: Duration::ZERO };
+    let mut upgrade = Upgrade { name: name.clone(), to, assignment: None, standby_period: Duration::ZERO };
     upgrade.assignment = Some(place_standby(&after, &view.workers, &upgrade, now)?.assignment);
     apply(&mut after.clone(), 2, Command::Upgrade(Box::new(upgrade.clone())))?;
     Ok(HandBack { finish, after, upgrade, warnings })
@@ -142,7 +144,7 @@ mod tests {
         history.upgrades_with("words", &[slot("w", 1)], |description| {
             description["components"][1]["state"] = serde_json::json!({ "version": 1, "reads_from": 0 });
         });
-        for step in [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch] {
+        for step in [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch] {
             history.steps("words", step);
         }
         let parent = history.state.topology(&name).unwrap().parent();

@@ -28,7 +28,7 @@ pub(crate) fn has_state(topology: &Deployed) -> bool {
 
 /// Describes the keyed state that the upgrade of `name` in progress does not transfer.
 pub(crate) fn warnings(state: &State, name: &TopologyName) -> Vec<String> {
-    let Some((current, standby)) = state.topology(name).zip(state.beside(name)) else { return Vec::new() };
+    let Some((current, standby)) = state.topology(name).zip(state.standby(name)) else { return Vec::new() };
     let (old, new) = if standby.is_new() { (current, standby.other()) } else { (standby.other(), current) };
     let dropped = inherited(old, new).into_iter().filter(|it| !it.text.is_empty());
     dropped.map(|it| format!("keyed state of {}: {}", it.component, it.text)).collect()
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_to_another_slot_is_counted_in_key_groups_and_spouts_keep_nothing() {
+    fn moved_state_is_counted_in_key_groups_and_spouts_have_none() {
         let mut history = History::new(1);
         history.registers("w1", 1, "w1:7500");
         history.submits("one", None);
@@ -143,17 +143,24 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_the_new_version_has_no_more_is_named() {
+    fn a_table_that_the_new_version_drops_is_named() {
         let mut history = History::new(1);
         for (name, tables) in [("old", &["counts", "first"][..]), ("new", &["counts", "last"]), ("before", &[])] {
             history.submits_keeping(name, None, tables);
         }
         let of = |name: &str| history.state.topology(&topology(name)).unwrap();
-        let said = |old: &str, new: &str| inherited(of(old), of(new)).remove(0).text;
-        assert!(said("old", "new").starts_with(r#"transferred, except for "first": "#), "{}", said("old", "new"));
+        let description = |old: &str, new: &str| inherited(of(old), of(new)).remove(0).text;
+        assert!(
+            description("old", "new").starts_with(r#"transferred, except for "first": "#),
+            "{}",
+            description("old", "new")
+        );
         assert!(missing_from_checkpoint(of("old"), of("new")).unwrap().contains("keyed state of count"));
         assert_eq!(missing_from_checkpoint(of("old"), of("old")), None);
         // Programs from earlier releases declare no tables.
-        assert_eq!([said("old", "old"), said("old", "before"), said("before", "new")], ["", "", ""]);
+        assert_eq!(
+            [description("old", "old"), description("old", "before"), description("before", "new")],
+            ["", "", ""]
+        );
     }
 }

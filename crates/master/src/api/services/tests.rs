@@ -78,7 +78,7 @@ fn take_beat(beat: &v1::Heartbeat) {
 
 proptest! {
     #[test]
-    fn no_bytes_panic_what_reads_calls(bytes in vec(any::<u8>(), 0..120)) {
+    fn parsing_arbitrary_bytes_never_panics(bytes in vec(any::<u8>(), 0..120)) {
         take(&bytes, |it: v1::SubmitHeader| drop(read::submit(it)));
         take(&bytes, |it: v1::Mutation| drop(read::meta(Some(it), context())));
         take(&bytes, |it: v1::RebalanceRequest| drop(read::rebalance(it)));
@@ -90,7 +90,7 @@ proptest! {
     }
 
     #[test]
-    fn no_submission_panics_what_reads_it(header in header()) {
+    fn parsing_a_submission_never_panics(header in header()) {
         let _ = read::meta(header.mutation.clone(), context());
         let bytes = header.encode_to_vec();
         prop_assert_eq!(&v1::SubmitHeader::decode(&*bytes).unwrap(), &header);
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn no_worker_panics_what_reads_its_beats(beats in vec((text(), any::<u64>(), any::<u32>()), 0..4)) {
+    fn parsing_a_heartbeat_never_panics(beats in vec((text(), any::<u64>(), any::<u32>()), 0..4)) {
         let witnessed = beats.iter().map(|(worker, silent_ms, _)| v1::Witnessed { worker: worker.clone(), silent_ms: *silent_ms });
         let reports = beats.iter().map(|(address, incarnation, number)| v1::SlotReport {
             number: *number,
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn no_worker_panics_what_reads_its_hello(hello in hello()) {
+    fn parsing_a_hello_never_panics(hello in hello()) {
         take_hello(&hello);
         if let Ok(registration) = link::registration(&hello) {
             prop_assert_eq!(registration.address.as_str(), hello.address);

@@ -49,7 +49,7 @@ impl TopologiesService {
             self.0.barrier().await?;
         }
         let state = self.0.read();
-        let unknown = || if stale { perhaps_unknown(&name) } else { state.unknown_topology(&name).into() };
+        let unknown = || if stale { unknown_or_stale(&name) } else { state.unknown_topology(&name).into() };
         let topology = state.topology(&name).ok_or_else(unknown)?;
         Ok(Response::new(show(&state, topology)))
     }
@@ -64,8 +64,8 @@ impl TopologiesService {
         let (name, has_package) = (submit.name.clone(), submit.package.is_some());
         let to = Target::Submitted(submit);
         self.admit(&meta, &name, &to, how)?;
-        let is_beside = upgrade::is_beside(&self.0.read(), &name, has_package, how);
-        self.deploy(meta, &name, to, how, is_beside).await
+        let is_blue_green = upgrade::is_blue_green(&self.0.read(), &name, has_package, how);
+        self.deploy(meta, &name, to, how, is_blue_green).await
     }
 
     /// Starts a version alongside the current one or in its place. Returns the outcome, and warnings about lost state.
@@ -75,19 +75,19 @@ impl TopologiesService {
         name: &TopologyName,
         to: Target,
         mut how: upgrade::UpgradeOptions,
-        is_beside: bool,
+        is_blue_green: bool,
     ) -> Answer<(Outcome, Vec<String>)> {
         let Enabling { mark, losses, mut warnings } =
-            if how.update { self.enabling(&meta, name, &to, is_beside).await? } else { Enabling::default() };
+            if how.update { self.enabling(&meta, name, &to, is_blue_green).await? } else { Enabling::default() };
         if let Some(warning) = checkpoint_rules::one_way(&self.0.read(), name, &to) {
-            how.keeps = std::time::Duration::ZERO;
+            how.standby_period = std::time::Duration::ZERO;
             warnings.push(warning);
         }
         if let Some(mark) = mark {
             self.0.decide(self.0.own(), mark).await?;
         }
         let outcome = match to {
-            to if is_beside => upgrade::begin(&self.0, meta, how.to(name.clone(), to)).await?,
+            to if is_blue_green => upgrade::begin(&self.0, meta, how.to(name.clone(), to)).await?,
             Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
             Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
         };
@@ -106,7 +106,7 @@ impl TopologiesService {
         meta: &ProposalMeta,
         name: &TopologyName,
         to: &Target,
-        is_beside: bool,
+        is_blue_green: bool,
     ) -> Answer<Enabling> {
         if enabling::predecessor(&self.0.read(), name, to).is_none() {
             return Ok(Enabling::default());
@@ -116,7 +116,7 @@ impl TopologiesService {
         let state = self.0.read();
         let is_repeated = matches!(state.answered(meta.request, now), Ok(Some(_)));
         let old = enabling::predecessor(&state, name, to).filter(|_| !is_repeated);
-        old.map_or_else(|| Ok(Enabling::default()), |old| enabling::plan(&state, &view.reported, old, is_beside))
+        old.map_or_else(|| Ok(Enabling::default()), |old| enabling::plan(&state, &view.reported, old, is_blue_green))
     }
 
     /// Applies the rules for checkpoints to a new version, unless the request has already been answered.
@@ -135,9 +135,9 @@ impl TopologiesService {
             leading.wait_for_plan().await;
         }
         let state = self.0.read();
-        let mut unplaced = state.topology(name).map(convert::without_place).unwrap_or_default();
+        let mut unplaced = state.topology(name).map(convert::unplaced_executors).unwrap_or_default();
         // An executor that a migration is about to place does not count.
-        unplaced.retain(|it| it.reason.is_some() || state.change(name).is_none());
+        unplaced.retain(|it| it.reason.is_some() || state.migration(name).is_none());
         unplaced
     }
 
@@ -155,7 +155,7 @@ impl TopologiesService {
         // A hand-back takes two commands, so it must not start for a request that the second would refuse or repeat.
         let is_expected = meta.expected.is_none_or(|it| Some(it) == state.topology(name).map(Deployed::revision));
         let warning = if is_expected && state.answered(meta.request, wall_time)?.is_none() {
-            match self.0.env.aside(move || rollback::undo(&state, &view, &topology, &request, now)).await {
+            match self.0.env.run_blocking(move || rollback::undo(&state, &view, &topology, &request, now)).await {
                 Undo::Resume(warning) => warning,
                 Undo::HandBack(hand_back) => {
                     let HandBack { finish, upgrade, warnings, .. } = *hand_back;
@@ -167,7 +167,7 @@ impl TopologiesService {
         } else {
             None
         };
-        let command = Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::ByHand) };
+        let command = Command::StepUpgrade { name: name.clone(), since, to: UpgradeStep::Undo(RollbackReason::Manual) };
         let outcome = self.0.decide(meta, command).await?;
         if convert::version(&outcome) > 0 {
             // This is a retry of the request that began the upgrade.
@@ -189,7 +189,7 @@ impl TopologiesService {
         mut warnings: Vec<String>,
     ) -> Response<v1::SubmitResponse> {
         warnings.extend(state_moves::warnings(&self.0.read(), name));
-        let beside = self.0.read().beside(name).is_some();
+        let beside = self.0.read().standby(name).is_some();
         // Undoing an upgrade creates no version, so report the current one.
         let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
         Response::new(v1::SubmitResponse {
@@ -205,15 +205,15 @@ impl TopologiesService {
 
 /// Describes the standby version of a topology that is being upgraded.
 fn standby(state: &State, view: &View, name: &TopologyName, now: UnixMillis) -> Option<v1::Beside> {
-    let standby = state.beside(name)?;
+    let standby = state.standby(name)?;
     // Without a standby period, the upgrade ends in a moment and clients should wait for that.
-    let is_ending = standby.stage() == Stage::Wait && standby.keeps().is_zero();
+    let is_ending = standby.stage() == Stage::Wait && standby.standby_period().is_zero();
     let on_trial = is_ending || trial::judge(state, view, name, now) != Verdict::Passed;
-    Some(v1::Beside { on_trial, ..convert::beside(standby, &view.reported) })
+    Some(v1::Beside { on_trial, ..convert::standby(standby, &view.reported) })
 }
 
 /// Returns the error for a topology that is missing from a state that may be stale.
-fn perhaps_unknown(name: &TopologyName) -> Fault {
+fn unknown_or_stale(name: &TopologyName) -> Fault {
     let cause = format!("the masters have no leader, and topology {name} is not in this master's local state");
     let next_step = "check `squall masters`: a majority of the masters must be running and connected";
     Fault::new(tonic::Code::Unavailable, codes::NO_LEADER_IN_TIME, cause, next_step)
@@ -237,7 +237,7 @@ impl Topologies for TopologiesService {
         let warnings = upgrade::prepare(&self.0.read(), &mut submit, how)?;
         if let Some(id) = submit.package {
             let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
-            packages::put_unless_there(&self.0, by, id, size, &mut parts).await?;
+            packages::put_if_missing(&self.0, by, id, size, &mut parts).await?;
         }
         let name = submit.name.clone();
         let (outcome, lost) = self.submit_as(meta, submit, how).await?;
@@ -264,7 +264,7 @@ impl Topologies for TopologiesService {
         let now = self.0.cluster_time();
         let state = self.0.read();
         let issues = health::of_topologies(&state, &view, now, None);
-        let summary = |topology: &Deployed| convert::judged(convert::summary(topology, &view.reported), &issues);
+        let summary = |topology: &Deployed| convert::with_issues(convert::summary(topology, &view.reported), &issues);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
@@ -292,11 +292,11 @@ impl Topologies for TopologiesService {
             let v1::Topology { moving, beside, unapplied, .. } = progress;
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
-            shown.summary = shown.summary.take().map(|summary| convert::judged(summary, &issues));
+            shown.summary = shown.summary.take().map(|summary| convert::with_issues(summary, &issues));
             shown.concerns = causes::order(None, [shown.concerns, issues].concat());
             v1::Topology { stale, moving, beside, unapplied, ..shown }
         };
-        Ok(Response::new(self.0.env.aside(show).await))
+        Ok(Response::new(self.0.env.run_blocking(show).await))
     }
 
     async fn activate(&self, request: Request<v1::ActivateRequest>) -> Result<Response<v1::Applied>, Status> {
@@ -326,7 +326,7 @@ impl Topologies for TopologiesService {
             applied: Some(convert::applied(&outcome)),
             unplaced: self.unplaced(&name).await,
             version: convert::version(&outcome),
-            beside: self.0.read().beside(&name).is_some(),
+            beside: self.0.read().standby(&name).is_some(),
         }))
     }
 
@@ -362,12 +362,12 @@ impl Topologies for TopologiesService {
         }
         let how = upgrade::UpgradeOptions::back(request.in_place);
         self.admit(&meta, &name, &Target::Earlier(to), how)?;
-        let (beside, (target, warnings)) = {
+        let (is_blue_green, (target, warnings)) = {
             let state = self.0.read();
-            let beside = upgrade::is_beside(&state, &name, upgrade::has_package(&state, &name, to), how);
-            (beside, rollback::target(&state, &name, to, request.reset_parallelism)?)
+            let is_blue_green = upgrade::is_blue_green(&state, &name, upgrade::has_package(&state, &name, to), how);
+            (is_blue_green, rollback::target(&state, &name, to, request.reset_parallelism)?)
         };
-        let (outcome, lost) = self.deploy(meta, &name, target, how, beside).await?;
+        let (outcome, lost) = self.deploy(meta, &name, target, how, is_blue_green).await?;
         Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
     }
 

@@ -15,11 +15,11 @@ use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
 
 /// The default standby period.
-const KEEPS: Duration = Duration::from_secs(60);
+const DEFAULT_STANDBY: Duration = Duration::from_secs(60);
 /// The longest standby period.
-const LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The number of attempts to place a new version, if the cluster changes in between.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Options for deploying a new version.
 #[derive(Clone, Copy, Debug)]
@@ -27,14 +27,14 @@ pub(crate) struct UpgradeOptions {
     pub update: bool,
     /// Stops the old version first, and reuses its slots.
     pub in_place: bool,
-    pub keeps: Duration,
+    pub standby_period: Duration,
     /// Discards the values that rebalances have set.
     pub reset_parallelism: bool,
 }
 
 impl Default for UpgradeOptions {
     fn default() -> Self {
-        Self { update: false, in_place: false, keeps: KEEPS, reset_parallelism: false }
+        Self { update: false, in_place: false, standby_period: DEFAULT_STANDBY, reset_parallelism: false }
     }
 }
 
@@ -43,7 +43,7 @@ impl UpgradeOptions {
         options.map_or_else(Self::default, |options| Self {
             update: options.update,
             in_place: options.in_place,
-            keeps: options.keep_old_ms.map_or(KEEPS, Duration::from_millis).min(LONGEST),
+            standby_period: options.keep_old_ms.map_or(DEFAULT_STANDBY, Duration::from_millis).min(MAX_STANDBY),
             reset_parallelism: options.reset_parallelism,
         })
     }
@@ -54,7 +54,7 @@ impl UpgradeOptions {
     }
 
     pub(crate) fn to(self, name: TopologyName, to: Target) -> Upgrade {
-        Upgrade { name, to, assignment: None, keeps: self.keeps }
+        Upgrade { name, to, assignment: None, standby_period: self.standby_period }
     }
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -
 }
 
 /// Returns `true` if a new version starts alongside a running one, rather than in its place.
-pub(crate) fn is_beside(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
+pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
     how.update && !how.in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
@@ -89,13 +89,13 @@ pub(crate) fn to_undo(
     to: Option<TopologyVersion>,
     again: bool,
 ) -> Answer<Option<(Revision, TopologyVersion)>> {
-    let (Some(beside), Some(topology)) = (state.beside(name), state.topology(name)) else { return Ok(None) };
-    let versions = (topology.current().version, beside.other().current().version);
-    let (old, new) = if beside.is_new() { versions } else { (versions.1, versions.0) };
-    if to.is_some_and(|to| to != old) || beside.stage() == Stage::Return && !again {
+    let (Some(standby), Some(topology)) = (state.standby(name), state.topology(name)) else { return Ok(None) };
+    let versions = (topology.current().version, standby.other().current().version);
+    let (old, new) = if standby.is_new() { versions } else { (versions.1, versions.0) };
+    if to.is_some_and(|to| to != old) || standby.stage() == Stage::Return && !again {
         return Err(squall_control::Refusal::Upgrading { name: name.clone(), from: old, to: new }.into());
     }
-    Ok(Some((StandbyVersion::since(beside), old)))
+    Ok(Some((StandbyVersion::since(standby), old)))
 }
 
 /// Checks a submission's platform. An update that no worker can run is refused, so the running version is kept.
@@ -121,7 +121,7 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
         let view = core.leading()?.view().await?;
         let now = core.cluster_time();
         let (state, asked) = (core.read().clone(), upgrade.clone());
-        let placed = core.env.aside(move || place_standby(&state, &view.workers, &asked, now)).await;
+        let placed = core.env.run_blocking(move || place_standby(&state, &view.workers, &asked, now)).await;
         upgrade.assignment = match placed {
             Ok(placed) => Some(placed.assignment),
             // A retry gets its original response, even if the version can no longer be placed.
@@ -130,7 +130,7 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
         };
         tries += 1;
         match core.decide(meta.clone(), Command::Upgrade(Box::new(upgrade.clone()))).await {
-            Err(fault) if fault.code() == codes::STALE_ASSIGNMENT && tries < TRIES => {}
+            Err(fault) if fault.code() == codes::STALE_ASSIGNMENT && tries < MAX_ATTEMPTS => {}
             outcome => return outcome,
         }
     }
@@ -144,7 +144,7 @@ mod tests {
     use crate::testing::{History, blob, slot, topology};
 
     #[test]
-    fn an_upgrade_is_undone_once_whoever_asks_but_who_has_asked_is_answered_again() {
+    fn an_upgrade_is_undone_only_once_but_a_retry_succeeds() {
         let (mut history, name) = (History::new(1), topology("words"));
         let to_undo = |history: &History, to: Option<u64>, again| {
             to_undo(&history.state, &name, to.map(TopologyVersion::new), again).map(|found| found.map(|it| it.1.get()))
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!(to_undo(&history, Some(1), false).unwrap(), Some(1));
         assert!(to_undo(&history, Some(2), false).is_err(), "that is the one which comes");
         for stride in
-            [UpgradeStep::Drain, UpgradeStep::Hand, UpgradeStep::Switch, UpgradeStep::Undo(RollbackReason::ByHand)]
+            [UpgradeStep::Drain, UpgradeStep::Transfer, UpgradeStep::Switch, UpgradeStep::Undo(RollbackReason::Manual)]
         {
             history.steps("words", stride);
         }

@@ -19,9 +19,9 @@ use crate::core::{Core, Leader};
 pub(crate) type Events = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
 
 /// The most subjects to watch.
-const MOST_SUBJECTS: usize = 100;
+const MAX_SUBJECTS: usize = 100;
 /// The most events that are read at once, which bounds the memory of a slow watcher.
-const AT_ONCE: usize = 256;
+const BATCH: usize = 256;
 /// The time without a leader after which watchers are told to use another master.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
@@ -46,8 +46,8 @@ enum Read {
 
 /// Returns the events that a request selects.
 pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answer<Events> {
-    if request.subjects.len() > MOST_SUBJECTS {
-        return Err(Fault::field("subjects", format!("at most {MOST_SUBJECTS} subjects can be watched at once")));
+    if request.subjects.len() > MAX_SUBJECTS {
+        return Err(Fault::field("subjects", format!("at most {MAX_SUBJECTS} subjects can be watched at once")));
     }
     let next = match (request.from_oldest, request.from_revision) {
         (true, _) => core.read().oldest_event(),
@@ -78,7 +78,7 @@ impl Watcher {
                 return None;
             }
             applied.mark_unchanged();
-            match self.read_on() {
+            match self.read_more() {
                 Err(compacted) => return self.end(compacted),
                 Ok(Read::Some) => {}
                 Ok(Read::Nothing { until }) if self.to.is_some_and(|to| to <= until) => return None,
@@ -97,13 +97,13 @@ impl Watcher {
     }
 
     /// Buffers the selected events from the next revision on.
-    fn read_on(&mut self) -> Result<Read, Compacted> {
+    fn read_more(&mut self) -> Result<Read, Compacted> {
         let state = self.core.read();
         let mut events = state.events_since(self.next)?.peekable();
         let mut read: Vec<&Event> = Vec::new();
         // Read all events of a revision together, so that the position is always a whole revision.
         while let Some(event) =
-            events.next_if(|event| read.len() < AT_ONCE || read.last().is_some_and(|it| it.revision == event.revision))
+            events.next_if(|event| read.len() < BATCH || read.last().is_some_and(|it| it.revision == event.revision))
         {
             read.push(event);
         }
@@ -121,8 +121,8 @@ impl Watcher {
 
 /// Waits until this master has had no leader for [`LEADERLESS`].
 async fn leaderless(mut leader: watch::Receiver<Leader>) {
-    while leader.wait_for(|leader| *leader == Leader::Nobody).await.is_ok() {
-        let found = tokio::time::timeout(LEADERLESS, leader.wait_for(|leader| *leader != Leader::Nobody)).await;
+    while leader.wait_for(|leader| *leader == Leader::Unknown).await.is_ok() {
+        let found = tokio::time::timeout(LEADERLESS, leader.wait_for(|leader| *leader != Leader::Unknown)).await;
         if !matches!(found, Ok(Ok(_))) {
             return;
         }

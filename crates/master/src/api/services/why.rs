@@ -17,13 +17,13 @@ use crate::soft_state::Flows;
 
 /// Explains a topology's issues and the placement of `wanted`: an executor such as `count[3 5]`, a component, or all.
 pub(crate) fn why(
-    known: &ClusterSnapshot<'_>,
+    snapshot: &ClusterSnapshot<'_>,
     name: &TopologyName,
     wanted: &str,
     now: UnixMillis,
     flows: &Flows,
 ) -> Answer<v1::WhyResponse> {
-    let topology = known.state.topology(name).ok_or_else(|| Fault::from(known.state.unknown_topology(name)))?;
+    let topology = snapshot.state.topology(name).ok_or_else(|| Fault::from(snapshot.state.unknown_topology(name)))?;
     let asked = |id: &ExecutorId| {
         let component = convert::component(topology, *id);
         wanted.is_empty() || wanted == component || wanted == format!("{component}{id}") || wanted == id.to_string()
@@ -36,34 +36,34 @@ pub(crate) fn why(
     if topology.is_finished() {
         let line =
             format!("{name}@{} has finished: its input has ended, so it needs no slots", topology.current().version);
-        return Ok(v1::WhyResponse { executors, lines: vec![line], stale: known.stale, considered: Vec::new() });
+        return Ok(v1::WhyResponse { executors, lines: vec![line], stale: snapshot.stale, considered: Vec::new() });
     }
     let mut lines = vec![lifecycle(topology)];
-    lines.extend(issues(known, name));
+    lines.extend(issues(snapshot, name));
     lines.extend(decision(topology));
     let explained = match ids[..] {
-        [id] => explain(known, name, id, now),
+        [id] => explain(snapshot, name, id, now),
         _ => None,
     };
-    lines.extend(failing(known, topology, &ids));
+    lines.extend(failing(snapshot, topology, &ids));
     match (&explained, &ids[..]) {
         (Some(explained), [id]) => {
             let executor = format!("{}{id}", convert::component(topology, *id));
             lines.push(format!("{executor}: {}", explained.verdict()));
             lines.extend(explained.unit.iter().map(|unit| format!("{executor}: {unit}")));
         }
-        (None, [id]) => lines.push(line(known, topology, *id)),
-        _ => lines.extend(troubled(known, topology, &ids)),
+        (None, [id]) => lines.push(line(snapshot, topology, *id)),
+        _ => lines.extend(troubled(snapshot, topology, &ids)),
     }
-    lines.extend(known.view.into_iter().flat_map(|view| components::explain(known.state, view, name)));
+    lines.extend(snapshot.view.into_iter().flat_map(|view| components::explain(snapshot.state, view, name)));
     lines.extend(flows.waits());
     let considered = explained.map(considered).unwrap_or_default();
-    Ok(v1::WhyResponse { executors, lines, stale: known.stale, considered })
+    Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, considered })
 }
 
 /// Lists a topology's health issues, each with its consequences and its next step. A cause may be a worker's issue.
-fn issues(known: &ClusterSnapshot<'_>, name: &TopologyName) -> Vec<String> {
-    let (concerns, mut lines) = (known.concerns(), Vec::new());
+fn issues(snapshot: &ClusterSnapshot<'_>, name: &TopologyName) -> Vec<String> {
+    let (concerns, mut lines) = (snapshot.concerns(), Vec::new());
     let is_own = |it: &&v1::Concern| topology_of(it) == Some(name.as_str());
     for group in concerns.chunk_by(|_, next| next.consequence).filter(|group| group.iter().any(|it| is_own(&it))) {
         let (cause, color) = (&group[0], if group[0].health() == v1::Health::Red { "red" } else { "amber" });
@@ -89,8 +89,13 @@ fn unknown_executor(topology: &Deployed, wanted: &str) -> Fault {
 }
 
 /// Returns the planner's explanation for one executor, or `None` if this master is not the leader.
-fn explain(known: &ClusterSnapshot<'_>, name: &TopologyName, id: ExecutorId, now: UnixMillis) -> Option<Explanation> {
-    plan::explain(&planning::input(known.state, &known.view?.workers, now), name, id)
+fn explain(
+    snapshot: &ClusterSnapshot<'_>,
+    name: &TopologyName,
+    id: ExecutorId,
+    now: UnixMillis,
+) -> Option<Explanation> {
+    plan::explain(&planning::input(snapshot.state, &snapshot.view?.workers, now), name, id)
 }
 
 fn considered(explained: Explanation) -> Vec<v1::Considered> {
@@ -131,24 +136,24 @@ fn decision(topology: &Deployed) -> Option<String> {
 }
 
 /// Describes the workers of these executors that accept no work, one line each.
-fn troubled(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
-    let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
+fn troubled(snapshot: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
+    let (Some(view), Some(assignment)) = (snapshot.view, topology.assignment()) else { return Vec::new() };
     let workers: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).map(|slot| &slot.worker).collect();
-    let standing = |worker| Some((worker, view.workers.get(worker)?.standing));
-    let troubled = workers.into_iter().filter_map(standing).filter(|(_, standing)| *standing != WorkerStatus::Open);
-    troubled.map(|(worker, standing)| format!("{worker} {}", standing.words())).collect()
+    let status = |worker| Some((worker, view.workers.get(worker)?.status));
+    let troubled = workers.into_iter().filter_map(status).filter(|(_, status)| *status != WorkerStatus::Open);
+    troubled.map(|(worker, status)| format!("{worker} {}", status.describe())).collect()
 }
 
 /// Describes the processes of these executors that are not running or have failed, one line each.
-fn failing(known: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
-    let (Some(view), Some(assignment)) = (known.view, topology.assignment()) else { return Vec::new() };
+fn failing(snapshot: &ClusterSnapshot<'_>, topology: &Deployed, ids: &[ExecutorId]) -> Vec<String> {
+    let (Some(view), Some(assignment)) = (snapshot.view, topology.assignment()) else { return Vec::new() };
     let slots: BTreeSet<_> = ids.iter().filter_map(|id| assignment.places.get(id)).collect();
-    let said = slots.into_iter().filter_map(|slot| Some((slot, view.reported.of(slot, topology.name())?)));
-    let failing = said.filter(|(_, report)| report.failures > 0 || !report.is_running());
+    let reports = slots.into_iter().filter_map(|slot| Some((slot, view.reported.of(slot, topology.name())?)));
+    let failing = reports.filter(|(_, report)| report.failures > 0 || !report.is_running());
     failing.map(|(slot, report)| format!("slot {slot}: {}", convert::process(report))).collect()
 }
 
-fn line(known: &ClusterSnapshot<'_>, topology: &Deployed, id: ExecutorId) -> String {
+fn line(snapshot: &ClusterSnapshot<'_>, topology: &Deployed, id: ExecutorId) -> String {
     let component = convert::component(topology, id);
     let Some(assignment) = topology.assignment() else {
         return format!("{component}{id}: not assigned yet; the leader plans within a second");
@@ -159,7 +164,10 @@ fn line(known: &ClusterSnapshot<'_>, topology: &Deployed, id: ExecutorId) -> Str
     let Some(slot) = assignment.places.get(&id) else {
         return format!("{component}{id}: added after the current assignment; the leader plans within a second");
     };
-    let standing = known.view.and_then(|view| view.workers.get(&slot.worker)).map_or("", |seen| seen.standing.words());
-    let worker = if standing.is_empty() { String::new() } else { format!("; that worker {standing}") };
+    let status = snapshot
+        .view
+        .and_then(|view| view.workers.get(&slot.worker))
+        .map_or("", |worker_view| worker_view.status.describe());
+    let worker = if status.is_empty() { String::new() } else { format!("; that worker {status}") };
     format!("{component}{id}: placed in slot {slot}{worker}")
 }

@@ -82,7 +82,7 @@ impl BlobStore {
     }
 
     /// Lists the partial content of interrupted uploads.
-    pub fn broken_off(&self) -> Vec<StoredBlob> {
+    pub fn partial_uploads(&self) -> Vec<StoredBlob> {
         let index = self.lock();
         let parts = index.parts.iter().filter(|(id, _)| !index.busy.contains(id));
         parts.map(|(&id, &size)| StoredBlob { id, size }).collect()
@@ -154,7 +154,7 @@ impl BlobStore {
     }
 
     /// Removes the partial content of an interrupted upload, unless it has resumed.
-    pub async fn give_up(&self, id: BlobId) {
+    pub async fn abandon(&self, id: BlobId) {
         if self.lock().busy.insert(id) {
             // Dropping the upload releases the package.
             Upload::new(self.clone(), id, 0).discard().await;
@@ -164,7 +164,7 @@ impl BlobStore {
     async fn verify(&self, id: BlobId) -> Result<(), BlobError> {
         let mut hash = Sha256::default();
         let hashed = self.hash(id.to_string(), id, &mut hash, u64::MAX).await;
-        let size = hashed.inspect_err(|error| self.gone_if(id, error))?;
+        let size = hashed.inspect_err(|error| self.forget_if_unreadable(id, error))?;
         let intact = BlobId::from_bytes(hash.finish()) == id;
         {
             let mut index = self.lock();
@@ -179,7 +179,7 @@ impl BlobStore {
     }
 
     /// Forgets a package if a read has found it missing or damaged.
-    pub(super) fn gone_if(&self, id: BlobId, error: &BlobError) {
+    pub(super) fn forget_if_unreadable(&self, id: BlobId, error: &BlobError) {
         if matches!(error, BlobError::Missing(_) | BlobError::Damaged(_)) {
             self.gone(id);
         }

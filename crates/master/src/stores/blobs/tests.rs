@@ -114,7 +114,7 @@ fn content(length: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_was_put_is_given_whole_and_from_any_offset_and_listed() {
+async fn a_stored_package_is_listed_and_can_be_read_from_any_offset() {
     let store = open(&Memory::new(1 << 20)).await;
     for length in [0, 1, 700_000] {
         let content = content(length);
@@ -129,7 +129,7 @@ async fn what_was_put_is_given_whole_and_from_any_offset_and_listed() {
 }
 
 #[tokio::test]
-async fn nothing_is_visible_before_all_of_it_is_there() {
+async fn a_package_is_invisible_until_it_is_complete() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
     let content = content(5_000);
@@ -142,7 +142,7 @@ async fn nothing_is_visible_before_all_of_it_is_there() {
 }
 
 #[tokio::test]
-async fn a_broken_upload_goes_on_where_it_stopped_also_after_a_restart() {
+async fn an_interrupted_upload_resumes_even_after_a_restart() {
     let disk = Memory::new(1 << 20);
     let content = content(5_000);
     let id = id(&content);
@@ -162,7 +162,7 @@ async fn a_broken_upload_goes_on_where_it_stopped_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn other_bytes_than_the_name_says_are_refused_and_gone() {
+async fn content_with_the_wrong_hash_is_refused_and_removed() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
     let wanted = id(b"this");
@@ -175,7 +175,7 @@ async fn other_bytes_than_the_name_says_are_refused_and_gone() {
 }
 
 #[tokio::test]
-async fn a_part_that_a_crash_spoilt_is_found_out_and_started_anew() {
+async fn partial_content_damaged_by_a_crash_is_detected_and_discarded() {
     let disk = Memory::new(1 << 20);
     let content = content(5_000);
     let mut upload = open(&disk).await.upload(id(&content), 5_000, 0).await.unwrap();
@@ -192,7 +192,7 @@ async fn a_part_that_a_crash_spoilt_is_found_out_and_started_anew() {
 }
 
 #[tokio::test]
-async fn a_full_disk_costs_the_upload_and_nothing_else() {
+async fn a_full_disk_fails_only_the_upload() {
     let disk = Memory::new(6_000);
     let store = open(&disk).await;
     put(&store, &content(5_000)).await.unwrap();
@@ -203,7 +203,7 @@ async fn a_full_disk_costs_the_upload_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_damaged_package_is_found_after_a_restart_and_makes_room_for_a_good_one() {
+async fn a_damaged_package_is_detected_after_a_restart_and_can_be_replaced() {
     let disk = Memory::new(1 << 20);
     let content = content(5_000);
     put(&open(&disk).await, &content).await.unwrap();
@@ -219,17 +219,17 @@ async fn a_damaged_package_is_found_after_a_restart_and_makes_room_for_a_good_on
 }
 
 #[tokio::test]
-async fn what_the_disk_has_lost_is_here_no_more() {
+async fn a_package_missing_from_the_disk_is_forgotten() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
     let (lost, short, kept) = (content(3_000), content(4_000), content(5_000));
     for package in [&lost, &short, &kept] {
         put(&store, package).await.unwrap();
     }
-    let mut under_way = store.get(id(&lost), 0).await.unwrap();
+    let mut download = store.get(id(&lost), 0).await.unwrap();
     disk.0.lock().unwrap().files.remove(&id(&lost).to_string());
     disk.edit(&id(&short).to_string(), |data| data.truncate(10));
-    assert!(matches!(under_way.next().await, Err(BlobError::Missing(_))));
+    assert!(matches!(download.next().await, Err(BlobError::Missing(_))));
     assert_eq!(store.size(id(&lost)), None, "whoever reads it finds out");
     assert_eq!(store.size(id(&short)), Some(4_000));
     store.look().await.unwrap();
@@ -239,7 +239,7 @@ async fn what_the_disk_has_lost_is_here_no_more() {
 }
 
 #[tokio::test]
-async fn one_upload_of_a_package_at_a_time_and_the_next_when_it_ends() {
+async fn a_package_has_one_upload_at_a_time() {
     let store = open(&Memory::new(1 << 20)).await;
     let first = store.upload(id(b"x"), 1, 0).await.unwrap();
     assert!(matches!(store.upload(id(b"x"), 1, 0).await, Err(BlobError::Busy(_))));
@@ -254,7 +254,7 @@ async fn one_upload_of_a_package_at_a_time_and_the_next_when_it_ends() {
 }
 
 #[tokio::test]
-async fn more_than_was_announced_or_allowed_is_refused() {
+async fn content_beyond_the_announced_size_or_the_limit_is_refused() {
     let store = open(&Memory::new(1 << 20)).await;
     let mut upload = store.upload(id(b"xy"), 1, 0).await.unwrap();
     assert!(matches!(upload.write(Bytes::from_static(b"xy")).await, Err(BlobError::Length { .. })));
@@ -262,7 +262,7 @@ async fn more_than_was_announced_or_allowed_is_refused() {
 }
 
 #[tokio::test]
-async fn what_was_removed_is_gone_from_the_disk() {
+async fn removing_a_package_deletes_its_file() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
     put(&store, b"x").await.unwrap();
@@ -272,7 +272,7 @@ async fn what_was_removed_is_gone_from_the_disk() {
 }
 
 #[tokio::test]
-async fn what_a_broken_upload_left_can_be_given_up_and_one_under_way_can_t() {
+async fn partial_content_is_discarded_unless_its_upload_is_in_progress() {
     let disk = Memory::new(1 << 20);
     let store = open(&disk).await;
     let begin = async || {
@@ -281,20 +281,20 @@ async fn what_a_broken_upload_left_can_be_given_up_and_one_under_way_can_t() {
         upload
     };
     let mut upload = begin().await;
-    assert_eq!(store.broken_off(), []);
-    store.give_up(id(b"xy")).await;
+    assert_eq!(store.partial_uploads(), []);
+    store.abandon(id(b"xy")).await;
     upload.write(Bytes::from_static(b"y")).await.unwrap();
     upload.finish().await.unwrap();
     store.remove(id(b"xy")).await.unwrap();
     drop(begin().await);
-    assert_eq!(store.broken_off(), [StoredBlob { id: id(b"xy"), size: 1 }]);
-    store.give_up(id(b"xy")).await;
-    assert_eq!((store.broken_off(), store.received(id(b"xy")), disk.names()), (Vec::new(), 0, Vec::new()));
+    assert_eq!(store.partial_uploads(), [StoredBlob { id: id(b"xy"), size: 1 }]);
+    store.abandon(id(b"xy")).await;
+    assert_eq!((store.partial_uploads(), store.received(id(b"xy")), disk.names()), (Vec::new(), 0, Vec::new()));
     put(&store, b"xy").await.unwrap();
 }
 
 #[tokio::test]
-async fn the_real_disk_does_the_same() {
+async fn the_store_works_on_a_real_disk() {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("data/blobs");
     let real = || BlobStore::open(Arc::new(FileDisk::open(&folder).unwrap()), LIMIT);
@@ -325,7 +325,7 @@ async fn the_real_disk_does_the_same() {
 
 proptest! {
     #[test]
-    fn however_an_upload_is_cut_and_resumed_it_is_whole_or_not_there(
+    fn a_package_is_complete_or_absent_however_its_upload_is_interrupted(
         length in 1_usize..20_000,
         cuts in proptest::collection::vec(1_usize..8_000, 0..6),
     ) {
@@ -351,7 +351,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_lies_in_the_folder_is_a_package_only_if_it_is_what_its_name_says(
+    fn a_file_is_served_only_if_its_content_matches_its_name(
         names in proptest::collection::vec("[0-9a-f]{64}(\\.part)?|\\PC{0,20}|\\.part", 0..6),
         data in proptest::collection::vec(any::<u8>(), 0..50),
     ) {

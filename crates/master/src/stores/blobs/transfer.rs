@@ -55,7 +55,7 @@ impl Upload {
         let writing = self.store.disk.write(part(self.id), self.received, data.clone());
         let (written, ()) = tokio::join!(writing, async { self.hash.update(&data) });
         if let Err(error) = written {
-            return Err(self.give_up(error).await);
+            return Err(self.abandon(error).await);
         }
         self.received = after;
         Ok(())
@@ -92,11 +92,11 @@ impl Upload {
         }
         match self.store.disk.publish(part(self.id), self.id.to_string()).await {
             Ok(()) => Ok(()),
-            Err(error) => Err(self.give_up(error).await),
+            Err(error) => Err(self.abandon(error).await),
         }
     }
 
-    async fn give_up(&mut self, error: std::io::Error) -> BlobError {
+    async fn abandon(&mut self, error: std::io::Error) -> BlobError {
         let error = BlobError::of(self.id, error);
         if matches!(error, BlobError::NoRoom(..)) {
             self.discard().await;
@@ -150,7 +150,7 @@ impl Download {
             Ok(data) if data.is_empty() => Err(BlobError::Damaged(self.id)),
             read => read.map_err(|error| BlobError::of(self.id, error)),
         };
-        let data = data.inspect_err(|error| self.store.gone_if(self.id, error))?;
+        let data = data.inspect_err(|error| self.store.forget_if_unreadable(self.id, error))?;
         self.offset += data.len() as u64;
         Ok(Some(data))
     }

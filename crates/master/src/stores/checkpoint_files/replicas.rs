@@ -35,9 +35,9 @@ pub(super) fn replicas(core: &Core) -> Vec<Replica> {
     let state = core.read();
     let replicas = state.members().iter().map(|(id, member)| Replica {
         id: *id,
-        name: member.seat.name.to_string(),
-        address: member.seat.address.to_string(),
-        is_voter: member.seat.voter,
+        name: member.membership.name.to_string(),
+        address: member.membership.address.to_string(),
+        is_voter: member.membership.voter,
     });
     replicas.collect()
 }

@@ -21,20 +21,20 @@ use crate::core::{Core, ProposalMeta};
 use crate::stores::blobs::{BlobError, StoredBlob};
 
 /// The time that other masters have to fetch an uploaded package.
-const SPREAD: Duration = Duration::from_secs(60);
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest interval between the leader's checks for missing copies.
-const CHASE: Duration = Duration::from_millis(500);
+const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between scans of this master's packages, and the time for which unused ones are kept.
-const SWEEP: Duration = Duration::from_secs(60);
-const KEPT: Duration = Duration::from_secs(3_600);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+const UNUSED_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// Makes sure that an indexed package is on a majority of disks, and returns its size. Returns `None` if no reachable
 /// master has it, so that it must be uploaded.
-pub(super) async fn there(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
+pub(super) async fn ensure_replicated(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     let (size, held_by, is_enough) = {
         let state = core.read();
         let Some(blob) = state.blobs().get(&id).filter(|blob| !blob.held_by.is_empty()) else { return Ok(None) };
-        (blob.size, blob.held_by.clone(), is_on_a_majority(&state, &blob.held_by))
+        (blob.size, blob.held_by.clone(), has_majority(&state, &blob.held_by))
     };
     if is_enough {
         return Ok(Some(size));
@@ -43,11 +43,11 @@ pub(super) async fn there(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     if core.blobs.size(id) != Some(size) && !fetched_here(core, id, size, &held_by).await {
         return Ok(None);
     }
-    spread(core, core.own(), id, size).await.map(|()| Some(size))
+    replicate(core, core.own(), id, size).await.map(|()| Some(size))
 }
 
-fn is_on_a_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
-    let voters = || state.members().iter().filter(|(_, member)| member.seat.voter);
+fn has_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
+    let voters = || state.members().iter().filter(|(_, member)| member.membership.voter);
     voters().filter(|(id, _)| held_by.contains(id)).count() > voters().count() / 2
 }
 
@@ -61,19 +61,19 @@ async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<Raf
     false
 }
 
-/// Like [`there`], and also renews the package's retention, because the caller is about to refer to it.
+/// Like [`ensure_replicated`], and also renews the package's retention, because the caller is about to refer to it.
 pub(super) async fn known(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
-    let Some(size) = there(core, id).await? else { return Ok(None) };
+    let Some(size) = ensure_replicated(core, id).await? else { return Ok(None) };
     let command = Command::StoreBlob { id, size, held_by: BTreeSet::new() };
     core.decide(core.own(), command).await.map(|_| Some(size))
 }
 
 /// Copies a package from this master to a majority, and adds it to the index.
-pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size: u64) -> Answer<()> {
+pub(super) async fn replicate(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size: u64) -> Answer<()> {
     let (others, voters) = {
         let state = core.read();
         let voters: Vec<_> =
-            state.members().iter().filter(|(_, member)| member.seat.voter).map(|(id, _)| *id).collect();
+            state.members().iter().filter(|(_, member)| member.membership.voter).map(|(id, _)| *id).collect();
         (voters.iter().copied().filter(|member| *member != core.me.id).collect::<Vec<_>>(), voters.len())
     };
     let needed = voters / 2 + 1;
@@ -92,7 +92,7 @@ pub(super) async fn spread(core: &Arc<Core>, by: ProposalMeta, id: BlobId, size:
         }
     };
     // Masters that are too slow do not count. They get their copies later.
-    let _ = tokio::time::timeout(SPREAD, gathered).await;
+    let _ = tokio::time::timeout(REPLICATION_TIMEOUT, gathered).await;
     if held_by.len() < needed {
         return Err(too_few(id, held_by.len(), needed));
     }
@@ -179,7 +179,7 @@ fn missing(state: &State) -> Vec<Missing> {
 }
 
 /// Replicates every package to every member, while this master is the leader.
-pub(crate) async fn chase(core: Arc<Core>) {
+pub(crate) async fn repair_copies(core: Arc<Core>) {
     let mut applied = core.shared.applied();
     loop {
         applied.mark_unchanged();
@@ -189,7 +189,7 @@ pub(crate) async fn chase(core: Arc<Core>) {
         if made.contains(&true) {
             continue;
         }
-        tokio::time::sleep(CHASE).await;
+        tokio::time::sleep(REPAIR_INTERVAL).await;
         // Retry at once while a copy is still missing.
         if !lacking {
             let _ = applied.changed().await;
@@ -232,16 +232,16 @@ impl Idle {
         let known = |kept: &StoredBlob| self.0.get(&kept.id).filter(|(size, _)| *size == kept.size).copied();
         let idle = idle.iter().map(|kept| (kept.id, known(kept).unwrap_or((kept.size, now)))).collect();
         self.0 = idle;
-        let old = self.0.iter().filter(|(_, (_, since))| now.duration_since(*since) >= KEPT);
+        let old = self.0.iter().filter(|(_, (_, since))| now.duration_since(*since) >= UNUSED_RETENTION);
         old.map(|(id, _)| *id).collect()
     }
 }
 
 /// Periodically rescans this master's packages, and deletes old ones that are not indexed or not complete.
 pub(crate) async fn sweep(core: Arc<Core>) {
-    let mut rounds = tokio::time::interval(SWEEP);
+    let mut rounds = tokio::time::interval(SWEEP_INTERVAL);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut unnamed, mut broken_off) = (Idle::default(), Idle::default());
+    let (mut unnamed, mut partial_uploads) = (Idle::default(), Idle::default());
     loop {
         rounds.tick().await;
         if let Err(error) = core.blobs.look().await {
@@ -259,9 +259,9 @@ pub(crate) async fn sweep(core: Arc<Core>) {
                 Err(error) => tracing::warn!(code = %error.code(), "cannot remove package {}: {error}", id.short()),
             }
         }
-        for id in broken_off.old(now, &core.blobs.broken_off()) {
+        for id in partial_uploads.old(now, &core.blobs.partial_uploads()) {
             tracing::info!("discarding the abandoned upload of package {}", id.short());
-            core.blobs.give_up(id).await;
+            core.blobs.abandon(id).await;
         }
     }
 }
@@ -272,28 +272,28 @@ mod tests {
     use crate::testing::{History, blob, id};
 
     #[test]
-    fn what_lies_on_the_disk_for_nothing_is_old_once_it_has_not_grown_for_long() {
+    fn an_unused_file_expires_once_it_has_stopped_growing() {
         let (mut idle, begun) = (Idle::default(), Instant::now());
         let kept = |number, size| StoredBlob { id: blob(number), size };
-        let half = KEPT / 2;
+        let half = UNUSED_RETENTION / 2;
         assert_eq!(idle.old(begun, &[kept(1, 10), kept(2, 10), kept(3, 10)]), []);
         assert_eq!(idle.old(begun + half, &[kept(1, 10), kept(2, 11)]), []);
-        assert_eq!(idle.old(begun + KEPT, &[kept(1, 10), kept(2, 11), kept(3, 10)]), [blob(1)]);
-        assert_eq!(idle.old(begun + KEPT + half, &[kept(2, 11), kept(3, 10)]), [blob(2)]);
+        assert_eq!(idle.old(begun + UNUSED_RETENTION, &[kept(1, 10), kept(2, 11), kept(3, 10)]), [blob(1)]);
+        assert_eq!(idle.old(begun + UNUSED_RETENTION + half, &[kept(2, 11), kept(3, 10)]), [blob(2)]);
     }
 
     #[test]
-    fn only_copies_of_those_who_vote_make_a_majority() {
+    fn only_copies_on_voters_count_towards_a_majority() {
         let history = History::new(3);
         let is_enough = |held_by: &[u64]| {
             let held_by = held_by.iter().map(|number| id(*number)).collect();
-            is_on_a_majority(&history.state, &held_by)
+            has_majority(&history.state, &held_by)
         };
         assert!(is_enough(&[1, 3]) && !is_enough(&[2]) && !is_enough(&[2, 9]) && !is_enough(&[]));
     }
 
     #[test]
-    fn each_member_is_sent_one_missing_package_at_a_time_and_none_that_nobody_has() {
+    fn each_member_is_sent_one_missing_package_at_a_time_unless_no_master_has_it() {
         let mut history = History::new(3);
         history.stores(blob(1), &[1, 2]);
         history.stores(blob(2), &[3]);

@@ -6,7 +6,7 @@ mod copies;
 mod parts;
 mod service;
 
-pub(crate) use copies::{chase, sweep};
+pub(crate) use copies::{repair_copies, sweep};
 pub(crate) use parts::Parts;
 pub(crate) use service::{BlobsService, FetchService};
 
@@ -20,14 +20,14 @@ use crate::stores::blobs::BlobError;
 use parts::Part;
 
 /// Stores a package from a caller's stream. If the cluster already has it, the caller need not send its content.
-pub(crate) async fn put_unless_there<T: Part>(
+pub(crate) async fn put_if_missing<T: Part>(
     core: &Arc<Core>,
     by: ProposalMeta,
     id: BlobId,
     size: u64,
     parts: &mut Parts<T>,
 ) -> Answer<()> {
-    if copies::there(core, id).await?.is_some() {
+    if copies::ensure_replicated(core, id).await?.is_some() {
         return Ok(());
     }
     put(core, by, Upload { id, size, offset: 0 }, parts).await.map(|_| ())
@@ -50,7 +50,7 @@ async fn put<T: Part>(core: &Arc<Core>, by: ProposalMeta, upload: Upload, parts:
         }
         upload.finish().await?;
     }
-    copies::spread(core, by, id, size).await?;
+    copies::replicate(core, by, id, size).await?;
     Ok(size)
 }
 

@@ -9,7 +9,7 @@ use tonic::Streaming;
 use crate::api::fault::{Answer, Fault};
 
 /// The time that a caller has to send one message.
-const PATIENCE: Duration = Duration::from_secs(30);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A message that holds either the header or a chunk.
 pub(crate) trait Part {
@@ -70,9 +70,9 @@ impl<T: Part> Parts<T> {
     }
 
     async fn next(&mut self) -> Answer<Option<Split<T::Header>>> {
-        let message = tokio::time::timeout(PATIENCE, self.0.message()).await;
-        let message =
-            message.map_err(|_| Fault::field("part", format!("no data received for {} s", PATIENCE.as_secs())))?;
+        let message = tokio::time::timeout(MESSAGE_TIMEOUT, self.0.message()).await;
+        let message = message
+            .map_err(|_| Fault::field("part", format!("no data received for {} s", MESSAGE_TIMEOUT.as_secs())))?;
         match message.map_err(|status| Fault::field("part", format!("the stream failed: {}", status.message())))? {
             None => Ok(None),
             Some(message) => message.split().map(Some).ok_or_else(|| Fault::field("part", "the message is empty")),

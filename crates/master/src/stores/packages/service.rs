@@ -59,7 +59,7 @@ impl Blobs for BlobsService {
         let caller = read::context(&request)?.caller;
         let request = request.into_inner();
         let id: BlobId = read::parsed("id", &request.id)?;
-        self.may_have(&caller, id).await?;
+        self.check_download(&caller, id).await?;
         if self.0.blobs.size(id).is_none() {
             // This master may be behind.
             self.0.barrier().await?;
@@ -81,7 +81,7 @@ impl Blobs for BlobsService {
             self.0.barrier().await?;
         }
         let state = self.0.read();
-        let master = |id: &RaftId| state.members().get(id).map(|member| member.seat.name.to_string());
+        let master = |id: &RaftId| state.members().get(id).map(|member| member.membership.name.to_string());
         let blob = |(id, blob): (&BlobId, &squall_control::Blob)| {
             let mut masters: Vec<_> = blob.held_by.iter().filter_map(master).collect();
             masters.sort();
@@ -100,7 +100,7 @@ impl Blobs for BlobsService {
 impl BlobsService {
     /// Checks that the caller may download a blob. A worker may fetch only what its slots need. The `read` role may
     /// fetch only programs: any other blob is or may become an attachment, which can hold secrets.
-    async fn may_have(&self, caller: &Caller, id: BlobId) -> Answer<()> {
+    async fn check_download(&self, caller: &Caller, id: BlobId) -> Answer<()> {
         let check = || match caller {
             Caller::Worker(worker) if runs(&self.0.read(), worker, id) => Ok(()),
             Caller::Worker(_) => Err(Denied::NotItsPackage { who: caller.to_string(), package: id }),
@@ -170,7 +170,7 @@ mod tests {
     use crate::testing::{History, blob, slot, worker};
 
     #[test]
-    fn a_worker_may_have_what_its_slots_run_and_nothing_else() {
+    fn a_worker_may_download_only_what_its_slots_run() {
         let mut history = History::new(1);
         (1..=2).for_each(|number| history.registers(&format!("w{number}"), 1, "w:7500"));
         (1..=2).for_each(|number| history.stores(blob(number), &[1]));

@@ -101,7 +101,7 @@ async fn connect(client: &Client, node: &Node) -> Result<Channel, tonic::transpo
 }
 
 /// Requests the status, and returns the error that the client sees.
-async fn turned_away(client: &Client, node: &Node) -> String {
+async fn rejection(client: &Client, node: &Node) -> String {
     let error: Box<dyn std::error::Error> = match connect(client, node).await {
         Err(error) => Box::new(error),
         Ok(channel) => {
@@ -133,7 +133,7 @@ async fn three(pki: &Pki) -> (Vec<Node>, Vec<TempDir>) {
 }
 
 #[tokio::test]
-async fn three_masters_form_over_mutual_tls_and_know_who_calls_through_whichever_it_is() {
+async fn three_masters_form_over_mutual_tls_and_identify_callers_through_any_of_them() {
     let pki = Pki::new();
     let (nodes, _disks) = three(&pki).await;
     for node in &nodes {
@@ -155,14 +155,14 @@ async fn three_masters_form_over_mutual_tls_and_know_who_calls_through_whichever
     let remove = v1::RemoveMasterRequest { mutation: mutation(), name: "m0".to_owned() };
     let status = within(ClusterClient::new(ann).remove_master(remove)).await.unwrap_err();
     assert_eq!(Failure::from_status(&status).unwrap().code.to_string(), "SQ6203");
-    let nobody = Client::with_authority(&pki.files("x").ca, Arc::new(DefaultTimeProvider)).unwrap();
-    let nobody = connect(&nobody, follower).await.unwrap();
-    let status = within(ClusterClient::new(nobody).status(v1::StatusRequest {})).await.unwrap_err();
+    let anonymous = Client::with_authority(&pki.files("x").ca, Arc::new(DefaultTimeProvider)).unwrap();
+    let anonymous = connect(&anonymous, follower).await.unwrap();
+    let status = within(ClusterClient::new(anonymous).status(v1::StatusRequest {})).await.unwrap_err();
     assert_eq!(Failure::from_status(&status).unwrap().code.to_string(), "SQ6201");
 }
 
 #[tokio::test]
-async fn a_worker_is_no_other_than_its_certificate_says_through_whichever_master_it_is() {
+async fn a_worker_can_use_only_its_certificates_name_through_any_master() {
     let pki = Pki::new();
     let (nodes, _disks) = three(&pki).await;
     for node in &nodes {
@@ -189,7 +189,7 @@ async fn cells_are_served_through_any_master_but_only_to_the_worker_that_runs_th
     let mut worker = Worker::attach_over(connect(&own, &nodes[0]).await.unwrap(), hello("w1")).await.unwrap();
     let mut topologies = TopologiesClient::new(connect(&user, &nodes[0]).await.unwrap());
     within(topologies.submit(submission(header("words", 1)))).await.unwrap();
-    worker.told(|desired| !desired.slots.is_empty()).await;
+    worker.wait_for_desired(|desired| !desired.slots.is_empty()).await;
     for node in &nodes {
         assert!(access(connect(&own, node).await.unwrap(), "w1", None).await.is_ok());
         for (client, name) in [(&other, "w1"), (&other, "w2"), (&user, "w1")] {
@@ -200,26 +200,26 @@ async fn cells_are_served_through_any_master_but_only_to_the_worker_that_runs_th
 }
 
 #[tokio::test]
-async fn whoever_does_not_belong_is_told_why_by_a_whole_master() {
+async fn a_client_without_a_valid_certificate_is_told_the_reason() {
     let (pki, other) = (Pki::new(), Pki::new());
     let disk = tempfile::tempdir().unwrap();
     let mut secured = config(&disk);
     pki.protect(&mut secured, "m0");
     let node = start(secured).await;
     within(node.ready()).await;
-    assert_eq!(turned_away(&other.client("squall:user:admin:eve"), &node).await, "SQ6106");
+    assert_eq!(rejection(&other.client("squall:user:admin:eve"), &node).await, "SQ6106");
     let late = UnixMillis::new(now().get() - 20 * 24 * 3_600_000);
-    assert_eq!(turned_away(&pki.client_at("squall:user:admin:old", late), &node).await, "SQ6104");
-    assert_eq!(turned_away(&Client::plain(), &node).await, "SQ6107");
+    assert_eq!(rejection(&pki.client_at("squall:user:admin:old", late), &node).await, "SQ6104");
+    assert_eq!(rejection(&Client::plain(), &node).await, "SQ6107");
     assert!(connect(&pki.client("squall:user:admin:ann"), &node).await.is_ok(), "it harms nobody else");
 
     let plain_disk = tempfile::tempdir().unwrap();
     let plain = start(config(&plain_disk)).await;
-    assert_eq!(turned_away(&pki.client("squall:user:admin:ann"), &plain).await, "SQ6108");
+    assert_eq!(rejection(&pki.client("squall:user:admin:ann"), &plain).await, "SQ6108");
 }
 
 #[tokio::test]
-async fn a_certificate_without_a_name_may_do_nothing_though_nobody_is_asked() {
+async fn a_certificate_without_an_identity_is_refused_even_if_authentication_is_optional() {
     let pki = Pki::new();
     let disk = tempfile::tempdir().unwrap();
     let mut secured = config(&disk);
@@ -267,7 +267,7 @@ async fn connect_raw(connector: tokio_rustls::TlsConnector, node: &Node) -> Chan
 }
 
 #[tokio::test]
-async fn a_master_with_another_authority_s_certificate_forms_nothing_and_both_say_why() {
+async fn a_master_with_another_authoritys_certificate_forms_no_cluster_and_both_report_why() {
     let (pki, other) = (Pki::new(), Pki::new());
     let held: Vec<_> = (0..2).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
     let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
@@ -283,7 +283,7 @@ async fn a_master_with_another_authority_s_certificate_forms_nothing_and_both_sa
     }
     for (node, _) in &nodes {
         let mut readiness = node.readiness();
-        let says = |it: &squall_daemon::http::Readiness| format!("{it:?}").contains("SQ6106: ");
-        within(readiness.wait_for(says)).await.unwrap();
+        let has_reason = |it: &squall_daemon::http::Readiness| format!("{it:?}").contains("SQ6106: ");
+        within(readiness.wait_for(has_reason)).await.unwrap();
     }
 }

@@ -45,11 +45,11 @@ fn image(members: u64) -> Vec<u8> {
 }
 
 fn start(contents: Contents) -> Result<Host<Anything>, StopReason> {
-    start_keeping(contents, Keeping { snapshot_every: 5, tail: 2, ..Keeping::default() })
+    start_keeping(contents, Retention { snapshot_every: 5, tail: 2, ..Retention::default() })
 }
 
-fn start_keeping(contents: Contents, keeping: Keeping) -> Result<Host<Anything>, StopReason> {
-    Host::new(member(1).id, ClusterId::new(7).unwrap(), contents, Anything, keeping, 3)
+fn start_keeping(contents: Contents, retention: Retention) -> Result<Host<Anything>, StopReason> {
+    Host::new(member(1).id, ClusterId::new(7).unwrap(), contents, Anything, retention, 3)
 }
 
 /// Processes an input, completing every write immediately. Returns the messages sent.
@@ -175,15 +175,15 @@ proptest! {
 #[test]
 fn large_commands_trigger_compaction_within_the_memory_limit() {
     let contents = Contents::of(seed(identity(), vec![member(1)], vec![7; 8]));
-    let keeping = Keeping { bytes: 100_000, ..Keeping::default() };
-    let mut host = start_keeping(contents, keeping).unwrap();
+    let retention = Retention { bytes: 100_000, ..Retention::default() };
+    let mut host = start_keeping(contents, retention).unwrap();
     step(&mut host, Input::Tick).unwrap();
     for _ in 0..100 {
         let (answer, mut answered) = oneshot::channel();
         step(&mut host, Input::Propose { command: vec![1; 10_000].into(), answer }).unwrap();
         answered.try_recv().unwrap().unwrap();
-        assert!(host.raw.store().bytes() <= keeping.bytes);
+        assert!(host.raw.store().bytes() <= retention.bytes);
     }
     // Part of the log is retained for followers that lag slightly.
-    assert!(host.raw.store().bytes() > keeping.bytes / 4);
+    assert!(host.raw.store().bytes() > retention.bytes / 4);
 }

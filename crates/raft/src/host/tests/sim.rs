@@ -11,7 +11,7 @@ use raft::eraftpb::{Message, MessageType};
 use tokio::sync::oneshot;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::host::injected_bugs::Planted;
+use crate::host::injected_bugs::InjectedBug;
 use crate::host::*;
 use crate::machine::Fatal;
 use crate::store::{Identity, Log as StoredLog, seed};
@@ -55,7 +55,8 @@ impl StateMachine for HashMachine {
 
     fn members_changed(&mut self, index: Revision, members: &Members) {
         // All hosts must also agree on the voters.
-        let membership = format!("{:?}", members.iter().map(|(it, standing)| (it.id, standing)).collect::<Vec<_>>());
+        let membership =
+            format!("{:?}", members.iter().map(|(it, member_role)| (it.id, member_role)).collect::<Vec<_>>());
         let sum = xxh3_64_with_seed(membership.as_bytes(), 0);
         self.steps.lock().unwrap().push((u64::MAX / 2 + index.get(), sum));
     }
@@ -130,7 +131,7 @@ struct Sim {
     trace: Vec<String>,
     next_id: u64,
     size: u64,
-    planted: Option<Planted>,
+    planted: Option<InjectedBug>,
 }
 
 type Violation = String;
@@ -168,7 +169,7 @@ fn first_disk(number: u64, size: u64) -> Contents {
 }
 
 impl Sim {
-    fn new(seed: u64, planted: Option<Planted>) -> Self {
+    fn new(seed: u64, planted: Option<InjectedBug>) -> Self {
         let mut rng = Rng(seed);
         let size = if rng.below(3) == 0 { 5 } else { 3 };
         let nodes = (1..=size).map(|number| node(number, first_disk(number, size))).collect();
@@ -191,13 +192,13 @@ impl Sim {
     }
 
     fn start(&mut self, at: usize) -> Result<(), Violation> {
-        let keeping = Keeping { snapshot_every: 12, tail: 4, ..Keeping::default() };
+        let retention = Retention { snapshot_every: 12, tail: 4, ..Retention::default() };
         let seed = self.rng.below(u64::MAX);
         let node = &mut self.nodes[at];
         node.machine = HashMachine::default();
         (node.seen, node.applied, node.commit) = (0, 0, 0);
         let cluster = ClusterId::new(7).unwrap();
-        let host = Host::new(node.id, cluster, node.disk.clone(), node.machine.clone(), keeping, seed)
+        let host = Host::new(node.id, cluster, node.disk.clone(), node.machine.clone(), retention, seed)
             .map_err(|reason| format!("{} can't start: {reason:?}", node.id))?;
         node.host = Some(host.with_planted(self.planted));
         Ok(())
@@ -419,7 +420,7 @@ impl Sim {
     fn isolate_leader_with_learners(&mut self) {
         let hosts = || self.nodes.iter().filter_map(|node| node.host.as_ref());
         let Some(leader) = hosts().find(|host| host.is_leader()) else { return };
-        let voters = leader.members.iter().filter(|(_, standing)| *standing == Standing::Voter);
+        let voters = leader.members.iter().filter(|(_, member_role)| *member_role == MemberRole::Voter);
         let others = voters.map(|(voter, _)| voter.id).filter(|voter| *voter != leader.id);
         self.cut = others.flat_map(|voter| [(leader.id, voter), (voter, leader.id)]).collect();
     }
@@ -455,7 +456,7 @@ impl Sim {
             return;
         };
         let members = self.nodes[leader].host.as_ref().unwrap().members.clone();
-        let learner = members.iter().find(|(_, standing)| *standing == Standing::Learner).map(|(it, _)| it.id);
+        let learner = members.iter().find(|(_, member_role)| *member_role == MemberRole::Learner).map(|(it, _)| it.id);
         let change = match learner {
             Some(learner) if self.rng.below(3) == 0 => Change::Promote(learner),
             _ if members.len() < 6 => {
@@ -467,14 +468,14 @@ impl Sim {
             }
             _ => Change::Remove(self.nodes[at].id),
         };
-        if self.planted == Some(Planted::WipedDiskVotes) && at != leader && self.nodes[at].disk.log.is_some() {
+        if self.planted == Some(InjectedBug::WipedDiskVotes) && at != leader && self.nodes[at].disk.log.is_some() {
             self.crash(at, self.now + 2);
             self.nodes[at].disk = first_disk(self.nodes[at].id.get(), self.size);
         }
         let (answer, _) = oneshot::channel();
         self.nodes[leader].host.as_mut().unwrap().step(Input::Change {
             change,
-            terms: crate::Terms::default(),
+            conditions: crate::ChangeConditions::default(),
             answer,
         });
     }
@@ -507,7 +508,7 @@ impl Sim {
     }
 }
 
-fn run(seed: u64, planted: Option<Planted>) -> Result<(Vec<String>, BTreeSet<&'static str>), Violation> {
+fn run(seed: u64, planted: Option<InjectedBug>) -> Result<(Vec<String>, BTreeSet<&'static str>), Violation> {
     let result = catch_unwind(AssertUnwindSafe(|| {
         let mut sim = Sim::new(seed, planted);
         for _ in 0..700 {
@@ -552,41 +553,41 @@ fn runs_are_deterministic() {
     }
 }
 
-fn assert_detected(bug: Planted) {
+fn assert_detected(bug: InjectedBug) {
     assert!((0..200).any(|seed| run(seed, Some(bug)).is_err()), "{bug:?} was not found");
 }
 
 #[test]
 fn a_skipped_fsync_is_found() {
-    assert_detected(Planted::SkippedFsync);
+    assert_detected(InjectedBug::SkippedFsync);
 }
 
 #[test]
 fn a_vote_that_is_not_stored_is_found() {
-    assert_detected(Planted::VoteNotStored);
+    assert_detected(InjectedBug::VoteNotStored);
 }
 
 #[test]
 fn a_read_without_a_quorum_is_found() {
-    assert_detected(Planted::ReadWithoutQuorum);
+    assert_detected(InjectedBug::ReadWithoutQuorum);
 }
 
 #[test]
 fn a_snapshot_without_its_members_is_found() {
-    assert_detected(Planted::SnapshotWithoutConf);
+    assert_detected(InjectedBug::SnapshotWithoutConf);
 }
 
 #[test]
 fn a_log_cut_past_a_follower_is_found() {
-    assert_detected(Planted::LogCutPastFollower);
+    assert_detected(InjectedBug::LogCutPastFollower);
 }
 
 #[test]
 fn a_learner_that_is_counted_is_found() {
-    assert_detected(Planted::LearnerCounted);
+    assert_detected(InjectedBug::LearnerCounted);
 }
 
 #[test]
 fn a_wiped_disk_that_votes_is_found() {
-    assert_detected(Planted::WipedDiskVotes);
+    assert_detected(InjectedBug::WipedDiskVotes);
 }

@@ -14,7 +14,7 @@ fn running() -> Core {
     assert_eq!(started, [Effect::Start { number: 0, incarnation: slot_incarnation(1_000), package: package(1) }]);
     let pid = Event::Started { number: 0, incarnation: slot_incarnation(1_000), result: Ok(77) };
     assert_eq!(core.handle(ms(2), 0, pid), []);
-    let ordered = core.handle(ms(3), 0, Event::Greeted { number: 0, incarnation: slot_incarnation(1_000) });
+    let ordered = core.handle(ms(3), 0, Event::HandshakeCompleted { number: 0, incarnation: slot_incarnation(1_000) });
     assert!(matches!(ordered.as_slice(), [Effect::Order { number: 0, .. }]), "{ordered:?}");
     let heartbeat = Event::Beat { number: 0, incarnation: slot_incarnation(1_000), beat: beat(Activity::Running) };
     assert_eq!(core.handle(ms(10), 0, heartbeat), []);

@@ -51,7 +51,7 @@ fn slot_of(event: &Event) -> Option<u16> {
     match event {
         Event::Found { number, .. }
         | Event::Started { number, .. }
-        | Event::Greeted { number, .. }
+        | Event::HandshakeCompleted { number, .. }
         | Event::Beat { number, .. }
         | Event::Exited { number, .. } => Some(*number),
         Event::Desired(_) | Event::Fetched { .. } | Event::MasterContact | Event::Leave | Event::Tick => None,
@@ -88,7 +88,7 @@ impl World {
                 let before = self.processes.insert(number, FakeProcess { incarnation, identity: None, ordered: None });
                 assert!(before.is_none(), "slot {number} has two processes");
                 self.pending.push(Event::Started { number, incarnation, result: Ok(1) });
-                self.pending.push(Event::Greeted { number, incarnation });
+                self.pending.push(Event::HandshakeCompleted { number, incarnation });
             }
             Effect::Order { number, orders } => {
                 let process = self.processes.get_mut(&number);

@@ -7,7 +7,7 @@ use squall_types::cluster::{Role, UnixMillis, UserName};
 
 use super::table::{Access, Call};
 use crate::api::fault::Fault;
-use crate::certs::Shown;
+use crate::certs::PeerIdentity;
 use crate::tokens::{Caller, Denied};
 
 /// A call and the credentials presented with it.
@@ -16,7 +16,7 @@ pub(crate) struct AccessRequest<'a> {
     /// The value of the `authorization` header.
     pub authorization: Option<&'a str>,
     /// The identity in the connection's client certificate.
-    pub identity: &'a Shown,
+    pub identity: &'a PeerIdentity,
     /// The user for whom a master claims to forward the call.
     pub on_behalf_of: Option<&'a str>,
     /// The worker whose stream a master claims to forward.
@@ -50,21 +50,29 @@ pub(crate) struct Rejection {
 }
 
 /// Admits or rejects a call. Before the cluster has formed there is no state, and no token is valid.
-pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixMillis) -> Result<Principal, Rejection> {
-    let is_daemons = matches!(asked.call.access, Access::Open | Access::Master | Access::Worker);
+pub(crate) fn admit(
+    access_request: &AccessRequest<'_>,
+    state: Option<&State>,
+    now: UnixMillis,
+) -> Result<Principal, Rejection> {
+    let is_daemons = matches!(access_request.call.access, Access::Open | Access::Master | Access::Worker);
     // Without TLS there are no certificates, so daemons are trusted as far as the network is.
-    let required =
-        if is_daemons { asked.security.tls && asked.call.access != Access::Open } else { asked.security.tokens };
+    let required = if is_daemons {
+        access_request.security.tls && access_request.call.access != Access::Open
+    } else {
+        access_request.security.tokens
+    };
     let lookup = |hash: &_| state.and_then(|state| state.token(hash, now)).map(|(_, token)| token.clone());
     // An open method also admits a caller whose certificate has no valid identity.
-    let shown = if asked.call.access == Access::Open { &Ok(None) } else { asked.identity };
-    let caller = Caller::identify(asked.authorization, shown, lookup, now, required)
+    let shown = if access_request.call.access == Access::Open { &Ok(None) } else { access_request.identity };
+    let caller = Caller::identify(access_request.authorization, shown, lookup, now, required)
         .map_err(|denied| Rejection { denied, actor: None })?;
     // A forwarded stream belongs to the worker that opened it, whichever master forwards it.
-    let carried =
-        asked.of_worker.filter(|_| asked.call.access == Access::Worker && matches!(caller, Caller::Master(_)));
+    let carried = access_request
+        .of_worker
+        .filter(|_| access_request.call.access == Access::Worker && matches!(caller, Caller::Master(_)));
     let caller = carried.and_then(|name| name.parse().ok()).map_or(caller, Caller::Worker);
-    let allowed = match asked.call.access {
+    let allowed = match access_request.call.access {
         Access::Open => Ok(()),
         Access::Master => caller.may_be_master(),
         // The service checks the worker's name, which arrives in its first message.
@@ -78,7 +86,7 @@ pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixM
     };
     allowed.map_err(|denied| Rejection { denied, actor: caller.actor() })?;
     // A master forwards only authorised calls, so it is trusted to name the user.
-    let forwarded = asked.on_behalf_of.filter(|_| matches!(caller, Caller::Master(_)));
+    let forwarded = access_request.on_behalf_of.filter(|_| matches!(caller, Caller::Master(_)));
     let actor = forwarded.and_then(|name| name.parse().ok()).or_else(|| caller.actor());
     Ok(Principal { caller, actor })
 }
@@ -87,14 +95,14 @@ pub(crate) fn admit(asked: &AccessRequest<'_>, state: Option<&State>, now: UnixM
 ///
 /// A forwarded call arrives with a master's certificate, but has only its user's role. A master of an earlier release
 /// sends no role, so the user gets the lowest one that allows the call.
-pub(super) fn effective(asked: &AccessRequest<'_>, principal: &Principal, role: Option<&str>) -> Caller {
-    let worker = || asked.of_worker.and_then(|name| name.parse().ok());
-    match (&principal.caller, &principal.actor, asked.call.access) {
+pub(super) fn effective(access_request: &AccessRequest<'_>, principal: &Principal, role: Option<&str>) -> Caller {
+    let worker = || access_request.of_worker.and_then(|name| name.parse().ok());
+    match (&principal.caller, &principal.actor, access_request.call.access) {
         (Caller::Master(_), Some(name), Access::Role(needed)) => {
             Caller::User { name: name.clone(), role: role.and_then(|it| it.parse().ok()).unwrap_or(needed) }
         }
         // Without TLS, workers fetch attachments with a `read` token, and their names are taken on trust everywhere.
-        (caller @ Caller::User { .. }, _, Access::Package) if !asked.security.tls => {
+        (caller @ Caller::User { .. }, _, Access::Package) if !access_request.security.tls => {
             worker().map_or_else(|| caller.clone(), Caller::Worker)
         }
         (caller, ..) => caller.clone(),

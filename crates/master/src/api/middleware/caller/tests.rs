@@ -42,7 +42,7 @@ fn state() -> State {
 fn ask(path: &str, authorization: Option<&str>, identity: Option<&Identity>, security: Security) -> Answer<Principal> {
     let call = call(path).unwrap();
     let identity = Ok(identity.cloned());
-    let asked = AccessRequest {
+    let access_request = AccessRequest {
         call,
         authorization,
         identity: &identity,
@@ -50,7 +50,7 @@ fn ask(path: &str, authorization: Option<&str>, identity: Option<&Identity>, sec
         of_worker: None,
         security,
     };
-    admit(&asked, Some(&state()), NOW).map_err(|turned| turned.denied.into())
+    admit(&access_request, Some(&state()), NOW).map_err(|rejection| rejection.denied.into())
 }
 
 fn bearer(role: Role) -> String {
@@ -72,7 +72,7 @@ const SEED: &str = "/squall.internal.v1.Formation/Seed";
 const RAFT: &str = "/squall.internal.v1.Raft/Messages";
 
 #[test]
-fn each_role_may_what_the_table_says_and_no_more() {
+fn each_role_has_exactly_the_permissions_in_the_table() {
     for (role, allowed) in
         [(Role::Read, &[STATUS][..]), (Role::Operate, &[STATUS, KILL]), (Role::Admin, &[STATUS, KILL, BACKUP])]
     {
@@ -88,7 +88,7 @@ fn each_role_may_what_the_table_says_and_no_more() {
 }
 
 #[test]
-fn without_a_good_token_nothing_but_health_and_reflection_is_answered() {
+fn without_a_valid_token_only_health_and_reflection_are_served() {
     for Call { path, .. } in CALLS {
         assert_eq!(refused(ask(path, None, None, STRICT)), "SQ6201", "{path}");
         assert_eq!(refused(ask(path, Some("Bearer nonsense"), None, STRICT)), "SQ6202", "{path}");
@@ -97,10 +97,10 @@ fn without_a_good_token_nothing_but_health_and_reflection_is_answered() {
 }
 
 #[test]
-fn a_token_that_has_expired_is_none() {
+fn an_expired_token_is_rejected() {
     let call = call(STATUS).unwrap();
     let authorization = bearer(Role::Admin);
-    let asked = AccessRequest {
+    let access_request = AccessRequest {
         call,
         authorization: Some(&authorization),
         identity: &Ok(None),
@@ -108,14 +108,14 @@ fn a_token_that_has_expired_is_none() {
         of_worker: None,
         security: STRICT,
     };
-    let late = admit(&asked, Some(&state()), UnixMillis::new(2_000)).unwrap_err();
+    let late = admit(&access_request, Some(&state()), UnixMillis::new(2_000)).unwrap_err();
     assert_eq!((late.denied, late.actor), (Denied::Unknown, None));
-    let early = admit(&asked, None, NOW).unwrap_err();
+    let early = admit(&access_request, None, NOW).unwrap_err();
     assert_eq!(early.denied, Denied::Unknown, "there are no tokens before there is a cluster");
 }
 
 #[test]
-fn daemons_calls_are_for_the_certificates_of_such_daemons() {
+fn daemon_methods_require_a_certificate_of_that_kind_of_daemon() {
     let master = Identity::Master("m0".parse().unwrap());
     let worker = Identity::Worker("w0".parse().unwrap());
     let admin = Identity::User { name: "ann".parse().unwrap(), role: Role::Admin };
@@ -135,10 +135,10 @@ fn daemons_calls_are_for_the_certificates_of_such_daemons() {
 }
 
 #[test]
-fn a_worker_is_the_one_that_its_certificate_names_whichever_master_carries_its_stream() {
+fn a_workers_certificate_identifies_it_through_any_master() {
     let of = |path: &str, identity: Identity| {
         let (call, identity) = (call(path).unwrap(), Ok(Some(identity)));
-        let asked = AccessRequest {
+        let access_request = AccessRequest {
             call,
             authorization: None,
             identity: &identity,
@@ -146,7 +146,7 @@ fn a_worker_is_the_one_that_its_certificate_names_whichever_master_carries_its_s
             of_worker: Some("w7"),
             security: STRICT,
         };
-        admit(&asked, Some(&state()), NOW).unwrap().caller
+        admit(&access_request, Some(&state()), NOW).unwrap().caller
     };
     let master = || Identity::Master("m0".parse().unwrap());
     assert_eq!(of(LINK, master()), Caller::Worker("w7".parse().unwrap()));
@@ -156,7 +156,7 @@ fn a_worker_is_the_one_that_its_certificate_names_whichever_master_carries_its_s
 }
 
 #[test]
-fn only_a_master_is_believed_on_whose_behalf_it_calls() {
+fn only_a_master_may_call_on_behalf_of_a_user() {
     let master = Identity::Master("m0".parse().unwrap());
     let bob = Identity::User { name: "bob".parse().unwrap(), role: Role::Admin };
     let actor = |identity| ask(KILL, None, Some(identity), STRICT).unwrap().actor.map(|it| it.to_string());
@@ -165,7 +165,7 @@ fn only_a_master_is_believed_on_whose_behalf_it_calls() {
 }
 
 #[test]
-fn where_nobody_is_asked_anyone_may_and_a_wrong_token_is_still_wrong() {
+fn without_authentication_anyone_is_admitted_but_an_invalid_token_is_rejected() {
     for path in [STATUS, KILL, BACKUP, LINK, SEED, RAFT] {
         assert_eq!(ask(path, None, None, OPEN).unwrap(), Principal { caller: Caller::Anyone, actor: None }, "{path}");
     }
@@ -174,31 +174,31 @@ fn where_nobody_is_asked_anyone_may_and_a_wrong_token_is_still_wrong() {
 }
 
 #[test]
-fn a_certificate_that_names_nobody_opens_what_is_open_and_nothing_else() {
-    let nobody = Err(NotAnIdentity::Unsaid);
+fn a_certificate_without_an_identity_admits_only_open_methods() {
+    let no_identity = Err(NotAnIdentity::MissingUri);
     for security in [STRICT, OPEN] {
         for call in CALLS {
-            let asked = AccessRequest {
+            let access_request = AccessRequest {
                 call,
                 authorization: None,
-                identity: &nobody,
+                identity: &no_identity,
                 on_behalf_of: Some("ann"),
                 of_worker: None,
                 security,
             };
-            let turned = admit(&asked, Some(&state()), NOW).unwrap_err();
-            assert_eq!(turned.denied.code().to_string(), "SQ6204", "{}", call.path);
+            let rejection = admit(&access_request, Some(&state()), NOW).unwrap_err();
+            assert_eq!(rejection.denied.code().to_string(), "SQ6204", "{}", call.path);
         }
         let call = call("/grpc.health.v1.Health/Check").unwrap();
-        let asked = AccessRequest {
+        let access_request = AccessRequest {
             call,
             authorization: None,
-            identity: &nobody,
+            identity: &no_identity,
             on_behalf_of: None,
             of_worker: None,
             security,
         };
-        assert!(admit(&asked, None, NOW).is_ok());
+        assert!(admit(&access_request, None, NOW).is_ok());
     }
 }
 
@@ -216,9 +216,9 @@ fn services_apply_the_role_of_the_user_behind_a_call() {
         (download, tokens_only, user(Role::Read), None, worker),
     ] {
         let (call, of_worker) = (call(path).unwrap(), Some("w"));
-        let asked =
+        let access_request =
             AccessRequest { call, authorization: None, identity: &Ok(None), on_behalf_of: None, of_worker, security };
         let principal = Principal { caller, actor: "ann".parse().ok() };
-        assert_eq!(super::effective(&asked, &principal, role), expected, "{principal:?} calls {path}");
+        assert_eq!(super::effective(&access_request, &principal, role), expected, "{principal:?} calls {path}");
     }
 }

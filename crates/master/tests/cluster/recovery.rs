@@ -62,8 +62,8 @@ async fn kinds_of_events(master: &Master) -> Vec<(String, String)> {
 }
 
 /// Waits until a master reports that it is no longer a member.
-async fn says_that_it_is_out(master: &Master) {
-    let told = async {
+async fn wait_until_removed(master: &Master) {
+    let reported = async {
         loop {
             let status = master.status().await;
             if let Some(it) = status.concerns.iter().find(|it| it.code == "SQ6527") {
@@ -72,7 +72,7 @@ async fn says_that_it_is_out(master: &Master) {
             }
         }
     };
-    within(told).await;
+    within(reported).await;
 }
 
 async fn add(three: &Three, to: usize, added: usize) {
@@ -136,7 +136,7 @@ async fn a_backup_becomes_a_cluster_of_one_and_the_others_join_it_with_empty_dis
 }
 
 #[tokio::test]
-async fn from_one_survivor_a_cluster_of_one_goes_on_with_all_that_its_disk_knows() {
+async fn recovering_from_one_survivor_keeps_everything_on_its_disk() {
     let mut three = Three::formed().await;
     submit(three.get(0), "words", 1).await.unwrap();
     let before = three.get(0).status().await;
@@ -163,7 +163,7 @@ async fn from_one_survivor_a_cluster_of_one_goes_on_with_all_that_its_disk_knows
     submit(three.get(survivor), "next", 1).await.unwrap();
     // A lost master returns with its old disk, and reports that it is no longer a member.
     three.start(lost[0]).await;
-    says_that_it_is_out(three.get(lost[0])).await;
+    wait_until_removed(three.get(lost[0])).await;
     three.kill(lost[0]).await;
     three.wipe(lost[0]);
     three.start(lost[0]).await;
@@ -173,7 +173,7 @@ async fn from_one_survivor_a_cluster_of_one_goes_on_with_all_that_its_disk_knows
 }
 
 #[tokio::test]
-async fn the_disks_of_a_life_that_a_restored_backup_knows_nothing_of_are_out() {
+async fn masters_from_an_epoch_that_a_restored_backup_lacks_are_excluded() {
     let mut three = Three::formed().await;
     let backup = backup(three.get(0)).await;
     for number in 0..3 {
@@ -205,7 +205,7 @@ async fn the_disks_of_a_life_that_a_restored_backup_knows_nothing_of_are_out() {
     three.start(0).await;
     within(three.get(0).node.ready()).await;
     for number in [1, 2] {
-        says_that_it_is_out(three.get(number)).await;
+        wait_until_removed(three.get(number)).await;
         let refused = submit(three.get(number), "split", 1).await.unwrap_err();
         assert_eq!(Failure::from_status(&refused).unwrap().code, codes::MASTER_REMOVED, "{refused:?}");
     }
@@ -216,7 +216,7 @@ async fn the_disks_of_a_life_that_a_restored_backup_knows_nothing_of_are_out() {
 }
 
 #[tokio::test]
-async fn while_the_cluster_has_a_leader_no_other_life_of_it_begins() {
+async fn recovery_is_refused_while_the_cluster_has_a_leader() {
     let mut three = Three::formed().await;
     let backup = backup(three.get(0)).await;
     let lost = three.follower();
@@ -230,7 +230,7 @@ async fn while_the_cluster_has_a_leader_no_other_life_of_it_begins() {
 }
 
 #[tokio::test]
-async fn what_can_t_be_restored_or_recovered_says_why() {
+async fn a_refused_restore_or_recovery_gives_the_reason() {
     let mut three = Three::formed().await;
     let state = backup(three.get(0)).await;
     for number in 0..3 {
