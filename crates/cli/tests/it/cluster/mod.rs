@@ -247,5 +247,5 @@ fn bash_completes_commands_and_flags() {
         complete_line "squall submit --hard-"
     "#;
     let (code, stdout, stderr) = ran(std::process::Command::new("bash").args(["-c", script]).arg(&file));
-    assert_eq!((code, stdout.as_str()), (0, "status\nbackup\n--hard-memory --hard-cpu\n"), "{stderr}");
+    assert_eq!((code, stdout.as_str()), (0, "status state\nbackup\n--hard-memory --hard-cpu\n"), "{stderr}");
 }
