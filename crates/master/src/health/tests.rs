@@ -135,7 +135,7 @@ fn a_rejected_daemon_is_reported() {
     let mut history = History::new(3);
     history.registers("w1", 5, "w1:7500");
     let mut seen = view(&[("w1", WorkerStatus::Dead)]);
-    seen.rejected = [(worker("w1"), "this is its life 4".to_owned())].into();
+    seen.rejected = [(worker("w1"), "incarnation 4 is stale".to_owned())].into();
     let concerns = health_issues(&history, &leading(&voters(3)), Some(&seen), false);
     let amber = |code| concern(v1::Health::Amber, "worker w1", code);
     assert_eq!(concerns, [amber("SQ6518"), amber("SQ5011")]);
