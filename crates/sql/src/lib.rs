@@ -9,6 +9,7 @@ mod plan;
 mod syntax;
 
 pub use error::{EvalError, SqlError};
+pub use expr::call::function_names;
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
 pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};

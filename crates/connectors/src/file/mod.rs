@@ -26,7 +26,7 @@ pub(crate) mod sink;
 mod source;
 mod tail;
 
-pub use sample::sample;
+pub use sample::{sample, sample_fields};
 pub use sink::{FileSinkOptions, IfExists};
 pub use source::FileSourceOptions;
 use squall_formats::FormatError;

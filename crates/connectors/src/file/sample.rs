@@ -19,6 +19,21 @@ const MAX_FILES: usize = 8;
 /// # Errors
 /// Returns the cause if no file matches, or if the first one that is not empty cannot be understood.
 pub fn sample(path: &str) -> Result<(String, Sample), String> {
+    let (source, mut sample, files) = sample_files(path)?;
+    sample.disorder = Disorder::of_files(&sample.options, &files);
+    Ok((source, sample))
+}
+
+/// Like [`sample`], but reads only the start of each file, so the disorder may be unknown or incomplete.
+///
+/// # Errors
+/// Fails as [`sample`] does.
+pub fn sample_fields(path: &str) -> Result<(String, Sample), String> {
+    sample_files(path).map(|(source, sample, _)| (source, sample))
+}
+
+/// Returns the source's `path`, the merged sample and all files.
+fn sample_files(path: &str) -> Result<(String, Sample, Vec<String>), String> {
     let (source, notes) = if Path::new(path).is_dir() { select(path)? } else { (path.to_owned(), Vec::new()) };
     let mut files = listing::list(&source)?;
     files.sort_by_key(|file| std::fs::metadata(file).is_ok_and(|it| it.len() == 0));
@@ -34,8 +49,7 @@ pub fn sample(path: &str) -> Result<(String, Sample), String> {
         sample.notes.push(format!("only the first {MAX_FILES} of {} files were sampled", files.len()));
     }
     sample.notes.extend(notes);
-    sample.disorder = Disorder::of_files(&sample.options, &files);
-    Ok((source, sample))
+    Ok((source, sample, files))
 }
 
 /// Returns a `path` that selects the data files of a folder, and a note if it leaves files out.

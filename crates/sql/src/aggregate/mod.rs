@@ -86,6 +86,11 @@ const NAMES: [&str; 33] = [
     "variance",
 ];
 
+/// Returns the names of the aggregate functions.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    NAMES.into_iter().chain(regression::STATISTICS)
+}
+
 /// Returns `true` if `name` is an aggregate function.
 pub(crate) fn is_aggregate(name: &str) -> bool {
     NAMES.contains(&name) || regression::STATISTICS.contains(&name)

@@ -32,6 +32,11 @@ const AGGREGATES: [&str; 6] = ["count", "sum", "avg", "min", "max", "stddev"];
 const CLOCKS: [&str; 7] =
     ["now", "current_timestamp", "current_date", "current_time", "localtime", "localtimestamp", "clock_timestamp"];
 
+/// Returns the names of the built-in scalar and aggregate functions. A name may appear more than once.
+pub fn function_names() -> impl Iterator<Item = &'static str> {
+    functions::names().chain(VARIADIC).chain(crate::aggregate::names())
+}
+
 impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::Function, span: Span) -> Bound {
         let [ObjectNamePart::Identifier(ident)] = function.name.0.as_slice() else {
@@ -90,7 +95,7 @@ impl Binder<'_> {
         let mut known: Vec<&str> = self.env.functions.names().collect();
         known.extend(functions::names().chain(VARIADIC).chain(AGGREGATES).collect::<Vec<_>>());
         SqlError::new(format!("unknown function `{name}`"), ident.span)
-            .help("docs/sql-functions.md lists the functions")
+            .help("to list the functions, enter .functions in `squall sql`")
             .suggest(name, known)
     }
 

@@ -1,7 +1,7 @@
 //! Scalar expressions: type-checked against a [`Scope`] and compiled to closures over rows.
 
 mod bind;
-mod call;
+pub(crate) mod call;
 pub(crate) mod cast;
 mod literal;
 pub(crate) mod logic;
