@@ -70,8 +70,11 @@ impl S3 {
         command.args(["cert", "key"].map(|part| format!("-s3.{part}.file={}", self.certificates.server.display())));
         let mut process = Process::start(&mut command, &path.join("server.log"), Signal::KILL);
         process.wait_until_ready("SeaweedFS", || {
-            // Writing through the filer needs no signature, and creates the bucket.
-            request(&ports[1][0], &format!("PUT /buckets/{}/ready", Self::BUCKET), "201")?;
+            // Writing through the filer needs no signature, and creates the bucket. The first write also creates
+            // volumes. The server then delays other writes until it has run for 15 s.
+            for _ in 0..2 {
+                request(&ports[1][0], &format!("PUT /buckets/{}/ready", Self::BUCKET), "201")?;
+            }
             request(&ports[0][0], "GET /status", "200")
         });
         self.process = Some(process);
