@@ -98,6 +98,30 @@ impl Collector<'_> {
         }
     }
 
+    /// Emits a row anchored to the kept tuples in `tokens` and not to the input tuple. On a direct stream, `to` names
+    /// the receiver.
+    pub fn emit_anchored<'t, R: IntoRow>(
+        &mut self,
+        stream: StreamHandle,
+        to: Option<TaskId>,
+        tokens: impl IntoIterator<Item = &'t Token>,
+        row: R,
+    ) {
+        let (mut sum, root) = (EdgeId::ZERO, Anchor::NONE.root);
+        let mut origin = Origin { head: NO_HEAD, root, sum: &mut sum, more: &mut [], source: self.row.source };
+        if let Some(index) = self.outputs.append_to(stream, to, row, &mut origin) {
+            self.anchor_to(stream, index, tokens);
+        }
+    }
+
+    /// Returns the tasks that get the last row that this call emitted on `stream`, except those of chained bolts.
+    ///
+    /// This routes the row at once, which is slow. From then on, the stream's shuffles no longer bypass a full receiver.
+    #[doc(hidden)]
+    pub fn last_receivers(&mut self, stream: StreamHandle) -> Vec<TaskId> {
+        self.outputs.pin_last(stream)
+    }
+
     fn anchor_to<'t>(&mut self, stream: StreamHandle, index: usize, tokens: impl IntoIterator<Item = &'t Token>) {
         if !self.outputs.has_takers(stream) {
             return;

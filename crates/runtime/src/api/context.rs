@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use squall_engine::state::{self, StateError, StateHandle, StateKey, StateStore, StateValue, TimeDomain, TimerHandle};
 use squall_state::{MapState, StoredError, StoredTimers, TaskState, ValueState};
-use squall_types::topology::{Config, Entry, Keying, StreamDecl, Tables};
+use squall_types::topology::{Checked, Config, Entry, Keying, StreamDecl, Tables};
 use squall_types::{Code, ComponentId, KeyGroup, TaskId, Timestamp};
 
 use super::declare::{MAPS, TIMERS, VALUES, stored_entry};
@@ -30,6 +30,8 @@ pub struct TaskInfo {
     pub tasks: usize,
     /// Every component of the topology with its tasks.
     pub directory: Arc<[(ComponentId, Box<[TaskId]>)]>,
+    /// The whole topology. A test harness has none.
+    pub topology: Option<Arc<Checked>>,
     /// The topology's settings with the component's overrides applied.
     pub config: Arc<Config>,
     /// The declared output streams.
@@ -172,6 +174,12 @@ macro_rules! common {
         pub fn tasks_of(&self, component: &str) -> &[TaskId] {
             let found = self.info.directory.iter().find(|(id, _)| id.as_str() == component);
             found.map_or(&[], |(_, tasks)| tasks)
+        }
+
+        /// Returns the description of the whole topology, or `None` in a test harness.
+        #[doc(hidden)]
+        pub fn topology(&self) -> Option<&Checked> {
+            self.info.topology.as_deref()
         }
 
         /// Returns `true` if the topology takes checkpoints.

@@ -89,6 +89,15 @@ impl<Id> SpoutCollector<'_, Id> {
         self.emit_row_to(stream, Some(to), row, Some(id));
     }
 
+    /// Like [`Collector::last_receivers`](super::Collector::last_receivers). It is empty for a blocking spout.
+    #[doc(hidden)]
+    pub fn last_receivers(&mut self, stream: StreamHandle) -> Vec<TaskId> {
+        match &mut self.sink {
+            Sink::Lane(lane) => lane.outputs.pin_last(stream),
+            Sink::Thread(..) => Vec::new(),
+        }
+    }
+
     /// Emits a row with an optional receiver and an optional tracking ID.
     pub(crate) fn emit_row_to<R: IntoRow>(&mut self, stream: StreamHandle, to: Option<TaskId>, row: R, id: Option<Id>) {
         self.room = self.room.saturating_sub(1);

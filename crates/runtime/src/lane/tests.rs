@@ -262,6 +262,7 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
     let component = ComponentId::from("b");
     let info = TaskInfo {
         directory: [].into(),
+        topology: None,
         keying: Arc::new(Keying::No(NotKeyed::Spout { component: component.clone() })),
         component,
         task: TaskId::new(index + 1),

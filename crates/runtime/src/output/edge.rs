@@ -16,20 +16,20 @@ use crate::control::Control;
 use crate::inbox::{Inbox, WakeReceiver};
 use crate::transport::LaneNumber;
 
-/// A task of the consumer: in which of the edge's targets, and which task there.
+/// The location of a consumer's task: the index of its target, and its index in that target's lane.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub target: u16,
     pub task: u16,
 }
 
-/// What of a subscription doesn't change while the sending lane lives.
+/// The parts of a subscription that are fixed for the life of the sending lane.
 pub struct Subscribed {
-    /// The consumer, and which of its inputs.
+    /// The consumer, and the index of its input.
     pub component: usize,
     pub input: u16,
     pub grouping: Grouping,
-    /// Values a row.
+    /// The number of values in a row.
     pub width: u16,
     /// The consumer's tasks.
     pub tasks: Arc<[TaskId]>,
@@ -38,12 +38,12 @@ pub struct Subscribed {
     /// The version that has prepared the lane.
     pub prepared: AssignmentVersion,
     pub sources: Arc<[TaskId]>,
-    /// For an edge that closes a cycle: whom to tell how full it is. Such an edge is unbounded, and marks don't cross it.
+    /// Set if the edge closes a cycle, to report its queue length. Such an edge is unbounded, and carries no marks.
     pub feedback: Option<Arc<Control>>,
 }
 
 impl Subscribed {
-    /// A target, to which marks go in the name of the tasks that haven't left the lane.
+    /// Creates a target. Its marks cover only the tasks that have not left the lane.
     fn target(&self, inbox: Arc<Inbox<Batch>>, names: Names, routing: &RoutingTable) -> Target {
         let Self { input, lane, sources, width, feedback, .. } = self;
         let sender = names.sender(*input, *lane, sources);
@@ -60,9 +60,13 @@ impl Subscribed {
 pub struct Edge {
     pub router: Router,
     pub targets: Vec<Target>,
-    /// By the consumer's tasks; where the grouping leaves the task open, by those that rows are dealt to.
+    /// The place of each task that gets rows. A shuffle may use only the nearest tasks.
     pub places: Vec<Place>,
-    /// By key group, where the edge is keyed: the place of the task that owns it, as rows are dealt there.
+    /// For each place, the index of its task in `tasks`.
+    receivers: Vec<u16>,
+    /// Whether the sender has been told the receivers of rows, which must then not be redirected.
+    pub has_pinned_rows: bool,
+    /// For a keyed edge, the destination of each key group.
     pub by_group: Box<[Chosen]>,
     /// The consumer's tasks.
     pub tasks: Arc<[TaskId]>,
@@ -74,12 +78,14 @@ pub struct Edge {
 }
 
 impl Edge {
-    /// An edge with its targets, as the ways are now.
+    /// Creates an edge with the targets of the current routes.
     pub fn new(router: Router, subscribed: Subscribed, routing: &RoutingTable) -> Self {
         let mut edge = Self {
             router,
             targets: Vec::new(),
             places: Vec::new(),
+            receivers: Vec::new(),
+            has_pinned_rows: false,
             by_group: Box::default(),
             tasks: subscribed.tasks.clone(),
             feedback: subscribed.feedback.is_some(),
@@ -90,7 +96,12 @@ impl Edge {
         edge
     }
 
-    /// All rows go to one task, and carry no route.
+    /// Returns the task at a place.
+    pub fn task_at(&self, place: usize) -> Option<TaskId> {
+        Some(self.tasks[usize::from(*self.receivers.get(place)?)])
+    }
+
+    /// Returns `true` if all rows go to one task, and carry no route.
     pub fn takes_all(&self) -> bool {
         self.places.len() == 1 && !self.routed && !matches!(self.router, Router::Direct | Router::Custom(_))
     }
@@ -102,13 +113,13 @@ impl Edge {
         Load { queued_rows, row_cost_ns: target.inbox.row_cost_ns(), full: queued_rows >= target.inbox.bound_rows() }
     }
 
-    /// Sends what the policy asks for. Says whom it couldn't send to.
+    /// Sends the batches that the policy selects. Returns a receiver that had no room, if any.
     #[inline]
     pub fn flush(&mut self, now_ns: u64, policy: FlushPolicy, wake: WakeReceiver) -> Option<Blocked> {
         let mut passes_on = false;
         if let (FlushPolicy::All, Router::Shuffle(dealer)) = (policy, &mut self.router) {
             dealer.end_run();
-            passes_on = self.places.len() > 1;
+            passes_on = self.places.len() > 1 && !self.has_pinned_rows;
         }
         let mut blocked = None;
         for target in &mut self.targets {
@@ -117,8 +128,8 @@ impl Edge {
         if passes_on && blocked.is_some() { self.pass_on(now_ns, wake) } else { blocked }
     }
 
-    /// Sends what full inboxes don't take to other tasks of a shuffle that have room: one that hangs must not stop its senders. Marks
-    /// stay with their targets. Says whom to wait for, if something is left.
+    /// Redirects a shuffle's rows from full inboxes to tasks with room, so that one hung task does not stop its senders.
+    /// Marks stay with their targets. Returns the receivers to wait for, if anything is left.
     #[cold]
     fn pass_on(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
         let mut blocked: Option<Blocked> = None;
@@ -131,11 +142,11 @@ impl Edge {
             }
             blocked = self.targets[from].flush(now_ns, FlushPolicy::All, wake).or(blocked);
         }
-        // Rows can go to any that has none of its own, and a mark can't.
+        // Unlike a mark, rows can go to any target that has none waiting.
         let rows = self.targets.iter().find(|target| target.batch.rows > 0);
         if let Some((blocked, batch)) = blocked.as_mut().zip(rows.map(|target| &target.batch)) {
             let open = self.receiving().map(|to| &self.targets[to]).filter(|target| target.inbox.is_open());
-            // Who waits for room that lets nothing leave would look again and again, and keep its core from who makes room.
+            // The lane must wait for enough room to send a batch. Otherwise it would spin, and starve the receiver.
             let leaves = |target: &Target| {
                 if target.batch.is_empty() { target.size_of(batch) } else { target.size_of(&target.batch) }
             };
@@ -144,12 +155,12 @@ impl Edge {
         blocked
     }
 
-    /// Targets that rows are dealt to; some more than once.
+    /// Returns the targets that get rows, once for each of their tasks.
     fn receiving(&self) -> impl Iterator<Item = usize> {
         self.places.iter().map(|place| usize::from(place.target))
     }
 
-    /// The target with the least to do of those that have sent all and have room for what is filled for another.
+    /// Returns the least loaded target that has nothing waiting, and has room for the batch of target `from`.
     fn place_with_room(&self, from: usize) -> Option<usize> {
         let batch = &self.targets[from].batch;
         let takes = |to: &usize| {
@@ -159,7 +170,7 @@ impl Edge {
         self.receiving().filter(takes).min_by_key(|to| self.targets[*to].inbox.queued_rows())
     }
 
-    /// Makes rows that are filled for a target those of another, which has none.
+    /// Moves the waiting rows of one target to another, which has none.
     fn pass(&mut self, from: usize, to: usize) {
         let (mut batch, since_ns) = (std::mem::take(&mut self.targets[from].batch), self.targets[from].since_ns);
         let mark = batch.mark.take();
@@ -170,7 +181,7 @@ impl Edge {
         self.targets[from].batch = Batch { mark, ..empty };
     }
 
-    /// The consumer's tasks that rows go to, as places among them.
+    /// Returns the indices of the consumer's tasks that get rows.
     fn receivers(&self, routing: &RoutingTable) -> Vec<u16> {
         let Subscribed { component, grouping, tasks, .. } = &self.subscribed;
         if !matches!(self.router, Router::Shuffle(_)) {
@@ -178,7 +189,7 @@ impl Edge {
         }
         let near: Vec<_> = tasks.iter().map(|task| routing.to(*task).map(|way| way.nearness)).collect();
         let among = dealt_to(grouping, routing.is_local(*component), &near);
-        // Nobody is to be found: rows wait until somebody is.
+        // If no task has a route, rows wait until one does.
         if among.is_empty() { vec![0] } else { among }
     }
 
@@ -186,7 +197,7 @@ impl Edge {
         routing.keeps(self.subscribed.component, self.subscribed.prepared)
     }
 
-    /// Lays all targets anew, empty, along these ways. None of them leads there from a lane that keeps to those that it had.
+    /// Replaces all targets with empty ones for these routes. A lane that keeps its old routes gets only the `lost` inbox.
     fn lay(&mut self, routing: &RoutingTable) {
         let keeps = self.keeps(routing);
         let receivers = if keeps { (0..number(self.tasks.len())).collect() } else { self.receivers(routing) };
@@ -207,7 +218,7 @@ impl Edge {
             self.places.push(Place { target: number(target), task: way.map_or(receiver, |way| way.at) });
         }
         self.lay_silent(routing);
-        // What is filled already may have no routes; that there are some is never wrong.
+        // Waiting rows may already have routes, and a route is always valid, so this is never reset.
         self.routed |= self.router.is_keyed() || self.subscribed.sources.len() > 1 || shared;
         if let Router::Shuffle(dealer) = &mut self.router {
             *dealer = Dealer::starting_at(receivers.len(), usize::from(self.subscribed.lane.0) % receivers.len());
@@ -219,9 +230,10 @@ impl Edge {
             };
             (0..groups.groups()).map(|group| chosen(KeyGroup::new(group))).collect()
         });
+        self.receivers = receivers;
     }
 
-    /// Lays targets that get no rows, as others are nearer: they wait for this lane's marks all the same.
+    /// Adds the targets that get no rows because others are nearer. They still need this lane's marks.
     fn lay_silent(&mut self, routing: &RoutingTable) {
         if routing.is_local(self.subscribed.component) || self.keeps(routing) {
             return;
@@ -233,8 +245,7 @@ impl Edge {
         }
     }
 
-    /// Takes other ways. What is filled for targets that stay, stays; what is filled for others is dealt to where its tasks are now. Targets
-    /// that are new are told the floor and the watermark.
+    /// Switches to new routes. Waiting rows follow their tasks, and new targets get the floor and the watermark.
     pub fn reroute(
         &mut self,
         routing: &RoutingTable,
@@ -260,7 +271,7 @@ impl Edge {
             stays.into_iter().for_each(|to| self.targets[to].floor = target.floor);
             match stays {
                 Some(to) if self.has_lost_tasks(index, to, &places) => {
-                    // Its mark is for those of its tasks that stay.
+                    // The mark is still due to the tasks that remain.
                     fresh[to] = false;
                     self.targets[to].batch.mark = target.batch.mark;
                     left.push((number(index), target));
@@ -286,14 +297,14 @@ impl Edge {
         }
     }
 
-    /// Whether a task that was reached by a target isn't any more, though the target stays.
+    /// Returns `true` if a target that remains no longer reaches one of its tasks.
     fn has_lost_tasks(&self, index: usize, to: usize, before: &[Place]) -> bool {
         let reached = |was: &&Place| self.places.iter().any(|is| usize::from(is.target) == to && is.task == was.task);
         before.iter().filter(|was| usize::from(was.target) == index).any(|was| !reached(&was))
     }
 
-    /// Deals what was filled for a target that is no more, or not for all of its tasks. Its mark goes: who is new is told it, and who isn't knows it or gets it from
-    /// the target that it has now.
+    /// Distributes the waiting rows of a target that has lost some or all of its tasks. Its mark is dropped: a new
+    /// target gets the last watermark, and an existing one has its own copy.
     fn redistribute(&mut self, index: u16, mut batch: Batch, places: &[Place], width: usize, now_ns: u64) {
         let mut values = std::mem::take(&mut batch.values).into_iter();
         batch.more_anchors.sort_by_key(|(row, _)| *row);

@@ -6,6 +6,7 @@ pub mod edge;
 pub mod emits;
 pub mod heads;
 pub mod outputs;
+mod pinned;
 pub mod router;
 pub mod routing;
 pub mod run;

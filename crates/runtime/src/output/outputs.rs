@@ -1,8 +1,7 @@
 //! A component's output streams. Rows are appended one by one and routed in bulk.
 //!
-//! Emitting only appends, so what a failed call emitted can be withdrawn by cutting the columns. Routing is a pass over all
-//! rows of a run: it moves each row to the batch of the lane that it goes to, and copies it only where it has several
-//! receivers. The edges of a row's copies XOR to the edge that was drawn when it was emitted, so routing needs no ack record.
+//! A failed call's rows are withdrawn by truncating the columns. Routing moves each row to its receiver's batch, and copies
+//! it only if it has several. The edge IDs of the copies XOR to that of the emitted row, so routing needs no ack record.
 
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use super::acks::AckOut;
 use super::buffers::Chosen;
 use super::edge::Edge;
 use super::heads::{Heads, NO_HEAD};
+use super::pinned::Pinned;
 use super::routing::RoutingTable;
 use super::target::{Blocked, FlushPolicy};
 use crate::api::reject::Rejecter;
@@ -20,44 +20,44 @@ use crate::api::{EmitError, RouteError, StreamHandle};
 use crate::live::Live;
 use crate::tap::Tap;
 
-/// Rows at which a batch is full.
+/// The number of rows in a full batch.
 pub const BATCH: usize = 512;
-/// Bytes at which a batch is full.
+/// The size of a full batch.
 pub const BATCH_BYTES: usize = 1 << 20;
 
 /// One output stream's rows, until they are routed.
 pub struct OutStream {
     pub schema: Arc<Schema>,
-    /// Values a row.
     width: usize,
-    /// The address of the list of fields that was last found to be this stream's, which the next row's most likely is too.
+    /// The address of the last list of fields that matched the schema.
     verified: usize,
     pub direct: bool,
     pub rows: u32,
-    /// Rows when the current call began: a failed call's are cut back to here.
-    mark: u32,
+    /// The number of rows when the current call began.
+    pub(super) mark: u32,
     pub values: Vec<Value>,
     pub heap_bytes: usize,
-    /// One a row, if tuples are tracked and the stream leaves the chain.
+    /// Each row's anchor, if tuples are tracked and the stream leaves the chain.
     pub anchors: Vec<Anchor>,
     pub more_anchors: Vec<(u32, Anchor)>,
     /// The rows that were behind their split's watermark, in ascending order.
     pub behind: Vec<(u32, Behind)>,
-    /// One a row, if tuples are tracked and the stream stays within the chain: which head row it belongs to.
+    /// Each row's head row, if tuples are tracked and the stream has a chained bolt.
     pub heads: Vec<u32>,
-    /// One a row, if the component has several tasks here.
+    /// Each row's emitting task, if the lane has several.
     pub sources: Vec<u16>,
-    /// Where rows go by their keys: kept between runs for its buffer.
+    /// A reusable buffer for the destinations of keyed rows.
     pub chosen: Vec<Chosen>,
-    /// Receivers that the emitter named: a row, an edge, and a task of its consumer.
+    /// The row, edge and receiving task of each direct emit.
     pub named: Vec<(u32, u16, u16)>,
-    /// Rows that a grouping has failed, until the node keeps the errors: the emitting task, and what was wrong.
+    pub(super) pinned: Vec<Pinned>,
+    /// The emitting task and the error of each row that a grouping has failed, until the node records them.
     pub misrouted: Vec<(u16, RouteError)>,
     /// Edges that leave the chain.
     pub edges: Vec<Edge>,
     /// Chained bolts that take this stream, as indices into the chain's nodes.
     pub chained: Vec<usize>,
-    /// The time of the oldest row that waits here, where rows wait.
+    /// The time of the oldest waiting row.
     since_ns: u64,
     /// Rows that the tap has seen.
     tapped: u32,
@@ -66,8 +66,7 @@ pub struct OutStream {
 }
 
 impl OutStream {
-    /// Whether rows of these fields fit, or of a longer list that begins so: how many values a row has is checked beside. Kept apart from
-    /// what the schema remembers, which is how others read the rows.
+    /// Returns `true` if `fields` matches the schema. A prefix has the same address, so the caller must check the width.
     #[inline(always)]
     fn takes(&mut self, fields: &'static [&'static str]) -> bool {
         self.verified == fields.as_ptr() as usize || self.verify(fields)
@@ -82,7 +81,7 @@ impl OutStream {
         same
     }
 
-    /// Takes back the values of a row that has too few or too many, from the first on.
+    /// Removes the values of a row with the wrong width, which start at `first`.
     #[cold]
     fn take_back(&mut self, first: usize) -> EmitError {
         let written = self.values.len() - first;
@@ -92,7 +91,7 @@ impl OutStream {
         EmitError::wrong_width(&self.schema, written)
     }
 
-    /// A stream without rows.
+    /// Creates an empty stream.
     pub fn new(schema: Arc<Schema>, direct: bool, edges: Vec<Edge>, chained: Vec<usize>) -> Self {
         Self {
             width: schema.fields().len(),
@@ -110,6 +109,7 @@ impl OutStream {
             sources: Vec::new(),
             chosen: Vec::new(),
             named: Vec::new(),
+            pinned: Vec::new(),
             misrouted: Vec::new(),
             edges,
             chained,
@@ -119,12 +119,12 @@ impl OutStream {
         }
     }
 
-    /// Rows go to one task and nothing about them depends on the row: the columns are handed over as they are.
+    /// Returns `true` if all rows go to one task, so that the columns can be handed over whole.
     fn passes_through(&self) -> bool {
         self.chained.is_empty() && self.edges.len() == 1 && self.edges[0].takes_all()
     }
 
-    /// Rows handed over within the chain count as sent, like any others.
+    /// Counts the rows that go to chained bolts as sent.
     fn count_chained(&self, count: &mut impl FnMut(u16, u64)) {
         let takers = self.chained.len() as u64;
         if takers > 0 && self.sources.is_empty() {
@@ -144,12 +144,13 @@ impl OutStream {
         self.heads.clear();
         self.sources.clear();
         self.named.clear();
+        self.pinned.clear();
         self.since_ns = u64::MAX;
         self.tapped = 0;
         self.sampled = 0;
     }
 
-    /// Shows the tap what it hasn't seen. A call's rows are cut only while the call runs, and seen only after it.
+    /// Passes new rows to the tap. This runs between calls, so the tap sees no row that is withdrawn.
     #[cold]
     fn show(&mut self, tap: &dyn Tap, tasks: &[TaskId], now_ns: u64) {
         for row in std::mem::replace(&mut self.tapped, self.rows) as usize..self.rows as usize {
@@ -159,7 +160,7 @@ impl OutStream {
         }
     }
 
-    /// Takes back the current call's rows, and says what they were anchored to.
+    /// Removes the current call's rows, and passes their anchors to `anchored`.
     fn cut(&mut self, mut anchored: impl FnMut(Anchor)) {
         let rows = self.mark as usize;
         self.rows = self.mark;
@@ -173,17 +174,17 @@ impl OutStream {
             self.more_anchors.pop().into_iter().for_each(|(_, anchor)| anchored(anchor));
         }
         self.named.retain(|(row, _, _)| *row < self.mark);
+        self.pinned.retain(|pinned| pinned.row < self.mark);
         self.behind.retain(|(row, _)| *row < self.mark);
         self.heads.truncate(rows);
         self.sources.truncate(rows);
     }
 }
 
-/// Whom an emitted row is anchored to.
+/// The anchors and the sender of an emitted row.
 pub struct Origin<'a> {
     /// The head row, or [`NO_HEAD`].
     pub head: u32,
-    /// Its root.
     pub root: RootId,
     /// The XOR of the edges that the current call has made below it.
     pub sum: &'a mut EdgeId,
@@ -210,11 +211,11 @@ pub struct Outputs {
     several_tasks: bool,
     /// Rows appended since the run began.
     pub appended: usize,
-    /// The first thing that the current call emitted wrongly.
+    /// The current call's first invalid emit.
     pub error: Option<Box<EmitError>>,
-    /// Nobody takes the streams, so any task may be named as a receiver: a harness's.
+    /// Whether a direct emit may name any task, as in a test harness.
     pub lead_nowhere: bool,
-    /// Sees what is emitted.
+    /// Receives every emitted row.
     pub tap: Option<Arc<dyn Tap>>,
     /// The component's taps, which viewers open and close while it runs.
     pub live: Arc<Live>,
@@ -225,7 +226,7 @@ pub struct Outputs {
 }
 
 impl Outputs {
-    /// The outputs of a component with these streams.
+    /// Creates the outputs of a component with these streams.
     pub fn new(streams: Vec<OutStream>, ids: EdgeIds, tracked: bool, task_ids: Arc<[TaskId]>) -> Self {
         let several_tasks = task_ids.len() > 1;
         Self {
@@ -244,10 +245,10 @@ impl Outputs {
         }
     }
 
-    /// Says that a call begins: what it emits can be withdrawn.
+    /// Marks the start of a call, whose rows can then be withdrawn.
     #[inline]
     pub fn begin(&mut self) {
-        // Most components have one stream or none: a loop would cost them more than its body.
+        // Most components have at most one stream, and a loop would cost them more than its body.
         match &mut *self.streams {
             [] => {}
             [only] => only.mark = only.rows,
@@ -255,7 +256,7 @@ impl Outputs {
         }
     }
 
-    /// Rows that the current call has emitted.
+    /// Returns the number of rows that the current call has emitted.
     #[inline]
     pub fn emitted(&self) -> u32 {
         self.streams.iter().map(|stream| stream.rows - stream.mark).sum()
@@ -269,12 +270,12 @@ impl Outputs {
         }
     }
 
-    /// Bytes that rows which wait here hold.
+    /// Returns the heap memory of the waiting rows.
     pub fn held_bytes(&self) -> usize {
         self.streams.iter().map(|stream| stream.heap_bytes).sum()
     }
 
-    /// Whether enough rows or bytes wait here to be routed first.
+    /// Returns `true` if the waiting rows must be routed before more are emitted.
     #[inline]
     pub fn is_full(&self) -> bool {
         let heavy = |stream: &OutStream| stream.heap_bytes >= BATCH_BYTES;
@@ -286,14 +287,13 @@ impl Outputs {
             }
     }
 
-    /// Takes back what the current call emitted. Edges that it made below other roots are acked, so they cancel.
+    /// Removes the current call's rows. Their edges are acked, so that they cancel out.
     #[cold]
     pub fn withdraw(&mut self, acks: &mut AckOut) {
         self.take_back(|anchor| acks.ack(anchor));
     }
 
-    /// Takes back what the current call of a spout emitted, before its ledger forgets the roots. Their numbers are given out again, so an ack
-    /// of these would come to others.
+    /// Removes the rows of a spout's current call without acks, because the ledger reuses the numbers of their roots.
     #[cold]
     pub fn withdraw_roots(&mut self) {
         self.take_back(|_| {});
@@ -339,9 +339,9 @@ impl Outputs {
         }
     }
 
-    /// Appends a row; `direct` says that it names its receiver. Wrong rows are remembered, and fail the call.
+    /// Appends a row, which names its receiver if `direct` is set. An invalid row fails the call.
     ///
-    /// The origin is asked for only where something of it is kept: at most once, with one task, nothing is.
+    /// `origin` is called only if tuples are tracked or the lane has several tasks.
     #[inline(always)]
     pub fn append<'o, R: IntoRow>(
         &mut self,
@@ -391,7 +391,7 @@ impl Outputs {
         Some(index)
     }
 
-    /// Whether a row of these fields may go to a stream; if not, the call has failed.
+    /// Returns `true` if a stream accepts rows with these fields. Otherwise, fails the call.
     pub fn accepts(&mut self, handle: StreamHandle, fields: Option<&'static [&'static str]>) -> bool {
         let Some(stream) = self.streams.get_mut(handle.index()) else {
             self.refuse(EmitError::NoSuchStream { stream: handle.index() });
@@ -407,19 +407,19 @@ impl Outputs {
         }
     }
 
-    /// Whether bolts of the chain take this stream.
+    /// Returns `true` if a chained bolt reads the stream.
     #[inline]
     pub fn is_chained(&self, handle: StreamHandle) -> bool {
         self.streams.get(handle.index()).is_some_and(|stream| !stream.chained.is_empty())
     }
 
-    /// Whether anybody takes this stream.
+    /// Returns `true` if the stream has a subscriber.
     pub fn has_takers(&self, handle: StreamHandle) -> bool {
         let takes = |stream: &OutStream| !stream.chained.is_empty() || !stream.edges.is_empty();
         self.streams.get(handle.index()).is_some_and(takes)
     }
 
-    /// Inlined, for else the origin must lie in memory: written for each row, also where nothing is tracked.
+    /// This is inlined so that the origin is not written to memory for each untracked row.
     #[inline(always)]
     fn anchor(stream: &mut OutStream, ids: &mut EdgeIds, origin: &mut Origin<'_>) {
         if !stream.chained.is_empty() {
@@ -456,7 +456,7 @@ impl Outputs {
             return;
         }
         if !stream.chained.is_empty() {
-            // The chain knows one head a row: the joined row gets a head of its own, which is done when the chain is.
+            // A chained row has one head, so a joined row gets its own, which completes with the chain.
             let own = stream.heads[index];
             let below = if own == NO_HEAD { Vec::new() } else { heads.branch(own, &mut self.ids) };
             let mut within = anchors.iter().copied().chain(below).collect::<Vec<_>>();
@@ -487,8 +487,8 @@ impl Outputs {
         None
     }
 
-    /// Routes what was appended on streams that nobody in the chain takes, and with `chained_too` on all: then the chain must
-    /// be done with them. `count` is told how many copies a task sent.
+    /// Routes the rows of streams without chained bolts. With `chained_too`, also routes the others, which the chain must
+    /// have processed. `count` gets each task's number of sent copies.
     pub fn route(&mut self, now_ns: u64, acks: &mut AckOut, chained_too: bool, mut count: impl FnMut(u16, u64)) {
         if let Some(tap) = &self.tap {
             self.streams.iter_mut().for_each(|stream| stream.show(&**tap, &self.task_ids, now_ns));
@@ -516,7 +516,7 @@ impl Outputs {
         self.appended = 0;
     }
 
-    /// Whether a grouping has failed rows, whose errors are to be kept.
+    /// Returns `true` if a grouping has failed rows.
     pub fn has_misrouted(&self) -> bool {
         self.streams.iter().any(|stream| !stream.misrouted.is_empty())
     }
@@ -525,7 +525,7 @@ impl Outputs {
         let since = if stream.since_ns == u64::MAX { now_ns } else { stream.since_ns };
         let target = &mut stream.edges[0].targets[0];
         if target.batch.rows > 0 {
-            // The last one hasn't left: the lane waits for it before it runs again.
+            // The previous batch is still waiting, and the lane does not run until it is sent.
             return;
         }
         let batch = &mut target.batch;
@@ -540,8 +540,8 @@ impl Outputs {
         stream.clear();
     }
 
-    /// Sends what the policy asks for. Says whom it couldn't send to. When everything is sent, shuffles begin anew, so that
-    /// receivers take turns row by row while rows come one by one.
+    /// Sends the batches that the policy selects, and returns a receiver that had no room. A full flush ends each
+    /// shuffle's run, so that single rows go to the receivers in turn.
     pub fn flush(&mut self, now_ns: u64, policy: FlushPolicy, mut count: impl FnMut(u16, u64)) -> Option<Blocked> {
         let (mut blocked, wake) = (None, policy.wake());
         for stream in &mut self.streams {
@@ -551,12 +551,12 @@ impl Outputs {
                 if leaves {
                     Self::hand_over(stream, now_ns, &mut count);
                 }
-                // A younger batch that couldn't leave before stands in the way of the columns.
+                // An earlier batch must be sent before the columns can be handed over.
                 let policy = if leaves { FlushPolicy::All } else { policy };
                 for edge in &mut stream.edges {
                     blocked = edge.flush(now_ns, policy, wake).or(blocked);
                 }
-                // Columns that couldn't be handed over, as the batch before hadn't left, may be now.
+                // If that batch has now been sent, the next round hands the columns over.
                 if !leaves || stream.rows == 0 || blocked.is_some() {
                     break;
                 }
@@ -565,7 +565,7 @@ impl Outputs {
         blocked
     }
 
-    /// Puts a mark behind everything on every edge that marks cross. The caller has routed, and flushed what came before.
+    /// Appends a mark on every edge that carries marks. The caller must have routed and flushed all earlier rows.
     pub fn mark(&mut self, mark: Mark) {
         match mark {
             Mark::Watermark(_) | Mark::Idle(_) => self.marks[1] = Some(mark),
@@ -575,7 +575,7 @@ impl Outputs {
         }
         for stream in &mut self.streams {
             for edge in stream.edges.iter_mut().filter(|edge| !edge.feedback) {
-                // Who isn't to be found is told later, when it is.
+                // A task without a route gets the last marks once it has one.
                 for target in edge.targets.iter_mut().filter(|target| !target.held) {
                     debug_assert!(target.batch.is_empty(), "a mark closes what was flushed");
                     target.batch.mark = Some(mark);
@@ -584,13 +584,13 @@ impl Outputs {
         }
     }
 
-    /// Tasks are elsewhere from now on: what is filled for them, or waits to be routed, goes there.
+    /// Switches to new routes. Waiting rows follow their tasks.
     #[cold]
     pub fn reroute(&mut self, routing: &RoutingTable, now_ns: u64, acks: &mut AckOut, mut count: impl FnMut(u16, u64)) {
         for stream in &mut self.streams {
             let (width, waiting) = (stream.width, stream.rows > 0 && stream.passes_through());
             stream.edges.iter_mut().for_each(|edge| edge.reroute(routing, width, self.marks, now_ns));
-            // They waited as they were for the only receiver, and a flush takes them for its next ones no more.
+            // The stream no longer has a single receiver, so a flush would not hand these rows over.
             if waiting && !stream.passes_through() {
                 super::scatter::scatter(stream, &mut self.ids, self.tracked, now_ns, acks, &mut count);
                 stream.clear();

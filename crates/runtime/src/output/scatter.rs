@@ -30,7 +30,7 @@ pub fn scatter(
         for (index, edge) in others.iter_mut().enumerate() {
             copy_all(stream, index, edge, ids, tracked, now_ns, acks, count);
         }
-        let plain = stream.more_anchors.is_empty() && stream.behind.is_empty();
+        let plain = stream.more_anchors.is_empty() && stream.behind.is_empty() && stream.pinned.is_empty();
         match &mut last.router {
             Router::Fields { .. } | Router::PartialKey { .. } if plain => {
                 move_keyed(stream, last, tracked, now_ns, count);
@@ -228,8 +228,12 @@ fn copy_all(
     for row in 0..stream.rows as usize {
         let values = &stream.values[row * width..][..width];
         chosen.clear();
-        let caught =
-            catch_unwind(AssertUnwindSafe(|| choose(edge, edge_index, row, values, &stream.named, &mut chosen)));
+        let caught = if let Some(pinned) = super::pinned::find(&stream.pinned, row, edge_index) {
+            chosen.extend_from_slice(&pinned.places);
+            Ok(pinned.group)
+        } else {
+            catch_unwind(AssertUnwindSafe(|| choose(edge, edge_index, row, values, &stream.named, &mut chosen)))
+        };
         let group = caught.unwrap_or_else(|panic| {
             // Only a custom grouping can panic.
             let panic = crate::panics::take(&*panic).to_string();
@@ -287,8 +291,8 @@ fn take_edge(anchor: &mut Anchor, ids: &mut EdgeIds) -> Anchor {
     Anchor { root: anchor.root, edge }
 }
 
-/// The receivers of a row, as indices into the consumer's tasks, and its key group.
-fn choose(
+/// Pushes a row's receivers to `chosen`, as indices into the edge's places, and returns its key group.
+pub(super) fn choose(
     edge: &mut Edge,
     edge_index: usize,
     row: usize,

@@ -221,6 +221,7 @@ impl Assembler {
             index: tasks.position(task).map_or(0, usize::from),
             tasks: usize::from(tasks.count()),
             directory: self.directory.clone(),
+            topology: Some(topology.clone()),
             config: self.configs[component].clone(),
             streams: topology.component(component).streams.clone().into(),
             keeps: topology.component(component).keeps.clone().into(),

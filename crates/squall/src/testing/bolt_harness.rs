@@ -194,6 +194,7 @@ impl BoltHarness {
         let keying = self.keying(&component);
         TaskInfo {
             directory: [].into(),
+            topology: None,
             keying: Arc::new(keying),
             component,
             task: TASK,

@@ -96,6 +96,7 @@ impl<S: Spout> SpoutHarness<S> {
         let component = ComponentId::from("spout");
         let info = TaskInfo {
             directory: [].into(),
+            topology: None,
             keying: Arc::new(Keying::No(NotKeyed::Spout { component: component.clone() })),
             component,
             task: TaskId::new(1),
