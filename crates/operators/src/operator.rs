@@ -3,6 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -128,7 +129,7 @@ pub struct Operator {
 impl Operator {
     /// Creates an operator from a bolt that may block. `make` gets the policy for the bolt's `rejected` stream.
     ///
-    /// A bolt with a `state_version` gets its rows grouped by the columns in `key`, which must not be empty.
+    /// The bolt gets its rows grouped by the columns in `key`, if there are any. A `state_version` needs a key.
     pub fn blocking<B: Bolt>(
         input: &OperatorInput<'_>,
         key: Vec<usize>,
@@ -149,6 +150,13 @@ impl Operator {
                 builder.bolt(id, move || make(on_error)).blocking()
             }),
         }
+    }
+
+    /// Sets the interval at which the bolt's [`tick`](Bolt::tick) is called.
+    #[must_use]
+    pub fn with_tick(self, every: Duration) -> Self {
+        let add = self.add_bolt;
+        Self { add_bolt: Arc::new(move |builder, id, on_error| add(builder, id, on_error).tick(every)), ..self }
     }
 
     /// Returns the columns of the operator's output.
@@ -193,12 +201,12 @@ pub fn add_operator(
     let mut inputs = settings.resolve(input);
     check_fields(builder, &inputs, &operator.input).map_err(|message| OperatorError::new("input", message))?;
     let (parallelism, tasks) = if operator.is_single_task { (1, 1) } else { size(builder, &inputs, Some(settings)) };
-    let Some(state_version) = operator.state_version else {
+    if operator.state_version.is_none() && operator.key.is_empty() {
         let is_chained = !operator.is_blocking && can_chain_to(builder, &inputs, parallelism);
         let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
         subscribe_in_order(bolt, &inputs, is_chained);
         return Ok(Added::new(builder, vec![id.to_owned()]));
-    };
+    }
     let mut key: Vec<_> = operator.key.iter().map(|column| operator.input[*column].as_str()).collect();
     let mut components = Vec::new();
     if key.is_empty() {
@@ -210,7 +218,7 @@ pub fn add_operator(
         components.push(name);
     }
     let bolt = (operator.add_bolt)(builder, id, settings.on_error).parallelism(parallelism).tasks(tasks);
-    let bolt = bolt.state_version(state_version, state_version);
+    let bolt = operator.state_version.into_iter().fold(bolt, |bolt, version| bolt.state_version(version, version));
     inputs.iter().fold(bolt, |bolt, (from, stream)| bolt.fields((from.as_str(), stream.as_str()), &key));
     components.push(id.to_owned());
     Ok(Added::new(builder, components))

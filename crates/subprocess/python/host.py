@@ -7,45 +7,45 @@ by a value in `marshal` format. The first describes the component. A reply that 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import difflib
 import importlib.machinery
 import importlib.util
 import inspect
 import io
 import marshal
-import math
-import numbers
-import operator
 import os
 import pickle
-import signal
 import socket
 import sys
 import threading
 import time
 import traceback
 import types
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime, timedelta, timezone
-from decimal import Decimal
+from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any
+
+from _squall_values import (
+    FIRST_MICROS,
+    LAST_MICROS,
+    MAX_INT,
+    MIN_INT,
+    decoder,
+    encoder,
+    from_micros,
+    from_numpy,
+    to_json,
+    to_timestamp,
+)
 
 Row = dict[str, Any]
 
-EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
-MICROSECOND = timedelta(microseconds=1)
-FIRST_MICROS = (datetime.min.replace(tzinfo=timezone.utc) - EPOCH) // MICROSECOND
-LAST_MICROS = (datetime.max.replace(tzinfo=timezone.utc) - EPOCH) // MICROSECOND
-MIN_INT, MAX_INT = -(2**63), 2**63 - 1
-MAX_DEPTH = 60
 MAX_REASON = 4000
 # The most values that one input row may produce. A reply ends once it has a tenth of this.
 MAX_VALUES = 1_000_000
 MAX_STATE_BYTES = 16 << 20
 # A source sends its rows once it has this many, or after this many seconds.
 SOURCE_ROWS, SOURCE_DELAY = 1000, 0.005
-PR_SET_PDEATHSIG = 1
 # A pickle contains this byte if it names a class.
 STACK_GLOBAL = b"\x93"
 # The classes that state can hold by default. They are stable, and creating them has no side effects.
@@ -106,106 +106,13 @@ def describe(error: BaseException) -> str:
     return "\n".join(lines)[:MAX_REASON]
 
 
-def from_numpy(value: Any) -> Any:
-    """Convert a NumPy scalar or array, or a pandas series, to built-in types."""
-    if not hasattr(value, "tolist"):
-        return value
-    if type(value).__module__ == "numpy" and value.dtype.kind == "M":
-        # NumPy would return nanoseconds as an integer. Its times have no zone, and mean UTC.
-        micros = value.astype("datetime64[us]")
-        times = [at and at.replace(tzinfo=timezone.utc) for at in micros.reshape(-1).tolist()]
-        return times if value.ndim else times[0]
-    return value.tolist()
-
-
-def to_bool(value: Any) -> bool:
-    if not isinstance(value, bool):
-        raise TypeError
-    return value
-
-
-def to_int(value: Any) -> int:
-    if isinstance(value, (float, Decimal)) and math.isfinite(value) and value == int(value):
-        value = int(value)
-    number = int(operator.index(value))
-    if not MIN_INT <= number <= MAX_INT:
-        raise ValueError("it does not fit in 64 bits")
-    return number
-
-
-def to_float(value: Any) -> float:
-    if not isinstance(value, (numbers.Real, Decimal)):
-        raise TypeError
-    return float(value)
-
-
-def to_text(value: Any) -> str:
-    if not isinstance(value, str):
-        raise TypeError
-    # `str(value)` would give the name of an enum's member, and not its value.
-    return str.__str__(value)
-
-
-def to_bytes(value: Any) -> bytes:
-    if not isinstance(value, (bytes, bytearray, memoryview)):
-        raise TypeError
-    return bytes(value)
-
-
-def to_timestamp(value: Any) -> tuple[int]:
-    if not isinstance(value, datetime):
-        raise TypeError
-    if value.utcoffset() is None:
-        raise ValueError("it has no time zone; use datetime.now(timezone.utc) or replace(tzinfo=...)")
-    return (int((value - EPOCH) // MICROSECOND),)
-
-
-def to_json(value: Any, depth: int = 0) -> Any:
-    """Copy a value, because the function may change it before the reply is sent."""
-    if depth > MAX_DEPTH:
-        raise ValueError(f"it is nested more than {MAX_DEPTH} deep")
-    value = from_numpy(value)
-    if value is None or isinstance(value, bool):
-        return value
-    if isinstance(value, str):
-        return to_text(value)
-    if isinstance(value, int):
-        if abs(value) >= 10**38:
-            raise ValueError("it has a number with more than 38 digits")
-        return int(value)
-    if isinstance(value, (float, Decimal)):
-        return float(value) if math.isfinite(value) else None
-    if isinstance(value, datetime):
-        return value.isoformat()
-    if isinstance(value, Mapping):
-        return {to_text(key) if isinstance(key, str) else str(key): to_json(item, depth + 1) for key, item in value.items()}
-    if isinstance(value, Iterable) and not isinstance(value, (bytes, bytearray, Iterator)):
-        return [to_json(item, depth + 1) for item in value]
-    raise ValueError(f"JSON cannot hold a {type(value).__name__}")
-
-
-# For each type of field, the class that needs no conversion, and the conversion of all others.
-TYPES: dict[str, tuple[type | None, Callable[[Any], Any]]] = {
-    "bool": (bool, to_bool),
-    "int": (int, to_int),
-    "float": (float, to_float),
-    "text": (str, to_text),
-    "bytes": (bytes, to_bytes),
-    "timestamp": (None, to_timestamp),
-    "json": (None, to_json),
-}
-
-
-def from_micros(micros: int) -> datetime:
-    return EPOCH + timedelta(0, 0, micros)
-
-
 class Output:
     """Checks the rows that a function returns, and collects their values."""
 
     def __init__(self, fields: list[list[str]]) -> None:
         self.types = {field[0]: field[1] for field in fields}
-        self.fields = [(name, TYPES[kind][0]) for name, kind in fields]
+        self.fields = [(name, encoder(kind)[0]) for name, kind in fields]
+        self.encoders = {name: encoder(kind)[1] for name, kind in fields}
         self.values: list[Any] = []
 
     def convert(self, name: str, value: Any) -> Any:
@@ -214,7 +121,7 @@ class Output:
         kind = self.types[name]
         try:
             plain = from_numpy(value)
-            return None if plain is None else TYPES[kind][1](plain)
+            return None if plain is None else self.encoders[name](plain)
         except (TypeError, ValueError, OverflowError) as error:
             cause = error if isinstance(error, ValueError) else f"it is a {type(value).__name__}"
             raise UsageError(f"the field `{name}` must have type {kind}, but {cause}") from None
@@ -287,7 +194,7 @@ class Bolt:
     """Answers batches of rows."""
 
     def __init__(self, spec: Row, target: Any) -> None:
-        self.times = [name for name, kind in spec["input"] if kind == "timestamp"]
+        self.decoders = [(name, decode) for name, kind in spec["input"] if (decode := decoder(kind))]
         self.output = Output(spec["output"])
         self.allows_classes = spec["classes"]
         # Replying well before the timeout shows that a slow function is not hung.
@@ -295,7 +202,9 @@ class Bolt:
         self.timers = Timers()
         self.on_timer = None
         self.function = target
-        if inspect.isclass(target):
+        if spec["sql"]:
+            self.function = as_sql_function(spec, target)
+        elif inspect.isclass(target):
             instance = target()
             if not hasattr(instance, "process"):
                 raise UsageError(f"the class {spec['function']} needs a method `process`")
@@ -310,11 +219,11 @@ class Bolt:
         if self.on_timer:
             check_signature(self.on_timer, "on_timer", ["key", "at", "state", "timers"])
 
-    def convert_times(self, row: Row) -> None:
-        for name in self.times:
-            micros = row.get(name)
-            if micros is not None:
-                row[name] = from_micros(micros)
+    def decode(self, row: Row) -> None:
+        for name, decode in self.decoders:
+            value = row.get(name)
+            if value is not None:
+                row[name] = decode(value)
 
     def load(self, pickled: bytes) -> Row:
         if not pickled:
@@ -352,8 +261,8 @@ class Bolt:
             marks = len(values), len(timers.changes)
             count: int | str
             try:
-                if self.times:
-                    self.convert_times(row)
+                if self.decoders:
+                    self.decode(row)
                 if state is None:
                     result = function(row)
                 elif at is not None:
@@ -395,7 +304,7 @@ class Bolt:
         ready: list[Row] = []
         for row in rows:
             try:
-                self.convert_times(row)
+                self.decode(row)
             except OverflowError as error:
                 # The rows before this one are answered first, and Squall then sends the rest again.
                 if not ready:
@@ -507,6 +416,16 @@ class Source:
         self.send(channel, "finished")
 
 
+def as_sql_function(spec: Row, target: Any) -> Any:
+    """Return a function that passes a row's values, or a batch's columns, to `target` as arguments."""
+    function = target() if inspect.isclass(target) else target
+    if not callable(function):
+        raise UsageError(f"the class {spec['function']} needs a method `__call__`")
+    check_signature(function, spec["function"], [kind for _, kind in spec["input"]], "; correct it or `args`")
+    name = spec["output"][0][0]
+    return lambda row: {name: function(*row.values())}
+
+
 def with_lists(value: Any) -> Any:
     """Replace tuples with lists, as JSON does."""
     if isinstance(value, dict):
@@ -562,9 +481,6 @@ def load_target(script: str, function: str) -> Any:
 
 
 def main() -> None:
-    if sys.platform == "linux":
-        # A function that hangs would never notice that the socket has closed.
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     channel = Channel()
     spec = channel.receive()
     package = sys.modules["squall"] = types.ModuleType("squall")

@@ -2,9 +2,12 @@
 //!
 //! [`PythonOptions`] describes a bolt that calls a Python function or class. [Plan](squall_operators::OperatorOptions)
 //! it, and add it with [`add_operator`](squall_operators::add_operator). [`PythonSourceOptions`] describes a source that
-//! reads a Python generator.
+//! reads a Python generator. [`Shell`] adds a spout or bolt that is written for Storm's multilang protocol.
 
+mod checks;
 mod process;
 mod python;
+mod shell;
 
 pub use python::{PythonOptions, PythonSourceOptions, script_files};
+pub use shell::{Shell, ShellOptions, ShellSourceOptions, is_shipped_argument};

@@ -1,9 +1,9 @@
 //! A child process whose output goes to the log, and which ends when it is dropped.
 
-use std::io::{self, BufRead as _, BufReader, PipeReader, Read as _};
+use std::io::{self, BufRead as _, BufReader, PipeReader, PipeWriter, Read as _};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command};
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
@@ -14,39 +14,41 @@ const MAX_LINE_BYTES: u64 = 16 << 10;
 /// The time that a process gets to exit by itself, and its last output to reach the log.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// Kills its process group once its input closes, which happens when Squall dies.
+const GUARD: &str = "read line; kill -9 0";
+
 /// A running child and the thread that logs its output.
 pub(crate) struct Process {
     child: Child,
+    /// A shell that runs [`GUARD`] in the child's group. A child that hangs would not notice that Squall has died.
+    guard: Option<Child>,
     /// Receives the last line of output once the output has ended.
     last_line: Receiver<String>,
-    /// Dropping this ends the thread.
-    _owner: SyncSender<()>,
     /// Set once the child is reaped. Its ID may then belong to another process.
     ending: Option<String>,
+    has_succeeded: bool,
 }
 
 impl Process {
-    /// Starts `command` with its stdout and stderr going to `log`.
+    /// Starts `command`. Its stderr goes to `log`, and so does its stdout unless there is a pipe for that.
     ///
     /// The child leads a process group, so a terminal's Ctrl-C does not reach it while the topology drains, and its own
-    /// children end with it. The thread that starts it lives as long as it does, because Linux sends a requested
-    /// parent-death signal when that thread ends.
-    pub fn start(mut command: Command, log: Logger) -> io::Result<Self> {
+    /// children end with it.
+    pub fn start(mut command: Command, stdout: Option<PipeWriter>, log: Logger) -> io::Result<Self> {
         let (output, writer) = io::pipe()?;
-        command.stdout(writer.try_clone()?).stderr(writer).process_group(0);
-        let (send_child, child) = mpsc::sync_channel(1);
+        command.stdout(stdout.map_or_else(|| writer.try_clone(), Ok)?).stderr(writer).process_group(0);
+        let child = command.spawn()?;
+        // The command holds the child's ends of the pipes, which would keep them open.
+        drop(command);
+        let mut guard = Command::new("/bin/sh");
+        guard.args(["-c", GUARD]).process_group(Pid::from_child(&child).as_raw_nonzero().get());
+        // Without a shell, the child still ends when it next reads its input.
+        let guard = guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
         let (send_line, last_line) = mpsc::sync_channel(1);
-        let (owner, dropped) = mpsc::sync_channel::<()>(0);
-        std::thread::Builder::new().name("squall-child".to_owned()).spawn(move || {
-            let started = command.spawn();
-            // The command holds the child's ends of the pipes, which would keep them open.
-            drop(command);
-            let _ = send_child.send(started);
-            let _ = send_line.send(log_lines(output, &log));
-            let _ = dropped.recv();
-        })?;
-        let child = child.recv().map_err(io::Error::other)??;
-        Ok(Self { child, last_line, _owner: owner, ending: None })
+        let process = Self { child, guard, last_line, ending: None, has_succeeded: false };
+        let forward = move || drop(send_line.send(log_lines(output, &log)));
+        std::thread::Builder::new().name("squall-child".to_owned()).spawn(forward)?;
+        Ok(process)
     }
 
     /// Waits briefly for the child to exit, and then kills its group. Returns its exit status and last line of output.
@@ -60,11 +62,21 @@ impl Process {
             std::thread::sleep(Duration::from_millis(2));
         }
         self.kill();
-        let mut ending = self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
+        if let Some(guard) = &mut self.guard {
+            let _ = guard.wait();
+        }
+        let status = self.child.wait();
+        self.has_succeeded = status.as_ref().is_ok_and(ExitStatus::success);
+        let mut ending = status.map_or_else(|error| error.to_string(), |status| status.to_string());
         if let Some(line) = self.last_line.recv_timeout(GRACE).ok().filter(|line| !line.is_empty()) {
             ending += &format!("; its last output was: {line}");
         }
         self.ending.insert(ending).clone()
+    }
+
+    /// Returns `true` if [`finish`](Self::finish) has found that the child exited with the code 0.
+    pub fn has_succeeded(&self) -> bool {
+        self.has_succeeded
     }
 
     /// Kills the child's process group at once.

@@ -5,32 +5,27 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall::metrics::Counter;
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, HealthReporter, KeyGroup, OnError, Result, Severity, StoredTimers,
-    StreamHandle, TimeDomain, Timer, Timestamp, Token, Tuple, Value, ValueState,
+    Bolt, BoltContext, Collector, Column, Declarer, KeyGroup, OnError, Result, StoredTimers, StreamHandle, TimeDomain,
+    Timer, Timestamp, Token, Tuple, Value, ValueState,
 };
 
 use super::batch::{Crashes, Reply, next_limit};
-use super::child::{ChildError, RESTARTED, RESTARTED_ADVICE, Spec, malformed};
+use super::child::{Spec, malformed};
 use super::marshal::Writer;
-use super::pool::{Pool, SharedPool};
+use super::pool::{Client, SharedPool};
 
 const STATE: &str = "state";
 const TIMERS: &str = "timers";
 /// A message takes no further row once its rows or its states have this size.
 const MESSAGE_BYTES: usize = 4 << 20;
-/// The attempts to start a process that dies while it loads the script.
-const START_ATTEMPTS: u32 = 3;
 
 /// The parts of a bolt that its tasks share.
 pub(super) struct Plan {
     pub spec: Arc<Spec>,
-    pub input: Vec<String>,
-    pub output: Vec<String>,
-    /// The positions of the key columns, and their names.
+    /// The positions of the key columns in the input.
     pub key: Vec<usize>,
-    pub key_names: Vec<String>,
+    pub key_columns: Vec<Column>,
     pub domain: TimeDomain,
     pub batch_size: usize,
     pub ttl: Option<Duration>,
@@ -47,11 +42,9 @@ pub(super) struct PythonBolt {
 }
 
 struct Task {
-    pool: Arc<Pool>,
+    client: Client,
     /// Each key's pickled state, and the timers.
     stored: Option<(ValueState<Vec<u8>>, StoredTimers)>,
-    health: HealthReporter,
-    restarts: Counter,
 }
 
 /// Rows for the function, or the key of one timer.
@@ -73,8 +66,8 @@ struct Request {
 }
 
 impl Rows {
-    fn names<'a>(&self, plan: &'a Plan) -> &'a [String] {
-        if self.timer.is_some() { &plan.key_names } else { &plan.input }
+    fn columns<'a>(&self, plan: &'a Plan) -> &'a [Column] {
+        if self.timer.is_some() { &plan.key_columns } else { &plan.spec.input }
     }
 
     fn get(&self, row: usize) -> &[Value] {
@@ -96,8 +89,8 @@ impl PythonBolt {
         while next < rows.groups.len() {
             let size = crashes.next_size(rows.groups.len() - next);
             let request = self.request(task, &rows, next..next + size, out)?;
-            let (sent, keys, width) = (request.rows.len(), request.keys.len(), self.plan.output.len());
-            let items = task.pool.call(task.child()?, &request.message);
+            let (sent, keys, width) = (request.rows.len(), request.keys.len(), self.plan.spec.output.len());
+            let items = task.client.call(&request.message)?;
             let error = match items.as_deref().map(|items| Reply::parse(items, sent, keys, width)) {
                 Ok(Some(reply)) => {
                     self.apply(task, &rows, &request, &reply, out)?;
@@ -107,11 +100,10 @@ impl PythonBolt {
                     None
                 }
                 Ok(None) => Some(malformed().to_string()),
-                Err(error @ ChildError::Lost(_)) => Some(error.to_string()),
-                Err(error) => return Err(task.fatal(error)),
+                Err(error) => Some(error.clone()),
             };
             if let Some(error) = error {
-                task.report_restart(&error);
+                task.client.report_restart(&error);
                 if crashes.failed(sent) {
                     self.reject(&rows, next, &format!("each time that it got this row, {error}"), out)?;
                     next += 1;
@@ -133,7 +125,7 @@ impl PythonBolt {
         let mut end = range.start;
         while end < range.end && values.bytes.len().max(states.bytes.len()) < MESSAGE_BYTES {
             let (row, group) = (rows.get(end), rows.groups[end]);
-            values.row(rows.names(&self.plan), row);
+            values.row(rows.columns(&self.plan), row);
             end += 1;
             let Some((state, _)) = &task.stored else { continue };
             key.clear();
@@ -167,10 +159,12 @@ impl PythonBolt {
         for (row, outcome) in request.rows.clone().zip(&reply.rows) {
             match outcome {
                 Err(reason) => self.reject(rows, row, reason, out)?,
-                Ok(values) => values.chunks(self.plan.output.len()).for_each(|values| match rows.tokens.get(row) {
-                    Some(token) => out.emit_kept(StreamHandle::DEFAULT, token, values),
-                    None => out.emit(values),
-                }),
+                Ok(values) => {
+                    values.chunks(self.plan.spec.output.len()).for_each(|values| match rows.tokens.get(row) {
+                        Some(token) => out.emit_kept(StreamHandle::DEFAULT, token, values),
+                        None => out.emit(values),
+                    })
+                }
             }
         }
         let Some((state, timers)) = &task.stored else { return Ok(()) };
@@ -192,40 +186,15 @@ impl PythonBolt {
 
     /// Rejects a row. Under [`OnError::Fail`] that discards the call's output, so all its rows must fail.
     fn reject(&self, rows: &Rows, row: usize, reason: &str, out: &mut Collector<'_>) -> Result {
-        out.reject_row(rows.names(&self.plan), rows.get(row), reason);
+        let names: Vec<_> = rows.columns(&self.plan).iter().map(|column| &column.name).collect();
+        out.reject_row(&names, rows.get(row), reason);
         if self.on_error == OnError::Fail { Err(reason.into()) } else { Ok(()) }
-    }
-}
-
-impl Task {
-    fn child(&self) -> Result<super::child::Child> {
-        let mut attempts = 1;
-        loop {
-            match self.pool.take() {
-                Ok(child) => return Ok(child),
-                Err(error @ ChildError::Lost(_)) if attempts < START_ATTEMPTS => {
-                    self.report_restart(&error.to_string());
-                }
-                Err(error) => return Err(self.fatal(&error)),
-            }
-            attempts += 1;
-        }
-    }
-
-    fn report_restart(&self, error: &str) {
-        self.restarts.increment();
-        self.health.raise(Severity::Amber, RESTARTED, &format!("{error}, and was restarted"), RESTARTED_ADVICE);
-    }
-
-    fn fatal(&self, error: &ChildError) -> squall::Failure {
-        self.health.fatal(&error.to_string());
-        error.to_string().into()
     }
 }
 
 impl Bolt for PythonBolt {
     fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.plan.output).rejected(self.on_error);
+        streams.stream("default", self.plan.spec.output.iter().map(|column| &column.name)).rejected(self.on_error);
         if !self.plan.key.is_empty() {
             streams.value_state::<Vec<u8>>(STATE).stored_timers(TIMERS, self.plan.domain);
         }
@@ -237,8 +206,8 @@ impl Bolt for PythonBolt {
             let state = context.value_state_with_ttl(STATE, self.plan.ttl)?.compact();
             stored = Some((state, context.stored_timers(TIMERS)?));
         }
-        let pool = self.plan.pool.open(context.component().as_str(), &self.plan.spec, context.logger())?;
-        self.task = Some(Task { pool, stored, health: context.health(), restarts: context.counter("python_restarts") });
+        let client = self.plan.pool.open(context.component().as_str(), &self.plan.spec, context)?;
+        self.task = Some(Task { client, stored });
         Ok(())
     }
 

@@ -24,13 +24,17 @@ pub(super) const RESTARTED_ADVICE: &str =
 
 /// The program of every child. It is part of the binary, so the two sides always have the same version.
 const HOST: &str = include_str!("../../python/host.py");
+/// The module `_squall_values`, which [`HOST`] imports.
+const VALUES: &str = include_str!("../../python/_squall_values.py");
 /// The module `squall`, which scripts may import.
 const PACKAGE: &str = include_str!("../../python/squall/__init__.py");
-/// The environment variable that carries [`HOST`], which keeps the command line short.
-const HOST_VARIABLE: &str = "SQUALL_PYTHON_HOST";
-/// Removes the current folder from the module path, so that a file such as `signal.py` in it cannot break the host.
+/// Loads the host from environment variables, which keeps the command line short.
+///
+/// It removes the current folder from the module path, so that a file such as `socket.py` in it cannot break the host.
 const BOOTSTRAP: &str = "import os, sys; sys.path[:] = filter(None, sys.path); \
-                         exec(compile(os.environ.pop('SQUALL_PYTHON_HOST'), '<squall>', 'exec'))";
+                         code = lambda name: compile(os.environ.pop(name), '<squall>', 'exec'); \
+                         values = sys.modules['_squall_values'] = type(sys)('_squall_values'); \
+                         exec(code('SQUALL_PYTHON_VALUES'), vars(values)); exec(code('SQUALL_PYTHON_HOST'))";
 /// The least time that a script gets to import its packages and load its models.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 /// The size limit of a message.
@@ -65,6 +69,8 @@ pub(super) struct Spec {
     pub mode: &'static str,
     pub input: Vec<Column>,
     pub output: Vec<Column>,
+    /// Whether the function takes the input's values as arguments, and returns the one output value.
+    pub is_sql: bool,
     pub is_keyed: bool,
     pub allows_classes: bool,
     pub timeout: Duration,
@@ -91,12 +97,13 @@ impl Launcher {
         let (socket, theirs) = UnixStream::pair().map_err(cannot_run)?;
         let mut command = Command::new(&self.python);
         command.args(["-u", "-c", BOOTSTRAP]).arg(&self.script).arg(&self.spec.function);
-        command.env(HOST_VARIABLE, HOST).env("PYTHONUTF8", "1").stdin(OwnedFd::from(theirs));
+        command.env("SQUALL_PYTHON_HOST", HOST).env("SQUALL_PYTHON_VALUES", VALUES);
+        command.env("PYTHONUTF8", "1").stdin(OwnedFd::from(theirs));
         // Squall runs a process for each core, and sets must have the same order in each.
         for (name, default) in [("OMP_NUM_THREADS", "1"), ("PYTHONHASHSEED", "0"), ("PYTHONDONTWRITEBYTECODE", "1")] {
             command.env(name, std::env::var_os(name).unwrap_or_else(|| default.into()));
         }
-        let process = Process::start(command, self.log.clone()).map_err(cannot_run)?;
+        let process = Process::start(command, None, self.log.clone()).map_err(cannot_run)?;
         let mut child = Child { socket, process, buffer: Vec::new() };
         child.set_timeout(Some(self.spec.timeout.max(START_TIMEOUT)));
         child.call(&greeting(&self.spec, &self.script))?;
@@ -107,7 +114,8 @@ impl Launcher {
 
 fn greeting(spec: &Spec, script: &Path) -> Vec<u8> {
     let columns = |columns: &[Column]| {
-        let pair = |it: &Column| Value::List([it.name.as_str().into(), it.data_type.name().into()].into());
+        let pair =
+            |it: &Column| Value::List([it.name.as_str().into(), it.data_type.to_string().as_str().into()].into());
         Value::List(columns.iter().map(pair).collect())
     };
     let entries = [
@@ -117,6 +125,7 @@ fn greeting(spec: &Spec, script: &Path) -> Vec<u8> {
         ("mode", spec.mode.into()),
         ("input", columns(&spec.input)),
         ("output", columns(&spec.output)),
+        ("sql", Value::Bool(spec.is_sql)),
         ("keyed", Value::Bool(spec.is_keyed)),
         ("classes", Value::Bool(spec.allows_classes)),
         ("timeout", Value::Float(spec.timeout.as_secs_f64())),

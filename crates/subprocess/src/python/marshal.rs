@@ -1,13 +1,13 @@
 //! Writes and reads the part of Python's `marshal` format that messages use.
 //!
 //! It is the fastest codec in Python's standard library, so a plain interpreter needs no package. Children write version
-//! 2, which has no references. They write a timestamp as a tuple that holds its microseconds. Nothing is stored in this
-//! format.
+//! 2, which has no references. They write a timestamp as a tuple that holds its microseconds, and a decimal as one that
+//! holds its text. Nothing is stored in this format.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use squall::{Decimal, Str, Timestamp, Value};
+use squall::{Column, DataType, Decimal, Str, Timestamp, Value};
 
 /// Marks an object that later ones can refer to by its number.
 const REFERABLE: u8 = 0x80;
@@ -90,17 +90,34 @@ impl Writer {
         }
     }
 
-    /// Writes a row as a dict. All rows of a message must have the same `names`, which are written and hashed only once.
-    pub fn row(&mut self, names: &[String], values: &[Value]) {
+    /// Writes a value of a column. A decimal becomes its text.
+    fn typed(&mut self, value: &Value, data_type: DataType) {
+        match (value, data_type) {
+            (Value::Bytes(bytes), DataType::Bytes) => self.blob(bytes),
+            (Value::List(items), DataType::List(_)) => {
+                self.list(items.len());
+                items.iter().for_each(|item| self.typed(item, data_type.item().unwrap_or(DataType::Json)));
+            }
+            _ if data_type.is_decimal() && !matches!(value, Value::Null) => {
+                let mut text = Vec::new();
+                squall_formats::write_text(value, data_type, &mut text);
+                self.text(b'u', &String::from_utf8_lossy(&text));
+            }
+            _ => self.value(value),
+        }
+    }
+
+    /// Writes a row as a dict. All rows of a message must have the same columns, whose names are written only once.
+    pub fn row(&mut self, columns: &[Column], values: &[Value]) {
         self.bytes.push(b'{');
-        for (index, (name, value)) in names.iter().zip(values).enumerate() {
+        for (index, (column, value)) in columns.iter().zip(values).enumerate() {
             if index < self.names {
                 self.head(b'r', index);
             } else {
-                self.text(b't' | REFERABLE, name);
+                self.text(b't' | REFERABLE, &column.name);
                 self.names += 1;
             }
-            self.value(value);
+            self.typed(value, column.data_type);
         }
         self.bytes.push(b'0');
     }
@@ -152,7 +169,10 @@ impl<'a> Reader<'a> {
             // A Python string can hold half of a surrogate pair, which UTF-8 cannot.
             b'u' => Value::Str(Str::from(String::from_utf8_lossy(self.blob()?))),
             b's' => Value::Bytes(self.blob()?.into()),
-            b'(' if self.length()? == 1 => Value::Timestamp(Timestamp::from_micros(self.value(depth + 1)?.as_i64()?)),
+            b'(' if self.length()? == 1 => match self.value(depth + 1)? {
+                Value::Str(text) => text.parse::<Decimal>().ok()?.into(),
+                micros => Value::Timestamp(Timestamp::from_micros(micros.as_i64()?)),
+            },
             b'[' => Value::List((0..self.length()?).map(|_| self.value(depth + 1)).collect::<Option<_>>()?),
             b'{' => {
                 let mut entries = BTreeMap::new();

@@ -6,21 +6,19 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TimeDomain, TopologyBuilder};
+use squall::{Column, SourceSettings, SpoutDeclarer, TimeDomain, TopologyBuilder};
 use squall_connectors::registry::{OptionError, SourceConnector};
-use squall_formats::{Field, Fields, Pushdown};
+use squall_formats::{Fields, Pushdown};
 use squall_operators::{Operator, OperatorError, OperatorInput, OperatorOptions};
-use squall_sql::StreamSchema;
-use squall_types::cluster::Attachments;
 
 use super::bolt::{Plan, PythonBolt};
 use super::child::Spec;
 use super::pool::SharedPool;
 use super::source::PythonSource;
+use crate::checks::{check_file, check_name, check_timeout, output_schema, plain_columns};
 
 const DEFAULT_BATCH_SIZE: usize = 1_000;
 const MAX_BATCH_SIZE: usize = 65_536;
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Calls a Python function for each row, or for each batch of columns.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -109,49 +107,27 @@ fn spec(
     files: &[String],
     mode: &'static str,
 ) -> Result<Spec, OptionError> {
-    let check_file = |option: &str, name: &str, path: &Path| {
-        if !Attachments::is_valid_name(name) {
-            let message = format!("{name:?} is not a plain file name; use letters, digits, `.`, `_` and `-`");
-            return Err(OptionError::new(option, message));
-        }
-        let missing = || OptionError::new(option, format!("there is no file {}", path.display()));
-        path.is_file().then_some(()).ok_or_else(missing)
-    };
-    check_file("script", &script.file_name().unwrap_or_default().to_string_lossy(), script)?;
-    files.iter().try_for_each(|name| check_file("files", name, &script.with_file_name(name)))?;
+    check_file("script", script)?;
+    for name in files {
+        check_name("files", name).and_then(|()| check_file("files", &script.with_file_name(name)))?;
+    }
     if function.is_empty() || !function.chars().all(|letter| letter.is_alphanumeric() || letter == '_') {
         return Err(OptionError::new("function", "write only the name of the function or class"));
     }
     if fields.is_empty() {
         return Err(OptionError::new("fields", "list the columns that the function returns, such as { n = \"int\" }"));
     }
-    if let Some((name, _)) = fields.iter().find(|(_, field)| **field != Field::new(field.kind)) {
-        return Err(OptionError::new(format!("fields.{name}"), "give only the type; convert the value in Python"));
-    }
-    let output = fields.columns();
-    check_types("fields", &output)?;
     Ok(Spec {
         script: script.to_owned(),
         files: files.to_vec(),
         function: function.to_owned(),
         mode,
         input: Vec::new(),
-        output,
+        output: plain_columns(fields)?,
+        is_sql: false,
         is_keyed: false,
         allows_classes: false,
-        timeout: DEFAULT_TIMEOUT,
-    })
-}
-
-/// Refuses the types that the host cannot convert.
-fn check_types(option: &str, columns: &[Column]) -> Result<(), OptionError> {
-    use DataType::{Bool, Bytes, Float, Int, Json, Text, TextList, Timestamp};
-    let is_known =
-        |it: &&Column| matches!(it.data_type, Bool | Int | Float | Text | Bytes | Timestamp | Json | TextList);
-    columns.iter().find(|column| !is_known(column)).map_or(Ok(()), |Column { name, data_type, .. }| {
-        let message =
-            format!("Python cannot use `{name}`, which has type {data_type}; use text or json, and cast it in a query");
-        Err(OptionError::new(option, message))
+        timeout: check_timeout(None)?,
     })
 }
 
@@ -162,7 +138,6 @@ impl OperatorOptions for PythonOptions {
         let (require, key, schema) = (OperatorError::require, input.key(&self.key)?, input.schema);
         let spec =
             spec(&self.script, &self.function, &self.fields, &self.files, if self.batch { "columns" } else { "rows" });
-        let spec = spec.and_then(|spec| check_types("input", &schema.columns).map(|()| spec));
         let mut spec = spec.map_err(|error| OperatorError::new(error.key, error.message))?;
         let (batch_size, is_keyed) = (self.batch_size.unwrap_or(DEFAULT_BATCH_SIZE), !key.is_empty());
         require((1..=MAX_BATCH_SIZE).contains(&batch_size), "batch_size", "`batch_size` must be from 1 to 65536")?;
@@ -170,21 +145,15 @@ impl OperatorOptions for PythonOptions {
         require(self.ttl.is_none() || is_keyed, "ttl", "`ttl` applies to state; set `key`, or remove it")?;
         require(self.ttl != Some(Duration::ZERO), "ttl", "`ttl` must be greater than zero")?;
         require(!self.pickle || is_keyed, "pickle", "`pickle` applies to state; set `key`, or remove it")?;
-        spec.timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        require(spec.timeout >= Duration::from_millis(100), "timeout", "`timeout` must be at least 100ms")?;
+        spec.timeout = check_timeout(self.timeout).map_err(|error| OperatorError::new(error.key, error.message))?;
         (spec.input, spec.is_keyed, spec.allows_classes) = (schema.columns.clone(), is_keyed, self.pickle);
 
-        let mut output = StreamSchema::new(spec.output.clone());
-        let event_time = schema.event_time.map(|column| &schema.columns[column]);
-        output.event_time = event_time.and_then(|time| output.columns.iter().position(|column| column == time));
-        let names = |columns: &[Column]| columns.iter().map(|column| column.name.clone()).collect();
+        let output = output_schema(schema, spec.output.clone());
         let plan = Arc::new(Plan {
-            input: names(&schema.columns),
-            output: names(&output.columns),
             spec: Arc::new(spec),
             key: key.clone(),
-            key_names: self.key.clone(),
-            domain: if event_time.is_some() { TimeDomain::Event } else { TimeDomain::Processing },
+            key_columns: key.iter().map(|column| schema.columns[*column].clone()).collect(),
+            domain: if schema.event_time.is_some() { TimeDomain::Event } else { TimeDomain::Processing },
             batch_size,
             ttl: self.ttl,
             pool: SharedPool::default(),

@@ -1,56 +1,85 @@
-//! The Python processes that a bolt's tasks in one slot share.
+//! The Python processes that a component's tasks in one slot share.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use squall::{Logger, Value};
+use squall::metrics::Counter;
+use squall::{BoltContext, HealthReporter, Severity, Value};
 
-use super::child::{Child, ChildError, Launcher, Spec};
+use super::child::{Child, ChildError, Launcher, RESTARTED, RESTARTED_ADVICE, Spec};
+
+/// The attempts to start a process that dies while it loads the script.
+const START_ATTEMPTS: u32 = 3;
 
 /// Idle children. A task takes one for each call, so there are at most as many as executors.
-pub(super) struct Pool {
+struct Pool {
     launcher: Launcher,
     idle: Mutex<Vec<Child>>,
 }
 
-/// Holds a bolt's pool for as long as one of its tasks does.
+/// Holds a pool for as long as one of its tasks does.
 #[derive(Default)]
 pub(super) struct SharedPool(Mutex<Weak<Pool>>);
 
+/// One task's use of a pool.
+pub(super) struct Client {
+    pool: Arc<Pool>,
+    health: HealthReporter,
+    restarts: Counter,
+}
+
 impl SharedPool {
-    /// Returns the pool. The first task starts a child, so that a broken script fails before any row is read.
-    pub fn open(&self, component: &str, spec: &Arc<Spec>, log: Logger) -> Result<Arc<Pool>, ChildError> {
+    /// Joins the pool. The first task starts a child, so that a broken script fails before any row is read.
+    pub fn open(&self, name: &str, spec: &Arc<Spec>, context: &BoltContext<'_>) -> Result<Client, ChildError> {
         let mut shared = lock(&self.0);
-        if let Some(pool) = shared.upgrade() {
-            return Ok(pool);
-        }
-        let launcher = Launcher::new(component, Arc::clone(spec), log)?;
-        let pool = Arc::new(Pool { idle: Mutex::new(vec![launcher.start()?]), launcher });
+        let pool = if let Some(pool) = shared.upgrade() {
+            pool
+        } else {
+            let launcher = Launcher::new(name, Arc::clone(spec), context.logger())?;
+            Arc::new(Pool { idle: Mutex::new(vec![launcher.start()?]), launcher })
+        };
         *shared = Arc::downgrade(&pool);
-        Ok(pool)
+        Ok(Client { pool, health: context.health(), restarts: context.counter("python_restarts") })
     }
 }
 
-impl Pool {
-    /// Returns a child that is ready for a call.
-    pub fn take(&self) -> Result<Child, ChildError> {
-        let idle = lock(&self.idle).pop();
-        idle.map_or_else(|| self.launcher.start(), Ok)
+impl Client {
+    /// Sends a message to a child. Returns the reply, or the cause if the child has crashed or hung.
+    ///
+    /// An error that another child would repeat is fatal.
+    pub fn call(&self, message: &[u8]) -> squall::Result<Result<Arc<[Value]>, String>> {
+        let mut child = self.child().map_err(|error| self.fatal(&error))?;
+        let error = match child.call(message) {
+            Ok(reply) => {
+                lock(&self.pool.idle).push(child);
+                return Ok(Ok(reply));
+            }
+            Err(error) => error,
+        };
+        // The other children may have been killed too, and each would count as another crash on this row.
+        let others = std::mem::take(&mut *lock(&self.pool.idle));
+        drop(others);
+        if matches!(error, ChildError::Lost(_)) { Ok(Err(error.to_string())) } else { Err(self.fatal(&error)) }
     }
 
-    /// Sends a message to `child` and returns the reply. The child goes back to the pool unless the call fails.
-    pub fn call(&self, mut child: Child, message: &[u8]) -> Result<Arc<[Value]>, ChildError> {
-        match child.call(message) {
-            Ok(reply) => {
-                lock(&self.idle).push(child);
-                Ok(reply)
-            }
-            Err(error) => {
-                // The other children may have been killed too, and each would count as another crash on this row.
-                let others = std::mem::take(&mut *lock(&self.idle));
-                drop(others);
-                Err(error)
-            }
+    pub fn report_restart(&self, error: &str) {
+        self.restarts.increment();
+        self.health.raise(Severity::Amber, RESTARTED, &format!("{error}, and was restarted"), RESTARTED_ADVICE);
+    }
+
+    fn child(&self) -> Result<Child, ChildError> {
+        let idle = lock(&self.pool.idle).pop();
+        let mut child = idle.map_or_else(|| self.pool.launcher.start(), Ok);
+        for _ in 1..START_ATTEMPTS {
+            let Err(error @ ChildError::Lost(_)) = &child else { break };
+            self.report_restart(&error.to_string());
+            child = self.pool.launcher.start();
         }
+        child
+    }
+
+    fn fatal(&self, error: &ChildError) -> squall::Failure {
+        self.health.fatal(&error.to_string());
+        error.to_string().into()
     }
 }
 

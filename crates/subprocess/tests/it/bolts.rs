@@ -1,7 +1,7 @@
 //! The kinds of functions, their state and timers, and the conversion of values.
 
 use serde_json::json;
-use squall::{Column, DataType, Timestamp, Value};
+use squall::{Column, DataType, Decimal, Timestamp, Value};
 use squall_sql::StreamSchema;
 
 use crate::{Input, events, run, try_run};
@@ -27,29 +27,50 @@ def f(row):
 #[test]
 fn every_type_reaches_python_and_comes_back() {
     let json: Value = serde_json::from_value(json!({ "a": [1, 2.5, null, true, { "é": "😀" }] })).unwrap();
+    let (money, decimal) = (DataType::decimal(38, 2).unwrap(), |text: &str| text.parse::<Decimal>().unwrap().into());
+    let list = |item, value: Value| (DataType::list_of(item).unwrap(), Value::List([value, Value::Null].into()));
+    let (days, texts) = (list(DataType::Date, Timestamp::from_millis(0).into()), list(DataType::Text, "a".into()));
     let columns = [
         ("b", DataType::Bool, Value::Bool(true)),
+        ("c", money, decimal("-123456789012345678901234567890123456.7")),
+        ("d", DataType::Date, Timestamp::from_millis(-86_400_000).into()),
+        ("e", DataType::Numeric, decimal("0.1")),
         ("f", DataType::Float, Value::Float(-0.25)),
+        ("g", days.0, days.1),
+        ("h", texts.0, texts.1),
         ("i", DataType::Int, Value::Int(i64::MIN)),
         ("j", DataType::Json, json),
-        ("l", DataType::Json, squall::Decimal::new(1 - 10_i128.pow(38), 0).unwrap().to_wide()),
+        ("l", DataType::Json, Decimal::new(1 - 10_i128.pow(38), 0).unwrap().to_wide()),
         ("s", DataType::Text, "Größe\0".into()),
         ("t", DataType::Timestamp, Timestamp::from_micros(253_402_300_799_999_999).into()),
         ("y", DataType::Bytes, Value::Bytes(vec![0, 255].into())),
     ];
     let schema = StreamSchema::new(columns.iter().map(|(name, kind, _)| Column::new(*name, *kind)).collect());
     let rows = vec![columns.iter().map(|it| it.2.clone()).collect(), vec![Value::Null; columns.len()]];
-    let fields: serde_json::Map<_, _> = columns.iter().map(|it| (it.0.to_owned(), it.1.name().into())).collect();
+    let name = |kind: DataType| kind.to_string().replace("text_list", "text[]").into();
+    let fields: serde_json::Map<_, _> = columns.iter().map(|it| (it.0.to_owned(), name(it.1))).collect();
     let code = r#"
 def f(row):
     if row["b"]:
-        assert [type(it).__name__ for it in row.values()] == "bool float int dict int str datetime bytes".split()
+        types = "bool Decimal date Decimal float list list int dict int str datetime bytes"
+        assert [type(it).__name__ for it in row.values()] == types.split()
+        assert [str(row["c"])[-4:], str(row["d"]), str(row["e"]), str(row["g"][0])] == ["6.70", "1969-12-31", "0.1", "1970-01-01"]
         assert row["t"].isoformat() == "9999-12-31T23:59:59.999999+00:00" and row["i"] == -2**63
     return row
 "#;
     let done = try_run(Input { schema, rows: rows.clone() }, code, json!({ "fields": fields })).unwrap();
     assert_eq!(crate::lines(&done, "py", "rejected"), [""; 0]);
     assert_eq!(done.rows("py", "default").iter().map(|row| row.values().to_vec()).collect::<Vec<_>>(), rows);
+}
+
+#[test]
+fn a_returned_decimal_is_rounded_and_must_fit() {
+    let code = "def f(row):\n  return {'d': [1.005, -2, 999.995, float('nan'), '1'][row['n']]}";
+    let input = events(&[("a", 0), ("a", 1), ("a", 2), ("a", 3), ("a", 4)]);
+    let (rows, rejected) = run(input, code, json!({ "fields": { "d": "decimal(5, 2)" } }));
+    assert_eq!(rows.iter().map(|it| it.parse().unwrap()).collect::<Vec<f64>>(), [1.01, -2.0]);
+    let reasons = ["too large", "not finite", "it is a str"];
+    assert!(rejected.len() == 3 && rejected.iter().zip(reasons).all(|(row, it)| row.contains(it)), "{rejected:?}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 mod bolts;
 mod failures;
+mod shell;
 mod sources;
 
 use std::path::Path;

@@ -1,0 +1,209 @@
+//! Starts the processes of a shell component, and exchanges messages with them.
+
+use std::io::{self, BufReader, PipeReader, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError};
+use std::time::Duration;
+
+use serde_json::Value as Json;
+use squall::{Logger, SpoutWaker};
+use tempfile::TempDir;
+
+use super::component::Component;
+use super::handshake::{self, Place};
+use super::protocol::{self, Message, Outbox};
+use crate::process::Process;
+
+/// The messages that are read ahead. A child that sends more has to wait.
+const READ_AHEAD: usize = 16;
+/// The writes that can wait for a child. It exceeds the number of tuples that a spout can have in flight by default.
+const WRITE_AHEAD: usize = 1 << 17;
+/// A shipped file up to this size is copied, so that a script that resolves its own path finds the others beside it.
+const COPIED_BYTES: u64 = 1 << 20;
+/// The least time that a child gets to start.
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(120);
+/// The most characters of a child's error that are kept.
+const MAX_ERROR: usize = 4_000;
+
+/// The reason why a child does no more work.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ChildError {
+    #[error(
+        "cannot run {program}: {error}; install it, or correct `command`. A worker passes on only the variables in \
+         `slots.environment`, such as PATH"
+    )]
+    Spawn { program: String, error: io::Error },
+    /// The process has crashed, hung or broken the protocol.
+    #[error("the process {0}")]
+    Lost(String),
+}
+
+/// Starts the children of one task.
+pub(super) struct Launcher {
+    command: Vec<PathBuf>,
+    /// Holds the children's pid files, and the shipped files.
+    folder: TempDir,
+    /// Whether children run in `folder`.
+    has_shipped_files: bool,
+    handshake: Json,
+    log: Logger,
+    waker: Option<SpoutWaker>,
+}
+
+impl Launcher {
+    /// Prepares the task's folder. `waker` is called for each message.
+    pub fn new(component: &Component, place: Place<'_>, log: Logger, waker: Option<SpoutWaker>) -> io::Result<Self> {
+        let folder = tempfile::Builder::new().prefix("squall-shell-").tempdir()?;
+        let (mut command, mut has_shipped_files) = (Vec::new(), false);
+        for argument in &component.command {
+            let copy = unpack(Path::new(argument), folder.path())?;
+            has_shipped_files |= copy.is_some();
+            command.push(copy.unwrap_or_else(|| argument.into()));
+        }
+        for file in &component.files {
+            has_shipped_files |= unpack(file, folder.path())?.is_some();
+        }
+        let (mut handshake, pids) = (handshake::message(component, place), folder.path().join(".pids"));
+        std::fs::create_dir(&pids)?;
+        handshake["pidDir"] = pids.to_string_lossy().into();
+        Ok(Self { command, folder, has_shipped_files, handshake, log, waker })
+    }
+
+    /// Starts a child and sends the handshake. It does not wait for the answer.
+    pub fn start(&self) -> Result<Child, ChildError> {
+        let program = self.command.first().map(|it| it.display().to_string()).unwrap_or_default();
+        let mut child = self.spawn(&program).map_err(|error| ChildError::Spawn { program, error })?;
+        let mut outbox = Outbox::default();
+        outbox.json(&self.handshake);
+        child.send(outbox)?;
+        Ok(child)
+    }
+
+    fn spawn(&self, program: &str) -> io::Result<Child> {
+        let ((stdin, mut input), (output, stdout)) = (io::pipe()?, io::pipe()?);
+        let mut command = Command::new(program);
+        command.args(self.command.iter().skip(1)).stdin(stdin);
+        // pystorm has its own buffer for stdout, so a buffered `print` could end in the middle of a line.
+        command.env("PYTHONUNBUFFERED", "1");
+        if self.has_shipped_files {
+            command.current_dir(self.folder.path());
+        }
+        let process = Process::start(command, Some(stdout), self.log.clone())?;
+        // Both threads end when the child is dropped, which closes their channels and their pipes.
+        let (writes, queued) = mpsc::sync_channel::<Vec<u8>>(WRITE_AHEAD);
+        let write = move || drop(queued.iter().try_for_each(|bytes| input.write_all(&bytes)));
+        std::thread::Builder::new().name("squall-shell-in".to_owned()).spawn(write)?;
+        let (sender, messages) = mpsc::sync_channel(READ_AHEAD);
+        let (log, waker) = (self.log.clone(), self.waker.clone());
+        let read = move || forward(output, sender, &log, waker.as_ref());
+        std::thread::Builder::new().name("squall-shell-out".to_owned()).spawn(read)?;
+        Ok(Child { writes, messages, process, last_error: None })
+    }
+}
+
+/// If `path` is an attachment, puts it into `folder` under its name, and returns its path there.
+fn unpack(path: &Path, folder: &Path) -> io::Result<Option<PathBuf>> {
+    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return Ok(None) };
+    if squall::attachment(name).as_deref() != Some(path) {
+        return Ok(None);
+    }
+    let copy = folder.join(name);
+    if copy.exists() {
+        return Ok(Some(copy));
+    }
+    if path.metadata()?.len() > COPIED_BYTES {
+        std::os::unix::fs::symlink(path, &copy)?;
+    } else {
+        std::fs::copy(path, &copy)?;
+        std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o700))?;
+    }
+    Ok(Some(copy))
+}
+
+/// Passes on a child's messages until its output ends, and writes its log messages to `log`.
+fn forward(output: PipeReader, messages: SyncSender<io::Result<Message>>, log: &Logger, waker: Option<&SpoutWaker>) {
+    let mut output = BufReader::new(output);
+    while let Some(message) = protocol::read(&mut output).transpose() {
+        match &message {
+            Ok(Message::Log(level, text)) => write_log(log, *level, text),
+            Ok(Message::Error(text)) => write_log(log, 4, text),
+            _ => {}
+        }
+        if message.is_err() | messages.send(message).is_err() {
+            break;
+        }
+        waker.iter().for_each(|waker| waker.wake());
+    }
+    drop(messages);
+    waker.iter().for_each(|waker| waker.wake());
+}
+
+fn write_log(log: &Logger, level: i64, text: &str) {
+    let write = match level {
+        0 => Logger::trace,
+        1 => Logger::debug,
+        3 => Logger::warn,
+        4 => Logger::error,
+        _ => Logger::info,
+    };
+    text.lines().for_each(|line| write(log, &line.replace(char::is_control, " ")));
+}
+
+/// A running child.
+pub(super) struct Child {
+    /// This is dropped before the process, which lets the child exit by itself at the end of its input.
+    writes: SyncSender<Vec<u8>>,
+    messages: Receiver<io::Result<Message>>,
+    process: Process,
+    /// The last error that the child has reported, until the caller takes it.
+    pub last_error: Option<String>,
+}
+
+impl Child {
+    /// Queues messages without blocking.
+    pub fn send(&mut self, outbox: Outbox) -> Result<(), ChildError> {
+        match self.writes.try_send(outbox.0) {
+            Err(TrySendError::Full(_)) => Err(self.kill("does not read its input".to_owned())),
+            // If the child has ended, `receive` returns its last messages, and then the cause.
+            Ok(()) | Err(TrySendError::Disconnected(_)) => Ok(()),
+        }
+    }
+
+    /// Returns the next message, or `None` if none arrives within `wait`.
+    pub fn receive(&mut self, wait: Duration) -> Result<Option<Message>, ChildError> {
+        match self.messages.recv_timeout(wait) {
+            Ok(Ok(message)) => {
+                if let Message::Error(text) = &message {
+                    // A traceback ends with the exception.
+                    let start = text.floor_char_boundary(text.len().saturating_sub(MAX_ERROR));
+                    self.last_error = Some(text[start..].trim().to_owned());
+                }
+                Ok(Some(message))
+            }
+            Ok(Err(error)) => Err(self.kill(error.to_string())),
+            Err(RecvTimeoutError::Timeout) => Ok(None),
+            Err(RecvTimeoutError::Disconnected) => {
+                let error = self.last_error.as_ref().and_then(|error| error.lines().last());
+                let error = error.map(|line| format!("; its last error was: {line}")).unwrap_or_default();
+                Err(ChildError::Lost(format!("ended with {}{error}", self.process.finish())))
+            }
+        }
+    }
+
+    /// Kills the child because it has been silent for `timeout`.
+    pub fn time_out(&mut self, timeout: Duration) -> ChildError {
+        self.kill(format!("did not answer within {}", squall::duration::format(timeout)))
+    }
+
+    pub fn kill(&mut self, cause: String) -> ChildError {
+        self.process.kill();
+        ChildError::Lost(cause)
+    }
+
+    /// Returns `true` if the child has ended with the exit code 0.
+    pub fn has_succeeded(&self) -> bool {
+        self.process.has_succeeded()
+    }
+}

@@ -1,0 +1,249 @@
+//! Drives a spout's child without blocking: sends commands, collects its emits, and replaces it if it dies.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use serde_json::value::RawValue;
+use squall::metrics::Counter;
+use squall::{HealthReporter, Result, Severity, SpoutContext, TaskId};
+use squall_connectors::Backoff;
+
+use super::child::{Child, ChildError, Launcher, START_TIMEOUT};
+use super::component::{Component, RESTARTED, RESTARTED_ADVICE};
+use super::handshake::Place;
+use super::protocol::{Emit, Message, Outbox};
+
+/// The pause after a `next` that emitted nothing.
+const IDLE: Duration = Duration::from_millis(5);
+/// The most `next` commands that are sent at once.
+const MAX_REQUESTS: usize = 64;
+/// Rounds of `next` commands grow only while they take less than this, so that acks never wait long behind them.
+const QUICK_ROUND: Duration = Duration::from_millis(5);
+/// The most emits that are read while the runtime takes none.
+const MAX_BACKLOG: usize = 10_000;
+/// The time that a child gets to process its last acks.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A child's ID for a tuple.
+pub(super) struct MessageId {
+    /// The number of the process, which alone knows the ID.
+    process: u64,
+    pub id: Box<RawValue>,
+}
+
+pub(super) enum Step {
+    /// The child has emitted a tuple. If it waits for task IDs, the caller must [`reply`](Session::reply).
+    Emit(Emit, Option<MessageId>),
+    /// The child has nothing to emit now.
+    Idle,
+    /// The child is busy or restarting. The session wakes the spout, or else wants a call after this time.
+    Wait(Duration),
+    /// The child has exited with the code 0.
+    Ended,
+}
+
+pub(super) struct Session {
+    launcher: Launcher,
+    timeout: Duration,
+    child: Option<Child>,
+    /// The number of the current or the next child.
+    process: u64,
+    /// Whether the child has answered the handshake and its first command.
+    is_ready: bool,
+    has_ended: bool,
+    /// The number of commands without a `sync`.
+    unanswered: usize,
+    last_contact: Instant,
+    backlog: VecDeque<(Emit, u64)>,
+    /// Whether the caller has yet to reply to an emit of the current child.
+    owes_reply: bool,
+    /// The start of the current round of `next` commands, and whether it has produced a tuple.
+    round: Option<(Instant, bool)>,
+    requests: usize,
+    /// The time before which no child is started and no `next` is sent.
+    pause_until: Instant,
+    backoff: Backoff,
+    health: HealthReporter,
+    restarts: Counter,
+}
+
+impl Session {
+    /// Starts a child, and waits until it has initialized.
+    pub fn open(component: &Component, context: &SpoutContext<'_>) -> Result<Self> {
+        let launcher = Launcher::new(component, place(context), context.logger(), Some(context.waker()))?;
+        let mut session = Self {
+            child: Some(launcher.start()?),
+            launcher,
+            timeout: component.timeout,
+            process: 0,
+            is_ready: false,
+            has_ended: false,
+            unanswered: 1,
+            last_contact: Instant::now(),
+            backlog: VecDeque::new(),
+            owes_reply: false,
+            round: None,
+            requests: 1,
+            pause_until: Instant::now(),
+            backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(30)),
+            health: context.health(),
+            restarts: context.counter("shell_restarts"),
+        };
+        while !session.is_ready && session.backlog.is_empty() {
+            session.receive(IDLE)?;
+        }
+        Ok(session)
+    }
+
+    /// Advances the conversation. It asks the child for at most `capacity` tuples.
+    pub fn step(&mut self, capacity: usize) -> Step {
+        self.read();
+        if let Some((mut emit, process)) = self.backlog.pop_front() {
+            self.owes_reply = emit.needs_tasks && process == self.process;
+            let id = emit.id.take().map(|id| MessageId { process, id });
+            return Step::Emit(emit, id);
+        }
+        let now = Instant::now();
+        if self.has_ended {
+            return Step::Ended;
+        } else if self.child.is_some() && self.unanswered > 0 {
+            return Step::Wait(self.timeout / 4);
+        } else if let Some((start, has_emitted)) = self.round.take() {
+            let is_quick = has_emitted && now - start < QUICK_ROUND;
+            self.requests = if is_quick { MAX_REQUESTS.min(self.requests * 2) } else { self.requests.div_ceil(4) };
+            self.backoff.reset();
+            self.health.clear();
+            if !has_emitted {
+                self.pause_until = now + IDLE;
+                return Step::Idle;
+            }
+        }
+        if now < self.pause_until {
+            return Step::Wait(self.pause_until - now);
+        }
+        if self.child.is_none() {
+            (self.is_ready, self.unanswered, self.last_contact) = (false, 1, now);
+            match self.launcher.start() {
+                Ok(child) => self.child = Some(child),
+                Err(error) => self.lose(&error),
+            }
+        } else if capacity > 0 {
+            self.round = Some((now, false));
+            self.commands("next", None, self.requests.min(capacity));
+        }
+        Step::Wait(IDLE)
+    }
+
+    /// Returns `true` if the child has answered every command, and all its emits have been taken.
+    pub fn is_settled(&self) -> bool {
+        self.backlog.is_empty() && (self.child.is_none() || self.unanswered == 0)
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.child.is_some()
+    }
+
+    /// Sends the receivers of the last emit, if the child waits for them.
+    pub fn reply(&mut self, tasks: impl FnOnce() -> Vec<TaskId>) {
+        if std::mem::take(&mut self.owes_reply) {
+            let mut outbox = Outbox::default();
+            outbox.tasks(&tasks());
+            self.send(outbox);
+        }
+    }
+
+    /// Sends `ack` or `fail`, unless the process that emitted the tuple has ended.
+    pub fn report(&mut self, outcome: &str, id: &MessageId) {
+        if id.process == self.process {
+            self.commands(outcome, Some(&id.id), 1);
+            // The runtime does not poll a paused spout, whose answers would then block its child.
+            self.read();
+        }
+    }
+
+    /// Sends `activate` or `deactivate`. A child that is starting is activated anyway.
+    pub fn set_active(&mut self, is_active: bool) {
+        if self.is_ready {
+            self.commands(if is_active { "activate" } else { "deactivate" }, None, 1);
+        }
+    }
+
+    /// Waits briefly for the child to process the commands so far.
+    pub fn close(&mut self) {
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while self.child.is_some() && self.unanswered > 0 && Instant::now() < deadline && self.receive(IDLE).is_ok() {}
+    }
+
+    fn commands(&mut self, command: &str, id: Option<&RawValue>, count: usize) {
+        let mut outbox = Outbox::default();
+        (0..count).for_each(|_| outbox.command(command, id));
+        self.unanswered += count;
+        self.send(outbox);
+    }
+
+    fn send(&mut self, outbox: Outbox) {
+        self.last_contact = Instant::now();
+        if let Some(Err(error)) = self.child.as_mut().map(|child| child.send(outbox)) {
+            self.lose(&error);
+        }
+    }
+
+    /// Handles the messages that have arrived.
+    fn read(&mut self) {
+        while self.backlog.len() < MAX_BACKLOG {
+            match self.receive(Duration::ZERO) {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(error) => return self.lose(&error),
+            }
+        }
+    }
+
+    /// Handles one message. Returns `false` if none arrives within `wait`.
+    fn receive(&mut self, wait: Duration) -> std::result::Result<bool, ChildError> {
+        let Some(child) = &mut self.child else { return Ok(false) };
+        let Some(message) = child.receive(wait)? else {
+            let timeout = if self.is_ready { self.timeout } else { self.timeout.max(START_TIMEOUT) };
+            // A child whose emit has not been taken may be waiting for the reply.
+            let is_late = self.unanswered > 0 && self.backlog.is_empty() && self.last_contact.elapsed() > timeout;
+            return if is_late { Err(child.time_out(timeout)) } else { Ok(false) };
+        };
+        self.last_contact = Instant::now();
+        match message {
+            Message::Pid => {
+                let mut outbox = Outbox::default();
+                outbox.command("activate", None);
+                child.send(outbox)?;
+            }
+            Message::Sync => (self.unanswered, self.is_ready) = (self.unanswered.saturating_sub(1), true),
+            Message::Emit(emit) => {
+                self.round.iter_mut().for_each(|(_, has_emitted)| *has_emitted = true);
+                self.backlog.push_back((emit, self.process));
+            }
+            // An exception ends the round early, which must not count as a success.
+            Message::Error(_) => (self.round, self.pause_until) = (None, self.last_contact + IDLE),
+            Message::Ack(_) | Message::Fail(_) | Message::Log(..) | Message::Other => {}
+        }
+        Ok(true)
+    }
+
+    fn lose(&mut self, error: &ChildError) {
+        self.has_ended = self.child.take().is_some_and(|child| child.has_succeeded());
+        (self.process, self.round, self.is_ready, self.owes_reply) = (self.process + 1, None, false, false);
+        if !self.has_ended {
+            self.pause_until = Instant::now() + self.backoff.delay();
+            self.restarts.increment();
+            self.health.problem(&error.to_string());
+            self.health.raise(Severity::Amber, RESTARTED, &format!("{error}, and was restarted"), RESTARTED_ADVICE);
+        }
+    }
+}
+
+pub(super) fn place<'a>(context: &'a SpoutContext<'_>) -> Place<'a> {
+    Place {
+        topology: context.topology(),
+        component: context.component(),
+        task: context.task(),
+        config: context.config(),
+    }
+}

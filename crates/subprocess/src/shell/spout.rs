@@ -1,0 +1,162 @@
+//! The shell spout of a Rust topology. Its child gets every ack and failure, and replays tuples itself.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall::{Declarer, FailureKind, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext};
+
+use super::component::Component;
+use super::session::{MessageId, Session, Step, place};
+use super::streams::{Row, Streams};
+
+/// The most IDs of failed tuples that are remembered. Further ones count as abandoned.
+const MAX_FAILED: usize = 100_000;
+/// The interval at which a draining spout checks for replays.
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+
+pub(super) struct ShellSpout {
+    component: Arc<Component>,
+    task: Option<Task>,
+    is_active: bool,
+    is_draining: bool,
+    /// Whether the child can replay nothing more.
+    is_done: bool,
+    /// The number of tuples without an outcome.
+    in_flight: usize,
+    /// The IDs of failed tuples that the child has not emitted again.
+    failed: HashSet<Box<str>>,
+    /// The number of other tuples that were not delivered.
+    lost: u64,
+}
+
+struct Task {
+    session: Session,
+    streams: Streams,
+    is_tracked: bool,
+    health: HealthReporter,
+}
+
+impl ShellSpout {
+    pub fn new(component: Arc<Component>) -> Self {
+        let failed = HashSet::new();
+        Self {
+            component,
+            task: None,
+            is_active: true,
+            is_draining: false,
+            is_done: false,
+            in_flight: 0,
+            failed,
+            lost: 0,
+        }
+    }
+
+    fn set_active(&mut self, is_active: bool) {
+        if std::mem::replace(&mut self.is_active, is_active) != is_active {
+            self.task.iter_mut().for_each(|task| task.session.set_active(is_active));
+        }
+    }
+
+    fn report(&mut self, outcome: &str, id: &MessageId) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        self.task.iter_mut().for_each(|task| task.session.report(outcome, id));
+    }
+}
+
+impl Spout for ShellSpout {
+    type Id = MessageId;
+
+    fn declare(&self, streams: &mut Declarer) {
+        self.component.declare(streams);
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        self.task = Some(Task {
+            session: Session::open(&self.component, context)?,
+            streams: Streams::new(&self.component, place(context), |name| context.stream(name))?,
+            is_tracked: context.is_tracked(),
+            health: context.health(),
+        });
+        Ok(())
+    }
+
+    fn next(&mut self, out: &mut SpoutCollector<'_, MessageId>) -> Result<Next> {
+        let Task { session, streams, is_tracked, health } = self.task.as_mut().ok_or("the spout is not open")?;
+        while out.capacity() > 0 {
+            let (emit, id) = match session.step(if self.is_draining { 0 } else { out.capacity() }) {
+                Step::Emit(emit, id) => (emit, id),
+                step if matches!(step, Step::Ended)
+                    || (self.is_draining && self.in_flight == 0 && session.is_settled()) =>
+                {
+                    self.is_done = true;
+                    return Ok(Next::Done);
+                }
+                _ if self.is_draining => return Ok(Next::WaitFor(DRAIN_POLL)),
+                Step::Wait(time) => return Ok(Next::WaitFor(time)),
+                Step::Idle | Step::Ended => continue,
+            };
+            let Row { stream, to, values } = match streams.row(&emit) {
+                Ok(row) => row,
+                // Returning an error would discard the call's other rows.
+                Err(reason) => {
+                    health.fatal(&reason);
+                    self.lost += 1;
+                    session.reply(Vec::new);
+                    continue;
+                }
+            };
+            let (tracked, untracked) = if *is_tracked { (id, None) } else { (None, id) };
+            if let Some(id) = &tracked {
+                self.failed.remove(id.id.get());
+                self.in_flight += 1;
+            }
+            match (to, tracked) {
+                (None, None) => out.emit_on(stream.handle, values),
+                (None, Some(id)) => out.emit_on_with(stream.handle, id, values),
+                (Some(to), None) => out.emit_direct(stream.handle, to, values),
+                (Some(to), Some(id)) => out.emit_direct_with(stream.handle, to, id, values),
+            }
+            session.reply(|| stream.with_chained(out.last_receivers(stream.handle)));
+            // Without tracking, Storm acks a tuple as soon as it is emitted.
+            untracked.iter().for_each(|id| session.report("ack", id));
+        }
+        Ok(Next::More)
+    }
+
+    fn ack(&mut self, id: MessageId) {
+        self.report("ack", &id);
+    }
+
+    fn fail(&mut self, id: MessageId, _: FailureKind) {
+        if self.failed.len() < MAX_FAILED {
+            self.failed.insert(id.id.get().into());
+        } else {
+            self.lost += 1;
+        }
+        self.report("fail", &id);
+    }
+
+    fn activate(&mut self) {
+        (self.is_draining, self.is_done) = (false, false);
+        self.set_active(true);
+    }
+
+    fn deactivate(&mut self) {
+        self.set_active(false);
+    }
+
+    fn drain(&mut self) -> bool {
+        self.is_draining = true;
+        true
+    }
+
+    fn close(&mut self) {
+        self.is_done = true;
+        self.task.iter_mut().for_each(|task| task.session.close());
+    }
+
+    fn abandoned(&self) -> Option<u64> {
+        Some(self.lost + if self.is_done { self.failed.len() as u64 } else { 0 })
+    }
+}
