@@ -1,0 +1,200 @@
+"""Measures Python bolts against the same functions without Squall, on synthetic data.
+
+Everything runs on one core. A rate is rows per second of CPU time, and is the median of the repeats. The rates of
+Squall and Bytewax are those of whole runs, less that of a run over 1,000 rows. They read and write JSON files. The
+bare loop only reads one, and the model gets its rows in memory.
+
+Needs numpy, scikit-learn, bytewax and orjson.
+"""
+
+import argparse
+import json
+import os
+import pickle
+import random
+import resource
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from sklearn.ensemble import RandomForestClassifier
+
+KEYS = 10_000
+BATCH_SIZE = 1_000
+FEW_ROWS = 1_000
+FIELDS = '{ user = "text", page = "text", amount = "float", hour = "int" }'
+
+FUNCTIONS = """
+def convert(row):
+    return {"user": row["user"].upper(), "section": row["page"].split("/")[1], "cents": round(row["amount"] * 100)}
+
+def count(row, state):
+    state["n"] = state.get("n", 0) + 1
+    return {"user": row["user"], "n": state["n"]}
+"""
+
+MODEL = """
+import pickle, numpy
+model = pickle.load(open("model.pickle", "rb"))
+
+def score(columns):
+    return {"risk": model.predict_proba(numpy.column_stack([columns["amount"], columns["hour"]]))[:, 1]}
+"""
+
+BYTEWAX = """
+import os, orjson, bytewax.operators as op
+from bytewax.connectors.files import FileSink, FileSource
+from bytewax.dataflow import Dataflow
+
+def count(n, row):
+    n = (n or 0) + 1
+    return n, orjson.dumps({"user": row["user"], "n": n}).decode()
+
+flow = Dataflow("count")
+rows = op.map("parse", op.input("rows", flow, FileSource(os.environ["INPUT"])), orjson.loads)
+counts = op.stateful_map("count", op.key_on("key", rows, lambda row: row["user"]), count)
+op.output("out", counts, FileSink("work/out.jsonl"))
+"""
+
+
+def cpu_seconds(work: Callable[[], object]) -> float:
+    """Returns the CPU time of `work`, including its child processes."""
+
+    def clock() -> float:
+        children = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return time.process_time() + children.ru_utime + children.ru_stime
+
+    start = clock()
+    work()
+    return clock() - start
+
+
+@dataclass
+class Bench:
+    """The settings of all measurements."""
+
+    squall: Path
+    rows: int
+    repeats: int
+
+    def rate(self, work: Callable[[], object]) -> float:
+        return self.rows / statistics.median(cpu_seconds(work) for _ in range(self.repeats))
+
+    def net_rate(self, command: Callable[[str], list[str]], set_up: list[str] | None = None) -> float:
+        """Returns the rate of a command that takes the path of its input, and writes a row for each to work/out.jsonl."""
+
+        def seconds(name: str, rows: int) -> float:
+            shutil.rmtree("work", ignore_errors=True)
+            Path("work/state").mkdir(parents=True)
+            if set_up:
+                run(set_up, name)
+                Path("work/out.jsonl").touch()
+            cost = cpu_seconds(lambda: run(command(name), name))
+            if Path("work/out.jsonl").read_bytes().count(b"\n") != rows:
+                sys.exit(f"{command(name)} did not write {rows} rows")
+            return cost
+
+        net = [seconds("rows.jsonl", self.rows) - seconds("few.jsonl", FEW_ROWS) for _ in range(self.repeats)]
+        return (self.rows - FEW_ROWS) / statistics.median(net)
+
+    def pipeline(self, bolt: str, *flags: str) -> float:
+        def command(name: str) -> list[str]:
+            text = f'name = "bench"\n[spout.rows]\ntype = "file"\npath = "{name}"\nfields = {FIELDS}\n'
+            text += f'[bolt.work]\ntype = "python"\ninput = "rows"\n{bolt}\n'
+            text += '[sink.out]\ntype = "file"\ninput = "work"\npath = "work/out.jsonl"\n'
+            Path("bench.toml").write_text(text + '[checkpoints]\ninterval = "1s"\n')
+            return [str(self.squall), "run", "bench.toml", *flags]
+
+        return self.net_rate(command)
+
+
+def run(command: list[str], name: str) -> None:
+    environment = os.environ | {"INPUT": name, "SQUALL_PYTHON": sys.executable}
+    done = subprocess.run(command, env=environment, capture_output=True, check=False)
+    if done.returncode != 0:
+        sys.exit(done.stderr.decode())
+
+
+def report(name: str, rate: float, baseline: str, baseline_rate: float, target: float) -> None:
+    ratio = f"{rate / baseline_rate:6.2f}x (target {target}x)"
+    print(f"{name:<30}{rate:>11,.0f}/s  {baseline:<26}{baseline_rate:>11,.0f}/s {ratio}", flush=True)
+
+
+def write_rows(count: int) -> list[dict[str, Any]]:
+    draw = random.Random(1)
+    rows = [
+        {
+            "user": f"user-{draw.randrange(KEYS)}",
+            "page": f"/section-{draw.randrange(20)}/page-{draw.randrange(1_000)}",
+            "amount": round(draw.uniform(1, 500), 2),
+            "hour": draw.randrange(24),
+        }
+        for _ in range(count)
+    ]
+    for name, part in [("rows.jsonl", rows), ("few.jsonl", rows[:FEW_ROWS])]:
+        Path(name).write_text("".join(json.dumps(row) + "\n" for row in part))
+    return rows
+
+
+def measure_rows(bench: Bench) -> None:
+    functions: dict[str, Any] = {}
+    exec(FUNCTIONS, functions)  # noqa: S102
+    convert = functions["convert"]
+
+    def loop() -> None:
+        with open("rows.jsonl") as lines:
+            for line in lines:
+                convert(json.loads(line))
+
+    fields = '{ user = "text", section = "text", cents = "int" }'
+    rate = bench.pipeline(f'script = "functions.py"\nfunction = "convert"\nfields = {fields}')
+    report("function for each row", rate, "a loop that parses JSON", bench.rate(loop), 0.7)
+
+
+def measure_count(bench: Bench) -> None:
+    bolt = 'script = "functions.py"\nfunction = "count"\nkey = ["user"]\nfields = { user = "text", n = "int" }'
+    rate = bench.pipeline(bolt, "--state", "work/state")
+    Path("flow.py").write_text(BYTEWAX)
+    command = [sys.executable, "-m", "bytewax.run", "flow:flow", "-r", "work/state", "-s", "1", "-b", "0"]
+    theirs = bench.net_rate(lambda _: command, [sys.executable, "-m", "bytewax.recovery", "work/state", "1"])
+    report("keyed count with checkpoints", rate, "Bytewax", theirs, 1.5)
+
+
+def measure_model(bench: Bench, rows: list[dict[str, Any]]) -> None:
+    features = np.array([[row["amount"], row["hour"]] for row in rows])
+    labels = features[:5_000, 0] * np.random.default_rng(1).uniform(size=5_000) > 200
+    model = RandomForestClassifier(50, max_depth=8, random_state=1).fit(features[:5_000], labels)
+    Path("model.pickle").write_bytes(pickle.dumps(model))
+    Path("model.py").write_text(MODEL)
+    batches = [features[start : start + BATCH_SIZE] for start in range(0, len(rows), BATCH_SIZE)]
+    rate = bench.pipeline('script = "model.py"\nfunction = "score"\nbatch = true\nfields = { risk = "float" }')
+    report("batch function", rate, "predict_proba", bench.rate(lambda: list(map(model.predict_proba, batches))), 0.5)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("squall", type=Path, help="the path of a squall binary")
+    parser.add_argument("--rows", type=int, default=500_000)
+    parser.add_argument("--repeats", type=int, default=3)
+    args = parser.parse_args()
+    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+    bench = Bench(args.squall.resolve(), args.rows, args.repeats)
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        rows = write_rows(bench.rows)
+        Path("functions.py").write_text(FUNCTIONS)
+        measure_rows(bench)
+        measure_count(bench)
+        measure_model(bench, rows)
+
+
+if __name__ == "__main__":
+    main()
