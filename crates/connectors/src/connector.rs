@@ -10,6 +10,14 @@ use squall_formats::Pushdown;
 /// The text metric in which a source that is a server publishes its URL. `squall describe` shows it.
 pub const LISTEN_URL: &str = "listen_url";
 
+/// The text metric in which a source describes what it leaves on its server when the topology is removed, and how to
+/// remove that. `squall kill` shows it.
+pub const LEFT_BEHIND: &str = "left_behind";
+
+/// The setting that tells a source that no later run will resume from its positions, so that it should leave nothing on
+/// its server.
+pub const EPHEMERAL_SETTING: &str = "squall.ephemeral";
+
 /// An invalid connector option.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -59,6 +67,38 @@ pub trait SourceConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync +
     /// Returns the local path or pattern that the source reads, if any.
     fn local_path(&self) -> Option<&Path> {
         None
+    }
+
+    /// Returns the key columns if the source follows a table, instead of only appending. The key may be empty.
+    ///
+    /// The source's rows then have one more field than [`check`](Self::check) lists: [`squall::CHANGE`].
+    fn change_key(&self) -> Option<&[String]> {
+        None
+    }
+
+    /// Returns `true` if two sources that follow tables must have one reader, so that they share a position. This must
+    /// be an equivalence relation.
+    fn shares_reader(&self, other: &Self) -> bool {
+        let _ = other;
+        false
+    }
+
+    /// Adds the reader of the named sources that [share one](Self::shares_reader). This source is the first.
+    ///
+    /// With several sources, each row's columns are padded with nulls to the widest source's. They are followed by the
+    /// index of the row's source, and then by its change.
+    ///
+    /// # Errors
+    /// Fails if the options are invalid.
+    fn add_shared<'a>(
+        &self,
+        sources: &[(&str, &Self)],
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let _ = sources;
+        self.add(topology, id, settings, &Pushdown::default())
     }
 
     /// Adds the source to a topology.

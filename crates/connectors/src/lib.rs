@@ -1,14 +1,5 @@
 //! Sources and sinks for files, S3, message brokers, databases and web protocols.
 
-#[cfg(any(
-    feature = "kafka",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "redis",
-    feature = "s3",
-    feature = "sse",
-    feature = "websocket"
-))]
 mod backoff;
 #[cfg(feature = "bluesky")]
 pub mod bluesky;

@@ -1,6 +1,8 @@
 //! The interface between connectors and topology files.
 
-pub use crate::connector::{Commits, LISTEN_URL, OptionError, SinkConnector, SourceConnector, TableConnector};
+pub use crate::connector::{
+    Commits, EPHEMERAL_SETTING, LEFT_BEHIND, LISTEN_URL, OptionError, SinkConnector, SourceConnector, TableConnector,
+};
 
 /// Calls `visitor` once for each connector of this build.
 pub fn visit(visitor: &mut impl Visitor) {

@@ -79,6 +79,7 @@ mod transform;
 mod window;
 
 pub use changes::{BEFORE, CHANGES, DELETED, Delivery, OP, WEIGHT, add_delivery};
+pub use changes::{UpsertTable, add_upsert_router, add_upserts};
 pub use computed_time::computed_event_time;
 pub use corrections::{COMPLETE, Corrections, additive_columns, additive_columns_through, can_complete};
 pub use dedupe::{DedupeOptions, DedupeTime};

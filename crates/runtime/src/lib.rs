@@ -54,6 +54,7 @@ pub use slot::{
     Options, Program, Slot, StartError, Traffic,
 };
 pub use slot::{STATE_MEMORY_SETTING, parse_state_memory};
+pub use source::{CHANGE, Change, key_of_each_group};
 pub use source::{
     Discovery, EventTime, LEAD_SETTING, OnLate, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector,
     SourceEvent, SourceSettings, Split, SplitHandle, declare_source,

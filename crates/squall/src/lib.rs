@@ -45,6 +45,8 @@ pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Ti
 #[doc(hidden)]
 pub use squall_engine::state::{decode_value, entry as state_entry};
 pub use squall_runtime::STATE_MEMORY_SETTING;
+#[doc(hidden)]
+pub use squall_runtime::key_of_each_group;
 pub use squall_runtime::live::View;
 #[doc(hidden)]
 pub use squall_runtime::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
@@ -60,6 +62,7 @@ pub use squall_runtime::{
     Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
+pub use squall_runtime::{CHANGE, Change};
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
 pub use squall_state::Scope;

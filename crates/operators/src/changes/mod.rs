@@ -14,6 +14,7 @@ mod pair;
 mod partition;
 mod reduce;
 mod temporal;
+mod upserts;
 mod values;
 
 pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
@@ -23,6 +24,7 @@ pub(crate) use over::OverBolt;
 pub(crate) use pair::PairBolt;
 pub(crate) use reduce::ReduceBolt;
 pub(crate) use temporal::TemporalBolt;
+pub use upserts::{UpsertTable, add_upsert_router, add_upserts};
 pub(crate) use values::Constants;
 
 /// The stream that carries the changes of an updating result. Its fields are the result's columns and [`WEIGHT`].

@@ -18,4 +18,5 @@ mod recovery;
 mod state;
 mod tables;
 mod types;
+mod upserts;
 mod wiring;

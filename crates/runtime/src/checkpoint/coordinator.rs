@@ -19,7 +19,7 @@ use super::format::{CheckpointId, Manifest, TaskEntry};
 use super::splits::Unassigned;
 use super::stats::extension_warning;
 use super::storage::{Claim, ClaimError, Storage};
-use super::{Backoff, CheckpointError, CheckpointStats, Command, PAUSED_CAUSE, Report, retry};
+use super::{Backoff, CheckpointError, CheckpointStats, Command, PAUSED_CAUSE, Report, TRANSACTION_CAUSE, retry};
 use crate::clock::Clock;
 use crate::source::nanos;
 use crate::store::StoreError;
@@ -51,6 +51,7 @@ pub async fn claim(storage: &Storage, topology: &Checked, token: u128) -> Result
 /// The checkpoint in progress.
 struct InProgress {
     number: u64,
+    /// The time of the barrier, or of the latest progress of a transaction for which it waits.
     began: Instant,
     /// The latest explanation from each participant that has not answered, and whether it is indirect.
     causes: BTreeMap<usize, (bool, String)>,
@@ -88,10 +89,12 @@ impl CoordinatorHandle {
     pub fn stats(&self) -> CheckpointStats {
         let (stats, in_progress) = &*self.status();
         let late = in_progress.as_ref().filter(|it| it.began.elapsed() >= self.0.late_after).map(|late| {
-            let cause = late.causes.values().min_by_key(|(indirect, _)| *indirect);
+            let cause =
+                late.causes.values().min_by_key(|(indirect, it)| (*indirect, !it.starts_with(TRANSACTION_CAUSE)));
             let cause = cause.map_or("a slot or the checkpoint store is not responding", |(_, cause)| cause);
             // After a generation's first checkpoint, the next begins only once the sinks have committed.
-            let is_safe = cause.starts_with(PAUSED_CAUSE) && (stats.completed > 0 || self.0.began_committed);
+            let awaits_sources = [PAUSED_CAUSE, TRANSACTION_CAUSE].iter().any(|it| cause.starts_with(it));
+            let is_safe = awaits_sources && (stats.completed > 0 || self.0.began_committed);
             format!("checkpoint {} is late{}: {cause}", late.number, if is_safe { OUTPUT_COMMITTED } else { "" })
         });
         CheckpointStats { late, ..stats.clone() }
@@ -104,7 +107,10 @@ impl CoordinatorHandle {
     /// Records or withdraws the reason why a participant delays the checkpoint in progress.
     fn explain(&self, participant: usize, cause: Option<(bool, String)>) {
         let Some(in_progress) = &mut self.status().1 else { return };
-        in_progress.causes.remove(&participant);
+        let previous = in_progress.causes.remove(&participant);
+        if cause != previous && cause.as_ref().is_some_and(|(_, cause)| cause.starts_with(TRANSACTION_CAUSE)) {
+            in_progress.began = Instant::now();
+        }
         in_progress.causes.extend(cause.map(|cause| (participant, cause)));
     }
 }
@@ -382,4 +388,23 @@ fn log_deletion(deleted: Result<(), StoreError>) {
 
 fn millis(at: Timestamp) -> u64 {
     u64::try_from(at.millis()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transaction_makes_a_checkpoint_late_only_when_it_stalls() {
+        let shared = Shared { late_after: LATE_AFTER, began_committed: true, ..Shared::default() };
+        let handle = CoordinatorHandle(Arc::new(shared));
+        handle.status().1 = Some(InProgress { number: 1, began: Instant::now(), causes: BTreeMap::new() });
+        handle.explain(0, Some((false, "another task has not reached the barrier".to_owned())));
+        for (records, is_late) in [(1, false), (2, false), (3, false), (3, true), (4, false), (4, true)] {
+            handle.explain(1, Some((false, format!("{TRANSACTION_CAUSE}: {records}"))));
+            tokio::time::advance(LATE_AFTER * 2 / 3).await;
+            assert_eq!(handle.stats().late.is_some(), is_late, "{records}");
+        }
+        assert!(handle.stats().late.unwrap().contains(OUTPUT_COMMITTED), "a kill would be refused");
+    }
 }

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::format::{CheckpointId, Part, TaskEntry};
-use super::{Command, Generation};
+use super::{Command, Generation, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
 use crate::metrics::Counter;
 use crate::store::Store;
@@ -84,6 +84,8 @@ pub(crate) struct LaneStatus {
     pub blocked: AtomicBool,
     /// Whether the lane is working on a barrier.
     pub saving: AtomicBool,
+    /// The records that a source has read since the last barrier while the next waits for its transaction, or else 0.
+    pub transaction_records: AtomicU64,
 }
 
 #[derive(Default)]
@@ -200,8 +202,8 @@ impl Participant {
         inbox: Option<Arc<Inbox<Batch>>>,
         waker: Arc<dyn Notify>,
     ) -> Arc<LaneStatus> {
-        let (saved, blocked, saving) = Default::default();
-        let lane = Arc::new(LaneStatus { head, inbox, waker, saved, blocked, saving });
+        let (saved, blocked, saving, transaction_records) = Default::default();
+        let lane = Arc::new(LaneStatus { head, inbox, waker, saved, blocked, saving, transaction_records });
         self.members().lanes.push(lane.clone());
         lane
     }
@@ -231,6 +233,13 @@ impl Participant {
     /// Describes the lane that most likely delays a checkpoint. The flag is `true` if it only waits for another lane.
     pub(super) fn slowest_lane(&self, checkpoint: u64) -> Option<(String, bool)> {
         let members = self.members();
+        let in_transaction = members.lanes.iter().filter_map(|lane| {
+            let records = lane.transaction_records.load(Ordering::Relaxed);
+            (records > 0).then(|| format!("task {} of {} has read {records} records", lane.head.1, lane.head.0))
+        });
+        if let Some(progress) = in_transaction.reduce(|all, next| format!("{all}, {next}")) {
+            return Some((format!("{TRANSACTION_CAUSE}: {progress}"), false));
+        }
         let unsaved = members.lanes.iter().filter(|lane| lane.saved.load(Ordering::Acquire) < checkpoint);
         let described = unsaved.map(|lane| {
             let is_idle = lane.inbox.as_ref().is_some_and(|inbox| inbox.rest().idle);

@@ -21,7 +21,13 @@ pub trait Rewindable {
     /// Returns a message if the entries cannot be read.
     fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String>;
 
-    /// Stops reading until [`save`](Self::save). Returns `false` while `next` still has rows to emit.
+    /// Returns the number of records since the last barrier, if the spout is inside a transaction of its input.
+    fn open_transaction(&self) -> Option<u64> {
+        None
+    }
+
+    /// Stops reading until [`save`](Self::save), once no transaction is open. Returns `false` while `next` still has
+    /// rows to emit.
     fn hold(&mut self) -> bool;
 
     /// Records the position behind the emitted rows, and resumes reading.

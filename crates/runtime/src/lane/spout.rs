@@ -55,6 +55,8 @@ pub struct SpoutHead {
     /// The latest checkpoints that the tasks have begun to save and have committed.
     pub(super) barrier: u64,
     pub(super) committed: u64,
+    /// Whether a barrier waits for the end of a transaction, which a paused or stopping topology must read too.
+    pub(super) awaits_commit: bool,
 }
 
 impl SpoutHead {
@@ -75,6 +77,7 @@ impl SpoutHead {
             recorded_ns: 0,
             barrier: 0,
             committed: 0,
+            awaits_commit: false,
         }
     }
 
@@ -121,6 +124,7 @@ impl SpoutHead {
     fn may_emit(&self, cell: &dyn SpoutCell, control: &Control) -> bool {
         let running = self.active || self.draining || cell.leaves();
         let running = running && control.participant.as_ref().is_none_or(Participant::lets_sources_run);
+        let running = running || self.awaits_commit;
         running && self.state != SpoutState::Closed && !control.holds_spouts() && cell.has_room()
     }
 

@@ -1,5 +1,7 @@
 //! Checkpoints in a source's lane, where barriers begin.
 
+use std::sync::atomic::Ordering;
+
 use squall_types::Mark;
 
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
@@ -23,11 +25,25 @@ impl Lane<SpoutHead> {
         let Some(progress) = self.progress() else { return false };
         self.commit_sources();
         let is_due = !self.has_failed() && progress.barrier > self.head.barrier;
-        if is_due {
-            self.head.barrier = progress.barrier;
-            self.pass_mark(Mark::Barrier(progress.barrier)).await;
+        self.head.awaits_commit = is_due && self.await_transactions();
+        if !is_due || self.head.awaits_commit {
+            return false;
         }
-        is_due
+        self.head.barrier = progress.barrier;
+        self.pass_mark(Mark::Barrier(progress.barrier)).await;
+        true
+    }
+
+    /// Returns `true` if a task is inside a transaction. Each task then stops reading as soon as it is outside one.
+    fn await_transactions(&mut self) -> bool {
+        let records = self.head.cells.iter_mut().filter_map(|cell| cell.open_transaction()).reduce(|a, b| a + b);
+        if let Some(checkpoints) = &self.checkpoints {
+            checkpoints.status.transaction_records.store(records.unwrap_or(0), Ordering::Relaxed);
+        }
+        if records.is_some() {
+            self.head.cells.iter_mut().for_each(|cell| _ = cell.hold());
+        }
+        records.is_some()
     }
 
     /// Commits the saved positions if their checkpoint has become durable.

@@ -104,6 +104,8 @@ pub trait SpoutCell: Send {
     fn kill(&mut self, env: &mut SpoutEnv<'_>);
     /// Resumes from the checkpoint entries of all tasks of the component.
     fn restore(&mut self, tasks: &[TaskEntry]) -> Result<(), String>;
+    /// Returns the number of records since the last barrier, if the spout is inside a transaction of its input.
+    fn open_transaction(&mut self) -> Option<u64>;
     /// Stops reading for a barrier. Returns `false` while the spout still has rows to emit.
     fn hold(&mut self) -> bool;
     /// Records the spout's position and resumes reading.

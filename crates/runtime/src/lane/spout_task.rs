@@ -527,6 +527,10 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         self.spout.rewindable().map_or(Ok(()), |spout| spout.restore(tasks))
     }
 
+    fn open_transaction(&mut self) -> Option<u64> {
+        self.spout.rewindable()?.open_transaction()
+    }
+
     fn hold(&mut self) -> bool {
         self.spout.rewindable().is_none_or(Rewindable::hold)
     }

@@ -18,6 +18,8 @@ pub struct RecordBatch {
     rejected: Vec<RejectedRecord>,
     /// Arrival times, each with the number of the first record that has it.
     arrivals: Vec<(usize, Timestamp)>,
+    /// Whether the batch ends with a commit, if its records belong to transactions.
+    pub(super) commits: Option<bool>,
 }
 
 /// A record that did not become a row.
@@ -86,6 +88,16 @@ impl RecordBatch {
         if self.arrivals.last().is_none_or(|(_, last)| *last != at) {
             self.arrivals.push((self.records(), at));
         }
+    }
+
+    /// Declares that the records belong to transactions, which no checkpoint may divide. `commits` tells whether the
+    /// last record ends its transaction.
+    ///
+    /// A barrier waits until the split has delivered a batch that commits, and saves that batch's position. End a batch
+    /// at the first commit after one that does not, or the barrier may never pass.
+    #[must_use]
+    pub fn transactional(self, commits: bool) -> Self {
+        Self { commits: Some(commits), ..self }
     }
 
     /// Returns the arrival time of a record, if the source has set one.

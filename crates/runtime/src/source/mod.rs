@@ -8,6 +8,7 @@
 mod align;
 mod api;
 mod batch;
+mod change;
 mod erased;
 mod intake;
 mod marks;
@@ -24,6 +25,7 @@ mod window;
 pub use align::LEAD_SETTING;
 pub use api::{Discovery, Source, SourceCollector, SourceEvent, Split, SplitHandle};
 pub use batch::{RecordBatch, RejectedRecord};
+pub use change::{CHANGE, Change, key_of_each_group};
 pub(crate) use erased::{DynSource, Erased};
 pub use settings::{EventTime, OnLate, Rewind, SourceSettings};
 pub(crate) use shared::{Followers, Shared, SourceRegistry};

@@ -1,6 +1,6 @@
 //! Saves and restores the positions of a source task under checkpoints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use squall_types::Timestamp;
 
@@ -13,8 +13,12 @@ use crate::checkpoint::{Rewindable, SaveOutcome};
 
 /// The checkpoint state of one task.
 pub(super) struct Barrier {
-    /// Whether the task must read no further records, because a barrier is due.
-    pub holding: bool,
+    /// Whether a barrier is due.
+    holding: bool,
+    /// The splits that are inside a transaction.
+    pub in_transaction: BTreeSet<SplitHandle>,
+    /// The number of records that were read since the last barrier.
+    pub records: u64,
     /// The newest position of each split since the last barrier, and those that the last barrier saved.
     pub unsaved: BTreeMap<SplitHandle, Position>,
     uncommitted: BTreeMap<SplitHandle, Position>,
@@ -24,7 +28,13 @@ pub(super) struct Barrier {
 impl Barrier {
     /// Creates the state of one of `tasks` tasks.
     pub fn new(tasks: usize) -> Self {
-        Self { holding: false, unsaved: BTreeMap::new(), uncommitted: BTreeMap::new(), tasks }
+        let (in_transaction, unsaved, uncommitted) = Default::default();
+        Self { holding: false, in_transaction, records: 0, unsaved, uncommitted, tasks }
+    }
+
+    /// Returns `true` if the task must read no further records until the barrier has passed.
+    pub fn is_holding(&self) -> bool {
+        self.holding && self.in_transaction.is_empty()
     }
 }
 
@@ -41,6 +51,10 @@ impl Rewindable for Task {
         Ok(())
     }
 
+    fn open_transaction(&self) -> Option<u64> {
+        self.barrier.as_ref().filter(|barrier| !barrier.in_transaction.is_empty()).map(|barrier| barrier.records)
+    }
+
     fn hold(&mut self) -> bool {
         self.barrier.iter_mut().for_each(|barrier| barrier.holding = true);
         self.window.is_empty()
@@ -48,7 +62,7 @@ impl Rewindable for Task {
 
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
         let Some(barrier) = self.barrier.as_mut().filter(|_| !self.halted) else { return SaveOutcome::Halted };
-        barrier.holding = false;
+        (barrier.holding, barrier.records) = (false, 0);
         barrier.uncommitted.append(&mut barrier.unsaved);
         for (split, id) in self.splits.ids.iter().enumerate() {
             let Saved { position, event_time } = &self.splits.progress[split];

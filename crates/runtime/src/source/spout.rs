@@ -53,6 +53,8 @@ pub(super) struct BatchEnd {
     /// The split's highest event time.
     high: Timestamp,
     bytes: usize,
+    /// Whether the batch ends a transaction.
+    commits: bool,
 }
 
 /// Adapts a source to the [`Spout`] trait.
@@ -295,7 +297,7 @@ impl Task {
 
     /// Returns `true` if a fatal error or a barrier keeps the task from reading.
     fn is_held(&self) -> bool {
-        self.halted || self.barrier.as_ref().is_some_and(|barrier| barrier.holding)
+        self.halted || self.barrier.as_ref().is_some_and(Barrier::is_holding)
     }
 
     fn may_poll(&self) -> bool {
@@ -452,12 +454,14 @@ impl Task {
         }
         (end.high, end.bytes) = (times.clock.high(), end.bytes + sorted.copied_bytes);
         self.halted |= sorted.failed;
+        self.barrier.iter_mut().for_each(|barrier| barrier.records += (remaining - cursor.remaining()) as u64);
         let is_last = cursor.remaining() == 0 && !sorted.failed;
         let last = is_last.then(|| sorted.runs.pop().unwrap_or_else(|| cursor.empty_run()));
         sorted.runs.into_iter().for_each(|run| self.window.push(run, watermark, None));
         if let Some(run) = last
             && let Some((_, end)) = self.current.take()
         {
+            self.barrier.iter_mut().filter(|_| end.commits).for_each(|it| _ = it.in_transaction.remove(&end.split));
             self.unacked_bytes += end.bytes;
             self.shared.unacked_bytes.fetch_add(end.bytes, Relaxed);
             self.window.push(run, watermark, Some(end));
@@ -486,13 +490,15 @@ impl Task {
                 if self.settings.arrival_field.is_some() {
                     batch.append_arrival_times(self.clock.timestamp(now_ns));
                 }
+                let commits = batch.commits;
+                self.barrier.iter_mut().for_each(|barrier| barrier.in_transaction.extend(commits.map(|_| split)));
                 let (mut cursor, skip) = (Cursor::new(batch), &mut self.splits.skips[split.0]);
                 *skip -= cursor.skip(*skip);
                 if self.tracker.has_ended() && cursor.remaining() > 0 {
                     return self.halt(&format!("{:?} has new records, but {ENDED}", self.splits.ids[split.0]));
                 }
-                let end = BatchEnd { split, position, high: Timestamp::MIN, bytes: cursor.bytes() + BATCH_OVERHEAD };
-                self.current = Some((cursor, end));
+                let (bytes, commits) = (cursor.bytes() + BATCH_OVERHEAD, commits == Some(true));
+                self.current = Some((cursor, BatchEnd { split, position, high: Timestamp::MIN, bytes, commits }));
             }
             SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
             SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
@@ -528,7 +534,7 @@ impl Task {
 
     /// Commits the positions behind the acked prefix.
     fn commit_acked(&mut self) {
-        while let Some(BatchEnd { split, position, high, bytes }) = self.window.pop_acked() {
+        while let Some(BatchEnd { split, position, high, bytes, .. }) = self.window.pop_acked() {
             self.unacked_bytes -= bytes;
             self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
             match position.encode() {

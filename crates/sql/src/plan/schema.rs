@@ -49,6 +49,8 @@ impl StreamSchema {
     #[must_use]
     pub fn with_changes(mut self, key: Option<Vec<usize>>) -> Self {
         (self.has_changes, self.keys) = (true, Vec::from_iter(key));
+        let columns = Vec::from_iter(self.columns.iter().map(|it| format!("{} {}", it.name, it.data_type)));
+        self.lineage = crate::stage::layout_version(&format!("{} by {:?}", columns.join(", "), self.keys));
         self
     }
 

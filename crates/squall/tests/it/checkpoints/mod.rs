@@ -6,3 +6,4 @@ mod parts;
 mod runs;
 mod slow_sinks;
 mod stored;
+mod transactions;

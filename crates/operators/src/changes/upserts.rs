@@ -1,0 +1,232 @@
+//! Turns the upserts and deletions of a source into changes with weights.
+//!
+//! A source often knows only the key of a deleted row and the new values of an updated one. A keyed bolt therefore
+//! stores each key's row, so that it can retract it.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use squall::{
+    Bolt, BoltContext, BoltDeclarer, CHANGE, Change, Collector, Declarer, OnError, Result, StreamHandle,
+    TopologyBuilder, Tuple, Value, ValueState,
+};
+
+use super::{CHANGES, UNPREPARED, with_weight};
+use crate::operator::Values;
+use crate::topology::size;
+
+const NOT_A_CHANGE: &str = "the last field of an updating source must be a change";
+
+/// A table that a source follows.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct UpsertTable {
+    /// The ID of the bolt that emits the table's changes.
+    pub id: String,
+    /// The names of the columns.
+    pub columns: Vec<String>,
+    /// The positions of the key columns. Without any, the table can hold equal rows.
+    pub key: Vec<usize>,
+    /// The handling of rows with invalid values.
+    pub on_error: OnError,
+}
+
+impl UpsertTable {
+    /// Describes a table whose invalid rows are rejected.
+    pub fn new(id: impl Into<String>, columns: Vec<String>, key: Vec<usize>) -> Self {
+        Self { id: id.into(), columns, key, on_error: OnError::default() }
+    }
+
+    /// Returns the columns by which rows are stored.
+    fn identity(&self) -> Vec<usize> {
+        if self.key.is_empty() { (0..self.columns.len()).collect() } else { self.key.clone() }
+    }
+}
+
+/// Adds the bolt `id`, which divides the rows of `source` among its tables. Then call [`add_upserts`] for each table.
+///
+/// Each row of the source has a table's columns and ends with [`CHANGE`]. With several tables, the columns are padded
+/// to the widest table's, and followed by the table's index.
+pub fn add_upsert_router(builder: &mut TopologyBuilder, id: &str, source: &str, tables: &[UpsertTable]) {
+    let (parallelism, tasks) = size(builder, &[(source.to_owned(), "default".to_owned())], None);
+    let (tables, groups) = (Arc::<[UpsertTable]>::from(tables), builder.topology().key_groups);
+    let bolt = builder.bolt(id, move || Router { tables: Arc::clone(&tables), groups, streams: Vec::new() });
+    let _ = bolt.parallelism(parallelism).tasks(tasks).local_or_shuffle(source);
+}
+
+/// Adds the bolt that stores a table of the given [router](add_upsert_router), and emits the stream [`CHANGES`].
+///
+/// It must have a single task if the source reports [`Change::Move`].
+pub fn add_upserts<'a>(builder: &'a mut TopologyBuilder, router: &str, table: &UpsertTable) -> BoltDeclarer<'a> {
+    let (own, identity) = (table.clone(), table.identity());
+    let key: Vec<_> = identity.iter().map(|column| table.columns[*column].as_str()).collect();
+    let bolt = builder.bolt(&table.id, move || UpsertBolt {
+        table: own.clone(),
+        identity: identity.clone(),
+        rows: None,
+        key: Vec::new(),
+        moved: None,
+    });
+    bolt.fields((router, table.id.as_str()), key)
+}
+
+struct Router {
+    tables: Arc<[UpsertTable]>,
+    groups: u16,
+    /// By table.
+    streams: Vec<StreamHandle>,
+}
+
+impl Bolt for Router {
+    fn declare(&self, streams: &mut Declarer) {
+        for table in self.tables.iter() {
+            streams.stream(&table.id, table.columns.iter().map(String::as_str).chain([CHANGE]));
+        }
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.streams = self.tables.iter().map(|table| context.stream(&table.id)).collect::<Result<_, _>>()?;
+        Ok(())
+    }
+
+    #[inline]
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (row, index, change) = match tuple.values() {
+            [row @ .., change] if self.tables.len() == 1 => (row, 0, change),
+            [row @ .., Value::Int(index), change] => (row, *index as usize, change),
+            _ => return Err(NOT_A_CHANGE.into()),
+        };
+        let (table, stream) = self.tables.get(index).zip(self.streams.get(index)).ok_or("unknown table")?;
+        let row = row.get(..table.columns.len()).ok_or("the row has fewer values than its table has columns")?;
+        if *change != Value::from(Change::Truncate) {
+            out.emit_on(*stream, Values(row.iter().chain([change]).cloned()));
+            return Ok(());
+        }
+        // Each key group is emptied by a row of its own. This reaches every task, keeps the order with other changes,
+        // and lets back-pressure act between groups.
+        for key in squall::key_of_each_group(self.groups, table.identity().len()) {
+            out.emit_on(*stream, Values(row.iter().map(|_| Value::Int(key)).chain([change.clone()])));
+        }
+        Ok(())
+    }
+}
+
+/// The row of one key. Checkpoints store this type.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Stored {
+    row: Vec<Value>,
+    /// More than 1 only in a table without a key, and 0 only in an entry that is being created.
+    copies: i64,
+    /// The columns without a valid value, and the reasons. Unless this is empty, the row has not been emitted.
+    invalid: Vec<(usize, String)>,
+}
+
+impl Stored {
+    /// Takes the unchanged columns from the previous version of the row.
+    fn fill(&mut self, unchanged: &[usize], previous: Option<&Self>) {
+        for &column in unchanged {
+            match previous.and_then(|previous| Some((previous, previous.row.get(column)?))) {
+                Some((previous, value)) => {
+                    self.row[column] = value.clone();
+                    self.invalid.extend(previous.invalid.iter().filter(|it| it.0 == column).cloned());
+                }
+                None => self.invalid.push((column, "the change omits the value, and no earlier row has it".to_owned())),
+            }
+        }
+    }
+
+    fn emit(&self, weight: i64, out: &mut Collector<'_>) {
+        if self.invalid.is_empty() {
+            out.emit(Values(self.row.iter().cloned().chain([Value::Int(weight)])));
+        }
+    }
+}
+
+struct UpsertBolt {
+    table: UpsertTable,
+    identity: Vec<usize>,
+    rows: Option<ValueState<Stored>>,
+    /// The key of the current change.
+    key: Vec<Value>,
+    /// The row that the previous change has moved. The next one is in the same transaction, so no barrier is between.
+    moved: Option<Stored>,
+}
+
+impl UpsertBolt {
+    fn upsert(&mut self, mut new: Stored, unchanged: &[usize], out: &mut Collector<'_>) -> Result {
+        if unchanged.iter().chain(new.invalid.iter().map(|it| &it.0)).any(|column| *column >= new.row.len()) {
+            return Err("a change names a column that its table does not have".into());
+        }
+        let stored = self.rows.ok_or(UNPREPARED)?.get_or_insert_with(out, &self.key, Stored::default)?;
+        new.fill(unchanged, self.moved.take().as_ref().or(Some(&*stored)));
+        let old = if self.table.key.is_empty() {
+            *stored = Stored { copies: stored.copies + 1, ..new.clone() };
+            Stored::default()
+        } else if *stored == new {
+            return Ok(());
+        } else {
+            std::mem::replace(stored, new.clone())
+        };
+        if old.copies > 0 {
+            old.emit(-1, out);
+        }
+        match new.invalid.first() {
+            Some((column, reason)) => {
+                let columns = &self.table.columns;
+                out.reject_row(columns, &new.row, format_args!("field `{}`: {reason}", columns[*column]));
+            }
+            None => out.emit(Values(new.row.into_iter().chain([Value::Int(1)]))),
+        }
+        Ok(())
+    }
+
+    /// Removes one copy of the current key's row, and returns it.
+    fn delete(&self, out: &mut Collector<'_>) -> Result<Option<Stored>> {
+        let rows = self.rows.ok_or(UNPREPARED)?;
+        let Some(old) = rows.remove(out, &self.key)? else { return Ok(None) };
+        if old.copies > 1 {
+            rows.insert(out, &self.key, Stored { copies: old.copies - 1, ..old.clone() })?;
+        }
+        old.emit(-1, out);
+        Ok(Some(old))
+    }
+
+    /// Removes all rows of the current key group.
+    fn truncate(&self, out: &mut Collector<'_>) -> Result {
+        let (rows, mut keys) = (self.rows.ok_or(UNPREPARED)?, Vec::new());
+        rows.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
+        for key in keys {
+            if let Some(old) = rows.remove(out, &key)? {
+                old.emit(-old.copies, out);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Bolt for UpsertBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream(CHANGES, with_weight(&self.table.columns)).rejected(self.table.on_error);
+        streams.value_state::<Stored>("rows");
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.rows = Some(context.value_state("rows")?.compact());
+        Ok(())
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (change, row) = tuple.values().split_last().ok_or(NOT_A_CHANGE)?;
+        self.key.clear();
+        self.key.extend(self.identity.iter().map(|column| row[*column].clone()));
+        let new = |invalid| Stored { row: row.to_vec(), copies: 1, invalid };
+        match Change::from_value(change) {
+            Some(Change::Upsert) => self.upsert(new(Vec::new()), &[], out),
+            Some(Change::Partial { unchanged, invalid }) => self.upsert(new(invalid), &unchanged, out),
+            Some(Change::Delete) => self.delete(out).map(drop),
+            Some(Change::Move) => self.delete(out).map(|old| self.moved = old),
+            Some(Change::Truncate) => self.truncate(out),
+            _ => Err(NOT_A_CHANGE.into()),
+        }
+    }
+}

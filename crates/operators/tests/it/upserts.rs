@@ -1,0 +1,95 @@
+//! The bolts that turn a source's upserts and deletions into changes.
+
+use std::time::Duration;
+
+use squall::testing::{CapturedRow, CompleteOptions, Completed, Mock, complete_topology};
+use squall::{CHANGE, Change, Checkpoints, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder, Value};
+use squall_operators::{CHANGES, UpsertTable, add_upsert_router, add_upserts};
+
+use crate::common::{fold, rejected};
+
+struct Input;
+
+impl Spout for Input {
+    type Id = ();
+
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", ["k", "n", CHANGE]);
+    }
+
+    fn next(&mut self, _: &mut SpoutCollector<'_, ()>) -> Result<Next> {
+        Ok(Next::Done)
+    }
+}
+
+fn change(key: i64, n: impl Into<Value>, change: Change) -> Vec<Value> {
+    vec![key.into(), n.into(), change.into()]
+}
+
+/// Runs the changes with 10 ms between them.
+fn run(key: &[usize], tasks: u32, changes: &[Vec<Value>], options: CompleteOptions) -> Completed {
+    let mut builder = TopologyBuilder::new("test");
+    builder.checkpoints(Checkpoints::new(Duration::from_millis(100))).spout("in", || Input);
+    let table = UpsertTable::new("t", vec!["k".into(), "n".into()], key.to_vec());
+    add_upsert_router(&mut builder, "route", "in", std::slice::from_ref(&table));
+    let _ = add_upserts(&mut builder, "route", &table).parallelism(tasks);
+    let input = Mock::rows(changes.to_vec()).every(Duration::from_millis(10));
+    complete_topology(builder, options.mock("in", input)).expect("it runs")
+}
+
+fn table(done: &Completed) -> Vec<(i64, i64)> {
+    let rows = fold(done.rows("t", CHANGES).iter().map(CapturedRow::values));
+    rows.iter().map(|row| (row[0].as_i64().expect("an int"), row[1].as_i64().expect("an int"))).collect()
+}
+
+#[test]
+fn deletions_and_truncations_retract_the_stored_rows_across_crashes() {
+    let mut changes = Vec::from_iter((0..100).map(|key| change(key, key, Change::Upsert)));
+    changes.push(change(0, Value::Null, Change::Truncate));
+    changes.extend([(1, 5), (2, 6), (2, 7), (2, 7), (3, 8)].map(|(key, n)| change(key, n, Change::Upsert)));
+    changes.extend([3, 3, 50].map(|key| change(key, Value::Null, Change::Delete)));
+    for tasks in [1, 3] {
+        let done = run(&[0], tasks, &changes, CompleteOptions::new());
+        assert_eq!(table(&done), [(1, 5), (2, 7)]);
+        assert_eq!(done.rows("t", CHANGES).iter().count(), 206, "a repeated change emitted rows");
+    }
+    let done = run(&[0], 3, &changes, CompleteOptions::new().crash_at(Duration::from_millis(550)));
+    assert_eq!((table(&done), done.rollbacks()), (vec![(1, 5), (2, 7)], 1));
+}
+
+#[test]
+fn unchanged_values_come_from_the_previous_row_even_if_the_key_moves() {
+    let keep = || Change::Partial { unchanged: vec![1], invalid: Vec::new() };
+    let changes = [
+        change(1, 5, Change::Upsert),
+        change(1, Value::Null, keep()),
+        change(1, Value::Null, Change::Move),
+        change(2, Value::Null, keep()),
+        change(3, Value::Null, keep()),
+    ];
+    let done = run(&[0], 1, &changes, CompleteOptions::new());
+    assert_eq!(table(&done), [(2, 5)]);
+    assert!(matches!(&rejected(&done)[..], [(_, reason)] if reason.contains("no earlier row")));
+}
+
+#[test]
+fn an_invalid_row_removes_its_key_until_it_is_corrected() {
+    let invalid = || Change::Partial { unchanged: Vec::new(), invalid: vec![(1, "not an int".to_owned())] };
+    let mut changes = Vec::new();
+    for key in [1, 2, 3] {
+        changes.extend([change(key, 5, Change::Upsert), change(key, "NaN", invalid())]);
+    }
+    changes.extend([change(2, 6, Change::Upsert), change(3, Value::Null, Change::Delete)]);
+    let done = run(&[0], 1, &changes, CompleteOptions::new());
+    assert_eq!(table(&done), [(2, 6)]);
+    assert_eq!(rejected(&done)[0], (r#"{"k":1,"n":"NaN"}"#.to_owned(), "field `n`: not an int".to_owned()));
+}
+
+#[test]
+fn a_table_without_a_key_counts_equal_rows() {
+    let mut changes = vec![change(9, 9, Change::Upsert); 2];
+    changes.push(change(0, Value::Null, Change::Truncate));
+    changes.extend(vec![change(1, 5, Change::Upsert); 3]);
+    changes.extend([change(1, 5, Change::Delete), change(1, 6, Change::Delete)]);
+    assert_eq!(table(&run(&[], 3, &changes, CompleteOptions::new())), [(1, 5), (1, 5)]);
+}
