@@ -40,6 +40,9 @@ impl Encoder {
         if format == Format::Avro {
             return Err(FormatError::new("format", "sinks cannot write Avro; use JSON or CSV"));
         }
+        if format == Format::Regex {
+            return Err(FormatError::new("format", "only sources use the regex format; write `text`, JSON or CSV"));
+        }
         if format == Format::Parquet {
             return Err(options::no_parquet());
         }
@@ -117,7 +120,7 @@ impl Encoder {
         let line_break = match self.format {
             Format::Text => memchr::memchr2(b'\n', b'\r', &out[start..]),
             Format::Bytes => memchr::memchr(b'\n', &out[start..]),
-            Format::Json | Format::DebeziumJson | Format::Csv | Format::Avro | Format::Parquet => None,
+            _ => None,
         };
         if line_break.is_some() {
             out.truncate(start);

@@ -13,6 +13,7 @@ mod error;
 mod fields;
 mod infer;
 mod options;
+mod pattern;
 pub mod pool;
 mod read;
 mod size;

@@ -30,6 +30,8 @@ pub enum Format {
     /// Changes as JSON objects with `before`, `after` and `op`. Only sinks write it.
     #[serde(rename = "debezium-json")]
     DebeziumJson,
+    /// Lines of text, whose fields are the named groups of `pattern`.
+    Regex,
 }
 
 impl Format {
@@ -62,9 +64,13 @@ pub struct DecodeOptions {
     /// The format of the records. The default is `json`, unless a file ends in `.csv`, `.tsv` or `.parquet`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<Format>,
-    /// The names and types of the fields. Required except for `text` and `bytes`.
+    /// The names and types of the fields. Required except for `text`, `bytes` and `regex`.
     #[serde(skip_serializing_if = "Fields::is_empty")]
     pub fields: Fields,
+    /// For `regex`: a regular expression with named groups, or `apache`, `nginx`, `apache-error`, `nginx-error`,
+    /// `syslog` or `logfmt`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
     /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
@@ -101,6 +107,7 @@ impl Default for DecodeOptions {
         Self {
             format: None,
             fields: Fields::new(),
+            pattern: None,
             timezone: None,
             delimiter: None,
             quote: None,
@@ -151,6 +158,9 @@ impl DecodeOptions {
         match self.format {
             Some(Format::Text) if self.fields.is_empty() => Cow::Owned(Fields::new().with("line", FieldType::Text)),
             Some(Format::Bytes) if self.fields.is_empty() => Cow::Owned(Fields::new().with("data", FieldType::Bytes)),
+            Some(Format::Regex) if self.fields.is_empty() => {
+                Cow::Owned(self.pattern.as_deref().map(crate::pattern::default_fields).unwrap_or_default())
+            }
             _ => Cow::Borrowed(&self.fields),
         }
     }
@@ -163,6 +173,7 @@ impl DecodeOptions {
 pub struct EncodeOptions {
     /// The format of the records. The default is `csv` for `.csv` and `.tsv` files, and otherwise `json`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "written_formats")]
     pub format: Option<Format>,
     /// The CSV delimiter. The default is a tab for `.tsv` files, and otherwise a comma.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -171,6 +182,10 @@ pub struct EncodeOptions {
     pub header: bool,
     /// Whether to put `'` before CSV text that a spreadsheet would run as a formula.
     pub escape_formulas: bool,
+}
+
+fn written_formats(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    schemars::json_schema!({ "type": "string", "enum": ["json", "csv", "text", "bytes", "parquet", "debezium-json"] })
 }
 
 impl Default for EncodeOptions {

@@ -7,6 +7,7 @@ pub(crate) mod coverage;
 pub(crate) mod csv;
 pub(crate) mod json;
 pub(crate) mod local_time;
+mod pattern;
 pub(crate) mod plan;
 mod presence;
 mod shape;
@@ -26,6 +27,7 @@ use self::plan::Plan;
 use self::shape::Shape;
 use crate::convert::Converter;
 use crate::dialect::{Dialect, Splitter};
+use crate::pattern::Captures;
 use crate::{Chunk, DecodeOptions, Format, FormatError, RegistryError, SchemaRegistryOptions};
 
 /// The number of bytes kept of a record that is rejected for its size.
@@ -88,6 +90,7 @@ pub struct Decoder {
     slots: Vec<Range<usize>>,
     shape: Shape,
     splitter: Splitter,
+    captures: Captures,
     all_fields_seen: bool,
     /// The fields of the current chunk, or of the messages that this clone has decoded.
     tally: Tally,
@@ -162,6 +165,7 @@ impl Decoder {
         let (row, slots) = (vec![Value::Null; plan.names.len()], vec![0..0; plan.slot_count]);
         Self {
             splitter: Splitter::default(),
+            captures: Captures::default(),
             plan,
             row,
             slots,
@@ -342,6 +346,7 @@ impl Decoder {
         match self.plan.format {
             Format::Json | Format::DebeziumJson | Format::Avro => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
+            Format::Regex => self.pattern(text, out),
             Format::Text | Format::Bytes => {
                 emit(&self.plan, &mut self.row, &mut self.order, out, |_, converter| converter.text(text))
             }

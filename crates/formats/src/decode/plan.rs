@@ -14,6 +14,7 @@ use super::{Filter, Pushdown};
 use crate::avro::{self, SchemaRegistryOptions, Schemas};
 use crate::convert::{Converter, time};
 use crate::dialect::Quoting;
+use crate::pattern::Pattern;
 use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, options};
 
 pub(crate) struct Plan {
@@ -40,6 +41,8 @@ pub(crate) struct Plan {
     has_trees: bool,
     /// The cache of schemas, if the format is Avro.
     pub(super) schemas: Option<Schemas>,
+    /// Set if the format is `regex`.
+    pub(super) pattern: Option<Pattern>,
     pub(super) converters: Vec<Converter>,
     /// The column order of CSV messages, which have no header.
     pub(super) message_header: Header,
@@ -75,6 +78,7 @@ impl Plan {
         let encoding = options.encoding.as_deref().map(encoding).transpose();
         let encoding = encoding.map_err(|error| errors.push(error)).ok().flatten();
         let schemas = avro::open(options, registry).map_err(|error| errors.push(error)).ok().flatten();
+        let pattern = Pattern::new(options, &fields).map_err(|error| errors.push(error)).ok().flatten();
         if !errors.is_empty() {
             return Err(errors);
         }
@@ -89,7 +93,7 @@ impl Plan {
             pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
         };
         let converters: Vec<Converter> =
-            fields.iter().map(|(_, field)| converter(field, options, zone.as_ref())).collect();
+            fields.iter().map(|(_, field)| converter(field, options, zone.as_ref(), pattern.as_ref())).collect();
         let is_used = |field: &usize| {
             is_tested(field)
                 || converters[*field].required
@@ -127,6 +131,7 @@ impl Plan {
             local_times,
             has_trees,
             schemas,
+            pattern,
             converters,
             skipped_text,
             message_header: Header::new(quoting.with_delimiter(delimiter.unwrap_or(b',')), "", order, &paths),
@@ -154,11 +159,12 @@ impl Plan {
     }
 }
 
-fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>) -> Converter {
+fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pattern: Option<&Pattern>) -> Converter {
     let data_type = DataType::from(field.kind);
+    let ready_format = pattern.and_then(Pattern::time_format).filter(|_| data_type == DataType::Timestamp);
     Converter {
         data_type,
-        format: field.format.clone(),
+        format: field.format.clone().or(ready_format.map(str::to_owned)),
         unit: field.unit,
         // A date is the same in every zone.
         zone: zone.filter(|_| data_type.item().unwrap_or(data_type) != DataType::Date).cloned(),
@@ -207,7 +213,9 @@ fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<Format
     };
     let kinds: Vec<FieldType> = fields.iter().map(|(_, field)| field.kind).collect();
     let example = "no fields are declared; add them, such as `fields = { device = \"text\", temp = \"float\" }`";
-    require(!kinds.is_empty(), "fields", example);
+    // A pattern without groups has its own error.
+    let has_groups = format == Format::Regex && options.pattern.as_deref() != Some(crate::pattern::logfmt::NAME);
+    require(!kinds.is_empty() || has_groups, "fields", example);
     require(format != Format::Text || kinds.len() == 1, "fields", "the text format has one field; declare only one");
     let one_bytes = "the bytes format has one field; declare only one, of type bytes";
     require(format != Format::Bytes || kinds == [FieldType::Bytes], "fields", one_bytes);
@@ -253,7 +261,7 @@ fn check_field(field: &Field, format: Format) -> Result<(), String> {
             Err(format!("invalid `path` {path:?}; write it like `user.name` or `tags[0]`"))
         }
         (Format::Text | Format::Bytes, _) if !field.path.is_empty() => {
-            Err("`path` applies only to JSON and CSV; remove it".to_owned())
+            Err("this format has one field, so `path` has no effect; remove it".to_owned())
         }
         _ => Ok(()),
     }

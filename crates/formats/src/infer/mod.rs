@@ -3,6 +3,7 @@
 mod column;
 mod disorder;
 mod json;
+mod log;
 mod name;
 mod table;
 
@@ -150,11 +151,14 @@ pub fn infer_stream(stream: impl Read + Send + 'static, name: &str) -> Result<Sa
         sample.declare_all(columns, &[]);
     } else if implied == Some(Format::Json) {
         return Err(fail("the first 1 MiB of the sample has no valid JSON object with a field"));
-    } else if let Some((columns, header)) = table::columns(&text, end, name.as_ref(), options, notes) {
-        sample.declare_all(columns, &header);
-    } else {
-        (sample.options.format, sample.options.fields) =
-            (Some(Format::Text), Fields::new().with("line", FieldType::Text));
+    } else if implied.is_some() || !log::recognize(&text, &mut sample) {
+        let Sample { options, notes, .. } = &mut sample;
+        match table::columns(&text, end, name.as_ref(), options, notes) {
+            Some((columns, header)) => sample.declare_all(columns, &header),
+            None => {
+                (options.format, options.fields) = (Some(Format::Text), Fields::new().with("line", FieldType::Text))
+            }
+        }
     }
     if let Err(error) = sample.verify(name, head, end) {
         sample.notes.push(format!("these options do not read the sample yet; {error}"));

@@ -7,6 +7,7 @@ mod exact;
 mod headers;
 mod infer;
 mod local_time;
+mod patterns;
 mod pool;
 mod properties;
 mod quoting;
