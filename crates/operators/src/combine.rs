@@ -221,6 +221,7 @@ impl Bolt for CombineBolt {
             }
             Ok(()) => {}
         }
+        self.transformer.reject_pairs(out);
         Ok(())
     }
 

@@ -18,7 +18,8 @@ pub enum Corrections {
     /// Nothing. The rows are late.
     #[default]
     None,
-    /// The complete new result, for readers that replace rows by key. It needs [`can_complete`].
+    /// The complete new result, for readers that replace rows by key. It needs [`can_complete`]. Other queries must also
+    /// remove rows, and need [`Query::with_retractions`].
     Complete,
     /// A result for the new rows alone, for readers that append. It needs [`additive_columns`].
     Additive,
@@ -37,9 +38,13 @@ pub fn can_complete(query: &Query) -> bool {
         windowed.push(reads_window || matches!(stage.operator, Operator::Window(..)));
         match stage.operator {
             _ if stage.is_weighted => false,
+            // Stages before the window emit no corrections.
+            Operator::Map | Operator::Call(_) if !reads_window && stage.keys == 0 && query.is_stateful() => true,
             Operator::Combine(..) => !reads_window,
             Operator::Window(_, Window::Fixed(_)) => stage.transform.steps.is_empty(),
-            Operator::Map => stage.transform.steps.iter().all(|step| !matches!(step, Step::Filter(_))),
+            Operator::Map | Operator::Call(_) => {
+                stage.transform.steps.iter().all(|step| !matches!(step, Step::Filter(_)))
+            }
             _ => false,
         }
     })
@@ -73,7 +78,7 @@ fn trace(query: &Query, input: Option<(&str, &Columns)>) -> Option<Columns> {
                 project(&stage.transform, &(first..first + calls.aggregates.len()).collect())?
             }
             _ if partial.is_empty() => partial,
-            Operator::Map => project(&stage.transform, &partial)?,
+            Operator::Map | Operator::Call(_) => project(&stage.transform, &partial)?,
             Operator::Combine(calls, _) => sums(calls, calls.keys + 1, &project(&stage.transform, &partial)?)?,
             Operator::Group(calls) => sums(calls, calls.keys, &partial)?,
             _ => return None,

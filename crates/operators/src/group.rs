@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
-use squall_sql::stage::{Accumulator, Aggregation};
+use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
 
-use crate::changes::Latest;
+use crate::changes::{Latest, Retractable, split_weight};
 use crate::inspect::{Decoder, decode};
 use crate::keyed::{Counts, Keyed};
 use crate::transform::Transformer;
@@ -33,6 +33,8 @@ pub(crate) struct GroupBolt {
     now: Option<Timestamp>,
     result: Vec<Value>,
     latest: Latest,
+    /// Set if the input has weights.
+    retractable: Option<Retractable>,
 }
 
 impl Group {
@@ -41,16 +43,64 @@ impl Group {
         let mut result = key.to_vec();
         aggregation.finish(&self.accumulators, &mut result).ok().map(|()| result)
     }
+
+    /// Converts the accumulators of an earlier release, or of the query before an update.
+    #[inline]
+    fn upgrade(&mut self, aggregation: &Aggregation) {
+        aggregation.complete(&mut self.accumulators);
+        aggregation.aggregates.iter().zip(&mut self.accumulators).for_each(|(call, state)| call.upgrade(state));
+    }
 }
 
 impl GroupBolt {
     pub fn new(transformer: Transformer, aggregation: Aggregation, ttl: Option<Duration>) -> Self {
-        let (keyed, result, latest) = Default::default();
-        Self { transformer, aggregation, ttl, keyed, lasting: None, has_applied_ttl: false, now: None, result, latest }
+        let (keyed, result, latest, retractable) = Default::default();
+        Self {
+            transformer,
+            aggregation,
+            ttl,
+            keyed,
+            lasting: None,
+            has_applied_ttl: false,
+            now: None,
+            result,
+            latest,
+            retractable,
+        }
     }
 
     fn lasting(&self) -> Counts {
         self.lasting.expect("the bolt is prepared")
+    }
+
+    /// Applies a change of a corrected window, and emits the group's new result unless it has lost its last row.
+    fn change(&mut self, change: &[Value], retractable: Retractable, out: &mut Collector<'_>) -> Result {
+        let (row, weight) = split_weight(change)?;
+        let key = &row[..self.aggregation.keys];
+        let mut old = self.keyed.values().remove(out, key)?;
+        old.iter_mut().for_each(|group| group.upgrade(&self.aggregation));
+        let place = self.latest.replace(key, || old.as_ref()?.result(key, &self.aggregation));
+        let was_lasting = old.as_ref().is_some_and(|group| group.expires.is_none());
+        let new = retractable.apply(&self.aggregation, old.map(|group| group.accumulators), (row, weight), out)?;
+        self.lasting().add(out, i64::from(new.is_some()) - i64::from(was_lasting))?;
+        let Some(accumulators) = new else { return Ok(()) };
+        self.result.clear();
+        self.result.extend_from_slice(key);
+        let finished = self.aggregation.finish(&accumulators, &mut self.result);
+        self.emit(finished, place, out);
+        Ok(self.keyed.values().insert(out, key, Group { accumulators, expires: None })?)
+    }
+
+    /// Emits or rejects the row in `result`.
+    #[inline]
+    fn emit(&mut self, finished: Result<(), AggregateError>, place: Option<usize>, out: &mut Collector<'_>) {
+        match finished {
+            Ok(()) => {
+                self.latest.set(place, &self.result);
+                self.transformer.emit(&self.result, out);
+            }
+            Err(error) => self.transformer.reject(&self.result, &error.to_string(), out),
+        }
     }
 
     /// Makes the groups that never expire do so at `at`, one key group at a time.
@@ -75,10 +125,15 @@ impl Bolt for GroupBolt {
         Latest::declare(&self.transformer, streams);
         self.keyed.declare::<Group>(streams, TimeDomain::Processing);
         Counts::declare(streams);
+        if self.transformer.setup().stage.reads_retractions {
+            Retractable::declare(streams);
+        }
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.latest.prepare(context);
+        self.retractable =
+            self.transformer.setup().stage.reads_retractions.then(|| Retractable::open(context)).transpose()?;
         self.keyed.prepare(context)?;
         let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
         context.on_restore(move |old, out| {
@@ -89,6 +144,9 @@ impl Bolt for GroupBolt {
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        if let Some(retractable) = self.retractable {
+            return self.change(tuple.values(), retractable, out);
+        }
         let (key, arguments) = tuple.values().split_at(self.aggregation.keys);
         let expires = self.ttl.map(|ttl| (*self.now.get_or_insert_with(|| out.now()) + ttl).micros());
         let mut existed = true;
@@ -97,7 +155,7 @@ impl Bolt for GroupBolt {
             Group { accumulators: self.aggregation.start().collect(), expires: None }
         };
         let group = self.keyed.values().get_or_insert_with(out, key, empty)?;
-        self.aggregation.aggregates.iter().zip(&mut group.accumulators).for_each(|(call, state)| call.upgrade(state));
+        group.upgrade(&self.aggregation);
         let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
         if let Err(error) = calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument)) {
             if !existed {
@@ -116,13 +174,7 @@ impl Bolt for GroupBolt {
             self.keyed.set_timer(out, key, at)?;
         }
         self.lasting().add(out, i64::from(expires.is_none()) - i64::from(existed && had_no_expiry))?;
-        match finished {
-            Ok(()) => {
-                self.latest.set(place, &self.result);
-                self.transformer.emit(&self.result, out);
-            }
-            Err(error) => self.transformer.reject(&self.result, &error.to_string(), out),
-        }
+        self.emit(finished, place, out);
         Ok(())
     }
 
@@ -137,6 +189,7 @@ impl Bolt for GroupBolt {
             }
             Some(expires) if expires > at => self.keyed.set_timer(out, key, expires)?,
             Some(_) => {
+                group.upgrade(&self.aggregation);
                 self.latest.replace(key, || group.result(key, &self.aggregation));
                 self.keyed.values().remove(out, key)?;
             }

@@ -44,7 +44,8 @@
 //! # Ok::<(), squall::testing::CompleteError>(())
 //! ```
 //!
-//! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`].
+//! To join a [`Table`], list its columns in the catalog and its loader in [`QueryOptions::tables`]. A function that
+//! blocks, or that is faster for many rows at once, is a [`BatchFunction`].
 //!
 //! A query whose result [has changes](squall_sql::StreamSchema::has_changes) has the stream [`CHANGES`] instead of a
 //! default stream. Read it with a bolt that sums weights, or prepare it for a sink with [`add_delivery`].
@@ -52,7 +53,9 @@
 //! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
 //! the result with [`add_operator`].
 
+mod call;
 mod changes;
+mod closed;
 mod combine;
 mod computed_time;
 mod corrections;
@@ -78,6 +81,7 @@ mod topology;
 mod transform;
 mod window;
 
+pub use call::{BatchCaller, BatchFunction};
 pub use changes::{BEFORE, CHANGES, DELETED, Delivery, OP, WEIGHT, add_delivery};
 pub use changes::{UpsertTable, add_upsert_router, add_upserts};
 pub use computed_time::computed_event_time;

@@ -21,8 +21,9 @@ impl Bolt for MapBolt {
             out.emit(row);
             Ok(())
         });
-        if let Err(reason) = emitted {
-            out.reject(reason);
+        match emitted {
+            Ok(()) => self.0.reject_pairs(out),
+            Err(reason) => out.reject(reason),
         }
         Ok(())
     }

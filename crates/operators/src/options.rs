@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use squall::{OnError, Value};
 
-use crate::Corrections;
+use crate::{BatchFunction, Corrections};
 
 /// The run-time settings of a query. Start from the default and set fields.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +25,7 @@ pub struct QueryOptions {
     /// whose results only append. Defaults to never.
     pub ttl: Option<Duration>,
     /// The output of a window that gets more rows after idleness has closed it. It must suit the query and its readers.
+    /// A query [with retractions](squall_sql::Query::with_retractions) ignores it.
     pub corrections: Corrections,
     /// The time for which a bolt remembers what idleness has closed or expired. Defaults to 24 hours.
     pub keep_closed: Option<Duration>,
@@ -33,6 +34,8 @@ pub struct QueryOptions {
     pub changes: bool,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
+    /// The functions that the query may call in batches.
+    pub functions: Vec<BatchFunction>,
     /// The components and streams behind a stream name. By default, `a` is the default stream of component `a`, and
     /// `a.b` is its stream `b`.
     pub inputs: BTreeMap<String, Vec<(String, String)>>,

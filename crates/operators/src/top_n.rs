@@ -3,21 +3,27 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value, ValueState,
+};
 use squall_sql::stage::{SortOrder, TopN};
 
-use crate::history::{Found, History, Span};
-use crate::keyed::{Counts, Keyed, OpenWindows, was_passed};
-use crate::transform::{Transformer, event_time};
+use crate::changes::{Output, split_weight};
+use crate::closed::ClosedPartitions;
+use crate::keyed::{Counts, Keyed, OpenWindows};
+use crate::transform::event_time;
+
+type Rows = Vec<Vec<Value>>;
 
 pub(crate) struct TopNBolt {
-    transformer: Transformer,
+    output: Output,
     keys: usize,
     top: TopN,
-    /// Each partition's rows in rank order.
-    keyed: Keyed<Vec<Vec<Value>>>,
-    /// The partitions that idleness has closed.
-    history: History<()>,
+    /// Each open partition's first rows in rank order. If rows can be removed, the others follow in any order.
+    keyed: Keyed<Rows>,
+    /// The rows that have been removed from each open partition, if the input has weights.
+    removed: Option<ValueState<Rows>>,
+    closed: ClosedPartitions,
     late: Option<LateRows>,
     open: OpenWindows,
 }
@@ -35,20 +41,64 @@ fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
     a.iter().zip(b).zip(orders).map(by_column).find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
 }
 
+/// Adds a row to a partition. With `keeps_all`, a row beyond the limit is kept, because a removal can promote it.
+#[inline]
+fn insert(top: &TopN, rows: &mut Rows, row: &[Value], keeps_all: bool) {
+    let position = rows[..rows.len().min(top.last)].partition_point(|kept| compare(&top.order, kept, row).is_le());
+    if keeps_all {
+        rows.push(row.to_vec());
+        if position < top.last {
+            let (end, newest) = (rows.len().min(top.last), rows.len() - 1);
+            rows.swap(end - 1, newest);
+            rows[position..end].rotate_right(1);
+        }
+    } else if position < top.last {
+        rows.truncate(top.last);
+        let mut buffer = if rows.len() == top.last { rows.pop().unwrap_or_default() } else { Vec::new() };
+        row.clone_into(&mut buffer);
+        rows.insert(position, buffer);
+    }
+}
+
+/// Sorts the rows of a partition, and takes one copy of each of `removed` out of them.
+fn sort_without(order: &[SortOrder], rows: &mut Rows, mut removed: Rows) {
+    rows.sort_by(|a, b| compare(order, a, b));
+    removed.sort_by(|a, b| compare(order, a, b));
+    let mut removed = removed.into_iter().peekable();
+    rows.retain(|row| {
+        while removed.next_if(|it| compare(order, it, row).is_lt()).is_some() {}
+        removed.next_if(|it| compare(order, it, row).is_eq()).is_none()
+    });
+}
+
 impl TopNBolt {
-    pub fn new(transformer: Transformer, keys: usize, top: TopN, keep_closed: Option<Duration>) -> Self {
-        let history = History::new(keep_closed, 0);
-        Self { transformer, keys, top, keyed: Keyed::default(), history, late: None, open: OpenWindows::default() }
+    pub fn new(output: Output, keys: usize, top: TopN, keep_closed: Option<Duration>) -> Self {
+        let closed = ClosedPartitions::new(output.stage().is_weighted, keep_closed, top.window_offset);
+        let (keyed, removed, late, open) = Default::default();
+        Self { output, keys, top, keyed, removed, closed, late, open }
+    }
+
+    /// Emits the ranks at which `rows` differs from `other`.
+    fn emit_difference(&mut self, rows: &Rows, other: &Rows, weight: i64, out: &mut Collector<'_>) {
+        for (index, row) in rows.iter().enumerate().take(self.top.last).skip(self.top.first - 1) {
+            if other.get(index) != Some(row) {
+                // Rows from before an update lack the columns that it has added.
+                let padded = row.iter().cloned().chain(std::iter::repeat(Value::Null));
+                let result = padded.take(self.output.columns().len() - 1).chain([Value::Int(index as i64 + 1)]);
+                self.output.emit(&Vec::from_iter(result), weight, out);
+            }
+        }
     }
 }
 
 impl Bolt for TopNBolt {
     fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
+        self.output.declare(streams);
         LateRows::declare(streams);
-        self.keyed.declare::<Vec<Vec<Value>>>(streams, TimeDomain::Event);
+        self.keyed.declare::<Rows>(streams, TimeDomain::Event);
         Counts::declare(streams);
-        self.history.declare(streams);
+        streams.value_state::<Rows>("removed");
+        self.closed.declare(streams);
     }
 
     fn emits_on_event_timers(&self) -> bool {
@@ -60,13 +110,16 @@ impl Bolt for TopNBolt {
         let (keyed, counts) = (self.keyed, self.open.prepare(context)?);
         context
             .on_restore(move |old, out| keyed.convert(old, out, |_| 1).and_then(|open| counts.add(out, open as i64)));
-        self.history.prepare(context)?;
+        self.removed =
+            Some(context.value_state("removed")?.compact()).filter(|_| self.output.stage().reads_retractions);
+        self.closed.prepare(context)?;
         self.late = Some(LateRows::new(context)?);
-        self.transformer.prepare(context)
+        self.output.prepare(context)
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let (key, row) = tuple.values().split_at(self.keys);
+        let (values, weight) = if self.removed.is_some() { split_weight(tuple.values())? } else { (tuple.values(), 1) };
+        let (key, row) = values.split_at(self.keys);
         let end = match event_time(&key[self.top.window_key]).map(|time| time + self.top.window_offset + 1) {
             Ok(end) => end,
             Err(reason) => {
@@ -75,23 +128,21 @@ impl Bolt for TopNBolt {
             }
         };
         let late = self.late.as_mut().ok_or("the bolt is not prepared")?;
-        if end <= late.admit(out).micros()
-            || was_passed(out, end - 1)
-                && !matches!(self.history.find(out, key, (end - 1, end), |()| true), Found::Nothing)
-        {
+        if end <= late.admit(out).micros() || !self.closed.admit(key, end, out)? {
             let columns = self.top.order.len();
-            let row = (&self.transformer.input()[columns..], &row[columns..]);
+            let row = (&self.output.columns()[columns..], &row[columns..]);
             late.drop_row(out, row, Timestamp::from_micros(end - 1), "its window has closed");
             return Ok(());
         }
-        let rows = self.keyed.values().get_or_insert_with(out, key, Vec::new)?;
-        let is_new = rows.is_empty();
-        let position = rows.partition_point(|kept| compare(&self.top.order, kept, row).is_le());
-        if position < self.top.last {
-            let mut buffer = if rows.len() >= self.top.last { rows.pop().unwrap_or_default() } else { Vec::new() };
-            row.clone_into(&mut buffer);
-            rows.insert(position, buffer);
+        if let Some(removed) = self.removed.filter(|_| weight < 0) {
+            removed.get_or_insert_with(out, key, Vec::new)?.extend((weight..0).map(|_| row.to_vec()));
         }
+        let mut is_new = false;
+        let rows = self.keyed.values().get_or_insert_with(out, key, || {
+            is_new = true;
+            Vec::new()
+        })?;
+        (0..weight).for_each(|_| insert(&self.top, rows, row, self.removed.is_some()));
         if is_new {
             self.open.change(out, 0, 1)?;
             self.keyed.set_timer(out, key, end)?;
@@ -100,25 +151,34 @@ impl Bolt for TopNBolt {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let (key, end) = self.keyed.fired(timer)?;
-        let Some(rows) = self.keyed.values().remove(out, key)? else { return Ok(()) };
-        self.open.change(out, 1, 0)?;
-        self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true);
-        for (rank, mut row) in (1..).zip(rows).skip(self.top.first - 1) {
-            row.push(Value::Int(rank));
-            self.transformer.emit(&row, out);
+        if self.closed.check(timer, out)? {
+            return Ok(());
         }
-        Ok(())
+        let (key, end) = self.keyed.fired(timer)?;
+        let Some(mut rows) = self.keyed.values().remove(out, key)? else { return Ok(()) };
+        self.open.change(out, 1, 0)?;
+        let earlier = self.closed.take(key, out)?;
+        let removed = self.removed.map(|removed| removed.remove(out, key)).transpose()?.flatten();
+        if removed.is_some() || !earlier.is_empty() || self.closed.needs_rows(end, out) {
+            rows.extend(earlier.iter().cloned());
+            sort_without(&self.top.order, &mut rows, removed.unwrap_or_default());
+            rows.truncate(if self.removed.is_some() { usize::MAX } else { self.top.last });
+        }
+        // A reader that replaces rows by key needs the removals first.
+        self.emit_difference(&earlier, &rows, -1, out);
+        self.emit_difference(&rows, &earlier, 1, out);
+        self.closed.record(key, end, || rows, out)
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.open.publish(out)?;
         self.late.iter_mut().for_each(LateRows::report);
+        self.output.flush(out);
         Ok(())
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.history.sweep(out);
+        self.closed.sweep(out);
         self.flush(out)
     }
 }

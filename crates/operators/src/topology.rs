@@ -7,7 +7,7 @@ use squall_sql::Query;
 use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
 use squall_types::topology::{Component, Execution, Kind};
 
-use crate::QueryOptions;
+use crate::call::CallBolt;
 use crate::changes::{self, CHANGES, Constants, MapChanges, Output, OverBolt, PairBolt, ReduceBolt, TemporalBolt};
 use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
@@ -18,6 +18,7 @@ use crate::table::SharedTable;
 use crate::top_n::TopNBolt;
 use crate::transform::{Setup, Transformer};
 use crate::window::{Panes, Plan, Sessions, WindowBolt};
+use crate::{BatchFunction, Corrections, QueryOptions};
 
 /// The components that were added to a topology.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Added {
 /// they [have changes](squall_sql::StreamSchema::has_changes).
 ///
 /// Other bolts are named after `id`, as in `id.combine`. Add the query's inputs first, so that the bolts can take
-/// their parallelism and be chained to them. The topology fails to start if `options` lacks a table, or if an input's
+/// their parallelism and be chained to them. The topology fails to start if `options` lacks a table or a function, or if an input's
 /// fields differ from the catalog's columns.
 pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options: QueryOptions) -> Added {
     let names = component_names(id, query.stages());
@@ -66,10 +67,14 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
         let inputs: Vec<_> = stage.inputs.iter().flat_map(streams).collect();
         let is_sized = stage.keys > 0 || !query.is_stateful();
         let (parallelism, tasks) = size(builder, &inputs, is_sized.then_some(&options));
+        // Each task opens its own callers, and an executor can use only one set at a time.
+        let has_calls = matches!(stage.operator, Operator::Call(_));
+        let tasks = if has_calls { parallelism } else { tasks };
         let stream = if name == id && query.output().has_changes { CHANGES } else { "default" };
-        let setup = Setup { stream, ..setup(builder, query, stage, &inputs, &options) };
+        let changes = options.changes && name == id;
+        let setup = Setup { stream, changes, ..setup(builder, query, stage, &inputs, &options) };
         // The first rows must wait for the tables to load, which must not block a core.
-        let is_blocking = setup.tables.iter().any(Option::is_some);
+        let is_blocking = has_calls || setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
         let mut bolt = add_bolt(builder, name, query, setup, &options).parallelism(parallelism).tasks(tasks);
         if is_blocking {
@@ -170,6 +175,11 @@ pub(crate) fn setup(
                 .to_owned(),
         );
     }
+    if let Operator::Call(names) = &stage.operator
+        && let Some(name) = names.iter().find(|name| function(options, name).is_none())
+    {
+        error = Some(format!("the query calls {name:?}; add it to QueryOptions::functions"));
+    }
     let table = |step: &Step| {
         let Step::Lookup(lookup) = step else { return None };
         let table = options.tables.get(&lookup.table);
@@ -192,6 +202,11 @@ pub(crate) fn setup(
     }
 }
 
+/// Returns the function with a name. As in a catalog, a later one replaces an earlier one.
+fn function<'a>(options: &'a QueryOptions, name: &str) -> Option<&'a BatchFunction> {
+    options.functions.iter().rfind(|function| function.name() == name)
+}
+
 fn add_bolt<'a>(
     builder: &'a mut TopologyBuilder,
     id: &str,
@@ -199,9 +214,11 @@ fn add_bolt<'a>(
     setup: Setup,
     options: &QueryOptions,
 ) -> BoltDeclarer<'a> {
-    let QueryOptions { ttl, corrections, keep_closed, .. } = *options;
+    let QueryOptions { ttl, keep_closed, .. } = *options;
+    let retracts = query.stages().iter().any(|stage| stage.closes_windows() && stage.is_weighted);
+    let corrections = if retracts { Corrections::Complete } else { options.corrections };
     let (stage, setup) = (setup.stage.clone(), Arc::new(setup));
-    let (keys, ttl, drops_late_rows) = (stage.keys, ttl.filter(|_| stage.can_expire()), stage.drops_late_rows());
+    let (keys, ttl) = (stage.keys, ttl.filter(|_| stage.can_expire()));
     let transformer = {
         let setup = Arc::clone(&setup);
         move || Transformer::new(Arc::clone(&setup))
@@ -209,6 +226,10 @@ fn add_bolt<'a>(
     match stage.operator {
         Operator::Map if stage.is_weighted => builder.bolt(id, move || MapChanges(Output::new(transformer()))),
         Operator::Map | Operator::Values(_) => builder.bolt(id, move || MapBolt(transformer())),
+        Operator::Call(names) => {
+            let functions: Vec<_> = names.iter().filter_map(|name| function(options, name)).cloned().collect();
+            builder.bolt(id, move || CallBolt::new(transformer(), functions.clone()))
+        }
         Operator::Reduce(it) => {
             builder.bolt(id, move || ReduceBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
         }
@@ -219,7 +240,7 @@ fn add_bolt<'a>(
             builder.bolt(id, move || TemporalBolt::new(Output::new(transformer()), keys, it.clone()))
         }
         Operator::Over(it) => {
-            builder.bolt(id, move || OverBolt::new(Output::new(transformer()), keys, it.clone(), drops_late_rows, ttl))
+            builder.bolt(id, move || OverBolt::new(Output::new(transformer()), keys, it.clone(), ttl, keep_closed))
         }
         Operator::Combine(groups, window) => {
             builder.bolt(id, move || CombineBolt::new(Arc::clone(&setup), groups.clone(), window, corrections))
@@ -244,7 +265,10 @@ fn add_bolt<'a>(
         Operator::Group(groups) => builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl)),
         Operator::TopN(top) => {
             let reach = top.window_offset;
-            limit_lead(builder.bolt(id, move || TopNBolt::new(transformer(), keys, top.clone(), keep_closed)), reach)
+            limit_lead(
+                builder.bolt(id, move || TopNBolt::new(Output::new(transformer()), keys, top.clone(), keep_closed)),
+                reach,
+            )
         }
         Operator::Join(join) => {
             let reach = join.upper - join.lower;

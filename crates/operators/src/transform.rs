@@ -53,6 +53,11 @@ impl<'a> Row<'a> {
             Slot::Computed(at) => &self.computed[at],
         }
     }
+
+    #[inline]
+    pub fn values(self) -> impl ExactSizeIterator<Item = Value> {
+        (0..self.slots.len()).map(move |column| self.get(column).clone())
+    }
 }
 
 impl IntoRow for Row<'_> {
@@ -62,7 +67,7 @@ impl IntoRow for Row<'_> {
 
     #[inline]
     fn write(self, row: &mut RowWriter<'_>) {
-        row.extend((0..self.slots.len()).map(|column| self.get(column).clone()));
+        row.extend(self.values());
     }
 }
 
@@ -107,6 +112,8 @@ struct Buffers {
     row: Vec<Value>,
     key: Vec<Value>,
     results: Vec<Value>,
+    /// The pairs of the last row and a table row for which a join condition has failed, with the reasons.
+    failed_pairs: Vec<(Vec<Value>, String)>,
 }
 
 impl Transformer {
@@ -181,12 +188,13 @@ impl Transformer {
         self.tables.iter_mut().flatten().for_each(TableReader::update);
         let buffers = &mut self.buffers;
         buffers.results.clear();
+        buffers.failed_pairs.clear();
         buffers.row.clear();
         buffers.row.extend_from_slice(input);
         let transform = &self.setup.stage.transform;
         let (steps, items) = (&transform.steps, &transform.items);
         let expanded = Expansion { steps, items, tables: &self.tables, buffers, rows: 0, bytes: 0 }.run(step);
-        expanded.inspect_err(|_| self.buffers.results = Vec::new())
+        expanded.inspect_err(|_| self.buffers = Buffers::default())
     }
 
     /// Emits the output rows for a result of the stage's operator, or rejects that result.
@@ -195,8 +203,23 @@ impl Transformer {
             out.emit(row);
             Ok(())
         });
-        if let Err(reason) = emitted {
-            self.reject(result, &reason, out);
+        match emitted {
+            Ok(()) => self.reject_pairs(out),
+            Err(reason) => self.reject(result, &reason, out),
+        }
+    }
+
+    /// Removes and returns the pairs of the last row and a table row for which a join condition has failed.
+    #[inline]
+    pub fn take_failed_pairs(&mut self) -> Vec<(Vec<Value>, String)> {
+        std::mem::take(&mut self.buffers.failed_pairs)
+    }
+
+    /// Rejects the [failed pairs](Self::take_failed_pairs) of the last row. Its other results are valid.
+    #[inline]
+    pub fn reject_pairs(&mut self, out: &mut Collector<'_>) {
+        if !self.buffers.failed_pairs.is_empty() {
+            self.take_failed_pairs().iter().for_each(|(pair, reason)| self.reject(pair, reason, out));
         }
     }
 
@@ -209,8 +232,7 @@ impl Transformer {
         out: &mut Collector<'_>,
     ) -> Checked {
         self.run(row, |row| {
-            let values = (0..row.slots.len()).map(|column| row.get(column).clone());
-            out.emit_on(stream, Values(values.chain([Value::Int(weight)])));
+            out.emit_on(stream, Values(row.values().chain([Value::Int(weight)])));
             Ok(())
         })
     }
@@ -224,9 +246,11 @@ impl Transformer {
         &self.setup.stage.transform.input
     }
 
-    /// Rejects a result of the stage's operator. It may lack its last columns.
+    /// Rejects a result of the stage's operator. It may lack its last columns, or have those that the steps append.
+    #[cold]
     pub fn reject(&self, result: &[Value], reason: &str, out: &mut Collector<'_>) {
-        out.reject_row(self.input(), result, reason);
+        let fields = Vec::from_iter(self.input().iter().chain(&self.setup.stage.transform.appended));
+        out.reject_row(&fields, result, reason);
     }
 }
 
@@ -238,7 +262,7 @@ struct Expansion<'a> {
     buffers: &'a mut Buffers,
     /// The number of extended rows so far.
     rows: usize,
-    /// The size of the output rows so far.
+    /// The size of the output rows and failed pairs so far.
     bytes: usize,
 }
 
@@ -339,9 +363,20 @@ impl Expansion<'_> {
         let (width, mut matched) = (row.len(), false);
         for candidate in index.get(key.as_slice()).into_iter().flatten() {
             self.buffers.row.extend_from_slice(candidate);
-            if all_hold(&lookup.conditions, &self.buffers.row)? {
-                matched = true;
-                self.descend(step)?;
+            match all_hold(&lookup.conditions, &self.buffers.row) {
+                Ok(true) => {
+                    matched = true;
+                    self.descend(step)?;
+                }
+                Ok(false) => {}
+                Err(reason) => {
+                    self.bytes +=
+                        self.buffers.row.iter().map(|it| size_of::<Value>() + it.payload_bytes()).sum::<usize>();
+                    if self.bytes > MAX_EXPANSION_BYTES {
+                        return Err(reason);
+                    }
+                    self.buffers.failed_pairs.push((self.buffers.row.clone(), reason));
+                }
             }
             self.buffers.row.truncate(width);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use squall::{DataType, EventTime, OnLate};
 use squall_operators::{Corrections, additive_columns, additive_columns_through, can_complete, computed_event_time};
 use squall_sql::Query;
-use squall_sql::stage::Operator;
+use squall_sql::stage::{Operator, Stage};
 
 use crate::keys::{ErrorPolicy, EventTimeKeys, LatePolicy};
 use crate::model::{Component, Kind, Pipeline};
@@ -119,22 +119,13 @@ impl Pipeline {
         }
     }
 
-    /// Describes the [corrections](Self::corrections) of a query that has a window and an input that can be idle.
-    pub(crate) fn after_idleness(&self, component: &Component) -> Option<&'static str> {
-        let Kind::Query { query, .. } = &component.kind else { return None };
+    /// Returns `true` if a component has windows that can get more rows after idleness has closed them.
+    pub(crate) fn can_reopen(&self, component: &Component) -> bool {
         let can_be_idle = |it: &Component| {
             matches!(&it.kind, Kind::Source { connector, .. } if !(connector.is_bounded() && connector.is_replayable()))
                 && self.event_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward)
         };
-        let has_window =
-            query.stages().iter().any(|it| matches!(it.operator, Operator::Window(..) | Operator::TopN(_)));
-        (has_window && self.upstream(component).any(can_be_idle)).then(|| match self.corrections(component) {
-            Corrections::Complete => "is emitted again with the complete result",
-            Corrections::Additive => "is emitted again for the new rows alone, so totals add up",
-            Corrections::Both => {
-                "is emitted again: complete for readers with a key, and for the new rows alone for others"
-            }
-            _ => "drops them as late; to wait instead, set advance_when_idle = false and a longer idle_after",
-        })
+        matches!(&component.kind, Kind::Query { query, .. } if query.stages().iter().any(Stage::closes_windows))
+            && self.upstream(component).any(can_be_idle)
     }
 }

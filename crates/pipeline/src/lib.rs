@@ -21,6 +21,7 @@ mod operators;
 mod options;
 mod outline;
 mod problem;
+mod retractions;
 mod scaffold;
 mod schema;
 mod secrets;

@@ -10,6 +10,7 @@ use crate::guarantee::Guarantee;
 use crate::keys::ErrorPolicy;
 use crate::model::{Component, Kind, Pipeline, Table, owner};
 use crate::problem::printable;
+use crate::retractions::Retractions;
 
 /// The graph of a pipeline. `Display` gives the text of `squall check`, and `Serialize` its JSON.
 #[derive(Clone, Debug, Serialize)]
@@ -77,7 +78,7 @@ pub struct ComponentOutline {
     pub loses_late: bool,
     /// The behaviour of a window that gets more rows after idleness has closed it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub after_idleness: Option<&'static str>,
+    pub after_idleness: Option<String>,
     /// The guarantee of a sink.
     pub guarantee: Option<Guarantee>,
 }
@@ -93,7 +94,8 @@ impl Pipeline {
     /// Returns the graph, the column types and the guarantees.
     pub fn outline(&self) -> Outline {
         let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !connector.is_bounded());
-        let components = self.components.iter().map(|component| self.outline_of(component));
+        let retractions = Retractions::of(self);
+        let components = self.components.iter().map(|component| self.outline_of(component, &retractions));
         Outline {
             name: self.name().to_owned(),
             bounded: !self.components.iter().any(is_live),
@@ -114,7 +116,7 @@ impl Pipeline {
         outline
     }
 
-    fn outline_of(&self, component: &Component) -> ComponentOutline {
+    fn outline_of(&self, component: &Component, retractions: &Retractions) -> ComponentOutline {
         let schema = self.schema_of(component);
         let name = |index: &usize| schema.columns[*index].name.clone();
         let (role, tables) = match &component.kind {
@@ -138,7 +140,7 @@ impl Pipeline {
             stateful: component.is_stateful(),
             loses_rejected: component.common.on_error != ErrorPolicy::Skip && !keeps_rejected,
             loses_late: self.loses_late(component),
-            after_idleness: self.after_idleness(component),
+            after_idleness: retractions.describe(self, component),
             guarantee: self.guarantee(component),
         }
     }
@@ -210,7 +212,7 @@ impl fmt::Display for Outline {
                 writeln!(f, "  plan:")?;
                 plan.lines().try_for_each(|line| writeln!(f, "    {}", printable(line)))?;
             }
-            if let Some(behaviour) = it.after_idleness {
+            if let Some(behaviour) = &it.after_idleness {
                 writeln!(f, "  a window that gets more rows after idleness has closed it {behaviour}")?;
             }
         }

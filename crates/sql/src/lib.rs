@@ -6,6 +6,7 @@ mod expr;
 mod functions;
 mod parse;
 mod plan;
+mod shadowing;
 mod syntax;
 
 pub use error::{EvalError, SqlError};

@@ -34,6 +34,12 @@ pub fn parse_expr(sql: &str) -> Result<ast::Expr, SqlError> {
     parse_with(sql, Parser::parse_expr)
 }
 
+/// Parses an expression that the planner supplies. All its parts get `span`, so that errors point into the query.
+pub(crate) fn parse_template(sql: &str, span: Span) -> Option<ast::Expr> {
+    let tokens = tokenize(sql).ok()?.into_iter().map(|token| TokenWithSpan::new(token.token, span)).collect();
+    Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_expr().ok()
+}
+
 fn parse_with<T: Visit>(sql: &str, read: fn(&mut Parser<'static>) -> Result<T, ParserError>) -> Result<T, SqlError> {
     if sql.len() > MAX_BYTES {
         return Err(too_large(format!("the query is longer than {} KiB", MAX_BYTES >> 10), None));

@@ -56,6 +56,7 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         tokens.table_argument(at);
         tokens.exclude(at);
         tokens.system_time(at);
+        tokens.other_words(at);
         at += 1;
     }
     tokens.0
@@ -117,6 +118,23 @@ impl Tokens {
                 self.replace(at..at + 3, span, [Token::LParen, keyword, one, Token::Mul, parameter, Token::RParen]);
             }
             _ => {}
+        }
+    }
+
+    /// Drops `EMIT ON WINDOW CLOSE`, which is how windows work anyway. Quotes the `window` of `window.start`, and replaces
+    /// the type name `TIMESTAMP_LTZ`.
+    fn other_words(&mut self, at: usize) {
+        let Some(span) = self.0.get(at).map(|token| token.span) else { return };
+        if self.are(at, &["EMIT", "ON", "WINDOW", "CLOSE"]) {
+            self.0.drain(at..at + 4);
+        } else if self.is_any(at, &["WINDOW"])
+            && *self.token(at + 1) == Token::Period
+            && self.is_any(at + 2, &["start", "end"])
+        {
+            self.replace(at..at + 1, span, [Token::make_word("window", Some('"'))]);
+        } else if self.are(at, &["AS", "TIMESTAMP_LTZ"]) && matches!(self.token(at + 2), Token::LParen | Token::RParen)
+        {
+            self.replace(at + 1..at + 2, self.0[at + 1].span, [Token::make_keyword("TIMESTAMPTZ")]);
         }
     }
 

@@ -9,7 +9,7 @@ const MAX_BYTES: usize = 8 << 20;
 
 /// Splits a change into its row and its weight.
 #[inline]
-pub(super) fn split_weight(change: &[Value]) -> Result<(&[Value], i64), &'static str> {
+pub(crate) fn split_weight(change: &[Value]) -> Result<(&[Value], i64), &'static str> {
     match change {
         [row @ .., Value::Int(weight)] => Ok((row, *weight)),
         _ => Err("the last field of a change must be its weight, an int"),

@@ -3,6 +3,7 @@
 //! A removal can overtake the row that it removes. Every operator therefore sums weights, and treats a row whose sum is
 //! not positive as absent.
 
+mod arguments;
 mod batch;
 mod delivery;
 mod exact_sum;
@@ -13,16 +14,19 @@ mod over;
 mod pair;
 mod partition;
 mod reduce;
+mod retractable;
 mod temporal;
 mod upserts;
 mod values;
 
+pub(crate) use batch::split_weight;
 pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
 pub(crate) use latest::Latest;
 pub(crate) use output::{MapChanges, Output};
 pub(crate) use over::OverBolt;
 pub(crate) use pair::PairBolt;
 pub(crate) use reduce::ReduceBolt;
+pub(crate) use retractable::Retractable;
 pub(crate) use temporal::TemporalBolt;
 pub use upserts::{UpsertTable, add_upsert_router, add_upserts};
 pub(crate) use values::Constants;

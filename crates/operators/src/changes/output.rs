@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
+use squall_sql::stage::Stage;
 
 use super::batch::split_weight;
 use crate::transform::Transformer;
@@ -32,6 +33,10 @@ impl Output {
         self.transformer.prepare(context)
     }
 
+    pub fn stage(&self) -> &Stage {
+        &self.transformer.setup().stage
+    }
+
     /// Returns the names of the operator's result columns.
     pub fn columns(&self) -> &[String] {
         self.transformer.input()
@@ -39,12 +44,16 @@ impl Output {
 
     /// Emits a change of the operator's result. If the stage only appends, it emits that many copies of the row.
     pub fn emit(&mut self, row: &[Value], weight: i64, out: &mut Collector<'_>) {
-        if !self.transformer.setup().stage.is_weighted {
+        if !self.stage().is_weighted {
             (0..weight).for_each(|_| self.transformer.emit(row, out));
-        } else if weight != 0
-            && let Err(reason) = self.transformer.emit_change(row, weight, StreamHandle::DEFAULT, out)
-        {
-            self.fail(row, weight, reason);
+        } else if weight != 0 {
+            if let Err(reason) = self.transformer.emit_change(row, weight, StreamHandle::DEFAULT, out) {
+                self.fail(row, weight, reason);
+            }
+            self.transformer
+                .take_failed_pairs()
+                .into_iter()
+                .for_each(|(pair, reason)| self.fail(&pair, weight, reason));
         }
     }
 

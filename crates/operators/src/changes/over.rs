@@ -13,8 +13,9 @@ use squall_sql::stage::{Edge, Over, OverCall, OverMode};
 
 use super::batch::{Batch, Changes, split_weight};
 use super::frames::{Past, evaluate};
-use super::partition::{Entries, Entry, Partitions, rows, sort_key};
+use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::{Output, UNPREPARED};
+use crate::closed::ClosedPartitions;
 use crate::transform::{Checked, event_time, timestamp};
 
 /// The progress of a partition whose rows are processed in the order of time.
@@ -40,6 +41,8 @@ pub(crate) struct OverBolt {
     ttl: Option<Duration>,
     state: Option<State>,
     late: Option<LateRows>,
+    /// Set if the partitions are windows.
+    closed: Option<ClosedPartitions>,
     batch: Batch,
 }
 
@@ -58,8 +61,16 @@ fn reach(over: &Over) -> (usize, i64) {
 }
 
 impl OverBolt {
-    pub fn new(output: Output, keys: usize, over: Over, drops_late_rows: bool, ttl: Option<Duration>) -> Self {
+    pub fn new(output: Output, keys: usize, over: Over, ttl: Option<Duration>, keep_closed: Option<Duration>) -> Self {
+        let drops_late_rows = output.stage().drops_late_rows();
+        let closed = match over.mode {
+            OverMode::Window { offset, .. } => {
+                Some(ClosedPartitions::new(output.stage().is_weighted, keep_closed, offset))
+            }
+            OverMode::InOrder | OverMode::Updating => None,
+        };
         Self {
+            closed,
             output,
             keys,
             over: Arc::new(over),
@@ -133,7 +144,7 @@ impl OverBolt {
                 self.emit_difference([&before, &after], out);
             }
             OverMode::Window { key: window, offset } => {
-                if over.limit.is_some() {
+                if over.limit.is_some() && !over.has_removals {
                     let before = partitions.load(&over, key, &Unbounded, out)?;
                     partitions.append(&over, key, &before, net, out)?;
                 } else {
@@ -200,15 +211,25 @@ impl OverBolt {
         Ok(())
     }
 
-    fn close_window(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+    /// Emits the results of a window. If it has closed before, it emits the difference from those results.
+    fn close_window(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Result {
         let State { partitions, progress, .. } = self.state.ok_or(UNPREPARED)?;
-        let entries = partitions.load(&self.over, key, &Unbounded, out)?;
-        self.emit_difference([&Entries::new(), &entries], out);
-        for sort in entries.keys() {
-            partitions.0.remove(out, key, sort)?;
+        let mut before = Entries::new();
+        for row in self.closed.as_ref().ok_or(UNPREPARED)?.take(key, out)? {
+            before.entry(sort_key(&self.over, &row)).or_insert(Entry { row, copies: 0 }).copies += 1;
         }
+        let mut after = partitions.drain(&self.over, key, out)?;
+        for (sort, entry) in &before {
+            after.entry(sort.clone()).and_modify(|it| it.copies += entry.copies).or_insert_with(|| entry.clone());
+        }
+        after.retain(|_, entry| entry.copies > 0);
+        if !self.over.has_removals {
+            cut(&self.over, &mut after);
+        }
+        self.emit_difference([&before, &after], out);
         progress.remove(out, key)?;
-        Ok(())
+        let copies = |Entry { row, copies }| std::iter::repeat_n(row, copies as usize);
+        self.closed.as_mut().ok_or(UNPREPARED)?.record(key, end, || after.into_values().flat_map(copies).collect(), out)
     }
 
     /// Returns `true` if the row is on time. Otherwise it is rejected or reported as late.
@@ -222,8 +243,10 @@ impl OverBolt {
         let Ok(time) = time.inspect_err(|reason| out.reject_row(shown.0, shown.1, reason)) else { return Ok(false) };
         let mut is_late = time < late.admit(out).micros();
         if !is_late && out.watermark_peak().is_some_and(|peak| time < peak.micros()) {
-            let progress = self.state.ok_or(UNPREPARED)?.progress.get(out, key)?;
-            is_late = self.over.mode != OverMode::InOrder || progress.is_some_and(|it| Some(time) <= it.last);
+            is_late = match &self.closed {
+                Some(closed) => !closed.admit(key, time + 1, out)?,
+                None => self.state.ok_or(UNPREPARED)?.progress.get(out, key)?.is_some_and(|it| Some(time) <= it.last),
+            };
         }
         if is_late {
             let at = Timestamp::from_micros(time);
@@ -239,6 +262,7 @@ impl Bolt for OverBolt {
         if self.drops_late_rows {
             LateRows::declare(streams);
         }
+        self.closed.iter().for_each(|closed| closed.declare(streams));
         streams.map_state::<i64>("rows").value_state::<Progress>("progress").stored_timers("timers", TimeDomain::Event);
     }
 
@@ -250,6 +274,7 @@ impl Bolt for OverBolt {
         let partitions = Partitions(context.map_state_with_ttl("rows", self.ttl)?.compact());
         let progress = context.value_state_with_ttl("progress", self.ttl)?.compact();
         self.state = Some(State { partitions, progress, timers: context.stored_timers("timers")? });
+        self.closed.iter_mut().try_for_each(|closed| closed.prepare(context))?;
         self.late = self.drops_late_rows.then(|| LateRows::new(context)).transpose()?;
         self.output.prepare(context)
     }
@@ -262,12 +287,17 @@ impl Bolt for OverBolt {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        if let Some(closed) = &mut self.closed
+            && closed.check(timer, out)?
+        {
+            return Ok(());
+        }
         let (key, group) = (self.state.ok_or(UNPREPARED)?.timers.key(timer).ok_or("unknown timer")?, out.key_group());
         self.process(out)?;
         out.set_key_group(group);
         match self.over.mode {
             OverMode::InOrder => self.advance(key, out.current_watermark().unwrap_or(timer.at()).micros(), out),
-            OverMode::Window { .. } | OverMode::Updating => self.close_window(key, out),
+            OverMode::Window { .. } | OverMode::Updating => self.close_window(key, timer.at().micros(), out),
         }
     }
 
@@ -275,6 +305,11 @@ impl Bolt for OverBolt {
         self.process(out)?;
         self.late.iter_mut().for_each(LateRows::report);
         self.output.flush(out);
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.closed.iter_mut().for_each(|closed| closed.sweep(out));
         Ok(())
     }
 }

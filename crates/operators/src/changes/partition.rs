@@ -81,6 +81,17 @@ impl Partitions {
         }
     }
 
+    /// Removes and returns all rows of a partition, including the removals that have no row here.
+    pub fn drain(self, over: &Over, key: &[Value], out: &mut Collector<'_>) -> Result<Entries> {
+        let mut entries = Entries::new();
+        for (sort, copies) in self.0.scan(out, key, .., usize::MAX)? {
+            self.0.remove(out, key, &sort)?;
+            let row = decode(over, &sort);
+            entries.insert(sort, Entry { row, copies });
+        }
+        Ok(entries)
+    }
+
     /// Adds to the copies of each row.
     pub fn add(self, key: &[Value], changes: &Entries, out: &mut Collector<'_>) -> Result {
         for (sort, change) in changes.iter().filter(|(_, change)| change.copies != 0) {

@@ -1,21 +1,18 @@
 //! Aggregates changes, and emits the net change of each group when it is flushed.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall::{Bolt, BoltContext, Collector, Declarer, MapState, Result, SortKey, Tuple, Value, ValueState};
-use squall_sql::stage::{Accumulator, Aggregate, Reduce};
+use squall::{Bolt, BoltContext, Collector, Declarer, Result, SortKey, Tuple, Value, ValueState};
+use squall_sql::stage::{Accumulator, Aggregate, AggregateError, DecimalSum, Reduce};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::arguments::Arguments;
 use super::batch::{Batch, Changes, split_weight};
 use super::exact_sum::ExactSum;
 use super::{Output, UNPREPARED};
-
-/// The number of arguments that are read at a time.
-const PAGE: usize = 1_024;
 
 #[derive(Default, Serialize, Deserialize)]
 struct Group {
@@ -27,39 +24,49 @@ struct Group {
     emitted: Option<Vec<Value>>,
 }
 
+/// The state of one aggregate.
 #[derive(Serialize, Deserialize)]
-struct Call {
-    accumulator: Accumulator,
-    sum: Option<Box<ExactSum>>,
+enum Call {
+    Plain(Accumulator),
+    Floats(Accumulator, Box<ExactSum>),
+    Decimals(DecimalSum),
 }
 
 impl Call {
     fn new(aggregate: &Aggregate) -> Self {
-        Self { accumulator: aggregate.without_distinct().start(), sum: aggregate.sums_floats().then(Box::default) }
+        match aggregate.without_distinct().start() {
+            _ if aggregate.sums_decimals() => Self::Decimals(DecimalSum::default()),
+            accumulator if aggregate.sums_floats() => Self::Floats(accumulator, Box::default()),
+            accumulator => Self::Plain(accumulator),
+        }
     }
 
     fn add(&mut self, value: &Value, copies: i64) {
-        match (&mut self.sum, value.as_f64()) {
-            (Some(sum), Some(term)) => {
-                sum.add(term, copies);
-                self.accumulator.set_float_sum(sum.total(), copies);
+        match self {
+            Self::Plain(accumulator) => accumulator.add(value, copies),
+            Self::Floats(accumulator, sum) => {
+                if let Some(term) = value.as_f64() {
+                    sum.add(term, copies);
+                    accumulator.set_float_sum(sum.total(), copies);
+                }
             }
-            _ => self.accumulator.add(value, copies),
+            Self::Decimals(sum) => sum.add(value, copies),
         }
     }
-}
 
-/// The number of copies of each argument, by key and call. It is kept only for the calls that need it.
-#[derive(Clone, Copy)]
-struct Arguments(MapState<i64>);
+    fn finish(&self, aggregate: &Aggregate) -> Result<Value, AggregateError> {
+        match self {
+            Self::Plain(accumulator) | Self::Floats(accumulator, _) => aggregate.without_distinct().finish(accumulator),
+            Self::Decimals(sum) => aggregate.without_distinct().finish(&sum.accumulator()),
+        }
+    }
 
-impl Arguments {
-    /// Applies the changes to one call.
+    /// Applies changes to a call that stores its arguments.
     fn apply(
-        self,
+        &mut self,
         changes: &Changes,
         (index, aggregate): (usize, &Aggregate),
-        call: &mut Call,
+        arguments: Arguments,
         out: &mut Collector<'_>,
     ) -> Result {
         let mut net = BTreeMap::<&Value, i64>::new();
@@ -67,20 +74,14 @@ impl Arguments {
             *net.entry(&row[index]).or_default() += weight;
         }
         let effective = |copies: i64| copies.clamp(0, if aggregate.is_distinct() { 1 } else { i64::MAX });
-        let (descending, mut is_stale) = (aggregate.extreme() == Some(true), false);
+        let mut is_stale = false;
         for (value, weight) in net.into_iter().filter(|(_, weight)| *weight != 0) {
-            let sort = SortKey::new().int(index as i64).ordered(value, descending, false);
-            let before = self.0.get(out, &changes.key, &sort)?.unwrap_or(0);
-            match before + weight {
-                0 => _ = self.0.remove(out, &changes.key, &sort)?,
-                after => self.0.insert(out, &changes.key, &sort, &after)?,
-            }
+            let before = arguments.add(&changes.key, (index, aggregate), (value, weight), out)?;
             match effective(before + weight) - effective(before) {
-                copies if copies >= 0 || aggregate.is_invertible() => call.add(value, copies),
+                copies if copies >= 0 || aggregate.is_invertible() => self.add(value, copies),
                 // Only the removal of the least or greatest argument changes it.
                 _ if aggregate.extreme().is_some() => {
-                    is_stale |=
-                        before + weight <= 0 && aggregate.finish(&call.accumulator).is_ok_and(|it| it == *value);
+                    is_stale |= before + weight <= 0 && self.finish(aggregate).is_ok_and(|it| it == *value);
                 }
                 _ => is_stale = true,
             }
@@ -88,22 +89,8 @@ impl Arguments {
         if !is_stale {
             return Ok(());
         }
-        *call = Call::new(aggregate);
-        let (mut start, end) = (Included(SortKey::new().int(index as i64)), SortKey::new().int(index as i64 + 1));
-        let page = if aggregate.extreme().is_some() { 1 } else { PAGE };
-        loop {
-            let mut entries = self.0.scan(out, &changes.key, (start, Excluded(end.clone())), page)?;
-            for (sort, copies) in entries.iter().filter(|(_, copies)| *copies > 0) {
-                let mut reader = sort.reader();
-                let value =
-                    reader.int().and_then(|_| reader.ordered(descending)).ok_or("a stored argument is malformed")?;
-                call.add(&value, effective(*copies));
-            }
-            match entries.pop() {
-                Some((last, copies)) if aggregate.extreme().is_none() || copies <= 0 => start = Excluded(last),
-                _ => return Ok(()),
-            }
-        }
+        *self = Self::new(aggregate);
+        arguments.for_each(&changes.key, (index, aggregate), out, |value, copies| self.add(value, effective(copies)))
     }
 }
 
@@ -131,6 +118,12 @@ impl ReduceBolt {
         out.set_key_group(changes.group);
         let empty = || Group { calls: reduce.aggregates.iter().map(Call::new).collect(), ..Group::default() };
         let mut group = std::mem::take(groups.get_or_insert_with(out, key, empty)?);
+        // An update may have added aggregates.
+        for aggregate in reduce.aggregates.iter().skip(group.calls.len()) {
+            let call = Call::new(aggregate);
+            group.emitted.iter_mut().for_each(|results| results.push(call.finish(aggregate).unwrap_or_default()));
+            group.calls.push(call);
+        }
         for (row, weight) in changes.iter() {
             group.rows += weight;
             if reduce.has_removals {
@@ -140,15 +133,15 @@ impl ReduceBolt {
         }
         for ((index, aggregate), call) in reduce.aggregates.iter().enumerate().zip(&mut group.calls) {
             if aggregate.is_distinct() || (reduce.has_removals && !aggregate.is_invertible()) {
-                arguments.apply(changes, (index, aggregate), call, out)?;
+                call.apply(changes, (index, aggregate), arguments, out)?;
             } else {
                 changes.iter().for_each(|(row, weight)| call.add(&row[index], weight));
             }
         }
         let calls = reduce.aggregates.iter().zip(&group.calls);
         let results = (group.rows > 0 || reduce.is_global)
-            .then(|| calls.map(|(aggregate, call)| aggregate.without_distinct().finish(&call.accumulator)).collect());
-        let results = results.transpose().unwrap_or_else(|error: squall_sql::stage::AggregateError| {
+            .then(|| calls.map(|(aggregate, call)| call.finish(aggregate)).collect());
+        let results = results.transpose().unwrap_or_else(|error: AggregateError| {
             self.output.fail(key, 1, error.to_string());
             None
         });
@@ -170,12 +163,13 @@ impl ReduceBolt {
 impl Bolt for ReduceBolt {
     fn declare(&self, streams: &mut Declarer) {
         self.output.declare(streams);
-        streams.value_state::<Group>("groups").map_state::<i64>("arguments");
+        streams.value_state::<Group>("groups");
+        Arguments::declare(streams);
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let groups = context.value_state_with_ttl("groups", self.ttl)?.compact();
-        self.state = Some((groups, Arguments(context.map_state("arguments")?.compact())));
+        self.state = Some((groups, Arguments::open(context)?));
         self.output.prepare(context)
     }
 

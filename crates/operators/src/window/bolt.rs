@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use squall::{
     Bolt, BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, TimeDomain, Timer, Timestamp, Tuple, Value,
     ValueState,
@@ -15,7 +16,7 @@ use squall_sql::stage::{Accumulator, Aggregation, FixedWindow, Window};
 use super::{Closed, Merged, Windows, merge};
 use crate::history::{Found, History, Span};
 use crate::keyed::{Counts, Keyed, OpenWindows, Stored, was_passed};
-use crate::transform::{Transformer, event_time, timestamp};
+use crate::transform::{Checked, Transformer, event_time, timestamp};
 use crate::{COMPLETE, Corrections, legacy};
 
 /// The extras of one key, by the end of their window.
@@ -33,6 +34,17 @@ pub(crate) struct Plan {
     pub keep_closed: Option<Duration>,
 }
 
+/// A window that idleness has closed.
+#[derive(Serialize, Deserialize)]
+struct Emitted {
+    start: i64,
+    end: i64,
+    /// `None` if the result cannot be corrected.
+    accumulators: Option<Vec<Accumulator>>,
+    /// Whether the window is a session that a row has opened again.
+    is_reopened: bool,
+}
+
 struct Handles {
     extras: ValueState<Extras>,
     complete: StreamHandle,
@@ -44,8 +56,7 @@ pub(crate) struct WindowBolt<W: Windows> {
     plan: Plan,
     shape: W::Shape,
     keyed: Keyed<W>,
-    /// The windows that idleness has closed, with their aggregates if complete results may be needed.
-    history: History<Vec<Accumulator>>,
+    history: History<Emitted>,
     handles: Option<Handles>,
     open: OpenWindows,
     result: Vec<Value>,
@@ -80,13 +91,26 @@ impl<W: Windows> WindowBolt<W> {
     /// Returns `true` if a result was emitted for `span` and cannot be corrected.
     fn is_final(&self, key: &[Value], span: (i64, i64), out: &mut Collector<'_>) -> bool {
         let (corrections, calls) = (self.plan.corrections, self.plan.aggregation.aggregates.len());
+        let is_final = |it: &Emitted| {
+            let is_complete = it.accumulators.as_ref().is_some_and(|kept| kept.len() == calls);
+            !it.is_reopened && (corrections == Corrections::None || !is_complete)
+        };
         corrections != Corrections::Additive
             && was_passed(out, span.0)
-            && match self.history.find(out, key, span, |_| true) {
-                Found::Nothing => false,
-                Found::Span(kept) => corrections == Corrections::None || kept.len() != calls,
-                Found::Forgotten => true,
-            }
+            && !matches!(self.history.find(out, key, span, is_final), Found::Nothing)
+    }
+
+    /// Retracts the emitted sessions that overlap `span`, and makes them open again.
+    fn reopen_sessions(&mut self, key: &[Value], span: (i64, i64), gap: i64, out: &mut Collector<'_>) -> Result {
+        let is_closed = |it: &Emitted| !it.is_reopened && it.accumulators.is_some();
+        while let Found::Span(emitted) = self.history.find(out, key, span, is_closed) {
+            emitted.is_reopened = true;
+            let (start, end) = (emitted.start, emitted.end);
+            let session = Closed { start, accumulators: emitted.accumulators.take().unwrap_or_default() };
+            self.retract(key, &session, end, out);
+            self.add_to_all(key, (start, end - gap), |open| merge(open, &session.accumulators), out)?;
+        }
+        Ok(())
     }
 
     /// Returns `true` if the fixed window that ends at `end` can take a row that has this watermark.
@@ -99,16 +123,17 @@ impl<W: Windows> WindowBolt<W> {
         &mut self,
         key: &[Value],
         times: (i64, i64),
-        states: &[Value],
+        add: impl FnOnce(&mut [Accumulator]) -> Merged<()>,
         out: &mut Collector<'_>,
     ) -> Result<bool> {
         let windows = self.keyed.values().get_or_insert_with(out, key, W::default)?;
         if windows.has_passed(self.shape, times.0) {
             return Ok(false);
         }
+        windows.complete(&self.plan.aggregation);
         let before = windows.count();
         let (accumulators, timer) = windows.open(self.shape, times, &self.plan.aggregation)?;
-        add(accumulators, states)?;
+        add(accumulators)?;
         let after = windows.count();
         self.open.change(out, before, after)?;
         if let Some(at) = timer {
@@ -119,7 +144,9 @@ impl<W: Windows> WindowBolt<W> {
 
     fn add_extra(&mut self, key: &[Value], end: i64, states: &[Value], out: &mut Collector<'_>) -> Result {
         let extras = self.handles().extras.get_or_insert_with(out, key, Extras::new)?;
-        add(extras.entry(end).or_insert_with(|| self.plan.aggregation.start().collect()), states)?;
+        let accumulators = extras.entry(end).or_default();
+        self.plan.aggregation.complete(accumulators);
+        add(accumulators, states)?;
         self.keyed.set_timer(out, key, end)?;
         Ok(())
     }
@@ -127,7 +154,8 @@ impl<W: Windows> WindowBolt<W> {
     fn take_extra(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Stored<Option<Vec<Accumulator>>> {
         let table = self.handles().extras;
         let Some(mut extras) = table.remove(out, key)? else { return Ok(None) };
-        let accumulators = extras.remove(&end);
+        let mut accumulators = extras.remove(&end);
+        accumulators.iter_mut().for_each(|it| self.plan.aggregation.complete(it));
         if !extras.is_empty() {
             table.insert(out, key, extras)?;
         }
@@ -162,34 +190,59 @@ impl<W: Windows> WindowBolt<W> {
         if corrections != Corrections::Complete {
             self.emit(StreamHandle::DEFAULT, key, &closed, end, out);
         }
-        let start = if let Window::Fixed(window) = self.plan.window { end - window.slide } else { closed.start };
+        let first = if let Window::Fixed(window) = self.plan.window { end - window.slide } else { closed.start };
+        let start = closed.start;
+        let span =
+            |accumulators| Span { start: first, end, value: Emitted { start, end, accumulators, is_reopened: false } };
         match corrections {
             Corrections::Additive => self.history.skip(out, end),
-            Corrections::None => self.history.record(out, key, Span { start, end, value: Vec::new() }, Vec::is_empty),
+            Corrections::None => {
+                self.history.record(out, key, span(None), |it| it.accumulators.is_none() && !it.is_reopened);
+            }
             Corrections::Complete | Corrections::Both => {
-                if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |_| true) {
-                    merge(&mut closed.accumulators, earlier)?;
+                if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |it| !it.is_reopened)
+                    && let Some(accumulators) = earlier.accumulators.clone()
+                {
+                    merge(&mut closed.accumulators, &accumulators)?;
+                    self.retract(key, &Closed { start, accumulators }, end, out);
                 }
                 let stream = self.handles().complete;
                 self.emit(stream, key, &closed, end, out);
-                self.history.record(out, key, Span { start, end, value: closed.accumulators }, |_| false);
+                self.history.record(out, key, span(Some(closed.accumulators)), |_| false);
             }
         }
         Ok(())
     }
 
-    fn emit(&mut self, stream: StreamHandle, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
+    /// Puts a window's keys, times and aggregates into `result`.
+    fn finish(&mut self, key: &[Value], closed: &Closed, end: i64) -> Checked {
         self.result.clear();
         self.result.extend(key.iter().cloned().chain([closed.start, end, end - 1].map(timestamp)));
-        let finished = self.plan.aggregation.finish(&closed.accumulators, &mut self.result);
-        let emitted = finished.map_err(|error| error.to_string()).and_then(|()| {
+        self.plan.aggregation.finish(&closed.accumulators, &mut self.result).map_err(|error| error.to_string())
+    }
+
+    fn emit(&mut self, stream: StreamHandle, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
+        let emitted = self.finish(key, closed, end).and_then(|()| {
+            if self.transformer.setup().stage.is_weighted {
+                return self.transformer.emit_change(&self.result, 1, stream, out);
+            }
             self.transformer.run(&self.result, |row| {
                 out.emit_on(stream, row);
                 Ok(())
             })
         });
-        if let Err(reason) = emitted {
-            self.transformer.reject(&self.result, &reason, out);
+        match emitted {
+            Ok(()) => self.transformer.reject_pairs(out),
+            Err(reason) => self.transformer.reject(&self.result, &reason, out),
+        }
+    }
+
+    /// Removes an earlier result, if the stage emits changes.
+    fn retract(&mut self, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
+        if self.transformer.setup().stage.is_weighted && self.finish(key, closed, end).is_ok() {
+            // A result that fails was rejected instead of emitted.
+            let _ = self.transformer.emit_change(&self.result, -1, StreamHandle::DEFAULT, out);
+            self.transformer.take_failed_pairs();
         }
     }
 }
@@ -250,7 +303,14 @@ impl<W: Windows> Bolt for WindowBolt<W> {
             Window::Fixed(window) => ends(window, times.0).all(|end| self.takes(key, end, watermark, out)),
             Window::Session { gap } => times.0 >= watermark && !self.is_final(key, (times.0, times.1 + gap), out),
         };
-        if !(is_whole && self.add_to_all(key, times, states, out)?)
+        if let Window::Session { gap } = self.plan.window
+            && is_whole
+            && self.plan.corrections == Corrections::Complete
+            && was_passed(out, times.0)
+        {
+            self.reopen_sessions(key, (times.0, times.1 + gap), gap, out)?;
+        }
+        if !(is_whole && self.add_to_all(key, times, |open| add(open, states), out)?)
             && let Window::Fixed(window) = self.plan.window
         {
             for end in ends(window, times.0) {
@@ -269,6 +329,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
         let (key, end) = self.keyed.fired(timer)?;
         let mut closed = None;
         if let Some(windows) = self.keyed.values().get_mut(out, key)? {
+            windows.complete(&self.plan.aggregation);
             let (before, next) = (windows.count(), windows.close(self.shape, end, &self.plan.aggregation)?);
             let after = windows.count();
             if after == 0 {

@@ -40,6 +40,9 @@ pub(crate) trait Windows: Default + Serialize + DeserializeOwned + Send + 'stati
     /// Returns the window that ends at `end`, if there is one, and the time of a timer to set.
     fn close(&mut self, shape: Self::Shape, end: i64, calls: &Aggregation) -> Merged<(Option<Closed>, Option<i64>)>;
 
+    /// Adds accumulators for the aggregates that an update has added.
+    fn complete(&mut self, calls: &Aggregation);
+
     /// Returns the number of panes or sessions.
     fn count(&self) -> usize;
 }

@@ -91,6 +91,12 @@ impl Windows for Panes {
         Ok((Some(Closed { start, accumulators }), has_next.then_some(next_end)))
     }
 
+    fn complete(&mut self, calls: &Aggregation) {
+        if self.panes.front().is_some_and(|(_, pane)| pane.len() != calls.aggregates.len()) {
+            self.panes.iter_mut().map(|(_, pane)| pane).chain([&mut self.total]).for_each(|it| calls.complete(it));
+        }
+    }
+
     fn count(&self) -> usize {
         self.panes.len()
     }

@@ -56,6 +56,12 @@ impl Windows for Sessions {
         Ok((closed, self.0.front().map(|session| session.end)))
     }
 
+    fn complete(&mut self, calls: &Aggregation) {
+        if self.0.front().is_some_and(|session| session.accumulators.len() != calls.aggregates.len()) {
+            self.0.iter_mut().for_each(|session| calls.complete(&mut session.accumulators));
+        }
+    }
+
     fn count(&self) -> usize {
         self.0.len()
     }

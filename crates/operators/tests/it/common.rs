@@ -78,6 +78,21 @@ impl Pipeline {
         self
     }
 
+    /// Adds queries that retract the results of their windows. Each may read the ones before it.
+    pub fn retracting(mut self, queries: &[(&str, &str)]) -> Self {
+        let mut retracting = Vec::<String>::new();
+        self.options.changes = true;
+        for (id, sql) in queries {
+            let query = squall_sql::plan(sql, &self.catalog).unwrap_or_else(|errors| panic!("{sql}: {errors:?}"));
+            let converted =
+                query.with_retractions(|input| retracting.iter().any(|id| id == input)).expect("it can retract");
+            add_query(&mut self.builder, id, &converted, self.options.clone());
+            retracting.extend((!query.output().is_updating()).then(|| (*id).to_owned()));
+            self.catalog.streams.insert((*id).into(), query.output().clone());
+        }
+        self
+    }
+
     /// Adds an operator named `q`, with three tasks if it can have several.
     pub fn operator(mut self, input: &str, options: &impl OperatorOptions, is_live: bool) -> Self {
         let describe = if is_live { OperatorInput::live } else { OperatorInput::recorded };

@@ -31,6 +31,20 @@ fn an_error_rejects_only_its_row() {
 }
 
 #[test]
+fn an_error_in_the_condition_of_a_table_join_rejects_only_that_pair() {
+    let join = "JOIN sites ON a.k = sites.k AND 6 / (n - floor) > 0";
+    let done = run(&format!("SELECT site FROM a {join}"), Mock::rows([event("k1", 3, 0)]));
+    assert_same_rows(done.rows("q", "default"), [("north",)]);
+    assert_reasons(&done, &["division by zero"]);
+    assert!(rejected(&done)[0].0.contains(r#""site":"south""#), "{:?}", rejected(&done));
+
+    let sql = format!("SELECT count(*), count(site) AS c {WINDOW} LEFT {join} GROUP BY window_end");
+    let done = run(&sql, Mock::rows([event("k1", 3, 0), event("k0", 1, 0)]));
+    assert_same_rows(done.rows("q", "default"), [(2, 1)]);
+    assert_reasons(&done, &["division by zero"; 2]);
+}
+
+#[test]
 fn skip_only_counts_the_row() {
     let mut pipeline = Pipeline::new(1, 1);
     pipeline.options.on_error = OnError::Skip;

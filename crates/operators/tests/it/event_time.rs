@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::json;
-use squall::testing::{CompleteOptions, Completed, EPOCH, complete_topology};
+use squall::testing::{CapturedRow, CompleteOptions, Completed, EPOCH, Mock, complete_topology};
 use squall::{
-    Bolt, Checkpoints, Collector, EventTime, LATE, OnLate, Severity, SourceSettings, Timestamp, TopologyBuilder, Tuple,
-    Value,
+    Bolt, Checkpoints, Collector, DataType, EventTime, LATE, OnLate, Severity, SourceSettings, Timestamp,
+    TopologyBuilder, Tuple, Value,
 };
 use squall_operators::{
-    AlertOptions, COMPLETE, Corrections, DedupeOptions, PatternOptions, additive_columns, additive_columns_through,
-    can_complete,
+    AlertOptions, BatchFunction, CHANGES, COMPLETE, Corrections, DedupeOptions, PatternOptions, additive_columns,
+    additive_columns_through, can_complete,
 };
 
-use crate::common::{Pipeline, options, plan, rejected, rows};
+use crate::common::{Pipeline, fold, options, plan, rejected, result, rows};
 use crate::log::{Log, Partition};
 use crate::oracle::Random;
 
@@ -165,6 +165,84 @@ fn counts_add_up_and_complete_results_replace_earlier_ones() {
     assert!(corrected > 0, "no window was closed by idleness");
 }
 
+/// Checks that the changes of the last query, `q`, add up to its result over input without stalls. The length of its text
+/// selects a scenario with or without crashes.
+fn assert_retractions_give_the_batch_result(queries: &[(&str, &str)]) {
+    let scenario = Scenario::random(queries[queries.len() - 1].1.len() as u64 % 2);
+    let done = scenario.run(scenario.pipeline(Corrections::None).retracting(queries));
+    // A session cannot take a row that is behind its own split, with or without a stall.
+    for (id, _, late) in done.streams().filter(|(_, stream, _)| stream.as_str() == LATE) {
+        let is_behind = |row: &CapturedRow| row.values()[2].to_string().contains("the watermark has passed");
+        assert!(late.is_empty() || (id.as_str().ends_with(".combine") && late.iter().all(is_behind)), "{late:?}");
+    }
+    let late = late_ids(&done);
+    assert!(late.len() < 3, "{late:?}");
+    let input =
+        |partitions| Mock::rows(Scenario::rows(partitions).filter(|row| !late.contains(&int(&row[0]))).cloned());
+    let batch = queries.iter().fold(Pipeline::new(1, 1), |pipeline, (id, sql)| pipeline.query(id, sql));
+    let schema = batch.catalog.streams["q"].clone();
+    let mut expected = result(&batch.run(input(&scenario.a), input(&scenario.b)), "q", &schema);
+    expected.sort();
+    let changes = || done.rows("q", CHANGES).iter().map(CapturedRow::values);
+    assert!(fold(changes()) == expected, "{queries:?}");
+    assert!(changes().any(|change| change.last() == Some(&Value::Int(-1))), "nothing was corrected: {queries:?}");
+}
+
+const COUNTS: &str =
+    "SELECT k, window_start AS w, count(*) AS c FROM HOP(a, at, '10s', '20s') GROUP BY k, window_start";
+const SESSIONS: &str =
+    "SELECT k, window_start, window_end, sum(n) AS c FROM SESSION(a, at, '3s') GROUP BY k, window_end";
+
+#[test]
+fn sessions_and_having_retract_their_results_after_a_stall() {
+    for sql in [SESSIONS, &format!("{SESSIONS} HAVING count(*) < 4"), &format!("{COUNTS} HAVING c % 3 <> 1")] {
+        assert_retractions_give_the_batch_result(&[("q", sql)]);
+    }
+}
+
+#[test]
+fn ranks_within_windows_are_corrected_after_a_stall() {
+    let of_rows = "SELECT id, window_end FROM TUMBLE(a, at, '20s')";
+    for sql in [
+        format!("{COUNTS} QUALIFY row_number() OVER (PARTITION BY window_start ORDER BY c, k) <= 2"),
+        format!("{SESSIONS} QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY c DESC) = 1"),
+        format!("SELECT * FROM ({COUNTS}) t QUALIFY rank() OVER (PARTITION BY w ORDER BY c) = 1"),
+        format!("SELECT k, w, sum(c) OVER (PARTITION BY w) AS total FROM ({COUNTS}) t"),
+        format!("{of_rows} QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY id DESC) <= 3"),
+        format!("{of_rows} QUALIFY dense_rank() OVER (PARTITION BY window_end ORDER BY at DESC) = 2"),
+    ] {
+        assert_retractions_give_the_batch_result(&[("q", &sql)]);
+    }
+}
+
+#[test]
+fn updating_queries_over_windows_are_corrected_after_a_stall() {
+    for sql in [
+        "SELECT k, count(*) AS n, min(c) AS least, avg(c) AS mean, count(DISTINCT c) AS d FROM t GROUP BY k",
+        "SELECT c, count(*) AS windows FROM t GROUP BY c",
+        "SELECT min(c) AS least, sum(c) AS total FROM t",
+        "SELECT DISTINCT k, c FROM t",
+        "SELECT * FROM t WHERE c > 1 ORDER BY c, w, k LIMIT 5",
+        "SELECT t.w, b.id FROM t JOIN b ON b.id = 3000 + t.c",
+        "SELECT k, c FROM t UNION ALL SELECT k, n FROM b",
+    ] {
+        assert_retractions_give_the_batch_result(&[("t", COUNTS), ("q", sql)]);
+    }
+    assert_retractions_give_the_batch_result(&[(
+        "q",
+        &format!("SELECT k, max(c) AS c FROM ({SESSIONS}) t GROUP BY k"),
+    )]);
+}
+
+#[test]
+fn retractions_keep_the_state_versions_and_cannot_pass_a_later_window() {
+    let ranked = plan(&format!("{COUNTS} QUALIFY row_number() OVER (PARTITION BY window_start ORDER BY c) <= 2"));
+    let versions = |query: &squall_sql::Query| Vec::from_iter(query.stages().iter().map(|it| it.state_version()));
+    assert_eq!(versions(&ranked.with_retractions(|_| false).expect("it can retract")), versions(&ranked));
+    let nested = plan(&format!("SELECT w, max(c) FROM ({COUNTS}) t GROUP BY w"));
+    assert!(nested.with_retractions(|_| false).is_none());
+}
+
 #[test]
 fn a_result_that_cannot_be_corrected_is_emitted_once_and_its_missing_rows_are_late() {
     let sql = "SELECT k, window_start, count(DISTINCT id) AS n FROM TUMBLE(a, at, '10s') GROUP BY k, window_start";
@@ -264,6 +342,22 @@ fn a_row_behind_max_delay_flows_on_and_counts_in_the_windows_that_are_still_open
     // Each such row is 24 s behind its watermark, so it misses the first three of its six windows.
     assert_eq!(run("HOP(all, at, '10s', '60s')"), (900 * 6 + 100 * 3, 100));
     assert_eq!(run("SESSION(all, at, '1h')"), (900, 100));
+}
+
+#[test]
+fn a_row_that_waits_for_a_batch_function_is_still_judged_by_its_own_split() {
+    let mut scenario = every_tenth_behind();
+    // This partition holds the window's watermark back, so only the rows' own watermarks make them late.
+    scenario.a.push(vec![entry(-1, (1_000, "x", 0), -9_000), entry(1, (1_001, "x", 0), -9_000)]);
+    let same = BatchFunction::new("same", &[DataType::Int], DataType::Int, |_| {
+        Ok(|rows: &[Vec<Value>]| Ok(rows.iter().map(|row| Ok(row[0].clone())).collect()))
+    });
+    let mut pipeline = scenario.pipeline(Corrections::Additive);
+    same.declare(&mut pipeline.catalog.env.functions);
+    pipeline.options.functions.push(same);
+    let sql = "SELECT k, window_start, count(same(id)) AS n FROM TUMBLE(a, at, '10s') GROUP BY k, window_start";
+    let done = scenario.run(pipeline.query("q", sql));
+    assert_eq!(totals(results(&done, "default")).into_values().sum::<i64>(), 902);
 }
 
 #[test]

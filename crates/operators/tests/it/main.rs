@@ -3,8 +3,10 @@
 mod alert;
 mod common;
 mod dedupe;
+mod dialects;
 mod errors;
 mod event_time;
+mod functions;
 mod idle;
 mod learning;
 mod log;

@@ -18,6 +18,7 @@ use crate::fixtures::Fixture;
 use crate::keys::{MAX_TASKS, SpoutKeys};
 use crate::model::{Component, Kind, Pipeline};
 use crate::problem::{InvalidFile, Problems};
+use crate::retractions::Retractions;
 
 /// On a cluster, a stateful bolt gets this many tasks per executor, so that a rebalance can spread it further.
 const SPARE_TASKS: u32 = 4;
@@ -82,6 +83,11 @@ impl Pipeline {
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
             complete: BTreeMap::new(),
+            // Recorded data is never idle.
+            retractions: match target {
+                Target::Test(_) | Target::Backtest => Retractions::default(),
+                Target::Local | Target::Resumable | Target::Cluster => Retractions::of(self),
+            },
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| matches!(target, Target::Resumable | Target::Cluster))
         {
@@ -118,6 +124,7 @@ struct Builder<'a> {
     streams: BTreeMap<String, Vec<(String, String)>>,
     /// The same for readers that replace rows, where they need another stream than those that append.
     complete: BTreeMap<String, Vec<(String, String)>>,
+    retractions: Retractions,
 }
 
 impl Builder<'_> {
@@ -125,7 +132,7 @@ impl Builder<'_> {
         let id = &component.id;
         let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
         let added = |added: Added| (added.rejected, added.late);
-        if let Some(reading) = self.pipeline.reading(component) {
+        if let Some(reading) = self.reading(component) {
             self.delivery(component, &reading);
         }
         let (rejected, late) = match &component.kind {
@@ -140,13 +147,15 @@ impl Builder<'_> {
             Kind::Query { query, tables, keys } => {
                 let mut options = self.query_options(component);
                 (options.ttl, options.keep_closed) = (keys.ttl.map(|it| it.0), keys.keep_closed.map(|it| it.0));
+                let retracting = self.retractions.queries.get(id);
                 options.changes = self.pipeline.needs_changes(component) || matches!(self.target, Target::Test(_));
+                options.changes |= retracting.is_some();
                 options.corrections = self.pipeline.corrections(component);
-                if options.corrections == Corrections::Both {
+                if options.corrections == Corrections::Both && retracting.is_none() {
                     self.complete.insert(id.clone(), own(COMPLETE));
                 }
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
-                added(add_query(&mut self.topology, id, query, options))
+                added(add_query(&mut self.topology, id, retracting.unwrap_or(query), options))
             }
             Kind::Operator(operators) => {
                 let operator = if self.reads_recorded_data() { &operators.recorded } else { &operators.live };
@@ -179,9 +188,17 @@ impl Builder<'_> {
         Ok(())
     }
 
+    /// Returns the form in which a component gets the changes of its input, if it needs a bolt for that.
+    fn reading(&self, component: &Component) -> Option<Reading> {
+        self.retractions.readings.get(&component.id).cloned().or_else(|| self.pipeline.reading(component))
+    }
+
     /// Returns the runtime's components and streams from which `reader` gets the stream `name`.
     fn input(&self, reader: &Component, name: &str) -> Vec<(String, String)> {
-        if self.pipeline.reading(reader).is_some() {
+        if self.retractions.views.contains(&reader.id) {
+            return vec![(name.to_owned(), CHANGES.to_owned())];
+        }
+        if self.reading(reader).is_some() {
             return vec![(delivery_id(reader), "default".to_owned())];
         }
         self.complete.get(name).filter(|_| self.pipeline.replaces_rows(reader)).unwrap_or(&self.streams[name]).clone()
@@ -284,7 +301,7 @@ impl Builder<'_> {
     fn sink(&mut self, component: &Component, connector: &dyn AnySink) -> Result<(), OptionError> {
         let (parallelism, tasks) = self.counts(component);
         let inputs: Vec<_> = component.inputs.iter().flat_map(|input| self.input(component, input)).collect();
-        let (id, reading) = (&component.id, self.pipeline.reading(component));
+        let (id, reading) = (&component.id, self.reading(component));
         let columns = &Reading::columns(reading.as_ref(), &self.pipeline.schema_of(component).columns);
         let mut sink: BoltDeclarer<'_> = match self.target {
             Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, id),

@@ -11,7 +11,7 @@ fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     let behaviour = |sql: &str, sink: &str, rest: &str| {
         let file = with_query(sql, rest).replace("in.jsonl\"", "in.jsonl\"\nfollow = true");
         let file = if sink.is_empty() { file } else { file.replace("type = \"stdout\"\ninput = \"q\"", sink) };
-        valid(&file, &[]).outline().components.iter().find(|it| it.name == "q").unwrap().after_idleness.unwrap()
+        valid(&file, &[]).outline().components.iter().find(|it| it.name == "q").unwrap().after_idleness.clone().unwrap()
     };
     let (average, view) = (COUNT.replace("count(*)", "avg(n)"), "[view.v]\ntype = 'number'\ninput = 'q'\ny = 'n'");
     assert!(behaviour(COUNT, "", "").contains("totals add up"));
@@ -21,6 +21,19 @@ fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     for (sql, rest) in [(&*average, ""), (COUNT, "[bolt.r]\nsql = 'SELECT k FROM q WHERE n > 5'")] {
         assert!(behaviour(sql, "", rest).contains("advance_when_idle = false"), "{sql} {rest}");
     }
+    let (having, sessions) = (format!("{COUNT} HAVING n < 5"), COUNT.replace("TUMBLE", "SESSION"));
+    let rank = "row_number() OVER (PARTITION BY window_end ORDER BY count(*))";
+    let ranked = format!("{} QUALIFY r <= 3", COUNT.replace(" FROM", &format!(", {rank} AS r FROM")));
+    for sql in [&having, &sessions, &ranked] {
+        let peak = "[bolt.r]\nsql = 'SELECT k, max(n) FROM q GROUP BY k'\n[sink.peak]\ntype = 'stdout'\ninput = 'r'";
+        assert!(behaviour(sql, UPSERT, &format!("{view}\n{peak}")).contains("retracts"), "{sql}");
+        assert!(behaviour(sql, "", view).contains("`out` cannot remove"), "{sql}");
+        assert!(behaviour(sql, &UPSERT.replace(", 'window_start'", ""), "").contains("`out` cannot remove"), "{sql}");
+    }
+    assert!(behaviour(&ranked, &UPSERT.replace("'k'", "'r'"), "").contains("retracts"));
+    let hourly = "[bolt.r]\nsql = \"SELECT max(n) FROM TUMBLE(q, window_time, '1h') GROUP BY window_end\"";
+    assert!(behaviour(&having, UPSERT, hourly).contains("`r` cannot remove"));
+    assert!(behaviour(&having, UPSERT, "[checkpoints]\nenabled = false").contains("checkpoints are off"));
     assert!(valid(&with_query(COUNT, ""), &[]).outline().components.iter().all(|it| it.after_idleness.is_none()));
 }
 

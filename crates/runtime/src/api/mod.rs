@@ -1,6 +1,7 @@
 //! The traits and types used to implement spouts and bolts.
 
 mod async_bolt;
+mod behind;
 mod bolt;
 mod collector;
 mod context;

@@ -137,6 +137,13 @@ impl Accumulator {
         }
     }
 
+    /// Returns `true` if the state has the same kind as `other`, so that they could belong to the same aggregate.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        // Release 0.2.0 kept sums of decimals as floats.
+        let is_sum = |it: &Self| matches!(it.0, State::FloatSum { .. } | State::DecimalSum { .. });
+        std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0) || (is_sum(self) && is_sum(other))
+    }
+
     /// Returns an upper bound on the memory that an update with `value` retains.
     #[inline]
     pub fn retained_bytes(&self, value: &Value) -> usize {

@@ -5,6 +5,7 @@
 
 mod accumulator;
 mod collections;
+mod decimal_sum;
 mod ordered;
 mod regression;
 mod removal;
@@ -14,6 +15,7 @@ use squall_types::{DataType, Decimal, FromValue as _, Value};
 pub use accumulator::Accumulator;
 use accumulator::{BitOperator, State, add_decimals};
 use collections::{Cardinality, Digest, ValueSet};
+pub use decimal_sum::DecimalSum;
 pub(crate) use ordered::{Collect, Order};
 
 use crate::functions::decimal;
@@ -294,7 +296,7 @@ impl Aggregate {
 
     /// Returns `true` for a `sum` without `DISTINCT`.
     pub fn is_sum(&self) -> bool {
-        !self.distinct && matches!(self.function, Function::SumInt | Function::SumFloat)
+        !self.distinct && matches!(self.function, Function::SumInt | Function::SumFloat | Function::SumDecimal)
     }
 
     /// Returns `true` if the result over some rows is the sum of the results over their parts.

@@ -1,8 +1,8 @@
 //! The properties of aggregates that decide how their arguments can be removed again.
 
-use squall_types::Value;
+use squall_types::{Decimal, FromValue as _, Value};
 
-use super::accumulator::State;
+use super::accumulator::{State, add_decimals};
 use super::{Accumulator, Aggregate, Function};
 
 impl Aggregate {
@@ -18,10 +18,17 @@ impl Aggregate {
         self
     }
 
-    /// Returns `true` if [`Accumulator::add`] can remove an argument exactly, or if the call [sums
-    /// floats](Self::sums_floats).
+    /// Returns `true` if [`Accumulator::add`] can remove an argument. That is exact unless the call sums
+    /// [floats](Self::sums_floats) or [decimals](Self::sums_decimals).
     pub fn is_invertible(&self) -> bool {
-        self.sums_floats() || matches!(self.function, Function::Count | Function::SumInt | Function::AvgInt)
+        self.sums_floats()
+            || self.sums_decimals()
+            || matches!(self.function, Function::Count | Function::SumInt | Function::AvgInt)
+    }
+
+    /// Returns `true` for `sum` and `avg` of decimals. Their accumulator cannot recover from an overflow.
+    pub fn sums_decimals(&self) -> bool {
+        matches!(self.function, Function::SumDecimal | Function::AvgDecimal)
     }
 
     /// Returns `true` for `sum` and `avg` of floats. Subtracting from a rounded sum would leave an error behind.
@@ -36,13 +43,23 @@ impl Aggregate {
 }
 
 impl Accumulator {
-    /// Adds an argument `copies` times. That number may be negative for counts and for sums of ints.
+    /// Adds an argument `copies` times. That number may be negative for counts and sums.
     pub fn add(&mut self, value: &Value, copies: i64) {
         match &mut self.0 {
             _ if value.is_null() => {}
             State::Count(count) => *count += copies,
             State::IntSum { sum, count } => {
                 *sum += i128::from(value.as_i64().unwrap_or(0)) * i128::from(copies);
+                *count += copies;
+            }
+            State::FloatSum { sum, count } => {
+                *count += copies;
+                *sum = if *count == 0 { 0.0 } else { *sum + value.as_f64().unwrap_or(f64::NAN) * copies as f64 };
+            }
+            State::DecimalSum { sum, count } if copies < 0 => {
+                let negated = Decimal::from_value(value).map(|term| Value::from(-term));
+                let negated = negated.unwrap_or_else(|| value.as_f64().map(|term| -term).into());
+                (copies..0).for_each(|_| *sum = add_decimals(sum, &negated));
                 *count += copies;
             }
             _ => (0..copies).for_each(|_| self.update(value)),

@@ -19,6 +19,8 @@ pub(super) struct Binder<'a> {
     pub env: &'a Environment,
     /// The input columns read so far.
     pub columns: BTreeSet<usize>,
+    /// The user-defined functions called so far.
+    pub calls: BTreeSet<String>,
     /// Whether the binder is inside the operand of `AT TIME ZONE`. Elsewhere, every timestamp column is an instant.
     is_zoned: bool,
 }
@@ -29,7 +31,7 @@ pub(super) fn unsupported(feature: &str, span: Span) -> SqlError {
 
 impl<'a> Binder<'a> {
     pub fn new(scope: &'a mut dyn Scope, env: &'a Environment) -> Self {
-        Self { scope, env, columns: BTreeSet::new(), is_zoned: false }
+        Self { scope, env, columns: BTreeSet::new(), calls: BTreeSet::new(), is_zoned: false }
     }
 
     pub fn bind(&mut self, expr: &Ast) -> Bound {

@@ -2,7 +2,7 @@
 
 use sqlparser::ast::{
     self, AccessExpr, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, InTarget, ObjectNamePart, Spanned, Subscript, TrimWhereField,
+    Ident, InTarget, Spanned, Subscript, TrimWhereField,
 };
 use sqlparser::tokenizer::Span;
 
@@ -10,6 +10,7 @@ use super::bind::{Binder, Bound, unsupported};
 use super::logic;
 use super::node::Operand;
 use super::types::Type;
+use crate::shadowing::called_name;
 use crate::{SqlError, functions};
 
 /// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
@@ -39,7 +40,7 @@ pub fn function_names() -> impl Iterator<Item = &'static str> {
 
 impl Binder<'_> {
     pub(super) fn function(&mut self, function: &ast::Function, span: Span) -> Bound {
-        let [ObjectNamePart::Identifier(ident)] = function.name.0.as_slice() else {
+        let Some(ident) = called_name(function) else {
             return Err(unsupported("a qualified function name", function.name.span()));
         };
         let name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
@@ -52,6 +53,11 @@ impl Binder<'_> {
         if registered.is_none() && !VARIADIC.contains(&&*name) && !functions::names().any(|known| known == name) {
             return Err(self.unknown(&name, ident));
         }
+        if registered.as_ref().is_some_and(|function| function.is_batched()) && !self.env.functions.is_in_query {
+            return Err(SqlError::new(format!("`{name}` is called in batches, which only a query can do"), span)
+                .help("select its result in a query, and use that column here"));
+        }
+        self.calls.extend(registered.is_some().then(|| name.clone()));
         let written = arguments(function, &name, span)?;
         let args = match (name.as_str(), written.split_first()) {
             // The unit is a keyword, as in `timestampdiff(MINUTE, a, b)`.

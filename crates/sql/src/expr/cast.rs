@@ -50,6 +50,7 @@ fn target(name: &Sql) -> Option<(Type, Modifier)> {
         Sql::Bool | Sql::Boolean => Type::Bool,
         Sql::Int(None) | Sql::Integer(None) | Sql::BigInt(None) | Sql::Int8(None) => Type::Int,
         Sql::Int4(None) => return Some((Type::Int, Modifier::IntBits(32))),
+        Sql::TinyInt(None) => return Some((Type::Int, Modifier::IntBits(8))),
         Sql::Int2(None) | Sql::SmallInt(None) => return Some((Type::Int, Modifier::IntBits(16))),
         Sql::Float(ExactNumberInfo::None) | Sql::Float8 | Sql::DoublePrecision | Sql::Double(ExactNumberInfo::None) => {
             Type::Float

@@ -3,6 +3,7 @@
 //! A compiled expression is a closure that reads fixed positions. The planner splits an expression, or moves it to a
 //! row with another layout, by compiling its tree again.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub(super) struct Tree {
     env: Environment,
     /// The type to which the result is converted.
     target: Option<DataType>,
+    /// The user-defined functions that the expression calls.
+    calls: BTreeSet<String>,
 }
 
 /// Records the answers of a scope.
@@ -103,8 +106,8 @@ pub(super) fn compile(
         SqlError::new("an interval cannot be stored in a column", operand.span)
             .help("convert it to seconds with extract(epoch FROM ...)")
     })?;
-    let columns = binder.columns;
-    let tree = Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target };
+    let (columns, calls) = (binder.columns, binder.calls);
+    let tree = Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target, calls };
     Ok(Expr { node: operand.node, data_type, columns, tree: Some(Arc::new(tree)) })
 }
 
@@ -132,18 +135,15 @@ impl Expr {
         })
     }
 
-    /// Returns the name of a user-defined function that the expression calls.
-    pub(crate) fn user_function(&self) -> Option<String> {
-        let tree = self.tree.as_ref()?;
-        let find = |expr: &ast::Expr| match expr {
-            ast::Expr::Function(function)
-                if tree.env.functions.get(&function.name.to_string().to_lowercase()).is_some() =>
-            {
-                std::ops::ControlFlow::Break(function.name.to_string())
-            }
-            _ => std::ops::ControlFlow::Continue(()),
-        };
-        ast::visit_expressions(&tree.syntax, find).break_value()
+    /// Returns the user-defined functions that the expression calls.
+    pub(crate) fn user_functions(&self) -> impl Iterator<Item = &str> {
+        self.tree.iter().flat_map(|tree| &tree.calls).map(String::as_str)
+    }
+
+    /// Returns those of the [user-defined functions](Self::user_functions) that are called in batches.
+    pub(crate) fn batch_functions(&self) -> impl Iterator<Item = &str> {
+        let function = |name: &str| self.tree.as_ref()?.env.functions.get(name);
+        self.user_functions().filter(move |name| function(name).is_some_and(|function| function.is_batched()))
     }
 }
 

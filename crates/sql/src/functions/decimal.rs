@@ -100,6 +100,11 @@ pub(crate) fn add(a: Decimal, b: Decimal) -> Eval<Decimal> {
     a.checked_add(b).map_or_else(|| fit(&(big(a) + big(b))), Ok)
 }
 
+/// Adds numbers of any length, each given as its digits and its scale, and rounds only the result.
+pub(crate) fn sum(terms: impl Iterator<Item = (i128, i64)>) -> Eval<Decimal> {
+    fit(&terms.map(|(digits, scale)| BigDecimal::new(digits.into(), scale)).sum())
+}
+
 pub(crate) fn round(number: Decimal, places: i64) -> Eval<Decimal> {
     number.round(places).ok_or_else(overflow)
 }

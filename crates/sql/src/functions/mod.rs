@@ -26,6 +26,7 @@ macro_rules! builtin {
     };
 }
 
+mod batch;
 pub(crate) mod bytes;
 pub(crate) mod calendar;
 mod concat;
@@ -49,6 +50,7 @@ mod url;
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
 
+pub use self::batch::BatchCalls;
 pub(crate) use self::concat::{concat, concatenate, format};
 pub use self::hashtags::hashtags;
 pub(crate) use self::json_edit::build_json;

@@ -17,13 +17,18 @@ const INLINE_ARGS: usize = 4;
 
 /// A set of user-defined scalar functions.
 #[derive(Clone, Default)]
-pub struct Functions(BTreeMap<String, Arc<Function>>);
+pub struct Functions {
+    by_name: BTreeMap<String, Arc<Function>>,
+    /// Whether the planner binds the expressions. Only its stages can call a function in batches.
+    pub(crate) is_in_query: bool,
+}
 
 pub(crate) struct Function {
     name: String,
     params: Vec<Type>,
     result: Type,
-    body: Box<Body>,
+    /// `None` if the function is called in batches.
+    body: Option<Box<Body>>,
 }
 
 type Body = dyn Fn(&[Value]) -> Eval<Value> + Send + Sync;
@@ -41,18 +46,33 @@ impl Functions {
         result: DataType,
         body: impl Fn(&[Value]) -> Result<Value, EvalError> + Send + Sync + 'static,
     ) -> &mut Self {
+        self.insert(name, args, result, Some(Box::new(body)))
+    }
+
+    /// Declares a function that is called in batches, and may block. A query's calls to it run in a bolt of their own.
+    ///
+    /// `squall_operators::BatchFunction` holds such a function's code, and declares it through this method.
+    pub fn declare_batched(&mut self, name: &str, args: &[DataType], result: DataType) -> &mut Self {
+        self.insert(name, args, result, None)
+    }
+
+    fn insert(&mut self, name: &str, args: &[DataType], result: DataType, body: Option<Box<Body>>) -> &mut Self {
         let name = name.to_lowercase();
         let params = args.iter().map(|&arg| arg.into()).collect();
-        self.0.insert(name.clone(), Arc::new(Function { name, params, result: result.into(), body: Box::new(body) }));
+        self.by_name.insert(name.clone(), Arc::new(Function { name, params, result: result.into(), body }));
         self
     }
 
+    pub(crate) fn has_batched(&self) -> bool {
+        self.by_name.values().any(|function| function.is_batched())
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Function>> {
-        self.0.get(name).cloned()
+        self.by_name.get(name).cloned()
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+        self.by_name.keys().map(String::as_str)
     }
 }
 
@@ -63,6 +83,10 @@ impl fmt::Debug for Functions {
 }
 
 impl Function {
+    pub fn is_batched(&self) -> bool {
+        self.body.is_none()
+    }
+
     /// Compiles a call. It is never folded, so that planning runs no user code.
     pub fn call(self: Arc<Self>, args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
         if args.len() != self.params.len() {
@@ -88,7 +112,8 @@ impl Function {
         if args.iter().any(Value::is_null) {
             return Ok(Value::Null);
         }
-        let value = (self.body)(args).map_err(|error| EvalError::new(format!("{}: {error}", self.name)))?;
+        let value = self.body.as_ref().map_or_else(|| super::batch::outcome(&self.name, args), |body| body(args));
+        let value = value.map_err(|error| EvalError::new(format!("{}: {error}", self.name)))?;
         match (self.result, &value) {
             (_, Value::Null) | (Type::Text, Value::Str(_)) | (Type::Json, _) => Ok(value),
             (expected, _) if expected == Type::of(&value) => Ok(value),

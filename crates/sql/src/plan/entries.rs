@@ -50,7 +50,7 @@ pub(super) fn with_aliases(expr: &ast::Expr, entries: &[Entry<'_>], input: &Rela
 pub(super) fn default_name(expr: &ast::Expr, input: &Relation) -> Option<String> {
     match unparenthesized(expr) {
         ast::Expr::Cast { expr, .. } => default_name(expr, input),
-        ast::Expr::Function(function) => function_name(function),
+        ast::Expr::Function(function) => crate::shadowing::called_name(function).map(|name| name.value.to_lowercase()),
         other => {
             let name = as_name(other)?;
             let declared = input.matches(name).first().map(|index| input.fields[*index].column.name.clone());

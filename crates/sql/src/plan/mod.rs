@@ -8,6 +8,7 @@ mod changes;
 mod clauses;
 mod context;
 mod desugar;
+mod dialects;
 mod entries;
 mod explain;
 mod from;
@@ -21,6 +22,7 @@ mod predicate;
 mod proctime;
 mod query;
 mod relation;
+mod retraction;
 mod rules;
 mod schema;
 mod select;
@@ -32,6 +34,7 @@ mod walk;
 mod window;
 mod windowing;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
@@ -69,8 +72,14 @@ pub fn inputs(sql: &str) -> Result<Vec<Mention>, SqlError> {
 /// Returns every error found, in the order of the text.
 pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
+    crate::shadowing::qualify(&mut query, &catalog.env.functions);
+    dialects::rewrite(&mut query, &catalog.env.functions);
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
-    let mut planner = Planner::new(sql, catalog);
+    let mut catalog = Cow::Borrowed(catalog);
+    if catalog.env.functions.has_batched() {
+        catalog.to_mut().env.functions.is_in_query = true;
+    }
+    let mut planner = Planner::new(sql, &catalog);
     let output = planner.query(&query, None);
     planner.into_query(output)
 }
@@ -140,7 +149,9 @@ impl Query {
         let readers: Vec<_> = self.stages.iter().filter(|stage| stage.inputs.contains(&input)).collect();
         match readers.as_slice() {
             [stage] => match stage.transform.steps.first() {
-                Some(Step::Filter(condition)) => Some(condition.clone()),
+                Some(Step::Filter(condition)) if condition.batch_functions().next().is_none() => {
+                    Some(condition.clone())
+                }
                 _ => None,
             },
             _ => None,

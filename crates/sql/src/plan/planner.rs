@@ -8,7 +8,7 @@ use squall_types::{Column, Value};
 use super::predicate::Predicate;
 use super::relation::Relation;
 use super::schema::is_valid_name;
-use super::stage::Operator;
+use super::stage::{Operator, Stage, user_functions};
 use super::tree::{Plan, unique_names};
 use super::{Catalog, Query, StreamSchema, explain, lower};
 use crate::SqlError;
@@ -157,10 +157,10 @@ impl<'a> Planner<'a> {
         if self.streams.is_empty() {
             self.report(error("the query reads no stream", branch.span).help("add a FROM clause with a stream"));
         }
-        // An interval join stores whole rows, in which a source may have left the unused columns null.
-        for stage in stages.iter_mut().filter(|stage| matches!(stage.operator, Operator::Join(_))) {
-            stage.layout += &format!(" using {:?}", self.streams.values().collect::<Vec<_>>());
-        }
+        stages.iter_mut().for_each(|stage| lower::describe_join(stage, &self.streams, self.catalog));
+        let last = stages.last()?;
+        let is_running = matches!(last.operator, Operator::Group(_));
+        let calls = user_functions(&last.transform.steps, &last.transform.items);
         let (has_changes, times) = (plan.updates && update_key.is_none(), || plan.times.iter().enumerate());
         let output = StreamSchema {
             event_time: plan.times.iter().position(|time| time.is_event_time()),
@@ -169,8 +169,10 @@ impl<'a> Planner<'a> {
             columns: names.into_iter().zip(&plan.columns).map(|(name, it)| Column::new(name, it.data_type)).collect(),
             arrival_time: None,
             keys: if has_changes { plan.keys.clone() } else { Vec::new() },
+            row_keys: if plan.updates || stages.iter().any(Stage::can_expire) { Vec::new() } else { plan.keys.clone() },
+            unrepeatable_call: calls.into_iter().next().filter(|_| is_running),
             lineage: if has_changes || update_key.is_some() { lineage } else { 0 },
-            has_having: update_key.is_some() && stages.last().is_some_and(|it| !it.transform.steps.is_empty()),
+            has_having: update_key.is_some() && !last.transform.steps.is_empty(),
             has_changes,
             update_key,
         };

@@ -49,11 +49,7 @@ pub(super) fn resolve(query: &mut ast::Query, catalog: &Catalog) -> Result<(), S
     let streams = names::mentioned(query).into_iter().filter_map(|name| name.find_in(&catalog.streams).map(|it| it.1));
     let names: BTreeSet<_> = streams.filter_map(|schema| Some(&schema.columns[schema.arrival_time?].name)).collect();
     name_columns(&mut query.body);
-    // A function that was registered from Rust keeps its name.
-    let is_call = |expr: &ast::Expr| {
-        call_name(expr).is_some_and(|name| name != "now" || catalog.env.functions.get(&name).is_none())
-    };
-    let replace = |expr: &mut ast::Expr| match (is_call(expr), names.first()) {
+    let replace = |expr: &mut ast::Expr| match (call_name(expr).is_some(), names.first()) {
         (false, _) => ControlFlow::Continue(()),
         (true, Some(name)) if names.len() == 1 => {
             *expr = ast::Expr::Identifier(Ident::with_quote_and_span('"', expr.span(), *name));

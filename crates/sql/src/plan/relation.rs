@@ -10,6 +10,7 @@ use squall_types::{Column, DataType, nearest};
 use super::clauses::function_name;
 use super::planner::error;
 use super::tree::{Time, WINDOW_COLUMNS};
+use crate::shadowing::called_name;
 use crate::{Scope, SqlError, aggregate};
 
 /// The ways in which a query can refer to a column.
@@ -159,6 +160,19 @@ impl Relation {
         found
     }
 
+    /// Like [`matches`](Self::matches), but a selected window `w` also stands for `w_end`, which identifies it in keys and
+    /// partitions.
+    fn resolve(&self, name: &[Ident]) -> Vec<usize> {
+        match (self.matches(name), name.split_last()) {
+            (found, Some((last, qualifier))) if found.is_empty() => {
+                let mut ends = self.matches(&[qualifier, &[Ident::new(format!("{}_end", last.value))]].concat());
+                ends.retain(|index| self.fields[*index].time.window.is_some());
+                ends
+            }
+            (found, _) => found,
+        }
+    }
+
     /// Returns the columns of `*` or `qualifier.*`.
     pub fn wildcard(&mut self, qualifier: &[Ident]) -> Vec<usize> {
         let is_listed = |field: &Field| {
@@ -207,7 +221,8 @@ impl Relation {
             match node {
                 ast::Expr::Nested(inner) => *node = std::mem::replace(inner, null),
                 ast::Expr::Function(function) => {
-                    function.name = Ident::new(function.name.to_string().to_lowercase()).into();
+                    let name = called_name(function).map_or_else(|| function.name.to_string(), Ident::to_string);
+                    function.name = Ident::new(name.to_lowercase()).into();
                 }
                 ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) => {
                     let name = as_name(node).unwrap_or_default();
@@ -232,7 +247,7 @@ impl Scope for Relation {
             let message = format!("{} is available only after the rows are grouped", WINDOW_COLUMNS[column]);
             return Err(error(message, span_of(name)).help("use it in SELECT or HAVING, or by itself in GROUP BY"));
         }
-        match self.matches(name).as_slice() {
+        match self.resolve(name).as_slice() {
             [] => Err(self.unknown(name)),
             [index] => {
                 self.mark_used(*index);

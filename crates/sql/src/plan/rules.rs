@@ -56,6 +56,16 @@ fn push_predicates(input: Plan, predicates: Vec<Predicate>) -> Plan {
     if predicates.is_empty() {
         return input;
     }
+    // A join cannot wait for a function, so such a call stays above it, with the predicates that it may guard.
+    let mut is_guarded = false;
+    let (above, predicates): (Vec<_>, Vec<_>) = predicates.into_iter().partition(|predicate| {
+        let calls = predicate.test.batch_functions().next().is_some();
+        is_guarded |= calls;
+        calls || (is_guarded && !cannot_fail(predicate))
+    });
+    if !above.is_empty() {
+        return Kind::Filter(push_predicates(input, predicates), above.into_iter().map(|it| it.test).collect()).plan();
+    }
     let (input, kept): (_, Vec<_>) = match &input.kind {
         _ if !absorbs_predicates(&input) => (input, predicates),
         // A later predicate may rely on these conditions, as `1 / n > 0` relies on `n <> 0`.

@@ -22,7 +22,11 @@ pub struct StreamSchema {
     pub has_changes: bool,
     /// For a stream of changes: the sets of columns that identify a row.
     pub(super) keys: Vec<Vec<usize>>,
-    /// Whether `HAVING` can remove a row of a result with an `update_key`.
+    /// For a result that only appends: the sets of columns that identify a row.
+    pub(super) row_keys: Vec<Vec<usize>>,
+    /// For a result with an `update_key`: a user-defined function that could give another value when a row is removed.
+    pub(super) unrepeatable_call: Option<String>,
+    /// Whether `HAVING` or a corrected window can remove a row of a result with an `update_key`.
     pub(super) has_having: bool,
     /// For an updating result: a hash of the way in which it is computed.
     pub(super) lineage: u32,

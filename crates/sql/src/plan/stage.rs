@@ -2,6 +2,8 @@
 //!
 //! This module is the interface between the planner and `squall-operators`. Topologies do not need it.
 
+use std::collections::BTreeSet;
+
 use squall_types::{DataType, Timestamp, Value};
 
 pub use super::changes::{
@@ -10,8 +12,9 @@ pub use super::changes::{
 pub use super::spans::Spans;
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
 use crate::Expr;
-pub use crate::aggregate::{Accumulator, Aggregate, AggregateError};
+pub use crate::aggregate::{Accumulator, Aggregate, AggregateError, DecimalSum};
 use crate::expr::types::convert;
+pub use crate::functions::BatchCalls;
 use crate::functions::json_edit;
 
 /// The last field of a row that has a weight.
@@ -41,16 +44,33 @@ pub struct Stage {
     pub fields: Vec<String>,
     /// Whether the transform's rows have weights. It passes them on as the last field, and does not see them.
     pub is_weighted: bool,
+    /// Whether the input of [`Operator::Group`] or [`Operator::TopN`] ends with a weight, because windows correct it.
+    pub reads_retractions: bool,
     /// Describes the meaning of the keyed state.
     pub(super) layout: String,
+    /// The layouts that the stage had without some of its aggregates or columns, each with the names of those.
+    pub(super) earlier_layouts: Vec<(String, String)>,
 }
 
 impl Stage {
     /// Returns a non-zero hash of the keyed state's layout, or `None` if the stage has no keyed state.
     ///
-    /// A stage can take over another stage's state only if their versions are equal.
+    /// A stage can take over state that has this version, or one of its [earlier ones](Self::earlier_versions).
     pub fn state_version(&self) -> Option<u32> {
         (self.keys > 0).then(|| layout_version(&self.layout))
+    }
+
+    /// Returns the versions of the stage without some of its aggregates or columns, each with the names of those.
+    pub fn earlier_versions(&self) -> impl Iterator<Item = (u32, &str)> {
+        self.earlier_layouts.iter().map(|(layout, added)| (layout_version(layout), added.as_str()))
+    }
+
+    /// Returns `true` if the stage emits the results of a window when that closes.
+    pub fn closes_windows(&self) -> bool {
+        match &self.operator {
+            Operator::Over(over) => matches!(over.mode, OverMode::Window { .. }),
+            other => matches!(other, Operator::Window(..) | Operator::TopN(_)),
+        }
     }
 
     /// Returns `true` if the stage keeps state by event time, so that a row can be too late for it.
@@ -91,6 +111,9 @@ pub enum StageInput {
 pub enum Operator {
     /// Only applies the transform.
     Map,
+    /// Applies a transform that calls these functions in batches. With keys, it follows [`Group`](Self::Group), and stores
+    /// each key's last result in order to remove it.
+    Call(BTreeSet<String>),
     /// Aggregates by pane before the shuffle: `keys, time, arguments` to `keys, first time, last time, states`.
     Combine(Aggregation, Window),
     /// Merges the output of `Combine` into `keys, window_start, window_end, window_time, results`.
@@ -126,6 +149,15 @@ impl Aggregation {
     /// Returns the accumulators of an empty group.
     pub fn start(&self) -> impl Iterator<Item = Accumulator> {
         self.aggregates.iter().map(Aggregate::start)
+    }
+
+    /// Gives a stored group an empty accumulator for each aggregate that an update has added.
+    #[inline]
+    pub fn complete(&self, accumulators: &mut Vec<Accumulator>) {
+        if accumulators.len() != self.aggregates.len() {
+            let mut stored = std::mem::take(accumulators).into_iter().peekable();
+            accumulators.extend(self.start().map(|empty| stored.next_if(|it| it.is_like(&empty)).unwrap_or(empty)));
+        }
     }
 
     /// Appends a group's results to `row`.
@@ -184,6 +216,8 @@ pub struct IntervalJoin {
 pub struct Transform {
     /// The names of the input columns.
     pub input: Vec<String>,
+    /// The names of the columns that the steps append.
+    pub appended: Vec<String>,
     /// Steps that drop the row or append columns to it.
     pub steps: Vec<Step>,
     /// The output columns, computed from the extended row.
@@ -226,7 +260,41 @@ pub enum Step {
     Repeat(usize),
 }
 
+/// Returns the names that `find` reports for the expressions in some steps and items.
+fn functions_in(steps: &[Step], items: &[Item], find: fn(&Expr) -> Vec<&str>) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for item in steps.iter().flat_map(Step::items).chain(items.iter().cloned()) {
+        item.rewrite(&mut |leaf| {
+            if let Item::Expr(expr) = leaf {
+                names.extend(find(expr).into_iter().map(str::to_owned));
+            }
+            leaf.clone()
+        });
+    }
+    names
+}
+
+/// Returns the user-defined functions that some steps and items call.
+pub(super) fn user_functions(steps: &[Step], items: &[Item]) -> BTreeSet<String> {
+    functions_in(steps, items, |expr| expr.user_functions().collect())
+}
+
+/// Returns the functions that some steps and items call in batches.
+pub(super) fn batch_functions(steps: &[Step], items: &[Item]) -> BTreeSet<String> {
+    functions_in(steps, items, |expr| expr.batch_functions().collect())
+}
+
 impl Step {
+    /// Returns the number of columns that the step appends.
+    pub(super) fn width(&self) -> usize {
+        match self {
+            Self::Filter(_) | Self::Repeat(_) => 0,
+            Self::Unnest(_) | Self::WindowTime { .. } | Self::Compute(_) => 1,
+            Self::Windows { .. } | Self::Spans { .. } => 3,
+            Self::Lookup(lookup) => lookup.width,
+        }
+    }
+
     /// Returns the values that the step computes.
     pub(super) fn items(&self) -> Vec<Item> {
         match self {

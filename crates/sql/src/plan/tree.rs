@@ -203,7 +203,7 @@ impl Kind {
             Self::Union(inputs) => it.union(inputs),
             Self::Aggregate(input, aggregation) => it.aggregate(input, aggregation),
             Self::Join(left, right, join) => it.join(left, right, join),
-            Self::Over(_, over) => it.over(over),
+            Self::Over(input, over) => it.over(input, over),
         }
         let Derived { columns, mut times, updates, mut keys } = it;
         if updates {
@@ -278,7 +278,8 @@ impl Derived {
             arrival: schema.arrival_time == Some(index),
             local: schema.local.contains(&index),
         };
-        let (times, keys) = ((0..schema.columns.len()).map(time).collect(), schema.unique_keys().cloned().collect());
+        let times = (0..schema.columns.len()).map(time).collect();
+        let keys = schema.unique_keys().chain(&schema.row_keys).cloned().collect();
         Self { columns: schema.columns.clone(), times, updates: schema.is_updating(), keys }
     }
 
@@ -386,7 +387,7 @@ impl Derived {
         times.for_each(|(index, time)| *time = Time { event: index == column, ..time.delayed() });
     }
 
-    fn over(&mut self, over: &Over) {
+    fn over(&mut self, input: &Node, over: &Over) {
         let width = self.columns.len();
         match (over.mode, over.order.first()) {
             (OverMode::InOrder, Some((Item::Column(column), _))) if !over.by_arrival => self.keep_only(*column),
@@ -394,7 +395,7 @@ impl Derived {
             (OverMode::Window { .. }, _) => self.times.iter_mut().for_each(|time| *time = time.windowed()),
             (OverMode::Updating, _) => self.updates = true,
         }
-        if let Some(partition) = over.partition.iter().map(Item::as_column).collect::<Option<Vec<_>>>() {
+        for partition in partition_keys(input, over) {
             let number = over.calls.iter().position(|(call, _)| matches!(call, OverCall::Rank(Ranking::Row)));
             self.keys.extend(number.map(|call| partition.iter().copied().chain([width + call]).collect()));
             let is_single = over.limit.is_some_and(|it| it.ranking == Ranking::Row && it.first == it.last);
@@ -402,6 +403,25 @@ impl Derived {
         }
         self.append(over.calls.iter().map(|(_, column)| column.clone()));
     }
+}
+
+/// Returns the sets of columns that identify a partition.
+fn partition_keys(input: &Node, over: &Over) -> Vec<Vec<usize>> {
+    let Some(partition) = over.partition.iter().map(Item::as_column).collect::<Option<Vec<_>>>() else {
+        return Vec::new();
+    };
+    // A projection can repeat a column, and the columns that identify a window determine each other.
+    let first_copy = |column: usize| {
+        let Kind::Project(_, items) = &input.kind else { return None };
+        let source = items[column].0.as_column()?;
+        items.iter().position(|(item, _)| item.as_column() == Some(source))
+    };
+    let is_window = |column: &usize| input.times[*column].window.is_some();
+    let with_window = |window: usize| {
+        let replace = |column: &usize| if is_window(column) { window } else { first_copy(*column).unwrap_or(*column) };
+        partition.iter().map(replace).collect::<Vec<_>>()
+    };
+    (0..input.width()).filter(is_window).map(with_window).chain([partition.clone()]).collect()
 }
 
 /// Returns the unique keys of a join that produces pairs.

@@ -12,6 +12,7 @@ pub(super) struct Flow {
     pub keys: usize,
     pub operator: Operator,
     pub layout: String,
+    pub earlier_layouts: Vec<(String, String)>,
     /// The names of the columns that the steps start with, followed by those that the steps append.
     pub names: Vec<String>,
     pub input_width: usize,
@@ -32,6 +33,7 @@ impl Flow {
             keys: 0,
             operator: Operator::Map,
             layout: String::new(),
+            earlier_layouts: Vec::new(),
             input_width: names.len(),
             columns: (0..names.len()).map(Item::Column).collect(),
             names,

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use squall_types::{DataType, Value};
 
+use super::additions::{added_aggregates, added_sets, partition};
 use super::flow::Flow;
 use super::{Lowering, Needed, columns_of, numbered, with};
 use crate::SqlError;
@@ -24,6 +25,30 @@ fn shifted((column, offset): Shifted) -> Item {
 fn describe(plan: &Node, columns: impl IntoIterator<Item = usize>) -> Vec<String> {
     let names = unique_names(&plan.columns);
     columns.into_iter().map(|column| format!("{}:{}", names[column], plan.columns[column].data_type.base())).collect()
+}
+
+/// Describes the keys and the calls of an aggregation, except for the calls at the positions `added`. Also returns a list
+/// of those.
+fn describe_groups(it: &Aggregation, added: &[usize]) -> (String, String) {
+    let (texts, labels): (Vec<_>, Vec<_>) = it.calls.iter().map(|(_, call)| (&*call.text, &*call.label)).unzip();
+    let (calls, added) = partition(&texts, &labels, added);
+    let operands = Vec::from_iter(it.keys.iter().map(|key| key.text.clone()).chain(calls));
+    (format!("{} keys of {}", it.keys.len().max(1), operands.join(", ")), added)
+}
+
+/// Returns the layout of a Top N that stores some columns, and those that it had without its last columns.
+fn top_n_layouts(ranking: &str, texts: &[String], names: &[String]) -> (String, Vec<(String, String)>) {
+    let layout = |count: usize| format!("{ranking} of {}", texts[..count].join(", "));
+    let earlier = added_sets(texts.len(), |_, _| false).into_iter().map(|added| texts.len() - added.len());
+    (layout(texts.len()), earlier.map(|count| (layout(count), names[count..].join(", "))).collect())
+}
+
+/// Gives the flow of an aggregation the layouts that it had without each of these sets of calls.
+fn with_earlier_layouts(flow: Flow, it: &Aggregation, sets: &[Vec<usize>]) -> Flow {
+    let (current, _) = describe_groups(it, &[]);
+    let earlier = sets.iter().map(|added| describe_groups(it, added));
+    let earlier_layouts = earlier.map(|(groups, added)| (flow.layout.replacen(&current, &groups, 1), added)).collect();
+    Flow { earlier_layouts, ..flow }
 }
 
 impl Lowering<'_> {
@@ -68,8 +93,7 @@ impl Lowering<'_> {
         };
         items.extend(window.iter().map(|(_, time)| time.clone()));
         items.extend(it.calls.iter().map(|(_, call)| call.item.clone()));
-        let operands = it.keys.iter().chain(it.calls.iter().map(|(_, call)| call));
-        let layout = format!("{keys} keys of {}", Vec::from_iter(operands.map(|it| it.text.as_str())).join(", "));
+        let ((layout, _), added) = (describe_groups(it, &[]), added_aggregates(&aggregation.aggregates));
         let mut names: Vec<_> = plan.columns.iter().map(|column| column.name.clone()).collect();
         let mut fields: Vec<_> = numbered("key", keys).collect();
         let mut flow = self.flow_for(input, &items);
@@ -80,7 +104,8 @@ impl Lowering<'_> {
             let mut stages = vec![self.add_stage(flow, items, fields.clone(), !is_running)];
             if is_running {
                 let flow = Flow::stateless("group", vec![StageInput::Stage(stages[0])], names);
-                return Flow { keys, operator: Operator::Group(aggregation), layout, ..flow };
+                let flow = Flow { keys, operator: Operator::Group(aggregation), layout, ..flow };
+                return with_earlier_layouts(flow, it, &added);
             }
             // A row without weight makes the one group exist, although the input may stay empty.
             let is_global = it.keys.is_empty();
@@ -89,7 +114,14 @@ impl Lowering<'_> {
             stages.extend(is_global.then(|| self.values(vec![seed], fields)));
             let reduce = Reduce { aggregates: aggregation.aggregates, has_removals: input.updates, is_global };
             let flow = self.changes("reduce", &stages, names, &layout, plan);
-            return Flow { keys, operator: Operator::Reduce(reduce), ..flow };
+            let flow = Flow { keys, operator: Operator::Reduce(reduce), ..flow };
+            if input.updates {
+                // A new aggregate would get the removals of rows that it has not seen.
+                return flow;
+            }
+            // Arguments are stored by the position of their call, so new calls must come last.
+            let flow = Flow { layout: format!("reduce {layout}{}", self.constants), ..flow };
+            return with_earlier_layouts(flow, it, &added_sets(it.calls.len(), |_, _| false));
         };
         if !matches!(flow.operator, Operator::Map) {
             flow = self.restart(flow, input, &items.iter().flat_map(Item::columns).collect());
@@ -111,7 +143,7 @@ impl Lowering<'_> {
         if hides_window {
             flow.columns.drain(keys..keys + WINDOW_COLUMNS.len());
         }
-        Flow { keys, operator: Operator::Window(aggregation, window), layout, ..flow }
+        with_earlier_layouts(Flow { keys, operator: Operator::Window(aggregation, window), layout, ..flow }, it, &added)
     }
 
     /// Adds the stages that emit `keys, is left, time, columns` for both sides. A regular join has no time.
@@ -135,6 +167,7 @@ impl Lowering<'_> {
         let (width, keys) = (sides[0].width(), join.keys.len().max(1));
         let (full_width, outer) = (width + sides[1].width(), join.kind == JoinKind::Left);
         let key_text = Vec::from_iter(join.keys.iter().map(|(.., text)| text.as_str())).join(", ");
+        self.refuse_batch_calls(&join.others, &[]);
         if let Strategy::Interval { left, right, lower, upper } = join.strategy {
             if lower > upper {
                 self.errors.push(SqlError::new("no rows can match: the join's time range is empty", None));
@@ -191,8 +224,11 @@ impl Lowering<'_> {
             let text = |column: &usize| {
                 over.selected.get(*column).cloned().unwrap_or_else(|| describe(plan, [*column]).concat())
             };
-            let texts = Vec::from_iter(stored.iter().map(text)).join(", ");
-            let layout = format!("top {} by {} offset {offset} of {texts}", limit.last, over.text);
+            let (layout, earlier_layouts) = top_n_layouts(
+                &format!("top {} by {} offset {offset}", limit.last, over.text),
+                &Vec::from_iter(stored.iter().map(text)),
+                &names[order.len()..],
+            );
             let flow = self.flow_for(input, &items);
             let inputs = vec![StageInput::Stage(self.feed(flow, &items, false))];
             names.push("row_number".to_owned());
@@ -202,7 +238,7 @@ impl Lowering<'_> {
                 stored.into_iter().chain([width]),
             );
             let top = TopN { window_key: key, window_offset: offset, order, first: limit.first, last: limit.last };
-            return Flow { keys, operator: Operator::TopN(top), layout, ..flow };
+            return Flow { keys, operator: Operator::TopN(top), layout, earlier_layouts, ..flow };
         }
         let results: Vec<_> = needed.range(width..).copied().collect();
         let mut argument = |item: &Item| {

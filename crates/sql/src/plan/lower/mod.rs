@@ -3,16 +3,21 @@
 //! Each node is asked only for the columns that its parent reads, so operators do not store or shuffle the others.
 //! Stage roles and layouts decide component names and state versions, so those of released queries must not change.
 
+mod additions;
+mod calls;
 mod flow;
 mod keyed;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use squall_types::Value;
+use squall_types::{Column, DataType, Value};
 
+pub(super) use self::additions::describe_join;
 use self::flow::Flow;
-use super::stage::{Item, Lookup, Operator, Stage, StageInput, Step, Transform, WEIGHT, layout_version};
+use super::stage::{
+    Item, Lookup, Operator, Stage, StageInput, Step, Transform, WEIGHT, layout_version, user_functions,
+};
 use super::tree::{Grouping, Join, Kind, Node, Plan, Strategy, unique_names};
 use crate::{Environment, Expr, SqlError};
 
@@ -105,12 +110,13 @@ impl Lowering<'_> {
     }
 
     /// Completes a stage and returns its position. With `needs_weight`, appended rows get the weight 1.
-    fn add_stage(&mut self, flow: Flow, mut items: Vec<Item>, mut fields: Vec<String>, needs_weight: bool) -> usize {
+    fn add_stage(&mut self, flow: Flow, items: Vec<Item>, mut fields: Vec<String>, needs_weight: bool) -> usize {
+        let (flow, mut items) = self.lift_calls(flow, items);
         let Flow { role, inputs, keys, operator, layout, mut names, input_width, steps, is_weighted, lineage, .. } =
             flow;
         let mut meaning: Vec<_> = items.iter().map(|item| item.describe(&names)).collect();
         // A removal must repeat the row that a later operator has stored, so its state depends on every step.
-        if is_weighted || matches!(operator, Operator::Group(_)) {
+        if is_weighted || (keys > 0 && matches!(operator, Operator::Group(_) | Operator::Call(_))) {
             meaning.extend(steps.iter().map(|step| step.describe(&names)).chain([lineage, layout.clone()]));
             let params =
                 self.env.params.iter().filter(|(name, _)| meaning.iter().any(|it| it.contains(&format!("${name}"))));
@@ -123,23 +129,26 @@ impl Lowering<'_> {
             items.push(Item::Constant(Value::Int(1)));
         }
         fields.extend((is_weighted || needs_weight).then(|| WEIGHT.to_owned()));
+        let columns = Vec::from_iter(names.iter().map(|name| Column::new(name.as_str(), DataType::Json)));
+        let appended = unique_names(&columns).split_off(input_width);
         names.truncate(input_width);
-        let transform = Transform { input: names, steps, items };
-        self.stages.push(Stage { role, inputs, keys, operator, transform, fields, is_weighted, layout });
+        self.stages.push(Stage {
+            role,
+            inputs,
+            keys,
+            operator,
+            transform: Transform { input: names, appended, steps, items },
+            fields,
+            is_weighted,
+            reads_retractions: false,
+            layout,
+            earlier_layouts: flow.earlier_layouts,
+        });
         self.stages.len() - 1
     }
 
-    fn refuse_user_functions<'s>(&mut self, steps: &[Step], items: impl IntoIterator<Item = &'s Item>) {
-        let mut found = None;
-        for item in steps.iter().flat_map(Step::items).chain(items.into_iter().cloned()) {
-            item.rewrite(&mut |leaf| {
-                if let Item::Expr(expr) = leaf {
-                    found = found.take().or_else(|| expr.user_function());
-                }
-                leaf.clone()
-            });
-        }
-        self.errors.extend(found.map(|name| {
+    fn refuse_user_functions(&mut self, steps: &[Step], items: &[Item]) {
+        self.errors.extend(user_functions(steps, items).first().map(|name| {
             SqlError::new(format!("the user-defined function `{name}` cannot read an updating result"), None).help(
                 "it could give another value when a row is removed; call it before the rows are grouped or joined",
             )
@@ -185,6 +194,11 @@ impl Lowering<'_> {
     fn unshared(&mut self, plan: &Plan, needed: &Needed) -> Flow {
         match &plan.kind {
             Kind::Scan(stream, schema) => {
+                self.errors.extend(schema.unrepeatable_call.iter().map(|name| {
+                    let message =
+                        format!("the rows of `{stream}` cannot be removed, because it calls `{name}` on them");
+                    SqlError::new(message, None).help("call the function before the rows are grouped")
+                }));
                 let flow =
                     Flow::stateless("select", vec![StageInput::Stream(stream.clone())], unique_names(&plan.columns));
                 Flow { is_weighted: plan.updates, lineage: format!("{stream} {}", schema.lineage), ..flow }
@@ -276,6 +290,7 @@ impl Lowering<'_> {
             conditions: join.others.iter().map(|condition| condition.remap(&position)).collect(),
             outer: join.kind == super::stage::JoinKind::Left,
         };
+        self.refuse_batch_calls(&lookup.conditions, &lookup.table_keys);
         flow.extend(Step::Lookup(lookup), table.columns.iter().map(|column| column.name.clone()));
         flow
     }

@@ -1,0 +1,66 @@
+//! The functions and shorthands of other streaming systems give the results of their PostgreSQL equivalents.
+
+use squall::testing::Mock;
+use squall::{Timestamp, Value};
+
+use crate::common::{Pipeline, event, plan, result};
+
+fn run(sql: &str) -> Vec<Vec<Value>> {
+    // A Saturday, the 31st day of 2026.
+    let at: Timestamp = "2026-01-31T08:05:09.750Z".parse().expect("a time");
+    let row = |(k, n)| [&event(k, n, 0)[..5], &[at.into()]].concat();
+    let input = Mock::rows([("a/b", 1), ("a/b", 1), ("c", 2)].map(row));
+    let done = Pipeline::new(1, 1).query("q", sql).run(input, Mock::new());
+    let mut rows = result(&done, "q", plan(sql).output());
+    rows.sort();
+    rows
+}
+
+#[test]
+fn scalar_functions_have_the_results_that_their_systems_document() {
+    let doc = r#"'{"a": {"b": [7, "x"]}}'"#;
+    for (written, expected) in [
+        ("YEAR(at), QUARTER(at), MONTH(at), WEEK(at), HOUR(at), MINUTE(at), SECOND(at)", "2026, 1, 1, 5, 8, 5, 9"),
+        ("DAYOFWEEK(at), DAYOFMONTH(at), DAYOFYEAR(at), UNIX_TIMESTAMP('1970-01-01 00:01:00')", "7, 31, 31, 60"),
+        ("FLOOR(at TO HOUR), CAST(at AS TIMESTAMP_LTZ(3))", "'2026-01-31 08:00'::timestamptz, at"),
+        ("TO_TIMESTAMP_LTZ(1769846709750, 3), to_timestamp_millis(1769846709750)", "at, at"),
+        ("SPLIT_INDEX('a/b', '/', 1), SPLIT_INDEX('a/b', '/', 2), nvl(x, 2)", "'b', NULL, 2.0"),
+        ("LOCATE('b', 'ab'), INSTR('ab', 'b'), REGEXP('ab', '^a'), 'ab' NOT RLIKE 'b'", "2, 2, true, false"),
+        ("array_contains(ARRAY['a'], 'a'), array_join(ARRAY['a', 'b'], '-')", "true, 'a-b'"),
+        ("TRUNCATE(1.29::float, 1), 2 * hour(at), CAST(100 AS TINYINT)", "trunc(1.29::float, 1), 16, 100"),
+        (
+            &format!("JSON_VALUE({doc}, '$.a.b[1]'), JSON_EXISTS({doc}, '$.c'), JSON_VALUE(k, '$.a')"),
+            "'x', false, NULL",
+        ),
+        (&format!("JSON_QUERY({doc}, '$.a.b'), json_get_str('{{\"a\": 1}}', 'a')"), r#"'[7, "x"]'::json, '1'"#),
+    ] {
+        let [written, expected] = [written, expected].map(|list| format!("SELECT {list} FROM a"));
+        assert_eq!(run(&written), run(&expected), "{written}");
+    }
+    let names = plan("SELECT HOUR(at), LISTAGG(k) FROM a GROUP BY HOUR(at)").output().columns.clone();
+    assert_eq!(Vec::from_iter(names.iter().map(|column| column.name.as_str())), ["hour", "listagg"]);
+}
+
+#[test]
+fn queries_of_other_systems_match_their_equivalents() {
+    let counts =
+        "(SELECT hop(INTERVAL '30 seconds', INTERVAL '1 minute') AS window, k, count(*) AS c FROM a GROUP BY 1, 2)";
+    for (written, equivalent) in [
+        (
+            "SELECT k, LISTAGG(k), approx_distinct(n), every(n > 1), count(DISTINCT (n, x)) FROM a GROUP BY k",
+            "SELECT k, string_agg(k, ','), count(DISTINCT n), bool_and(n > 1), 1 FROM a GROUP BY k",
+        ),
+        ("SELECT regexp_split_to_table(k, '/') FROM a", "SELECT unnest(string_to_array(k, '/')) FROM a"),
+        ("SELECT e::int FROM a, jsonb_array_elements(jsonb_build_array(n)) AS t(e)", "SELECT n FROM a"),
+        (
+            &format!(
+                "SELECT window.start, k FROM (SELECT *, row_number() OVER (PARTITION BY window ORDER BY c DESC) AS r \
+                 FROM {counts}) WHERE r = 1"
+            ),
+            "SELECT window_start, k FROM HOP(a, at, '30s', '1m') WHERE n = 1 GROUP BY 1, 2 EMIT ON WINDOW CLOSE",
+        ),
+    ] {
+        let rows = run(written);
+        assert!(!rows.is_empty() && rows == run(equivalent), "{written}: {rows:?}");
+    }
+}

@@ -1,0 +1,22 @@
+//! Lets a bolt that buffers rows pass on the state of their splits.
+
+use squall_types::Behind;
+
+use super::{Collector, StreamHandle};
+
+impl Collector<'_> {
+    /// Returns the state of the input tuple's split if the tuple [is behind](Self::is_behind). The call's output no longer
+    /// inherits it. A bolt that emits the tuple's results later passes it on with [`mark_behind`](Self::mark_behind).
+    #[doc(hidden)]
+    pub fn take_behind(&mut self) -> Option<Behind> {
+        self.run.behind.take()
+    }
+
+    /// Marks the row that has just been emitted on a stream as behind its split's watermark.
+    #[doc(hidden)]
+    pub fn mark_behind(&mut self, stream: StreamHandle, behind: Behind) {
+        if let Some(stream) = self.outputs.streams.get_mut(stream.index()) {
+            stream.behind.extend(stream.rows.checked_sub(1).map(|row| (row, behind)));
+        }
+    }
+}

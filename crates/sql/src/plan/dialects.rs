@@ -1,0 +1,202 @@
+//! Rewrites the functions of Flink, Arroyo and RisingWave into their PostgreSQL equivalents.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{self, CeilFloorKind, DateTimeField, Ident, SelectItem, Spanned, VisitMut, VisitorMut};
+use sqlparser::tokenizer::Span;
+
+use super::clauses::{self, function_name, idents, positional};
+use crate::Functions;
+use crate::parse::parse_template;
+
+/// Each function's name, its number of arguments, and its definition over the arguments `c0`, `c1` and so on.
+///
+/// A definition uses each argument once, so nested calls cannot grow exponentially.
+const SCALARS: &[(&str, usize, &str)] = &[
+    ("array_contains", 2, "c1 = ANY(c0)"),
+    ("array_join", 2, "array_to_string(c0, c1)"),
+    ("dayofmonth", 1, "date_part('day', c0)::int"),
+    ("dayofweek", 1, "date_part('dow', c0)::int + 1"),
+    ("dayofyear", 1, "date_part('doy', c0)::int"),
+    ("hour", 1, "date_part('hour', c0)::int"),
+    ("instr", 2, "strpos(c0, c1)"),
+    ("json_array_elements", 1, "unnest(c0)"),
+    ("json_get_str", 2, "TRY_CAST(c0 AS json) ->> c1"),
+    ("jsonb_array_elements", 1, "unnest(c0)"),
+    ("locate", 2, "strpos(c1, c0)"),
+    ("minute", 1, "date_part('minute', c0)::int"),
+    ("month", 1, "date_part('month', c0)::int"),
+    ("nvl", 2, "coalesce(c0, c1)"),
+    ("quarter", 1, "date_part('quarter', c0)::int"),
+    ("regexp", 2, "regexp_like(c0, c1)"),
+    ("regexp_split_to_table", 2, "unnest(regexp_split_to_array(c0, c1))"),
+    ("second", 1, "floor(date_part('second', c0))::int"),
+    ("split_index", 3, "(string_to_array(c0, c1))[c2 + 1]"),
+    ("to_timestamp_ltz", 2, "to_timestamp(c0 / power(10, c1))"),
+    ("to_timestamp_millis", 1, "to_timestamp(c0 / 1000.0)"),
+    ("truncate", 1, "trunc(c0)"),
+    ("truncate", 2, "trunc(c0, c1)"),
+    ("unix_timestamp", 1, "floor(date_part('epoch', c0::timestamptz))::int"),
+    ("week", 1, "date_part('week', c0)::int"),
+    ("year", 1, "date_part('year', c0)::int"),
+];
+
+/// The functions whose second argument is a constant path such as `'$.a[0]'`. In the definition, it is a list of keys.
+const PATHS: &[(&str, &str)] = &[
+    ("extract_json_string", "TRY_CAST(c0 AS json) #>> c1"),
+    ("json_exists", "(TRY_CAST(c0 AS json) #> c1) IS NOT NULL"),
+    ("json_query", "TRY_CAST(c0 AS json) #> c1"),
+    ("json_value", "TRY_CAST(c0 AS json) #>> c1"),
+];
+
+/// The other names of aggregates.
+const AGGREGATES: &[(&str, &str)] = &[
+    ("approx_distinct", "approx_count_distinct"),
+    ("approx_percentile_cont", "approx_quantile"),
+    ("every", "bool_and"),
+    ("listagg", "string_agg"),
+];
+
+/// Rewrites a query. Calls to `functions` stay as they are.
+pub(super) fn rewrite(query: &mut ast::Query, functions: &Functions) {
+    let _ = query.visit(&mut Rewriter(functions));
+}
+
+struct Rewriter<'a>(&'a Functions);
+
+/// Replaces the names `c0`, `c1` and so on in a definition. Its own parts get the span of the call.
+fn instantiate(definition: &str, arguments: &[&ast::Expr], span: Span) -> Option<ast::Expr> {
+    let mut expr = parse_template(definition, span)?;
+    let _ = ast::visit_expressions_mut(&mut expr, |node| {
+        if let ast::Expr::Identifier(name) = node
+            && let Some(argument) = name.value.strip_prefix('c').and_then(|at| arguments.get(at.parse::<usize>().ok()?))
+        {
+            *node = ast::Expr::Nested(Box::new((*argument).clone()));
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Some(ast::Expr::Nested(Box::new(expr)))
+}
+
+/// Converts a path such as `'$.a[0]'` to `'{a,0}'`. Returns `None` for one with wildcards, filters or quoted keys.
+fn path(expr: &ast::Expr) -> Option<ast::Expr> {
+    let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), span }) = expr else {
+        return None;
+    };
+    let steps = text.trim_start_matches("lax ").strip_prefix('$')?;
+    steps.chars().all(|letter| letter.is_alphanumeric() || "_-.[]".contains(letter)).then_some(())?;
+    (!steps.contains("..")).then_some(())?;
+    let keys =
+        Vec::from_iter(steps.split(['.', '[', ']']).filter(|key| !key.is_empty()).map(|key| format!("\"{key}\"")));
+    Some(ast::Expr::Value(ast::Value::SingleQuotedString(format!("{{{}}}", keys.join(","))).with_span(*span)))
+}
+
+impl Rewriter<'_> {
+    /// Returns the name of a called function, unless it is user-defined.
+    fn name(&self, function: &ast::Function) -> Option<String> {
+        function_name(function).filter(|name| self.0.get(name).is_none())
+    }
+
+    /// Returns the equivalent of an expression, if it is a scalar form of another system.
+    fn scalar(&self, expr: &ast::Expr) -> Option<ast::Expr> {
+        match expr {
+            ast::Expr::Function(function) => {
+                let (name, call) = (self.name(function)?, clauses::call(function).ok()?);
+                (!call.distinct && call.filter.is_none() && call.over.is_none()).then_some(())?;
+                let arguments = call.arguments.iter().map(positional).collect::<Option<Vec<_>>>()?;
+                if let (Some((_, definition)), [doc, keys]) = (PATHS.iter().find(|it| it.0 == name), &*arguments) {
+                    return instantiate(definition, &[*doc, &path(keys)?], expr.span());
+                }
+                let (.., definition) = SCALARS.iter().find(|it| it.0 == name && it.1 == arguments.len())?;
+                instantiate(definition, &arguments, expr.span())
+            }
+            ast::Expr::Floor { expr: time, field: CeilFloorKind::DateTimeField(unit) }
+                if *unit != DateTimeField::NoDateTime =>
+            {
+                instantiate(&format!("date_trunc('{unit}', c0)"), &[&**time], expr.span())
+            }
+            ast::Expr::RLike { negated, expr: text, pattern, .. } => {
+                instantiate(if *negated { "c0 !~ c1" } else { "c0 ~ c1" }, &[&**text, &**pattern], expr.span())
+            }
+            _ => None,
+        }
+    }
+
+    /// Rewrites the call of an aggregate in place, so that it keeps its `FILTER` and `OVER`.
+    fn aggregate(&self, function: &mut ast::Function) -> Option<()> {
+        let (name, span) = (self.name(function)?, function.name.span());
+        let ast::FunctionArguments::List(ast::FunctionArgumentList { args, .. }) = &mut function.args else {
+            return None;
+        };
+        let argument = |expr| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr));
+        match (name.as_str(), args.as_slice()) {
+            ("listagg", [_]) => args.push(argument(parse_template("','", span)?)),
+            // A row value, as in `count(DISTINCT (a, b))`.
+            ("count", [only]) => {
+                let ast::Expr::Tuple(values) = positional(only)? else { return None };
+                let names = Vec::from_iter((0..values.len()).map(|at| format!("c{at}"))).join(", ");
+                let row = instantiate(&format!("jsonb_build_array({names})"), &Vec::from_iter(values), span)?;
+                *args = vec![argument(row)];
+            }
+            _ => {}
+        }
+        let (_, own) = AGGREGATES.iter().find(|it| it.0 == name)?;
+        function.name = Ident::with_span(span, *own).into();
+        Some(())
+    }
+
+    /// Names each result after the function that was written.
+    fn name_results(&self, body: &mut ast::SetExpr) {
+        match body {
+            ast::SetExpr::Select(select) => {
+                for item in &mut select.projection {
+                    if let SelectItem::UnnamedExpr(expr @ ast::Expr::Function(function)) = &*item
+                        && let Some(name) = self.name(function)
+                        && (self.scalar(expr).is_some() || AGGREGATES.iter().any(|it| it.0 == name))
+                    {
+                        let alias = Ident::with_span(expr.span(), name);
+                        *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                    }
+                }
+            }
+            ast::SetExpr::SetOperation { left, .. } => self.name_results(left),
+            _ => {}
+        }
+    }
+}
+
+impl VisitorMut for Rewriter<'_> {
+    type Break = ();
+
+    fn pre_visit_query(&mut self, query: &mut ast::Query) -> ControlFlow<()> {
+        self.name_results(&mut query.body);
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        if let Some(equivalent) = self.scalar(expr) {
+            *expr = equivalent;
+        } else if let ast::Expr::Function(function) = expr {
+            self.aggregate(function);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// `jsonb_array_elements(doc)` in `FROM` becomes `UNNEST(doc)`.
+    fn post_visit_table_factor(&mut self, factor: &mut ast::TableFactor) -> ControlFlow<()> {
+        if let ast::TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } = &*factor
+            && let ([name], [list]) = (&*idents(name), args.args.as_slice())
+            && ["json_array_elements", "jsonb_array_elements"].contains(&&*name.value.to_lowercase())
+            && let Some(list) = positional(list)
+        {
+            *factor = ast::TableFactor::UNNEST {
+                alias: alias.clone(),
+                array_exprs: vec![list.clone()],
+                with_offset: false,
+                with_offset_alias: None,
+                with_ordinality: *with_ordinality,
+            };
+        }
+        ControlFlow::Continue(())
+    }
+}
