@@ -21,7 +21,7 @@ fn check_says_what_a_window_does_with_rows_that_follow_idleness() {
     for (sql, rest) in [(&*average, ""), (COUNT, "[bolt.r]\nsql = 'SELECT k FROM q WHERE n > 5'")] {
         assert!(behaviour(sql, "", rest).contains("advance_when_idle = false"), "{sql} {rest}");
     }
-    let (having, sessions) = (format!("{COUNT} HAVING n < 5"), COUNT.replace("TUMBLE", "SESSION"));
+    let (having, sessions) = (format!("{COUNT} HAVING count(*) < 5"), COUNT.replace("TUMBLE", "SESSION"));
     let rank = "row_number() OVER (PARTITION BY window_end ORDER BY count(*))";
     let ranked = format!("{} QUALIFY r <= 3", COUNT.replace(" FROM", &format!(", {rank} AS r FROM")));
     for sql in [&having, &sessions, &ranked] {
