@@ -130,7 +130,7 @@ mod tests {
         let row = |at: i64| json!(["hot", at, "firing", at, null, "id", "condition", "text", { "a": "b" }]).to_string();
         let rows: Vec<_> = times.map(row).collect();
         let (view, columns) = (alert_list_name(task), vec!["rule".to_owned(), "device".to_owned()]);
-        v1::ViewUpdate { view, columns, received: rows.len() as u64, rows, updated_ms: 0 }
+        v1::ViewUpdate { view, columns, received: rows.len() as u64, rows, ..v1::ViewUpdate::default() }
     }
 
     #[test]

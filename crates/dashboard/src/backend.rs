@@ -184,7 +184,7 @@ impl Backend {
     }
 
     /// Returns the local run, or `None` on a cluster. Fails if the local topology has another name.
-    fn local_run(&self, name: &str) -> Result<Option<&dyn LocalRun>, Failure> {
+    pub(crate) fn local_run(&self, name: &str) -> Result<Option<&dyn LocalRun>, Failure> {
         match self {
             Self::Cluster(_) => Ok(None),
             Self::Local(run) if run.topology().summary.is_some_and(|it| it.name == name) => Ok(Some(&**run)),

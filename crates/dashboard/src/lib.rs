@@ -4,12 +4,13 @@
 //! credentials. State that all viewers share is sampled once and served to callers with the read role. A local run
 //! provides the same data directly.
 //!
-//! Invariants: history, streams and request bodies are bounded. A slow client loses its stream and delays nobody. No
-//! response contains a topology's configuration.
+//! Invariants: history, streams and request bodies are bounded. A slow client loses its stream and delays nobody. Shared
+//! state never contains a topology's configuration.
 
 mod assets;
 mod auth;
 mod backend;
+mod definition;
 mod failure;
 mod guard;
 mod openapi;

@@ -6,10 +6,11 @@ use serde_json::{Map, Value, json};
 use squall_api::alerts::Alerts;
 use squall_api::model::{Event, Versions};
 
+use crate::definition::Definition;
 use crate::failure::Failure;
 use crate::types::{
-    Action, ActionRequest, Cluster, Done, History, LogBatch, Preview, Session, SignIn, TapBatch, TopologyDetail,
-    ViewUpdate,
+    Action, ActionRequest, CheckpointHistory, Cluster, Done, History, LogBatch, Preview, Session, SignIn, TapBatch,
+    TopologyDetail, ViewUpdate,
 };
 
 /// Collects operations and the schemas that they refer to.
@@ -49,6 +50,14 @@ impl Builder {
         self.add("delete", "/session", "Removes the cookie.", "204", json!({ "description": "Signed out." }));
         self.call::<Cluster>("get", "/cluster", "Returns the cluster's health, topologies, workers and masters.");
         self.call::<TopologyDetail>("get", "/topologies/{name}", "Returns a topology's graph, metrics and placement.");
+        let summary = "Returns a topology's file and description, redacted for the caller's role.";
+        let definition = self.call::<Definition>("get", "/topologies/{name}/definition", summary);
+        query(definition, "version", "integer", "Selects a retained version instead of the current one.");
+        self.call::<CheckpointHistory>(
+            "get",
+            "/topologies/{name}/checkpoints",
+            "Lists recent checkpoints and failures.",
+        );
         let history = self.call::<History>("get", "/topologies/{name}/history", "Returns an hour of metrics.");
         query(history, "component", "string", "Selects a component instead of the whole topology.");
         self.call::<Versions>("get", "/topologies/{name}/versions", "Lists a topology's versions.");
@@ -74,7 +83,7 @@ impl Builder {
         let events = json!({ "tap": self.schema::<TapBatch>() });
         let tap = self.stream("/topologies/{name}/tap", "Samples a stream. Requires the operate role.", events);
         query(tap, "component", "string", "The emitting component.")["required"] = true.into();
-        query(tap, "stream", "string", "The stream. Defaults to `default`.");
+        query(tap, "stream", "string", "The stream, or `__samples` for bad records. Defaults to `default`.");
         query(tap, "rate", "integer", "Rows per second: 20 by default, and at most 1,000.");
     }
 

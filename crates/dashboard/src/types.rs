@@ -127,6 +127,8 @@ pub(crate) struct Graph {
 pub(crate) struct GraphNode {
     pub component: String,
     pub is_spout: bool,
+    /// It emits nothing but rejected or late records, and is not a view.
+    pub is_sink: bool,
     pub executors: u32,
     pub tasks: u32,
     pub streams: Vec<GraphStream>,
@@ -187,6 +189,38 @@ pub(crate) struct Checkpoints {
     pub late_task: Option<String>,
 }
 
+/// The checkpoints and failures that this master has observed, oldest first.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+pub(crate) struct CheckpointHistory {
+    /// Up to 300. Numbers are missing where checkpoints were more frequent than samples.
+    pub committed: Vec<CommittedCheckpoint>,
+    /// Up to 20.
+    pub failures: Vec<CheckpointFailure>,
+}
+
+/// A committed checkpoint.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct CommittedCheckpoint {
+    pub number: u64,
+    pub generation: u64,
+    /// The approximate time of the commit, in Unix milliseconds.
+    pub at_ms: u64,
+    pub bytes: u64,
+    pub duration_ms: u64,
+    pub pause_ms: u64,
+}
+
+/// A failure that made the topology restore a checkpoint.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub(crate) struct CheckpointFailure {
+    /// The time at which it was first observed, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The latest checkpoint at that time, or 0.
+    pub checkpoint: u64,
+    /// Empty if the topology had recovered by then.
+    pub cause: String,
+}
+
 /// Up to an hour of averages, as columns of equal length. Null marks a gap.
 #[derive(Debug, Serialize, JsonSchema)]
 pub(crate) struct History {
@@ -205,6 +239,8 @@ pub(crate) struct History {
     pub busy: Vec<Option<f32>>,
     pub blocked: Vec<Option<f32>>,
     pub lag: Vec<Option<f32>>,
+    /// The executors that report metrics.
+    pub executors: Vec<Option<f32>>,
 }
 
 /// Log lines of one slot.
@@ -240,6 +276,8 @@ pub(crate) struct ViewSpec {
     pub y: Vec<String>,
     /// A line chart has one line per distinct value of this column.
     pub series: Option<String>,
+    /// A line chart keeps its whole range, instead of its latest rows.
+    pub downsample: bool,
 }
 
 /// The complete content of a view. It replaces the view's previous update.
@@ -249,10 +287,12 @@ pub(crate) struct ViewUpdate {
     pub columns: Vec<String>,
     /// A line chart's rows ascend by `x`, a bar chart's descend by `y`, and a table's are oldest first.
     pub rows: Vec<Vec<Value>>,
-    /// Rows that the view has received since its task started.
+    /// Rows that the view has received. Without checkpoints, the count restarts with its task.
     pub received: u64,
     /// The time of the last change in Unix milliseconds, or null before the first row.
     pub updated_ms: Option<u64>,
+    /// Rows were left out, by downsampling or to stay within the view's limit.
+    pub partial: bool,
 }
 
 /// A sampled row.

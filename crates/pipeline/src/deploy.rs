@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use squall::TopologyBuilder;
+use squall::{Column, TopologyBuilder};
 use squall_operators::{OnnxOptions, OperatorOptions};
 use squall_subprocess::PythonOptions;
 use squall_types::topology::Config;
@@ -19,13 +19,18 @@ use crate::document::params::{SQL_OPTIONS, sql_texts};
 use crate::document::write::{escape_placeholders, inline, key};
 use crate::document::{Entry, Item, Node};
 use crate::model::{Component, Kind, Pipeline, Table, owner};
+use crate::outline::ComponentOutline;
 use crate::problem::{InvalidFile, Problems, Span};
 use crate::secrets::{is_secret_name, likely_secrets};
 
-/// The key of the [`Portable`] file in the topology's configuration.
+/// The key of the [`Portable`] file in the topology's configuration. The dashboard reads its `file` and `tables`.
 const CONFIG_KEY: &str = "squall.pipeline";
+/// The key of the components' types and columns, which only the dashboard reads.
+const OUTLINE_KEY: &str = "squall.outline";
 /// The attachment that holds the literal secrets, as a JSON object.
 const SECRETS: &str = "pipeline-secrets.json";
+/// The size limit of the columns in a description.
+const MAX_OUTLINE_BYTES: usize = 128 << 10;
 /// The highest default parallelism on a cluster.
 const MAX_DEFAULT_PARALLELISM: u32 = 16;
 
@@ -126,6 +131,7 @@ impl Pipeline {
         let params: Vec<_> = secrets.clone().into_iter().chain(paths).collect();
         let mut topology = portable.build(&params)?.topology().clone();
         topology.config.insert(CONFIG_KEY.to_owned(), serde_json::json!(portable));
+        topology.config.insert(OUTLINE_KEY.to_owned(), self.columns_setting());
         let guarantees: BTreeMap<_, _> =
             self.components.iter().filter_map(|it| Some((&it.id, self.guarantee(it)?))).collect();
         topology.config.insert(squall::GUARANTEES_SETTING.to_owned(), serde_json::json!(guarantees));
@@ -143,6 +149,38 @@ impl Pipeline {
             attachments.push((SECRETS.to_owned(), Attachment::Secret(serde_json::json!(secrets).to_string().into())));
         }
         Ok(Deployment { description, attachments })
+    }
+
+    /// Adds the file and its columns to the settings of a local run, for the dashboard. They hold no literal secret.
+    pub(crate) fn describe_local(&self, mut topology: TopologyBuilder) -> TopologyBuilder {
+        let mut writer = Writer { pipeline: self, folder: Path::new(""), secrets: BTreeMap::new(), tables: Vec::new() };
+        let file = writer.file();
+        let tables: BTreeMap<_, _> = writer.tables.iter().map(|it| (&it.0, it.2.to_string_lossy())).collect();
+        topology.config(CONFIG_KEY, serde_json::json!({ "file": file, "tables": tables }));
+        topology.config(OUTLINE_KEY, self.columns_setting());
+        topology
+    }
+
+    /// Returns the value of [`OUTLINE_KEY`]. It leaves out components that would make a description too large.
+    fn columns_setting(&self) -> serde_json::Value {
+        let component = |it: ComponentOutline| {
+            let column = |Column { name, data_type, .. }: &Column| {
+                let note = match (&it.event_time, &it.update_key) {
+                    (Some(time), _) if time == name => "event time",
+                    (_, Some(key)) if key.contains(name) => "update key",
+                    _ => "",
+                };
+                serde_json::json!({ "name": name, "type": data_type.to_string(), "note": note })
+            };
+            let columns: Vec<_> = it.columns.iter().map(column).collect();
+            serde_json::json!({ "name": it.name, "type": it.type_name, "columns": columns })
+        };
+        let mut bytes = 0;
+        let components = self.outline().components.into_iter().map(component).take_while(|component| {
+            bytes += component.to_string().len();
+            bytes <= MAX_OUTLINE_BYTES
+        });
+        components.collect()
     }
 
     /// Returns the files of all Python components by name. They keep their names, so that scripts find them.

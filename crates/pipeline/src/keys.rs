@@ -229,7 +229,8 @@ pub(crate) struct ViewKeys {
     /// Shows only the rows with the highest value of this column. For `bar`, it defaults to `window_end` or
     /// `window_start` if the input has one.
     pub window: Option<String>,
-    /// The number of rows to show, at most 2,000. Defaults to 600 for `line`, 20 for `bar` and 100 for `table`.
+    /// The number of rows to show, at most 2,000. Defaults to 20 for `bar` and 100 for `table`. Without it, a `line`
+    /// shows its whole range.
     #[schemars(range(min = 1, max = View::MAX_ROWS))]
     pub limit: Option<u32>,
 }

@@ -878,6 +878,9 @@ pub struct KillRequest {
 pub struct VersionsRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// The version whose `description` and `config` to include. 0 selects none.
+    #[prost(uint64, tag = "2")]
+    pub describe: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VersionsResponse {
@@ -887,7 +890,7 @@ pub struct VersionsResponse {
     #[prost(bool, tag = "2")]
     pub stale: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopologyVersion {
     #[prost(uint64, tag = "1")]
     pub version: u64,
@@ -901,6 +904,14 @@ pub struct TopologyVersion {
     pub submitted_by: ::prost::alloc::string::String,
     #[prost(bool, tag = "6")]
     pub current: bool,
+    /// Set only for the version that the request names. Both are redacted like those of `Topology`.
+    #[prost(string, tag = "7")]
+    pub description: ::prost::alloc::string::String,
+    #[prost(map = "string, string", tag = "8")]
+    pub config: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollbackRequest {
@@ -4014,7 +4025,7 @@ pub struct TapRequest {
     pub topology: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub component: ::prost::alloc::string::String,
-    /// Empty selects the default stream.
+    /// Empty selects the default stream. `__samples` selects the component's recent rejected, skipped and late records.
     #[prost(string, tag = "3")]
     pub stream: ::prost::alloc::string::String,
     /// Maximum rows per second over all slots, up to 1,000. 0 selects 20.
@@ -4064,12 +4075,15 @@ pub struct ViewUpdate {
     /// JSON arrays with one value per column.
     #[prost(string, repeated, tag = "3")]
     pub rows: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Rows that the view has received since its task started.
+    /// Rows that the view has received. Without checkpoints, the count restarts with its task.
     #[prost(uint64, tag = "4")]
     pub received: u64,
     /// The time of the last change, in Unix milliseconds. 0 before the first row.
     #[prost(uint64, tag = "5")]
     pub updated_ms: u64,
+    /// True if rows were left out, by downsampling or to stay within the view's limit.
+    #[prost(bool, tag = "6")]
+    pub partial: bool,
 }
 /// Generated client implementations.
 pub mod live_client {

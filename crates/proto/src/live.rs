@@ -28,6 +28,9 @@ pub const STAGED_METRIC: &str = "staged_rows";
 /// The topology setting that holds the guarantee of each sink, as `{"SINK": {"level": "…", "reasons": ["…"]}}`.
 pub const GUARANTEES_SETTING: &str = "squall.guarantees";
 
+/// The name under which a tap reads a component's recent rejected, skipped and late records.
+pub const SAMPLES_STREAM: &str = "__samples";
+
 /// The rate of a tap that requests none, in rows per second.
 pub const DEFAULT_TAP_RATE: u32 = 20;
 
@@ -75,10 +78,11 @@ pub fn alert_list_name(task: u32) -> String {
 }
 
 /// Validates a tap, and returns the index of its component and of its stream within the component.
+/// [`SAMPLES_STREAM`] has no index.
 ///
 /// # Errors
 /// Fails if the stream does not exist or the rate is too high.
-pub fn tapped_stream(topology: &Checked, request: &v1::TapRequest) -> Result<(usize, usize), Failure> {
+pub fn tapped_stream(topology: &Checked, request: &v1::TapRequest) -> Result<(usize, Option<usize>), Failure> {
     if request.rate > MAX_TAP_RATE {
         let cause = format!("rate: {} exceeds the limit of {MAX_TAP_RATE} rows per second", request.rate);
         return Err(failure(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause, "use a lower rate".to_owned()));
@@ -86,9 +90,12 @@ pub fn tapped_stream(topology: &Checked, request: &v1::TapRequest) -> Result<(us
     let components: Vec<_> = topology.components().iter().map(|it| it.id.as_str()).collect();
     let component =
         find(&format!("topology {}", topology.topology().name), "component", &request.component, &components)?;
+    if request.stream == SAMPLES_STREAM {
+        return Ok((component, None));
+    }
     let streams: Vec<_> = topology.component(component).streams.iter().map(|it| it.id.as_str()).collect();
     let stream = if request.stream.is_empty() { "default" } else { &request.stream };
-    Ok((component, find(&format!("component {}", request.component), "stream", stream, &streams)?))
+    Ok((component, Some(find(&format!("component {}", request.component), "stream", stream, &streams)?)))
 }
 
 fn find(owner: &str, kind: &str, name: &str, known: &[&str]) -> Result<usize, Failure> {

@@ -434,7 +434,7 @@ impl View for Versions {
 /// Lists a topology's versions.
 pub async fn versions(args: &NameArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let call = |link| {
-        let request = v1::VersionsRequest { name: args.name.clone() };
+        let request = v1::VersionsRequest { name: args.name.clone(), describe: 0 };
         async move { TopologiesClient::new(link).versions(request).await }
     };
     let answer = session.client.look(call).await?;

@@ -1,5 +1,6 @@
 //! Previews and applies actions. The master's services validate them and check the viewer's role.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Json;
@@ -48,7 +49,7 @@ pub(super) async fn preview(viewer: Viewer, Body(action): Body<Action>) -> Resul
     Ok(Json(Preview {
         summary: action.summary(),
         command: action.command(),
-        effects: plan.costs.iter().cloned().chain(plan.states.iter().map(state_effect)).collect(),
+        effects: plan.costs.iter().cloned().chain(state_effects(&plan.states)).collect(),
         moves: all(&plan.moves),
         unplaced: all(&plan.unplaced),
         concerns: all(&plan.concerns),
@@ -84,9 +85,15 @@ fn new_request_id() -> String {
     RequestId::new(Machine.now(), u128::from_le_bytes(random.bytes())).to_string()
 }
 
-fn state_effect(it: &v1::StateMove) -> String {
-    let effect = if it.text.is_empty() { "would migrate" } else { &it.text };
-    format!("state of {}/{}: {} of {} key groups: {effect}", it.topology, it.component, it.groups, it.of)
+/// Returns one sentence for each distinct effect on keyed state.
+fn state_effects(states: &[v1::StateMove]) -> impl Iterator<Item = String> {
+    let mut components = BTreeMap::<&str, Vec<String>>::new();
+    for it in states {
+        let effect = if it.text.is_empty() { "would migrate" } else { &it.text };
+        let name = format!("{}/{} ({} of {} key groups)", it.topology, it.component, it.groups, it.of);
+        components.entry(effect).or_default().push(name);
+    }
+    components.into_iter().map(|(effect, names)| format!("state of {}: {effect}", names.join(", ")))
 }
 
 impl Action {

@@ -2,6 +2,7 @@
 
 mod actions;
 mod alerts;
+mod definition;
 mod extract;
 mod reads;
 mod session;
@@ -29,6 +30,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/api/v1/session", get(session::show).post(session::sign_in).delete(session::sign_out))
         .route("/api/v1/cluster", get(reads::cluster))
         .route("/api/v1/topologies/{name}", get(reads::topology))
+        .route("/api/v1/topologies/{name}/definition", get(definition::show))
+        .route("/api/v1/topologies/{name}/checkpoints", get(reads::checkpoints))
         .route("/api/v1/topologies/{name}/history", get(reads::history))
         .route("/api/v1/topologies/{name}/versions", get(reads::versions))
         .route("/api/v1/alerts", get(alerts::list))

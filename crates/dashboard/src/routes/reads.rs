@@ -13,7 +13,7 @@ use super::extract::{Name, Params};
 use crate::auth::Viewer;
 use crate::failure::Failure;
 use crate::state::Snapshot;
-use crate::types::History;
+use crate::types::{CheckpointHistory, History};
 
 pub(super) async fn cluster(viewer: Viewer) -> Result<Response, Failure> {
     Ok(Json(&viewer.app.sampler.current(&viewer.credentials).await?.cluster).into_response())
@@ -54,7 +54,12 @@ pub(super) async fn history(
     Ok(Json(viewer.app.sampler.history(&name, component)))
 }
 
+pub(super) async fn checkpoints(viewer: Viewer, Name(name): Name) -> Result<Json<CheckpointHistory>, Failure> {
+    snapshot_with(&viewer, &name).await?;
+    Ok(Json(viewer.app.sampler.checkpoints(&name)))
+}
+
 pub(super) async fn versions(viewer: Viewer, Name(name): Name) -> Result<Json<Versions>, Failure> {
-    let versions = viewer.channel()?.topologies().versions(v1::VersionsRequest { name }).await?;
+    let versions = viewer.channel()?.topologies().versions(v1::VersionsRequest { name, describe: 0 }).await?;
     Ok(Json(versions.get_ref().into()))
 }

@@ -102,13 +102,14 @@ pub(super) async fn logs(viewer: Admitted, Name(name): Name, params: Result<Para
 pub(super) async fn views(viewer: Admitted, Name(name): Name) -> Response {
     respond(viewer, |viewer, events| async move {
         let mut updates = viewer.app.backend.views(&viewer.credentials, name.clone()).await?;
-        while let Some(v1::ViewUpdate { view, columns, rows, received, updated_ms }) = updates.try_next().await? {
+        while let Some(update) = updates.try_next().await? {
+            let v1::ViewUpdate { view, columns, rows, received, updated_ms, partial } = update;
             if view.starts_with(ALERT_LIST_PREFIX) {
                 continue;
             }
             let (rows, updated_ms) =
                 (rows.iter().map(|row| values(row)).collect(), Some(updated_ms).filter(|at| *at > 0));
-            events.send("view", &ViewUpdate { view, columns, rows, received, updated_ms }).await?;
+            events.send("view", &ViewUpdate { view, columns, rows, received, updated_ms, partial }).await?;
         }
         Err(viewer.app.backend.ended(&name))
     })

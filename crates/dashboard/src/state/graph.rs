@@ -24,6 +24,8 @@ struct Definition {
     #[serde(default)]
     y: Vec<String>,
     series: Option<String>,
+    #[serde(default)]
+    downsample: bool,
 }
 
 impl Declared {
@@ -57,20 +59,24 @@ fn node(component: &Component, executors: &[v1::Executor]) -> GraphNode {
         name: stream.id.to_string(),
         fields: stream.fields.iter().map(str::to_owned).collect(),
     });
+    let view = view(component).map(|view| view.name);
+    let emits_results = component.streams.iter().any(|stream| !matches!(stream.id.as_str(), "rejected" | "late"));
     GraphNode {
         component: component.id.to_string(),
         is_spout: component.kind == Kind::Spout,
+        is_sink: component.kind != Kind::Spout && !emits_results && view.is_none(),
         executors,
         tasks,
         streams: streams.collect(),
-        view: view(component).map(|view| view.name),
+        view,
     }
 }
 
 fn view(component: &Component) -> Option<ViewSpec> {
-    let Definition { kind, title, x, y, series } = Definition::deserialize(component.config.get(VIEW_SETTING)?).ok()?;
+    let Definition { kind, title, x, y, series, downsample } =
+        Definition::deserialize(component.config.get(VIEW_SETTING)?).ok()?;
     let name = component.id.to_string();
-    Some(ViewSpec { title: title.unwrap_or_else(|| name.clone()), name, kind, x, y, series })
+    Some(ViewSpec { title: title.unwrap_or_else(|| name.clone()), name, kind, x, y, series, downsample })
 }
 
 fn grouping(grouping: &Grouping) -> String {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use squall_api::rates::{Component, Topology};
+use squall_proto::v1;
 use squall_types::Spread;
 
 use crate::types::History;
@@ -14,7 +15,7 @@ pub(super) const STEP: Duration = Duration::from_secs(5);
 const POINTS: usize = 720;
 /// The points of a sparkline.
 const SPARKLINE: usize = 60;
-/// The most topologies, and the most components, that have a history. A series takes 23 KB.
+/// The most topologies, and the most components, that have a history. A series takes 26 KB.
 const MAX_SERIES: usize = 1_000;
 
 /// A value that may be missing, in four bytes.
@@ -53,6 +54,7 @@ pub(super) struct Point {
     busy: Reading,
     blocked: Reading,
     lag: Reading,
+    executors: Reading,
 }
 
 impl Point {
@@ -67,6 +69,7 @@ impl Point {
             busy: Reading::of(it.busy),
             blocked: Reading::of(it.blocked),
             lag: Reading::of(it.lag().map(|lag| lag as f64)),
+            ..Self::default()
         }
     }
 
@@ -84,6 +87,7 @@ impl Point {
             busy: Reading::of(all().map(|it| it.busy).reduce(f64::max)),
             blocked: Reading::of(all().map(|it| it.blocked).reduce(f64::max)),
             lag: Reading::of(all().filter_map(Component::lag).map(|lag| lag as f64).reduce(|a, b| a + b)),
+            ..Self::default()
         }
     }
 }
@@ -101,13 +105,27 @@ pub(super) struct Recorder {
 
 impl Recorder {
     /// Appends one step. Series that are missing from `topologies` get a gap.
-    pub fn record(&mut self, at_ms: u64, topologies: &[Topology]) {
+    pub fn record(&mut self, at_ms: u64, topologies: &[Topology], slots: &[v1::SlotStats]) {
         // The charts need ascending times, even if the clock is set back.
         let at_ms = self.times.back().map_or(at_ms, |last| at_ms.max(last + 1));
         push(&mut self.times, at_ms);
-        append(&mut self.topologies, topologies.iter().map(|it| (it.name.clone(), Point::of_topology(it))));
+        let mut lanes = BTreeMap::<(&str, Option<&str>), f64>::new();
+        for (slot, it) in slots.iter().flat_map(|slot| slot.components.iter().map(move |it| (slot, it))) {
+            for component in [None, Some(it.component.as_str())] {
+                *lanes.entry((&slot.topology, component)).or_default() += f64::from(it.lanes);
+            }
+        }
+        let lanes = &lanes;
+        let wholes = topologies.iter().map(|it| {
+            let executors = Reading::of(lanes.get(&(it.name.as_str(), None)).copied());
+            (it.name.clone(), Point { executors, ..Point::of_topology(it) })
+        });
+        append(&mut self.topologies, wholes);
         let components = topologies.iter().flat_map(|topology| {
-            topology.components.iter().map(|it| ((topology.name.clone(), it.id.clone()), Point::of_component(it)))
+            topology.components.iter().map(move |it| {
+                let executors = Reading::of(lanes.get(&(topology.name.as_str(), Some(it.id.as_str()))).copied());
+                ((topology.name.clone(), it.id.clone()), Point { executors, ..Point::of_component(it) })
+            })
         });
         append(&mut self.components, components);
     }
@@ -140,6 +158,7 @@ impl Recorder {
             busy: column(|it| it.busy),
             blocked: column(|it| it.blocked),
             lag: column(|it| it.lag),
+            executors: column(|it| it.executors),
         }
     }
 }
@@ -176,10 +195,10 @@ mod tests {
     #[test]
     fn a_series_starts_with_its_first_report_and_has_gaps_for_silence() {
         let mut recorder = Recorder::default();
-        recorder.record(10, &[]);
-        recorder.record(20, &[topology("t", 5.0, 2)]);
-        recorder.record(30, &[]);
-        recorder.record(25, &[topology("t", 7.0, 2)]);
+        recorder.record(10, &[], &[]);
+        recorder.record(20, &[topology("t", 5.0, 2)], &[]);
+        recorder.record(30, &[], &[]);
+        recorder.record(25, &[topology("t", 7.0, 2)], &[]);
         let history = recorder.history("t", None);
         assert_eq!((history.at_ms, history.executed_per_s), (vec![20, 30, 31], vec![Some(10.0), None, Some(14.0)]));
         assert_eq!(recorder.history("t", Some("1")).executed_per_s, [Some(5.0), None, Some(7.0)]);
@@ -189,13 +208,26 @@ mod tests {
     }
 
     #[test]
+    fn executors_are_summed_over_slots() {
+        let part = |id: &str, lanes| v1::ComponentStats { component: id.to_owned(), lanes, ..Default::default() };
+        let slot = |components| v1::SlotStats { topology: "t".to_owned(), components, ..Default::default() };
+        let mut recorder = Recorder::default();
+        recorder.record(
+            0,
+            &[topology("t", 1.0, 1)],
+            &[slot(vec![part("spout", 1), part("0", 2)]), slot(vec![part("0", 1)])],
+        );
+        assert_eq!([None, Some("0")].map(|it| recorder.history("t", it).executors[0]), [Some(4.0), Some(3.0)]);
+    }
+
+    #[test]
     fn memory_is_bounded_in_time_and_in_series() {
         let mut recorder = Recorder::default();
-        recorder.record(0, &[topology("wide", 1.0, 2 * MAX_SERIES)]);
+        recorder.record(0, &[topology("wide", 1.0, 2 * MAX_SERIES)], &[]);
         assert_eq!(recorder.components.len(), MAX_SERIES);
         recorder.retain(|_| false);
-        recorder.record(1, &[topology("silent", 1.0, 1)]);
-        (2..1_000).for_each(|at| recorder.record(at, &[topology("t", at as f64, 0)]));
+        recorder.record(1, &[topology("silent", 1.0, 1)], &[]);
+        (2..1_000).for_each(|at| recorder.record(at, &[topology("t", at as f64, 0)], &[]));
         let history = recorder.history("t", None);
         assert_eq!((history.at_ms.len(), history.at_ms[0], history.emitted_per_s[0]), (POINTS, 280, Some(280.0)));
         assert_eq!((recorder.topologies.len(), recorder.sparkline("t").len()), (1, SPARKLINE));

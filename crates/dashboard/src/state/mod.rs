@@ -2,10 +2,12 @@
 //!
 //! While anyone is watching, the whole state is sampled every second. Otherwise only the metrics are, for the history.
 
+mod checkpoints;
 mod errors;
 mod graph;
 mod history;
 mod sample;
+mod smooth;
 mod snapshot;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,13 +18,15 @@ use squall_daemon::{Clock as _, Machine};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use self::checkpoints::CheckpointLog;
 use self::errors::ErrorLog;
 use self::history::Recorder;
 use self::sample::Sample;
+use self::smooth::Smoother;
 pub(crate) use self::snapshot::Snapshot;
 use crate::backend::{Backend, Credentials};
 use crate::failure::Failure;
-use crate::types::History;
+use crate::types::{CheckpointHistory, History};
 
 /// The interval between samples while anyone is watching.
 const LIVE: Duration = Duration::from_secs(1);
@@ -48,6 +52,7 @@ pub(crate) struct Sampler {
     wake: Notify,
     demand: Mutex<Demand>,
     recorder: Mutex<Recorder>,
+    checkpoints: Mutex<CheckpointLog>,
 }
 
 #[derive(Default)]
@@ -63,6 +68,7 @@ struct Demand {
 struct Trackers {
     /// Reports from consecutive samples, for current rates.
     live: rates::History,
+    smoother: Smoother,
     /// Reports from consecutive history steps, so that a point averages its whole step.
     stepped: rates::History,
     errors: ErrorLog,
@@ -105,6 +111,11 @@ impl Sampler {
         lock(&self.recorder).history(topology, component)
     }
 
+    /// Returns a topology's recent checkpoints.
+    pub fn checkpoints(&self, topology: &str) -> CheckpointHistory {
+        lock(&self.checkpoints).history(topology)
+    }
+
     fn note(&self, viewer: &Credentials) -> Option<Instant> {
         let mut demand = lock(&self.demand);
         demand.viewer = Some((Instant::now(), viewer.clone()));
@@ -136,8 +147,8 @@ impl Sampler {
             let at_ms = Machine.now().get();
             self.track(&mut trackers, sample.as_ref().ok(), at_ms, is_step);
             if viewer.is_some() {
-                let build =
-                    |sample| Snapshot::new(&sample, &trackers.live, &trackers.errors, &lock(&self.recorder), at_ms);
+                let Trackers { live, smoother, errors, .. } = &trackers;
+                let build = |sample| Snapshot::new(&sample, (live, smoother), errors, &lock(&self.recorder), at_ms);
                 let result = sample.map(build).map(Arc::new);
                 self.latest.send_replace(Some(Published { started, completed: Instant::now(), result }));
             }
@@ -157,12 +168,14 @@ impl Sampler {
         if let Some(sample) = sample {
             let exists = |name: &str| sample.summaries.iter().any(|it| it.name == name);
             trackers.errors.observe(&sample.slots, at_ms, exists);
+            trackers.smoother.observe(&sample.slots);
+            lock(&self.checkpoints).observe(&sample.slots, at_ms, exists);
             lock(&self.recorder).retain(exists);
         }
         if is_step {
             trackers.stepped.take(slots());
             let topologies = rates::topologies(&trackers.stepped);
-            lock(&self.recorder).record(at_ms, &topologies);
+            lock(&self.recorder).record(at_ms, &topologies, sample.map_or(&[], |it| &it.slots));
         }
     }
 }

@@ -12,6 +12,7 @@ use super::errors::ErrorLog;
 use super::graph::Declared;
 use super::history::{Point, Recorder};
 use super::sample::Sample;
+use super::smooth::Smoother;
 use crate::types::{Assignment, Checkpoints, Cluster, TopologyDetail, TopologyOverview};
 
 /// The state that all viewers share.
@@ -23,12 +24,13 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     pub(super) fn new(
         sample: &Sample,
-        live: &rates::History,
+        (live, smoother): (&rates::History, &Smoother),
         errors: &ErrorLog,
         recorder: &Recorder,
         at_ms: u64,
     ) -> Self {
-        let measured = rates::topologies(live);
+        let mut measured = rates::topologies(live);
+        measured.iter_mut().for_each(|topology| smoother.apply(topology));
         let (mut overviews, mut topologies) = (Vec::new(), BTreeMap::new());
         for (topology, summary) in sample.topologies.iter().filter_map(|it| Some((it, it.summary.as_ref()?))) {
             let rates = measured.iter().find(|it| it.name == summary.name);
@@ -75,10 +77,8 @@ impl Snapshot {
     }
 }
 
-/// Returns the checkpoints of a topology's newest generation. During an upgrade, both versions report one.
 fn checkpoints(slots: &[v1::SlotStats], topology: &str) -> Option<Checkpoints> {
-    let reports = slots.iter().filter(|slot| slot.topology == topology).filter_map(|slot| slot.checkpoints.as_ref());
-    reports.max_by_key(|it| it.generation).map(|it| Checkpoints {
+    super::checkpoints::latest(slots, topology).map(|it| Checkpoints {
         number: it.number,
         age_ms: it.age_ms,
         bytes: it.bytes,

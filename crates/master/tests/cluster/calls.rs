@@ -145,12 +145,13 @@ async fn versions_are_listed_and_can_be_rolled_back_to() {
     assert_eq!(planned.states.len(), 1, "what is counted is lost in place");
     let back = within(master.topologies().rollback(rollback)).await.unwrap().into_inner();
     assert_eq!(back.version, 3);
-    let request = v1::VersionsRequest { name: "words".to_owned() };
+    let request = v1::VersionsRequest { name: "words".to_owned(), describe: 2 };
     let versions = within(master.topologies().versions(request)).await.unwrap().into_inner().versions;
     assert_eq!(
         versions.iter().map(|it| (it.version, it.current)).collect::<Vec<_>>(),
         [(1, false), (2, false), (3, true)]
     );
+    assert_eq!(versions.iter().map(|it| it.description.contains("words")).collect::<Vec<_>>(), [false, true, false]);
     assert_eq!(master.get("words").await.unwrap().executors.len(), 2);
 }
 

@@ -57,7 +57,8 @@ impl Pipeline {
         if !problems.is_empty() {
             return Err(problems.into_error(&self.quotable));
         }
-        self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), if resumes { Target::Resumable } else { Target::Local })
+        let target = if resumes { Target::Resumable } else { Target::Local };
+        Ok(self.describe_local(self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), target)?))
     }
 
     /// Applies the runtime's own validation, which also covers the names of fields.

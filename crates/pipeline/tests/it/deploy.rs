@@ -29,6 +29,8 @@ fn a_slot_rebuilds_the_submitted_topology() {
     assert!(submitted.config["squall.pipeline"]["file"].as_str().unwrap().contains("path = \"/data/2\""));
     let rebuilt = rebuild(&submitted.config).unwrap().unwrap();
     submitted.config.remove("squall.pipeline");
+    let outline = submitted.config.remove("squall.outline").unwrap();
+    assert_eq!((&outline[1]["type"], &outline[1]["columns"][2]["type"]), (&"sql".into(), &"int".into()), "{outline}");
     submitted.config.remove(squall::GUARANTEES_SETTING);
     assert_eq!(rebuilt.topology(), &submitted);
     let bolt = submitted.components.iter().find(|it| it.id.as_str() == "q").unwrap();
@@ -63,6 +65,9 @@ fn literal_secrets_travel_only_in_an_attachment() {
                 key = ['k']\nurl = 'postgres://me:${pw}@localhost/db'";
     let deployment = deploy(&with_query("SELECT k FROM s", sink), &[("pw", "hunter3")], &[]).unwrap();
     assert!(!deployment.description.to_string().contains("hunter"), "{}", deployment.description);
+    let local = valid(&with_query("SELECT k FROM s", sink), &[]).local(1, false).unwrap();
+    let settings = serde_json::json!(local.topology().config).to_string();
+    assert!(settings.contains("SELECT k FROM s") && !settings.contains("hunter"), "{settings}");
     let [(_, Attachment::Secret(secrets))] = deployment.attachments.as_slice() else { panic!("no attachment") };
     assert!(String::from_utf8_lossy(secrets).contains("me:hunter3@"));
     let sink = topology(&deployment).components.into_iter().find(|it| it.id.as_str() == "db").unwrap();

@@ -209,7 +209,7 @@ impl Collector<'_> {
     pub fn reject_record(&mut self, record: &str, position: &str, reason: impl Display) {
         let (rejecter, stream) = self.outputs.rejects.get(usize::from(self.row.source)).expect(UNDECLARED);
         let (stream, reason) = (*stream, reason.to_string());
-        match rejecter.record(position, &reason) {
+        match rejecter.record(|| record.to_owned(), position, &reason) {
             OnError::Reject => self.emit_on(stream, (record, position, reason.as_str())),
             OnError::Skip => {}
             OnError::Fail => self.fail(),

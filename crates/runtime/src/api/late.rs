@@ -1,12 +1,14 @@
 //! Late rows: their stream, their counter, and the health issue for those that reach no reader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
-use squall_types::{Behind, Timestamp, Value, codes, duration};
+use squall_types::{Behind, TaskId, Timestamp, Value, codes, duration};
 
 use super::reject::{FIELDS, row_json};
 use super::{BoltContext, Collector, Declarer, HealthReporter, OnError, Result, Severity, StreamHandle, TaskInfo};
+use crate::live::Live;
 use crate::metrics::{Counter, Gauge, UserMetrics};
 
 /// The name of the stream that carries a component's late rows.
@@ -34,6 +36,8 @@ pub(crate) struct LateTally {
     policy: Option<Policy>,
     /// The stream that users know. It belongs to the query, also if one of its stages, such as `q.combine`, drops the row.
     stream: String,
+    task: TaskId,
+    live: Arc<Live>,
     count: Counter,
     /// In milliseconds: the greatest distance behind the watermark, and behind the newest row of a split.
     lateness: Gauge,
@@ -55,6 +59,8 @@ impl LateTally {
         Ok(Self {
             policy: policy.map_err(|error| format!("setting {LATE_SETTING:?} is invalid: {error}"))?,
             stream: format!("{}.{LATE}", info.component.as_str().split('.').next().unwrap_or_default()),
+            task: info.task,
+            live: metrics.live().clone(),
             count: metrics.counter("late"),
             lateness: Gauge::default(),
             needed_delay: Gauge::default(),
@@ -92,6 +98,11 @@ impl LateTally {
         let is_most = self.dropped >= MIN_FOR_RED && self.dropped * 2 > share_of;
         self.unreported = Some(if is_most { Severity::Red } else { Severity::Amber });
         true
+    }
+
+    /// Offers a late row as a sample. `describe` returns its text, its position and the reason.
+    pub fn sample(&self, describe: impl FnOnce() -> [String; 3]) {
+        self.live.samples.offer("late", self.task, describe);
     }
 
     fn advice(&self) -> String {
@@ -172,6 +183,7 @@ impl LateRows {
             return out.fail();
         }
         let record = row_json(fields.iter().map(AsRef::as_ref), row);
+        self.tally.sample(|| [record.clone(), String::new(), reason.clone()]);
         out.emit_on(read.unwrap_or(self.stream), (record, "", reason));
     }
 

@@ -1,12 +1,14 @@
 //! Rejected records: the `rejected` stream and the policy that decides what happens to bad data.
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall_proto::live::REJECTION_METRIC;
-use squall_types::{Column, ComponentId, DataType, Value};
+use squall_types::{Column, ComponentId, DataType, TaskId, Value};
 
 use super::{HealthReporter, StreamHandle, TaskInfo};
+use crate::live::Live;
 use crate::metrics::{Counter, Text, UserMetrics};
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
@@ -45,6 +47,8 @@ pub enum OnError {
 #[derive(Clone, Debug)]
 pub(crate) struct Rejecter {
     component: ComponentId,
+    task: TaskId,
+    live: Arc<Live>,
     on_error: OnError,
     count: Counter,
     last_reason: Text,
@@ -56,6 +60,8 @@ impl Rejecter {
     pub fn new(info: &TaskInfo, metrics: &UserMetrics, on_error: OnError) -> Self {
         Self {
             component: info.component.clone(),
+            task: info.task,
+            live: metrics.live().clone(),
             on_error,
             count: metrics.counter(if on_error == OnError::Skip { "skipped" } else { "rejected" }),
             last_reason: metrics.text(REJECTION_METRIC),
@@ -81,7 +87,9 @@ impl Rejecter {
     }
 
     /// Records a bad record and returns the policy. The caller then emits, drops or fails the record.
-    pub fn record(&self, position: &str, reason: &str) -> OnError {
+    pub fn record(&self, record: impl FnOnce() -> String, position: &str, reason: &str) -> OnError {
+        let verb = if self.on_error == OnError::Skip { "skipped" } else { "rejected" };
+        self.live.samples.offer(verb, self.task, || [record(), position.to_owned(), reason.to_owned()]);
         if self.on_error == OnError::Fail {
             self.health.fatal(&format!("bad record at {position}: {reason}"));
             return OnError::Fail;
@@ -90,7 +98,6 @@ impl Rejecter {
         self.count.increment();
         let count = self.count.get();
         if count <= LOGGED {
-            let verb = if self.on_error == OnError::Skip { "skipped" } else { "rejected" };
             let more = if count == LOGGED { "; further ones are only counted" } else { "" };
             tracing::warn!(component = %self.component, position, reason, "{verb} a record{more}");
         }

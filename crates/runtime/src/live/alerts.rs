@@ -93,6 +93,7 @@ impl AlertList {
             bytes += row.len();
             bytes <= MAX_LIST_BYTES
         });
-        Some(v1::ViewUpdate { view: alert_list_name(task), columns, rows: rows.collect(), received, updated_ms: 0 })
+        let (view, rows) = (alert_list_name(task), rows.collect());
+        Some(v1::ViewUpdate { view, columns, rows, received, ..v1::ViewUpdate::default() })
     }
 }

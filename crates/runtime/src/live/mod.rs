@@ -4,6 +4,7 @@
 
 mod alerts;
 mod cell;
+mod samples;
 mod taps;
 mod view;
 
@@ -24,7 +25,9 @@ pub(crate) use taps::Taps;
 pub use view::{View, ViewBolt};
 
 use crate::Monitor;
+use crate::clock::Clock;
 use alerts::SharedAlerts;
+use samples::Samples;
 use taps::OpenTap;
 use view::SharedView;
 
@@ -34,21 +37,23 @@ const POLL: Duration = Duration::from_millis(50);
 /// A tap that samples nothing reports its skipped rows at this interval.
 const REPORT_SKIPPED: Duration = Duration::from_secs(1);
 
-/// The taps, the view and the firing alerts of one component in one slot.
+/// The taps, the samples of bad records, the view and the firing alerts of one component in one slot.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     pub taps: Taps,
+    pub samples: Samples,
     view: SharedView,
     alerts: SharedAlerts,
 }
 
-/// Opens a tap on a stream. The first batch is empty, and dropping the stream closes the tap.
+/// Opens a tap on a stream. The first batch is sent at once, and dropping the stream closes the tap.
 ///
 /// # Errors
 /// Fails if the stream does not exist, the rate is too high, or the component has too many open taps.
 pub fn tap(monitor: &Monitor, request: &v1::TapRequest) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
     let (topology, metrics, clock) = monitor.parts();
     let (component, stream) = squall_proto::live::tapped_stream(topology, request)?;
+    let Some(stream) = stream else { return Ok(tap_samples(metrics[component].live().clone(), clock)) };
     let rate = if request.rate == 0 { DEFAULT_TAP_RATE } else { request.rate.min(MAX_TAP_RATE) };
     let tap = OpenTap::new(metrics[component].live().clone(), stream, rate).ok_or_else(|| too_many(request))?;
     let fields = topology.component(component).streams[stream].fields.iter().map(str::to_owned).collect();
@@ -71,6 +76,26 @@ pub fn tap(monitor: &Monitor, request: &v1::TapRequest) -> Result<BoxStream<'sta
         }
     });
     Ok(stream::iter([empty]).chain(batches).boxed())
+}
+
+/// Streams the samples that a component has kept, and then new ones. The first batch is sent even if it is empty.
+fn tap_samples(live: Arc<Live>, clock: Clock) -> BoxStream<'static, v1::TapBatch> {
+    let batches = stream::unfold((live, None), move |(live, seen): (Arc<Live>, Option<u64>)| async move {
+        let mut samples = live.samples.after(seen.unwrap_or(0));
+        while let Some(seen) = seen.filter(|_| samples.is_empty()) {
+            sleep(POLL).await;
+            samples = live.samples.after(seen);
+        }
+        let row = |sample: &samples::Sample| v1::TapRow {
+            at_ms: u64::try_from((clock.now() - sample.at.elapsed()).millis()).unwrap_or(0),
+            task: sample.task.get().into(),
+            values: cell::row_json(&sample.values),
+        };
+        let (fields, rows) = (samples::FIELDS.map(str::to_owned).into(), samples.iter().map(row).collect());
+        let seen = Some(samples.last().map_or(0, |sample| sample.number));
+        Some((v1::TapBatch { fields, rows, ..v1::TapBatch::default() }, (live, seen)))
+    });
+    batches.boxed()
 }
 
 fn too_many(request: &v1::TapRequest) -> Failure {

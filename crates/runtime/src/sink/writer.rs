@@ -381,11 +381,9 @@ impl Driver {
         for (row, reason) in &rejects.0 {
             let position = schema.component().as_str();
             open.refused += 1;
-            match self.link.rejecter.record(position, reason) {
-                OnError::Reject => {
-                    let record = row_json(schema.fields().iter(), row);
-                    open.rejected.push([record.into(), position.into(), reason.as_str().into()]);
-                }
+            let record = || row_json(schema.fields().iter(), row);
+            match self.link.rejecter.record(record, position, reason) {
+                OnError::Reject => open.rejected.push([record().into(), position.into(), reason.as_str().into()]),
                 OnError::Skip => {}
                 OnError::Fail => return Err(Stopped(None)),
             }

@@ -245,6 +245,10 @@ impl Intake {
             let message = "a row is later than max_delay allows and goes to the stream `late`";
             tracing::warn!(component = %self.component, split, event_time = %at, "{message}");
         }
+        self.late.sample(|| {
+            let reason = format!("the row is late: its event time {at} is further behind than max_delay allows");
+            [row_json(self.fields.iter().map(String::as_str), row), split.to_owned(), reason]
+        });
         found.late.push(row.iter().cloned());
         self.late.behind += 1;
         self.late.record(at, behind.map_or(watermark, |it| it.watermark), behind, self.has_late_reader)
@@ -264,8 +268,8 @@ impl Intake {
 
     /// Applies the error policy. Returns `false` if the task must stop.
     #[cold]
-    fn reject(&self, record: impl FnOnce() -> String, position: &str, reason: &str, found: &mut Exceptions) -> bool {
-        let policy = self.rejecter.record(position, reason);
+    fn reject(&self, record: impl Fn() -> String, position: &str, reason: &str, found: &mut Exceptions) -> bool {
+        let policy = self.rejecter.record(&record, position, reason);
         if policy == OnError::Reject {
             found.rejected.push([record().into(), position.into(), reason.into()]);
         }

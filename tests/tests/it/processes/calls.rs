@@ -98,7 +98,12 @@ impl At {
         assert_eq!((summary.name.as_str(), summary.state()), (name.as_str(), v1::TopologyState::Active));
         let listed = self.topologies.list(v1::ListTopologiesRequest {}).await.unwrap().into_inner();
         assert!(!listed.stale && listed.topologies.iter().any(|it| it.name == name));
-        let versions = self.topologies.versions(v1::VersionsRequest { name: name.clone() }).await.unwrap().into_inner();
+        let versions = self
+            .topologies
+            .versions(v1::VersionsRequest { name: name.clone(), describe: 0 })
+            .await
+            .unwrap()
+            .into_inner();
         assert_eq!(versions.versions.len(), 3);
         let why = v1::WhyRequest { topology: name.clone(), executor: String::new() };
         assert!(!self.cluster.why(why).await.unwrap().into_inner().executors.is_empty());

@@ -295,6 +295,7 @@ pub fn versions(mood: Mood) -> v1::VersionsResponse {
         submitted_at_ms: THEN + version * 60_000,
         submitted_by: by.to_owned(),
         current: version == 3,
+        ..v1::TopologyVersion::default()
     };
     v1::VersionsResponse { versions: vec![version(2, "", ""), version(3, PACKAGE, "ann")], stale: mood == Mood::Stale }
 }

@@ -62,6 +62,24 @@ export interface Assignment {
   topology: string;
 }
 
+/** A failure that made the topology restore a checkpoint. */
+export interface CheckpointFailure {
+  /** The time at which it was first observed, in Unix milliseconds. */
+  at_ms: number;
+  /** Empty if the topology had recovered by then. */
+  cause: string;
+  /** The latest checkpoint at that time, or 0. */
+  checkpoint: number;
+}
+
+/** The checkpoints and failures that this master has observed, oldest first. */
+export interface CheckpointHistory {
+  /** Up to 300. Numbers are missing where checkpoints were more frequent than samples. */
+  committed: CommittedCheckpoint[];
+  /** Up to 20. */
+  failures: CheckpointFailure[];
+}
+
 /** A topology's latest checkpoint. */
 export interface Checkpoints {
   age_ms: number;
@@ -85,6 +103,17 @@ export interface Cluster {
   status: Status;
   topologies: TopologyOverview[];
   workers: Worker[];
+}
+
+/** A committed checkpoint. */
+export interface CommittedCheckpoint {
+  /** The approximate time of the commit, in Unix milliseconds. */
+  at_ms: number;
+  bytes: number;
+  duration_ms: number;
+  generation: number;
+  number: number;
+  pause_ms: number;
 }
 
 /** An issue that a working task has raised, such as dropped rows. */
@@ -175,6 +204,19 @@ export interface Concern {
   next_step: string;
   /** The affected object, such as `topology word-count`. */
   subject: string;
+}
+
+/** One version of a topology, without its secrets. */
+export interface Definition {
+  /** The program's hash, attachments, settings and components, with one value on each line. */
+  description: string;
+  /** The topology file, with parameters substituted and without comments or tests. Null for a program, or if `restricted`. */
+  file: string | null;
+  /** The topology has a file, but the caller's role may not see it. */
+  restricted: boolean;
+  /** The sections of `file`. */
+  sections: Section[];
+  version: number;
 }
 
 /** An applied action. */
@@ -281,6 +323,8 @@ export interface GraphEdge {
 export interface GraphNode {
   component: string;
   executors: number;
+  /** It emits nothing but rejected or late records, and is not a view. */
+  is_sink: boolean;
   is_spout: boolean;
   streams: GraphStream[];
   tasks: number;
@@ -321,6 +365,8 @@ export interface History {
   emitted_per_s: (number | null)[];
   /** For the whole topology: rows that all its bolts execute. */
   executed_per_s: (number | null)[];
+  /** The executors that report metrics. */
+  executors: (number | null)[];
   /** For the whole topology: roots that fail or time out. */
   failed_per_s: (number | null)[];
   lag: (number | null)[];
@@ -439,6 +485,28 @@ export type Role =
   | "read"
   | "operate"
   | "admin";
+
+/** A spout, bolt, sink, view or table in a topology file. */
+export interface Section {
+  /** The columns that it emits or, for a sink or view, reads. */
+  columns: SectionColumn[];
+  name: string;
+  /** The other options, as TOML. */
+  options: string;
+  /** `spout`, `bolt`, `sink`, `view` or `table`. */
+  role: string;
+  sql: string | null;
+  /** The connector or operator. Null if an earlier release submitted the file. */
+  type: string | null;
+}
+
+/** A column of a stream. */
+export interface SectionColumn {
+  name: string;
+  /** `event time`, `update key` or empty. */
+  note: string;
+  type: string;
+}
 
 /** The caller and the server. */
 export interface Session {
@@ -693,6 +761,8 @@ export type ViewKind =
 
 /** The definition of a view. */
 export interface ViewSpec {
+  /** A line chart keeps its whole range, instead of its latest rows. */
+  downsample: boolean;
   kind: ViewKind;
   name: string;
   /** A line chart has one line per distinct value of this column. */
@@ -707,7 +777,9 @@ export interface ViewSpec {
 /** The complete content of a view. It replaces the view's previous update. */
 export interface ViewUpdate {
   columns: string[];
-  /** Rows that the view has received since its task started. */
+  /** Rows were left out, by downsampling or to stay within the view's limit. */
+  partial: boolean;
+  /** Rows that the view has received. Without checkpoints, the count restarts with its task. */
   received: number;
   /** A line chart's rows ascend by `x`, a bar chart's descend by `y`, and a table's are oldest first. */
   rows: Json[][];

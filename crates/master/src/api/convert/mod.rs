@@ -246,8 +246,10 @@ fn lifecycle(lifecycle: Lifecycle) -> (v1::TopologyState, Option<UnixMillis>) {
     }
 }
 
-pub(crate) fn versions(topology: &Deployed) -> v1::VersionsResponse {
+/// Lists a topology's versions, with the description of version `described`.
+pub(crate) fn versions(topology: &Deployed, described: u64, redaction: Redaction) -> v1::VersionsResponse {
     let current = topology.current().version;
+    let is_described = |it: &Version| it.version.get() == described;
     let version = |it: &Version| v1::TopologyVersion {
         version: it.version.get(),
         revision: it.revision.get(),
@@ -255,6 +257,8 @@ pub(crate) fn versions(topology: &Deployed) -> v1::VersionsResponse {
         submitted_at_ms: it.submitted_at.get(),
         submitted_by: it.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
         current: it.version == current,
+        description: if is_described(it) { settings::description(it, redaction) } else { String::new() },
+        config: if is_described(it) { settings::overrides(it, redaction) } else { Default::default() },
     };
     v1::VersionsResponse { versions: topology.versions().map(version).collect(), stale: false }
 }

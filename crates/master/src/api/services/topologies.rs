@@ -340,9 +340,13 @@ impl Topologies for TopologiesService {
     }
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {
-        let stale = read::context(&request)?.stale;
-        let show = |_: &State, topology: &Deployed| v1::VersionsResponse { stale, ..convert::versions(topology) };
-        self.latest(&request.into_inner().name, stale, show).await
+        let context = read::context(&request)?;
+        let (stale, sees_values) = (context.stale, context.caller.may(self.0.settings_role).is_ok());
+        let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
+        let v1::VersionsRequest { name, describe } = request.into_inner();
+        let topology = self.latest(&name, stale, |_: &State, it: &Deployed| it.clone()).await?.into_inner();
+        let show = move || v1::VersionsResponse { stale, ..convert::versions(&topology, describe, redaction) };
+        Ok(Response::new(self.0.env.run_blocking(show).await))
     }
 
     async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Result<Response<v1::SubmitResponse>, Status> {

@@ -1,9 +1,13 @@
 //! Checks whether a topology can restore a checkpoint.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
+use squall_proto::live::VIEW_SETTING;
 use squall_types::cluster::checkpoint_files::STORED_FORM;
 use squall_types::codes;
-use squall_types::topology::{Checked, Entry, Keying, StateFormat, Tables};
+use squall_types::topology::{Checked, Entry, Form, Keying, StateFormat, Tables};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Manifest, TaskEntry};
 use crate::store::StoreError;
@@ -27,9 +31,25 @@ enum Key {
     Partial(usize),
 }
 
+/// Describes the undeclared table in which a view saves its rows. Returns `None` if the component is not a view.
+///
+/// The description identifies the components that feed the view, because rows that others sent would never be replaced.
+pub(super) fn view_table(topology: &Checked, index: usize) -> Option<Entry> {
+    topology.component(index).config.get(VIEW_SETTING)?;
+    let (mut upstream, mut queue) = (BTreeSet::new(), vec![index]);
+    while let Some(index) = queue.pop() {
+        let new = topology.component(index).inputs.iter().filter(|input| upstream.insert(input.from.as_str()));
+        queue.extend(new.filter_map(|input| topology.index_of(&input.from)));
+    }
+    let hash = xxh3_64(Vec::from_iter(upstream).join(" ").as_bytes());
+    Some(Entry { key: Form::new("layout"), value: Form::new(format!("rows from {hash:016x}").as_str()) })
+}
+
 impl ComponentEntry {
     pub(super) fn of(topology: &Checked, index: usize) -> Self {
         let component = topology.component(index);
+        let mut tables = component.keeps.clone();
+        tables.extend(view_table(topology, index).map(|table| (VIEW_SETTING.into(), table)));
         Self {
             name: component.id.to_string(),
             tasks: topology.tasks_of(index).count(),
@@ -39,7 +59,7 @@ impl ComponentEntry {
                 Keying::No(_) => Key::None,
             },
             format: component.state,
-            tables: component.keeps.clone(),
+            tables,
         }
     }
 
@@ -85,7 +105,8 @@ impl Manifest {
         let mut dropped = Vec::new();
         for old in &self.components {
             let saved = self.tasks_of(&old.name);
-            let has_state = saved.iter().any(TaskEntry::has_state);
+            // A view that no longer fits starts empty.
+            let has_state = !old.tables.contains_key(VIEW_SETTING) && saved.iter().any(TaskEntry::has_state);
             match topology.index_of(&old.name.as_str().into()) {
                 Some(index) if has_state => self.check_component(old, topology, index)?,
                 None if has_state || saved.iter().any(|task| !task.splits.is_empty()) => dropped.push(old.name.clone()),

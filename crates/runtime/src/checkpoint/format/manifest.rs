@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
 use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
 use squall_types::topology::{Checked, Keying, groups_dealt};
@@ -172,6 +173,11 @@ impl Manifest {
     pub fn read_state(&self, store: Arc<dyn Store>, topology: &Checked, component: usize, index: u16) -> SectionReader {
         let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
         let saved = self.tasks_of(name).iter();
+        let old = self.components.iter().find(|old| old.name == name);
+        if let Some(table) = old.and_then(|old| old.tables.get(VIEW_SETTING)) {
+            let fits = index == 0 && super::fit::view_table(topology, component).as_ref() == Some(table);
+            return SectionReader::over(store, saved.filter(|_| fits).map(|task| &task.state), None);
+        }
         if self.components.iter().any(|old| old.name == name && old.tasks == count) {
             return SectionReader::over(store, saved.filter(|task| task.index == index).map(|task| &task.state), None);
         }

@@ -187,6 +187,24 @@ async fn a_bolt_whose_state_no_longer_fits_is_named() {
 }
 
 #[tokio::test]
+async fn a_view_gets_its_rows_back_and_never_blocks_a_restore() {
+    let view =
+        |tasks| topology(tasks, |bolt| _ = bolt.config.insert(squall_proto::live::VIEW_SETTING.into(), 1.into()));
+    let (store, mut writer) = (memory(), SectionWriter::new(ID, TaskId::new(2), SectionKind::State));
+    writer.push(KeyGroup::NONE, b"rows");
+    let saved = TaskEntry { component: "count".to_owned(), state: upload(&*store, writer).await, ..Default::default() };
+    let manifest = Manifest::new(ID, &view(1), vec![saved]);
+    let mut rewired = view(1).into_topology();
+    (rewired.components[0].id, rewired.components[1].inputs[0].from) = ("other".into(), "other".into());
+    for (topology, records) in [(view(1), 1), (view(3), 1), (topology(1, |_| {}), 0), (rewired.validate().unwrap(), 0)]
+    {
+        assert!(manifest.check(&topology).unwrap().is_empty());
+        assert_eq!(read_all(manifest.read_state(store.clone(), &topology, 1, 0)).await.unwrap().len(), records);
+    }
+    assert!(manifest.check(&topology(1, |bolt| bolt.id = "renamed".into())).unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn every_truncation_and_changed_byte_of_a_savepoint_or_head_is_detected() {
     let bytes = savepoint().await;
     assert!(verify(bytes.clone()).unwrap().tasks().iter().all(|task| task.staged.is_empty()));

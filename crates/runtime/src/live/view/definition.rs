@@ -15,7 +15,8 @@ pub(super) enum Kind {
 
 /// A live chart, table or number that the dashboard shows for a stream.
 ///
-/// A view keeps a bounded number of rows in memory. It is not durable: it starts empty when its task restarts or moves.
+/// A view keeps a bounded number of rows in memory, and saves them in checkpoints. Without checkpoints, it starts empty
+/// when its task restarts or moves.
 #[derive(Clone, Debug, Serialize)]
 #[must_use]
 pub struct View {
@@ -28,6 +29,9 @@ pub struct View {
     pub(super) key: Vec<String>,
     pub(super) window: Option<String>,
     pub(super) limit: u32,
+    /// Rows beyond the limit are thinned out instead of cut off.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) downsample: bool,
 }
 
 fn owned<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> Vec<String> {
@@ -42,13 +46,24 @@ impl View {
 
     fn new(kind: Kind, x: Option<&str>, y: Vec<String>, limit: u32) -> Self {
         let (x, columns, key) = (x.map(str::to_owned), Vec::new(), Vec::new());
-        Self { kind, title: None, x, y, series: None, columns, key, window: None, limit }
+        Self {
+            kind,
+            title: None,
+            x,
+            y,
+            series: None,
+            columns,
+            key,
+            window: None,
+            limit,
+            downsample: kind == Kind::Line,
+        }
     }
 
-    /// Creates a line chart with one line per field in `y`. It shows the 600 rows with the highest `x`, and a row
-    /// replaces an earlier one with the same `x` and [`series`](Self::series).
+    /// Creates a line chart with one line per field in `y`. It shows the whole range of `x`, downsampled to
+    /// [`MAX_ROWS`](Self::MAX_ROWS). A row replaces an earlier one with the same `x` and [`series`](Self::series).
     pub fn line<S: AsRef<str>>(x: &str, y: impl IntoIterator<Item = S>) -> Self {
-        Self::new(Kind::Line, Some(x), owned(y), 600)
+        Self::new(Kind::Line, Some(x), owned(y), Self::MAX_ROWS)
     }
 
     /// Creates a bar chart. It shows the 20 rows with the highest `value`, and a row replaces an earlier one with the
@@ -97,8 +112,9 @@ impl View {
         Self { window: Some(field.to_owned()), ..self }
     }
 
-    /// Sets the number of rows to show, from 1 to [`MAX_ROWS`](Self::MAX_ROWS). A number always shows one.
+    /// Sets the number of rows to show, from 1 to [`MAX_ROWS`](Self::MAX_ROWS). A number always shows one. A
+    /// line chart then shows the rows with the highest `x`, instead of the whole range.
     pub fn limit(self, rows: u32) -> Self {
-        Self { limit: rows, ..self }
+        Self { limit: rows, downsample: false, ..self }
     }
 }

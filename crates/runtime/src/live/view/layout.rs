@@ -6,6 +6,7 @@ use squall_types::topology::Fields;
 use squall_types::{Value, nearest};
 
 use super::definition::{Kind, View};
+use super::downsample::downsample;
 
 /// A bar chart keeps this many labels, so that hidden bars can replace visible ones whose values fall.
 const BAR_CANDIDATES: usize = 2_000;
@@ -28,6 +29,10 @@ pub(super) struct Layout {
     rank: Option<usize>,
     window: Option<usize>,
     limit: usize,
+    /// The positions of a line chart's values, if it downsamples the rows beyond its limit.
+    downsampled: Option<Vec<usize>>,
+    /// Identifies the meaning of the stored rows. Saved rows are restored only if it is unchanged.
+    pub signature: String,
     /// The input field that holds each row's weight, if the input is a stream of changes.
     pub weight: Option<usize>,
 }
@@ -65,6 +70,11 @@ impl Layout {
         if view.kind == Kind::Number {
             layout.limit = 1;
         }
+        if view.downsample {
+            layout.downsampled = Some(layout.store_all(&view.y, input)?);
+        }
+        let names: Vec<_> = layout.fields.iter().map(|field| input.get(*field)).collect();
+        layout.signature = serde_json::json!([view.kind, names]).to_string();
         Ok(layout)
     }
 
@@ -90,28 +100,59 @@ impl Layout {
         self.kind != Kind::Bar
     }
 
-    /// Returns the shown values of the rows to display, highest rank first.
-    pub fn visible<'v>(&self, values: &'v [Value]) -> Vec<&'v [Value]> {
+    /// Returns the shown values of the rows to display, highest rank first, and whether the limit left out others.
+    pub fn visible<'v>(&self, values: &'v [Value]) -> (Vec<&'v [Value]>, bool) {
         let row = |index: usize| &values[index * self.fields.len()..][..self.columns.len()];
-        self.best(values, self.limit).into_iter().map(row).collect()
+        let (rows, is_partial) = self.select(values, self.limit);
+        (rows.into_iter().map(row).collect(), is_partial)
     }
 
-    /// Drops the rows that are no longer needed, once enough have accumulated to amortize the work.
-    pub fn compact(&self, values: &mut Vec<Value>) {
-        let (width, keep) = (self.fields.len(), if self.kind == Kind::Bar { BAR_CANDIDATES } else { self.limit });
-        if values.len() < (2 * keep + SLACK) * width {
-            return;
+    fn capacity(&self) -> usize {
+        if self.kind == Kind::Bar { BAR_CANDIDATES } else { self.limit }
+    }
+
+    /// Drops the rows that are no longer needed, once enough have accumulated to amortize the work. Returns `true` if
+    /// the view lacks rows from now on.
+    pub fn compact(&self, values: &mut Vec<Value>) -> bool {
+        values.len() >= (2 * self.capacity() + SLACK) * self.fields.len() && self.retain(values, self.capacity())
+    }
+
+    /// Like [`compact`](Self::compact), but drops rows at once, and until the rest take at most `max_bytes`.
+    pub fn shrink(&self, values: &mut Vec<Value>, max_bytes: usize) -> bool {
+        let mut is_partial = self.retain(values, self.capacity());
+        while values.iter().map(Value::payload_bytes).sum::<usize>() > max_bytes {
+            let rows = values.len() / self.fields.len();
+            is_partial |= self.retain(values, rows * 3 / 4);
         }
-        let mut kept = self.best(values, keep);
+        is_partial
+    }
+
+    /// Keeps up to `count` rows, in their order of arrival.
+    fn retain(&self, values: &mut Vec<Value>, count: usize) -> bool {
+        let (width, (mut kept, is_partial)) = (self.fields.len(), self.select(values, count));
         kept.sort_unstable();
         for (to, from) in kept.iter().enumerate() {
             (0..width).for_each(|value| values.swap(to * width + value, from * width + value));
         }
         values.truncate(kept.len() * width);
+        // The next window starts complete again.
+        is_partial && self.window.is_none()
     }
 
-    /// Returns the indices of up to `count` rows, highest rank first.
-    fn best(&self, values: &[Value], count: usize) -> Vec<usize> {
+    /// Returns the indices of up to `count` rows, highest rank first, and whether there were more.
+    fn select(&self, values: &[Value], count: usize) -> (Vec<usize>, bool) {
+        let mut rows = self.ranked(values);
+        let is_partial = rows.len() > count;
+        if let Some(ys) = self.downsampled.as_ref().filter(|_| is_partial) {
+            let ranked: Vec<_> = rows.iter().map(|row| &values[row * self.fields.len()..]).collect();
+            rows = downsample(&ranked, self.key.get(1).copied(), ys, count).into_iter().map(|it| rows[it]).collect();
+        }
+        rows.truncate(count);
+        (rows, is_partial)
+    }
+
+    /// Returns the indices of the rows that no other row has replaced, highest rank first.
+    fn ranked(&self, values: &[Value]) -> Vec<usize> {
         let width = self.fields.len().max(1);
         let at = |row: usize, position: usize| &values[row * width + position];
         let mut rows: Vec<usize> = (0..values.len() / width).rev().collect();
@@ -126,7 +167,6 @@ impl Layout {
         }
         let rank = |a: usize, b: usize| self.rank.map_or(Ordering::Equal, |rank| compare(at(a, rank), at(b, rank)));
         rows.sort_unstable_by(|a, b| rank(*b, *a).then(b.cmp(a)));
-        rows.truncate(count);
         rows
     }
 }
@@ -168,7 +208,7 @@ mod tests {
             most = most.max(values.len() / layout.fields.len());
         }
         let numbers = |row: &[Value]| row.iter().map(|value| value.as_i64().unwrap()).collect();
-        (layout.visible(&values).into_iter().map(numbers).collect(), most)
+        (layout.visible(&values).0.into_iter().map(numbers).collect(), most)
     }
 
     #[test]
@@ -181,6 +221,34 @@ mod tests {
         assert_eq!(shown(View::table().limit(2)), [[1, 9, 40], [2, 7, 20]]);
         assert_eq!(shown(View::table().columns(["count"]).key(["label"])), [[40], [20], [30]]);
         assert_eq!(shown(View::number("count").limit(9)), [[40]]);
+    }
+
+    #[test]
+    fn a_long_line_keeps_its_range_its_peaks_and_its_newest_rows() {
+        let value = |at: i64| [(777, 1_000), (12_346, -1_000)].iter().find(|it| it.0 == at).map_or(at % 7, |it| it.1);
+        let rows: Vec<_> = (0..30_000).map(|at| [at, at % 2, value(at)]).collect();
+        let view = View::line("at", ["count"]).series("label");
+        assert_eq!(run(&view, &rows[..1_891], true).0.len(), 1_891);
+        let (shown, most) = run(&view, &rows, true);
+        assert!((1_000..=2_000).contains(&shown.len()) && most <= 4_000 + SLACK, "{} of {most}", shown.len());
+        assert!(shown[..500].iter().map(|row| row[0]).eq((29_500..30_000).rev()));
+        assert!([[0, 0, 0], [777, 1, 1_000], [12_346, 0, -1_000]].iter().all(|row| shown.contains(&row.to_vec())));
+        assert!(shown.windows(2).all(|pair| (1..=256).contains(&(pair[0][0] - pair[1][0]))), "the points are spread");
+    }
+
+    #[test]
+    fn more_lines_than_points_stay_within_the_limit() {
+        let rows: Vec<_> = (0..5_000).map(|row| [row % 2, row, 1]).collect();
+        assert_eq!(run(&View::line("at", ["count"]).series("label"), &rows, true).0.len(), 2_000);
+    }
+
+    #[test]
+    fn shrinking_keeps_the_newest_rows_that_fit() {
+        let (layout, text) = (layout(&View::table().columns(["label"])).unwrap(), |row| format!("{row:0100}").into());
+        let mut values: Vec<Value> = (0..50).map(text).collect();
+        assert!(!layout.shrink(&mut values, 1 << 20) && values.len() == 50);
+        assert!(layout.shrink(&mut values, 2_000));
+        assert!((10..=20).contains(&values.len()) && values.last() == Some(&text(49)));
     }
 
     #[test]

@@ -1,13 +1,16 @@
 //! Views: a bolt that keeps the few rows that a chart shows, and shares them with readers.
 
 mod definition;
+mod downsample;
 mod layout;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use squall_engine::state::StateHandle;
+use squall_proto::live::VIEW_SETTING;
 use squall_proto::v1;
 use squall_types::topology::Fields;
-use squall_types::{Tuple, Value};
+use squall_types::{KeyGroup, Tuple, Value};
 
 pub use definition::View;
 use layout::Layout;
@@ -22,6 +25,11 @@ const MAX_VALUE_BYTES: usize = 256;
 const PUBLISH_ROWS: usize = 1_024;
 /// The size limit of the rows in one update.
 const MAX_UPDATE_BYTES: usize = 1 << 20;
+/// The size limit of the rows in a checkpoint.
+const MAX_SAVED_BYTES: usize = 1 << 20;
+
+/// The content in a checkpoint: `values`, `received`, `updated_ms` and `is_partial`. This is a stored format.
+type Saved = (Vec<Value>, u64, u64, bool);
 
 /// A view's rows, written by its task and read by any number of viewers.
 #[derive(Debug, Default)]
@@ -41,6 +49,8 @@ struct Content {
     values: Vec<Value>,
     received: u64,
     updated_ms: u64,
+    /// Rows have been dropped that no other row replaces.
+    is_partial: bool,
 }
 
 impl SharedView {
@@ -62,7 +72,8 @@ impl SharedView {
 impl Content {
     fn render(&self) -> v1::ViewUpdate {
         let mut bytes = 0;
-        let rows = self.layout.visible(&self.values).into_iter().map(row_json).take_while(|row| {
+        let (visible, is_cut) = self.layout.visible(&self.values);
+        let rows = visible.into_iter().map(row_json).take_while(|row| {
             bytes += row.len();
             bytes <= MAX_UPDATE_BYTES
         });
@@ -71,7 +82,13 @@ impl Content {
             rows.reverse();
         }
         let (view, columns) = (self.name.clone(), self.layout.columns.clone());
-        v1::ViewUpdate { view, columns, rows, received: self.received, updated_ms: self.updated_ms }
+        let partial = self.is_partial || is_cut || bytes > MAX_UPDATE_BYTES;
+        v1::ViewUpdate { view, columns, rows, received: self.received, updated_ms: self.updated_ms, partial }
+    }
+
+    fn into_saved(mut self) -> Saved {
+        self.is_partial |= self.layout.shrink(&mut self.values, MAX_SAVED_BYTES);
+        (self.values, self.received, self.updated_ms, self.is_partial)
     }
 }
 
@@ -85,6 +102,10 @@ pub struct ViewBolt {
     pending: Vec<Value>,
     /// The rows that changes have removed since the last flush.
     removed: Vec<Value>,
+    /// The table that checkpoints save, by the layout's signature.
+    table: Option<StateHandle<String, Saved>>,
+    /// The content has changed since it was last copied to `table`.
+    is_unsaved: bool,
 }
 
 impl ViewBolt {
@@ -92,8 +113,27 @@ impl ViewBolt {
     pub fn new(view: &View, fields: Option<&Fields>) -> Self {
         let fields = fields.ok_or_else(|| "its input must be declared before it".to_owned());
         let layout = fields.and_then(|fields| Layout::new(view, fields)).map(Arc::new);
-        Self { layout, live: None, pending: Vec::new(), removed: Vec::new() }
+        Self { layout, live: None, pending: Vec::new(), removed: Vec::new(), table: None, is_unsaved: false }
     }
+}
+
+/// Opens the table that checkpoints save, and arranges for a restore to fill the view.
+///
+/// The table is not declared. A declaration would need keyed inputs, and would let a view block upgrades.
+fn open_table(context: &mut BoltContext<'_>, live: Arc<Live>) -> Result<Option<StateHandle<String, Saved>>> {
+    let has_checkpoints = context.has_checkpoints();
+    let Some(state) = context.state.as_mut().filter(|_| has_checkpoints) else { return Ok(None) };
+    let table = state.memory.register::<String, Saved>(VIEW_SETTING).map_err(|error| error.to_string())?;
+    context.on_restore(move |memory, _| {
+        let (saved, content) = (memory.group(&table, KeyGroup::NONE), &mut *live.view.content());
+        saved.retain(|signature, _| *signature == content.layout.signature);
+        if let Some(saved) = saved.get(&content.layout.signature) {
+            (content.values, content.received, content.updated_ms, content.is_partial) = saved.clone();
+            content.version += 1;
+        }
+        Ok(())
+    });
+    Ok(Some(table))
 }
 
 impl Bolt for ViewBolt {
@@ -102,6 +142,7 @@ impl Bolt for ViewBolt {
         let layout = self.layout.clone().map_err(|cause| format!("invalid view {name}: {cause}"))?;
         if context.task_index() == 0 {
             let live = self.live.insert(context.metrics.live().clone());
+            self.table = open_table(context, live.clone())?;
             let mut content = live.view.content();
             *content = Content { version: content.version + 1, name, layout, ..Content::default() };
         }
@@ -130,7 +171,15 @@ impl Bolt for ViewBolt {
             if !self.removed.is_empty() {
                 layout::remove_rows(&mut content.values, &self.removed, layout.fields.len());
             }
-            layout.compact(&mut content.values);
+            let is_partial = layout.compact(&mut content.values);
+            content.is_partial |= is_partial;
+            self.is_unsaved = true;
+        }
+        if let (Some(live), Some(table), true) = (&self.live, &self.table, self.is_unsaved && out.is_at_barrier()) {
+            let content = live.view.content().clone();
+            let signature = content.layout.signature.clone();
+            out.split().0.group(table, KeyGroup::NONE).insert(signature, content.into_saved());
+            self.is_unsaved = false;
         }
         self.pending.clear();
         self.removed.clear();

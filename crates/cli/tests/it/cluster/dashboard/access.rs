@@ -57,6 +57,12 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
     let topology = reader.get("/topologies/trending").json(200);
     assert_eq!([&topology["views"][0]["kind"], &topology["graph"]["edges"][1]["grouping"]], ["bar", "fields(tag)"]);
     assert!(!topology.to_string().contains("confidential"), "{topology}");
+    for path in ["/topologies/trending/definition", "/topologies/trending/definition?version=1"] {
+        let shows_settings = |api: &Api| api.get(path).json(200).to_string().contains("confidential");
+        assert!(!shows_settings(&reader) && shows_settings(&site.sign_in(&site.admin)), "{path}");
+    }
+    reader.get("/topologies/trending/definition?version=2").json(404);
+    assert_eq!(reader.get("/topologies/trending/tap?component=posts&stream=__samples").failure()["status"], 403);
     let kill = json!({ "action": "kill", "topology": "trending" });
     assert_eq!(reader.post("/actions/preview", &kill).json(200)["command"], "squall kill trending");
     reader.post("/actions", &json!({ "action": kill })).json(403);

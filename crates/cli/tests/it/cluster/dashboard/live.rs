@@ -60,6 +60,8 @@ async fn a_follower_serves_live_data_through_failures() {
     }
     let rejected = cluster.json(&["tap", "letters", "broken", "--stream", "rejected", "-n", "1"]).unwrap();
     assert!(rejected["row"]["record"].as_str().unwrap().contains("<b>"), "{rejected}");
+    let samples = "/topologies/letters/tap?component=broken&stream=__samples";
+    api.watch(samples, "tap", |it| it["rows"][0]["values"][1].as_str().is_some_and(|record| record.contains("<b>")));
     api.watch("/topologies/letters/logs?grep=rejected", "logs", |it| it["lines"][0].is_string());
 
     cluster.kill(&leader);
