@@ -89,9 +89,9 @@ export function plural(count: number, noun: string, nouns = `${noun}s`): string 
   return `${number(count)} ${count === 1 ? noun : nouns}`;
 }
 
-/** Capitalises a message of the API, which is in lower case for the terminal. */
+/** Capitalises a message of the API, which is in lower case for the terminal, unless it starts with an identifier. */
 export function sentence(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
+  return /^\w*[_.]\w/.test(text) ? text : text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 export function slotName(slot: Slot | null): string {

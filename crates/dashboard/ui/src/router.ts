@@ -3,6 +3,8 @@
 import { useLayoutEffect, useState } from "preact/hooks";
 import { pathOf, type Query } from "./api/http";
 
+const EDITOR_TOKEN = "squall-editor-token";
+
 export interface Route {
   path: string[];
   query: URLSearchParams;
@@ -16,9 +18,22 @@ function decode(segment: string): string {
   }
 }
 
+/** Returns the current route. A token moves from the address to storage, so that a shared link does not carry it. */
 function currentRoute(): Route {
-  const [path = "", ...query] = location.hash.slice(1).split("?");
-  return { path: path.split("/").filter(Boolean).map(decode), query: new URLSearchParams(query.join("?")) };
+  const [segments = "", ...rest] = location.hash.slice(1).split("?");
+  const [path, query] = [segments.split("/").filter(Boolean).map(decode), new URLSearchParams(rest.join("?"))];
+  const token = query.get("token");
+  if (token !== null) {
+    sessionStorage.setItem(EDITOR_TOKEN, token);
+    query.delete("token");
+    history.replaceState(null, "", href(path, Object.fromEntries(query)));
+  }
+  return { path, query };
+}
+
+/** Returns the query editor's token, if this browser tab was opened with one. */
+export function editorToken(): string | null {
+  return sessionStorage.getItem(EDITOR_TOKEN);
 }
 
 export function useRoute(): Route {

@@ -38,7 +38,11 @@ test("revoking a token signs out its open page", async ({ page, cluster }) => {
   await expect(page.getByRole("heading", { name: "Sign in to Squall" })).toBeVisible();
 });
 
-test("the read role sees a topology, but cannot change or tap it", async ({ page, context, cluster }) => {
+test("the read role sees a topology, but cannot change it, tap it or read its file", async ({
+  page,
+  context,
+  cluster,
+}) => {
   await cluster.signIn(context, "read");
   await page.goto(`${cluster.url}/#/topologies/shop`);
   for (const name of ["Deactivate", "Rebalance", "Kill"]) {
@@ -46,6 +50,15 @@ test("the read role sees a topology, but cannot change or tap it", async ({ page
   }
   await page.getByRole("link", { name: "Tap orders → priced" }).press("Enter");
   await expect(page.getByText("Tapping needs the operate role")).toBeVisible();
+  await page.getByRole("link", { name: "Definition" }).click();
+  await expect(page.getByText("The topology file needs the operate role")).toBeVisible();
+  for (const path of ["", "/definition", "/definition?version=1"]) {
+    const response = await context.request.get(`${cluster.url}/api/v1/topologies/shop${path}`);
+    expect([response.status(), await response.text()]).toEqual([
+      200,
+      expect.not.stringMatching(/SELECT|orders\.jsonl/),
+    ]);
+  }
 
   const refusals = await page.evaluate(async () => {
     const body = JSON.stringify({ action: { action: "kill", topology: "shop" } });

@@ -70,6 +70,8 @@ test("a topology is deactivated, activated, rebalanced, rolled back and killed",
     await cluster.submit(ticks("ticks", 3), "--update", "--in-place");
     await expect(card(page, "factor").getByText("3", { exact: true })).toBeVisible();
     await page.getByRole("link", { name: "Versions" }).click();
+    await expect(card(page, "Changes").getByRole("deletion").first()).toContainText("SELECT n * 2");
+    await expect(card(page, "Changes").getByRole("insertion").first()).toContainText("SELECT n * 3");
     await confirm(await preview(page, "Roll back", "squall rollback ticks@1"), "Roll back");
     await page.getByRole("link", { name: "Views" }).click();
     await expect(card(page, "factor").getByText("2", { exact: true })).toBeVisible();
@@ -95,6 +97,8 @@ test("draining a worker moves its work", async ({ page, cluster }) => {
   const worker = card(page, name);
 
   const dialog = await preview(page, "Drain", `squall drain ${name}`, worker);
+  await expect(dialog.getByText(`${name} is being drained`)).toHaveText(/^\d+ executors? of shop would move from /);
+  await dialog.getByText("Show each executor").click();
   await expect(dialog.getByRole("table", { name: "Moves" })).toContainText("shop/");
   await confirm(dialog, "Drain");
   await expect(worker).toContainText("Draining");

@@ -1,6 +1,6 @@
 // `squall run --ui`, which has no cluster and no sign-in.
 
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "@playwright/test";
 import { card, test } from "./support/fixtures";
@@ -18,6 +18,59 @@ fields = { n = { type = "sequence" } }
 type = "stdout"
 input = "numbers"
 `;
+
+const CURVE = `
+name = "curve"
+parallelism = 1
+
+[spout.points]
+type = "file"
+path = "points.csv"
+fields = { x = "int", y = "int", label = "text" }
+
+[view.all]
+input = "points"
+type = "line"
+x = "x"
+y = "y"
+
+[view.last]
+input = "points"
+type = "table"
+limit = 2
+`;
+
+test("a local run charts a long range and exports CSV", async ({ page, cluster: { folder } }) => {
+  const rows = Array.from({ length: 5000 }, (_, x) => `${x},${x % 10},plain\n`);
+  writeFileSync(join(folder, "points.csv"), `x,y,label\n${rows.join("")}5000,-7,=1+1\n`);
+  writeFileSync(join(folder, "curve.toml"), CURVE);
+  const run = start(folder, "curve", ["run", "curve.toml", "--ui", "--ui-port", "0"]);
+  try {
+    const printed = async () => new URL(readFileSync(join(folder, "curve.log"), "utf8").match(/http:\S+/)?.[0] ?? "");
+    await page.goto((await waitFor("the dashboard's URL", printed)).href);
+
+    await test.step("chart", async () => {
+      const chart = card(page, "all");
+      await expect(chart).toContainText(/Downsampled to [\d,]+ points from 5,001 rows/);
+      await chart.getByRole("button", { name: "Zoom in" }).click();
+      await expect(chart).toContainText("1,250 to 3,750");
+      await chart.getByRole("button", { name: "Show the whole range" }).click();
+      await chart.locator(".u-over").dragTo(chart.locator(".u-over"), { sourcePosition: { x: 0, y: 9 } });
+      await page.mouse.move(0, 0);
+      await expect(chart).toContainText(/\b[\d.]+ to 2,[45]\d\d/);
+    });
+
+    await test.step("export", async () => {
+      await expect(card(page, "last")).toContainText("Showing the latest 2 rows");
+      const download = page.waitForEvent("download");
+      await card(page, "last").getByRole("button", { name: "Save as CSV" }).click();
+      const csv = readFileSync(await (await download).path(), "utf8");
+      expect(csv).toBe(`\ufeff"x","y","label"\r\n4999,9,"plain"\r\n5000,-7,"'=1+1"\r\n`);
+    });
+  } finally {
+    await kill(run);
+  }
+});
 
 test("a local run shows its graph, its bottleneck and a tap", async ({ page, cluster: { folder } }) => {
   const address = await reserveAddress();

@@ -17,6 +17,7 @@ async function expectNoMarkup(page: Page): Promise<void> {
 test("the cluster's pages show its topologies, workers, masters and events", async ({ page, cluster }) => {
   await page.goto(cluster.url);
   await expect(figure(page, "Workers alive")).toHaveText("2 of 2");
+  await expect(figure(page, "Alerts firing")).toHaveText("0");
   await expect(page.getByRole("row", { name: "shop" })).toContainText("4 views");
   await expectAccessible(page);
 
@@ -77,6 +78,40 @@ test("an edge can be tapped, and the tap ends when its panel closes", async ({ p
   await expect(edge).toBeFocused();
 });
 
+test("a query shows its SQL, columns and stages, and its topology's file and checkpoints", async ({
+  page,
+  cluster,
+}) => {
+  await page.goto(`${cluster.url}/#/topologies/shop?component=totals`);
+  const totals = card(page, "totals");
+  await expect(totals).toContainText("GROUP BY shop");
+  await expect(totals.getByRole("list", { name: "Columns" }).getByRole("listitem")).toHaveText([
+    /^shoptext/,
+    /^totalfloat/,
+  ]);
+  await expect(page.getByRole("link", { name: /^out: / })).toContainText("stdout sink");
+  const stages = page.getByRole("link", { name: /^totals\.\w+: / });
+  await expect(stages).toHaveCount(0);
+  await page.getByRole("button", { name: "stages of totals" }).press("Enter");
+  await expect(stages.first()).toBeVisible();
+  await expectAccessible(page);
+
+  await page.setViewportSize({ width: 360, height: 740 });
+  await expect.poll(() => page.locator(".graph").evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
+
+  await open(page, "Definition");
+  await expect(card(page, "Topology file")).toContainText("[bolt.totals]");
+  await expectNoMarkup(page);
+  await expectAccessible(page);
+
+  await open(page, "Checkpoints");
+  await expect(
+    card(page, "History")
+      .getByRole("cell", { name: /^#\d+$/ })
+      .first(),
+  ).toBeVisible();
+});
+
 test("a topology's tabs show its errors, logs, history, placement and versions", async ({ page, cluster }) => {
   addOrder(cluster, { shop: `logged ${MARKUP}\u202e`, amount: 1 });
   addOrder(cluster, { shop: "other", amount: 1 });
@@ -87,6 +122,7 @@ test("a topology's tabs show its errors, logs, history, placement and versions",
 
   await open(page, "Errors");
   await expect(page.getByRole("row", { name: "Rejected orders" })).toContainText("<img");
+  await expect(card(page, "Sample records")).toContainText(`"shop":"bad","amount":"${MARKUP}"`);
   await expectNoMarkup(page);
   await expectAccessible(page);
 

@@ -3,8 +3,20 @@
 import { expect } from "@playwright/test";
 import { addOrder, card, expectAccessible, figure, test } from "./support/fixtures";
 
-test("killing a worker visibly moves its work", async ({ page, context, cluster }) => {
+test("killing a worker visibly moves its work, and erases no view", async ({ page, context, cluster }) => {
   await cluster.signIn(context, "read");
+  addOrder(cluster, { shop: "before the failure", amount: 1 });
+  await page.goto(`${cluster.url}/#/topologies/shop/views`);
+  await expect(card(page, "Latest orders")).toContainText("before the failure");
+  // After two more checkpoints, the source will not read the row again.
+  const latest = async () =>
+    (await cluster.json<{ checkpoints: { number: number }[] }>("checkpoints", "shop")).checkpoints.reduce(
+      (most, it) => Math.max(most, it.number),
+      0,
+    );
+  const before = await latest();
+  await expect.poll(latest).toBeGreaterThan(before + 1);
+
   await page.goto(`${cluster.url}/#/workers`);
   const busy = card(page, /^worker-/).filter({ has: page.getByRole("link", { name: "shop" }) });
   const name = await busy.first().getByRole("heading").innerText();
@@ -19,6 +31,10 @@ test("killing a worker visibly moves its work", async ({ page, context, cluster 
   await expect(figure(page, "Workers alive")).toHaveText("1 of 2");
   await expect(card(page, "Problems")).toContainText(new RegExp(`${name}.*Next step: `));
   await expectAccessible(page);
+
+  addOrder(cluster, { shop: "after the failure", amount: 1 });
+  await page.goto(`${cluster.url}/#/topologies/shop/views`);
+  await expect(card(page, "Latest orders")).toContainText(/after the failure.*before the failure/);
 });
 
 test("a page stays live across a change of leader and a restart of its master", async ({ page, context, cluster }) => {

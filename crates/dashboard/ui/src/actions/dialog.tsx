@@ -2,12 +2,12 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { apiUrl, type Result, request } from "../api/http";
-import type { Action, ActionRequest, Done, Failure, GraphNode, Move, Preview } from "../api/types";
+import type { Action, ActionRequest, Done, Failure, GraphNode, Preview } from "../api/types";
 import { Dialog, IconButton, Snippet, useDebounced } from "../components/controls";
 import { Loading } from "../components/layout";
 import { Concerns, FailureNotice, Message, Notice } from "../components/notice";
-import { type Column, Table } from "../components/table";
-import { executorName, plural, sentence, slotName } from "../format";
+import { plural, sentence } from "../format";
+import { Moves } from "./moves";
 import { ActionOptions } from "./options";
 
 export const VERBS: Record<Action["action"], string> = {
@@ -25,13 +25,6 @@ export interface Proposal {
   /** The components that a rebalance can resize. */
   nodes: GraphNode[];
 }
-
-const MOVE_COLUMNS: Column<Move>[] = [
-  { title: "Executor", cell: (move) => `${move.topology}/${executorName(move)}` },
-  { title: "From", cell: (move) => slotName(move.from) },
-  { title: "To", cell: (move) => slotName(move.to) },
-  { title: "Reason", cell: (move) => move.reason, kind: "text" },
-];
 
 function PreviewDetails({ preview, action }: { preview: Preview; action: Action }) {
   const { summary, effects, concerns, unplaced, moves, command } = preview;
@@ -58,11 +51,7 @@ function PreviewDetails({ preview, action }: { preview: Preview; action: Action 
       {moves.length === 0 && ["rebalance", "drain"].includes(action.action) && (
         <p class="muted">No executor would move.</p>
       )}
-      {moves.length > 0 && (
-        <div class="card">
-          <Table label="Moves" columns={MOVE_COLUMNS} rows={moves} bounded />
-        </div>
-      )}
+      {moves.length > 0 && <Moves moves={moves} />}
       <Snippet text={command} />
     </>
   );

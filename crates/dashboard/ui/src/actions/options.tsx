@@ -29,7 +29,7 @@ function RebalanceOptions({ action, nodes, onChange }: OptionsProps<Extract<Acti
                 type="number"
                 required
                 min={1}
-                defaultValue={node.executors}
+                defaultValue={action.parallelism?.[node.component] ?? node.executors}
                 onInput={(event) => resize(node, event.currentTarget)}
               />
             </label>

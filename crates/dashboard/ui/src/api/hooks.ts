@@ -1,9 +1,9 @@
 // Hooks that load data for as long as a component is mounted and its browser tab is visible.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { request } from "./http";
+import { apiUrl, request } from "./http";
 import { follow, type Handlers } from "./stream";
-import type { Failure } from "./types";
+import type { Definition, Failure, TopologyDetail } from "./types";
 
 export interface Connection {
   live: boolean;
@@ -11,6 +11,7 @@ export interface Connection {
   failure: Failure | null;
 }
 
+const RETRY_MS = 2000;
 const CONNECTING: Connection = { live: false, failure: null };
 
 function useVisible(): boolean {
@@ -52,8 +53,8 @@ export function useStream(url: string | null, handlers: Handlers): Connection {
   return connection;
 }
 
-/** Fetches `url` repeatedly. The last value stays available after a failure. */
-export function usePoll<T>(url: string, intervalMs: number): { value?: T; failure?: Failure } {
+/** Fetches `url` repeatedly, or once without `intervalMs`. The last value stays available after a failure. */
+export function usePoll<T>(url: string, intervalMs?: number): { value?: T; failure?: Failure } {
   const [state, setState] = useState<{ url: string; value?: T; failure?: Failure }>({ url });
   const visible = useVisible();
   useLayoutEffect(() => {
@@ -64,7 +65,7 @@ export function usePoll<T>(url: string, intervalMs: number): { value?: T; failur
       const { value, failure } = await request<T>("GET", url);
       if (stopped) return;
       setState((old) => ({ url, failure, value: value ?? (old.url === url ? old.value : undefined) }));
-      setTimeout(poll, intervalMs);
+      if (intervalMs || failure?.retry) setTimeout(poll, intervalMs ?? RETRY_MS);
     };
     poll();
     return () => {
@@ -72,4 +73,9 @@ export function usePoll<T>(url: string, intervalMs: number): { value?: T; failur
     };
   }, [url, intervalMs, visible]);
   return state.url === url ? state : {};
+}
+
+/** Loads a topology's current definition. The fragment, which never reaches the server, reloads it after a change. */
+export function useDefinition({ summary: { name, version, submitted_at } }: TopologyDetail) {
+  return usePoll<Definition>(`${apiUrl(["topologies", name, "definition"])}#${version}-${submitted_at}`);
 }

@@ -52,14 +52,21 @@ export function reportSignOut(failure: Failure): void {
   if (failure.status === 401) dispatchEvent(new Event(SIGNED_OUT));
 }
 
-/** Sends a request. Never rejects. */
-export async function request<T>(method: string, url: string, body?: unknown): Promise<Result<T>> {
+/** Returns the options of a request with an optional JSON body and bearer token. */
+export function requestInit(method: string, body?: unknown, token?: string): RequestInit {
+  const headers = new Headers();
+  if (body !== undefined) headers.set("content-type", "application/json");
+  if (token) headers.set("authorization", `Bearer ${token}`);
+  return { method, headers, body: JSON.stringify(body) };
+}
+
+/** Sends a request, with the session's cookie or with `token`. Never rejects. */
+export async function request<T>(method: string, url: string, body?: unknown, token?: string): Promise<Result<T>> {
   try {
-    const json = body !== undefined && { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
-    const response = await fetch(url, { method, signal: AbortSignal.timeout(TIMEOUT_MS), ...json });
+    const response = await fetch(url, { ...requestInit(method, body, token), signal: AbortSignal.timeout(TIMEOUT_MS) });
     if (response.ok) return { value: parseJson<T>(response.status === 204 ? "null" : await response.text()) };
     const failure = await failureOf(response);
-    reportSignOut(failure);
+    if (!token) reportSignOut(failure);
     return { failure };
   } catch {
     return { failure: UNREACHABLE };

@@ -54,13 +54,18 @@ function receiver(handlers: () => Handlers, isRetry: boolean): Receiver {
 }
 
 /** Reads one connection, and returns the reason it ended. */
-async function connect(url: string, receive: Receiver, signal: AbortSignal): Promise<Failure> {
+export async function connect(
+  url: string,
+  receive: Receiver,
+  signal: AbortSignal,
+  init?: RequestInit,
+): Promise<Failure> {
   const connection = new AbortController();
   const close = () => connection.abort();
   signal.addEventListener("abort", close, { signal: connection.signal });
   let watchdog = setTimeout(close, STALL_MS);
   try {
-    const response = await fetch(url, { cache: "no-store", signal: connection.signal });
+    const response = await fetch(url, { ...init, cache: "no-store", signal: connection.signal });
     if (!response.ok || !response.body) return await failureOf(response);
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let buffer = "";

@@ -2,14 +2,17 @@
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type uPlot from "uplot";
-import { clock, dateTime, number } from "../format";
+import { bytes, clock, dateTime, number } from "../format";
 import { resolveColor, useTheme } from "../theme";
 import { useWidth } from "./layout";
+import { type Range, useZoom, ZoomButtons } from "./zoom";
 
 /** The number of `--series-N` colour tokens. */
 export const SERIES_COLORS = 10;
 
 const DAY_MS = 86_400_000;
+/** A shorter drag, in pixels, is a click. */
+const MIN_SELECTION = 5;
 
 export interface Series {
   label: string;
@@ -33,8 +36,14 @@ interface ChartProps {
   max?: number;
   /** Fits the vertical axis to the values, instead of including zero. */
   fitted?: boolean;
+  /** Draws each value as a level that holds until the next one. */
+  stepped?: boolean;
+  zoomable?: boolean;
   height?: number;
 }
+
+/** The chart's current properties and zoom, which uPlot's callbacks read. */
+type Current = ChartProps & { range: Range | null; zoom: (range: Range) => void };
 
 /** Gives each label a colour that it keeps while other labels come and go. */
 function assignColors(assigned: Map<string, number>, series: Series[]): string[] {
@@ -63,6 +72,15 @@ function timeTicks(_: uPlot, ticks: number[], _axis: number, _space: number, ste
   return ticks.map((tick) => format.format(tick));
 }
 
+/** Returns the indices of a series' values that no line reaches. */
+function isolatedPoints(plot: uPlot, series: number): number[] {
+  const known = Array.from(plot.data[series] ?? [], (value, index) => ({ value, index })).filter(
+    (it) => it.value !== undefined,
+  );
+  const isGap = (at: number) => (known[at]?.value ?? null) === null;
+  return known.filter((_, at) => !isGap(at) && isGap(at - 1) && isGap(at + 1)).map((it) => it.index);
+}
+
 /** Loads uPlot on first use, because it initialises `Intl` as it loads, which would delay pages without a chart. */
 function usePlotClass(): typeof uPlot | undefined {
   const [library, setLibrary] = useState<{ default: typeof uPlot } | null>(null);
@@ -74,11 +92,11 @@ function usePlotClass(): typeof uPlot | undefined {
 
 function optionsOf(
   Plot: typeof uPlot,
-  props: () => ChartProps,
+  props: () => Current,
   colors: string[],
   onCursor: (index: number | null) => void,
 ): uPlot.Options {
-  const { time, max, fitted, format, axisFormat = format } = props();
+  const { time, max, fitted, stepped, zoomable, format, axisFormat = format } = props();
   const font = `11px ${getComputedStyle(document.body).fontFamily}`;
   const axis = { stroke: resolveColor("--muted"), font, ticks: { show: false } };
   const range: uPlot.Range.Function = (_, low, high) => {
@@ -89,20 +107,30 @@ function optionsOf(
   };
   const otherTicks = (_: uPlot, ticks: number[]) =>
     ticks.map((tick) => (props().categories ? (props().categories?.[tick] ?? "") : number(tick)));
+  const zoomToSelection = (plot: uPlot) => {
+    const { left, width } = plot.select;
+    if (width >= MIN_SELECTION) props().zoom([plot.posToVal(left, "x"), plot.posToVal(left + width, "x")]);
+    plot.setSelect({ left: 0, top: 0, width: 0, height: 0 }, false);
+  };
   return {
     width: 0,
     height: 0,
     ms: 1,
     padding: [10, 20, 0, 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false, y: false } },
-    scales: { x: { time }, y: { range } },
+    cursor: { y: false, drag: { x: !!zoomable, y: false, setScale: false } },
+    scales: {
+      x: { time, range: (_, low, high) => props().range ?? (low < high ? [low, high] : [low - 1000, high + 1000]) },
+      y: { range },
+    },
     axes: [
-      { ...axis, grid: { show: false }, size: 28, space: 90, values: time ? timeTicks : otherTicks },
+      { ...axis, grid: { show: false }, size: 28, space: 72, values: time ? timeTicks : otherTicks },
       {
         ...axis,
         grid: { stroke: resolveColor("--border"), width: 1 },
         size: 58,
+        ...(format === bytes && { incrs: Array.from({ length: 50 }, (_, power) => 2 ** power) }),
+        ...(stepped && { incrs: [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000] }),
         values: (_, at) => at.map(axisFormat),
       },
     ],
@@ -111,11 +139,12 @@ function optionsOf(
       ...colors.map(resolveColor).map((stroke) => ({
         stroke,
         width: 1.75,
+        ...(stepped && { paths: Plot.paths.stepped?.({ align: 1 }) }),
         fill: colors.length === 1 ? stroke.replace("rgb(", "rgba(").replace(")", ", 0.1)") : undefined,
-        points: { show: (plot: uPlot) => plot.data[0].length < 3, fill: stroke },
+        points: { show: false, filter: isolatedPoints, fill: stroke },
       })),
     ],
-    hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)] },
+    hooks: { setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)], setSelect: [zoomToSelection] },
   };
 }
 
@@ -124,9 +153,12 @@ export function Chart(props: ChartProps) {
   const [ref, width] = useWidth();
   const Plot = usePlotClass();
   const plot = useRef<uPlot | null>(null);
-  const latest = useRef(props);
-  latest.current = props;
-  const [cursor, setCursor] = useState<number | null>(null);
+  const zoom = useZoom(x);
+  const { range, first, end } = zoom;
+  const latest = useRef<Current>({ ...props, ...zoom });
+  latest.current = { ...props, ...zoom };
+  const [pointed, setCursor] = useState<number | null>(null);
+  const cursor = pointed === null ? null : first + pointed;
   const colors = assignColors(useRef(new Map<string, number>()).current, series);
   const theme = useTheme();
 
@@ -142,8 +174,8 @@ export function Chart(props: ChartProps) {
   // biome-ignore lint/correctness/useExhaustiveDependencies: a new plot needs the data too
   useLayoutEffect(() => {
     if (plot.current?.width !== width) plot.current?.setSize({ width, height });
-    plot.current?.setData([x, ...series.map((it) => it.values)]);
-  }, [Plot, x, series, width, height, theme]);
+    plot.current?.setData([x.slice(first, end), ...series.map((it) => it.values.slice(first, end))]);
+  }, [Plot, x, series, range, width, height, theme]);
 
   const at = cursor === null ? undefined : x[cursor];
   const longSpan = (x.at(-1) ?? 0) - (x[0] ?? 0) >= DAY_MS;
@@ -151,16 +183,22 @@ export function Chart(props: ChartProps) {
   return (
     <div class="chart">
       <div ref={ref} role="img" aria-label={`Line chart: ${label}`} style={{ height: `${height}px` }} />
-      <ul class="legend">
-        {series.map(({ label, values }, index) => (
-          <li key={label}>
-            <span class="swatch" style={{ background: `var(${colors[index]})` }} />
-            {label}
-            <b>{format(cursor === null ? values.findLast((value) => value !== undefined) : values[cursor])}</b>
-          </li>
-        ))}
-        {at !== undefined && <li class="cursor">{categories?.[at] ?? formatX(at)}</li>}
-      </ul>
+      <div class="chart-footer">
+        <ul class="legend">
+          {series.map(({ label, values }, index) => (
+            <li key={label}>
+              <span class="swatch" style={{ background: `var(${colors[index]})` }} />
+              {label}
+              <b>{format(cursor === null ? values.findLast((value) => value !== undefined) : values[cursor])}</b>
+            </li>
+          ))}
+          {at !== undefined && <li class="cursor">{categories?.[at] ?? formatX(at)}</li>}
+          {at === undefined && range && !categories && (
+            <li class="cursor">{range.map((it) => formatX(it)).join(" to ")}</li>
+          )}
+        </ul>
+        {props.zoomable && x.length > 2 && <ZoomButtons {...zoom} />}
+      </div>
     </div>
   );
 }

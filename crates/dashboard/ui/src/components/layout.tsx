@@ -49,7 +49,17 @@ export function Card({ title, note, tools, class: extra = "", children }: CardPr
   );
 }
 
-export function Stat({ label, value, note, bad }: { label: string; value: string; note?: string; bad?: boolean }) {
+export function Stat({
+  label,
+  value,
+  note,
+  bad,
+}: {
+  label: string;
+  value: string;
+  note?: ComponentChildren;
+  bad?: boolean;
+}) {
   return (
     <div class="stat">
       <dt>{label}</dt>

@@ -3,7 +3,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Concern, Failure, Health } from "../api/types";
-import { plural, sentence } from "../format";
+import { number, plural, sentence } from "../format";
 import { subjectHref } from "../router";
 import { Icon, type IconName } from "./icon";
 import type { Tone } from "./status";
@@ -64,9 +64,20 @@ interface Group {
   consequences: Concern[];
 }
 
+/** Replaces the problems that several executors have in common with one that counts them. */
+function withoutRepeats(concerns: Concern[]): Concern[] {
+  const keyOf = (it: Concern) => (it.subject.startsWith("executor ") ? `${it.code} ${it.cause}` : it);
+  const counts = new Map<unknown, number>();
+  const first = concerns.filter((it) => counts.set(keyOf(it), (counts.get(keyOf(it)) ?? 0) + 1).get(keyOf(it)) === 1);
+  return first.map((it) => {
+    const others = (counts.get(keyOf(it)) ?? 1) - 1;
+    return others > 0 ? { ...it, subject: `${it.subject} and ${number(others)} more` } : it;
+  });
+}
+
 function grouped(concerns: Concern[]): Group[] {
   const groups: Group[] = [];
-  for (const concern of concerns) {
+  for (const concern of withoutRepeats(concerns)) {
     const cause = concern.consequence ? groups.at(-1) : undefined;
     if (cause) cause.consequences.push(concern);
     else groups.push({ concern, consequences: [] });

@@ -2,17 +2,20 @@
 
 import type { RefObject } from "preact";
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { GraphEdge, TopologyDetail } from "../api/types";
+import { useDefinition } from "../api/hooks";
+import type { GraphEdge, Section, TopologyDetail } from "../api/types";
 import { IconButton } from "../components/controls";
 import { Card, useDrawn, useWidth } from "../components/layout";
 import { topologyHref } from "../router";
+import { layOutColumn } from "./column";
+import { fold, foldedMetrics, ownerOf } from "./fold";
 import { edgeKey, type Layout, layOut, partNear } from "./layout";
-import { EdgeShape, NodeShape } from "./shapes";
+import { EdgeShape, FoldButton, NodeShape } from "./shapes";
 
-/** Narrower containers draw the graph from top to bottom. */
+/** Narrower containers draw the graph in one column. */
 const VERTICAL_BELOW = 560;
 const MAX_HEIGHT = 520;
-const MAX_VERTICAL_HEIGHT = 900;
+const MAX_VERTICAL_HEIGHT = 2400;
 /** The graph starts no smaller than this, to keep its text readable. */
 const READABLE_ZOOM = 0.7;
 const MAX_ZOOM = 2;
@@ -65,41 +68,72 @@ interface GraphProps {
 
 /** Returns the selected shape, and the shape that the viewport starts at if none is selected. */
 function targetsOf({ detail, component, edge }: GraphProps, layout: Layout) {
-  const node = (name: string | null | undefined) => layout.nodes.find((it) => it.node.component === name);
+  const shown = (name: string) => layout.nodes.find((it) => it.node.component === name);
+  const node = (name: string | null | undefined) =>
+    name ? (shown(name) ?? shown(ownerOf(detail.graph, name))) : undefined;
   return {
-    selected:
-      node(component) ?? layout.edges.find((it) => it.edge.from === edge?.from && edgeKey(it.edge) === edgeKey(edge)),
+    selected: node(component) ?? (edge && layout.edges.find((it) => edgeKey(it.edge.real) === edgeKey(edge))),
     start: node(detail.bottleneck) ?? layout.nodes.find((it) => it.node.is_spout),
   };
 }
 
-function Shapes({ detail, component, edge, layout }: GraphProps & { layout: Layout }) {
+interface ShapesProps extends GraphProps {
+  layout: Layout;
+  sections: Section[];
+  onToggle: (owner: string) => void;
+}
+
+function Shapes({ detail, component, edge, layout, sections, onToggle }: ShapesProps) {
   const { name } = detail.summary;
   const components = new Map(detail.metrics?.components.map((it) => [it.component, it]));
   const edges = new Map(detail.metrics?.edges.map((it) => [edgeKey(it), it]));
+  const types = new Map(sections.map((it) => [it.name, it.type]));
   const selectedEdge = edge && edgeKey(edge);
   return (
     <>
       {layout.edges.map((place) => {
-        const key = edgeKey(place.edge);
-        const { from, stream, to } = place.edge;
+        const key = edgeKey(place.edge.real);
+        const { from, stream, to } = place.edge.real;
         const href = topologyHref(name, "", { from, stream, to });
         return (
           <EdgeShape key={key} place={place} metrics={edges.get(key)} href={href} selected={key === selectedEdge} />
         );
       })}
-      {layout.nodes.map((place) => (
-        <NodeShape
-          key={place.node.component}
-          place={place}
-          metrics={components.get(place.node.component)}
-          href={topologyHref(name, "", { component: place.node.component })}
-          selected={place.node.component === component}
-          bottleneck={place.node.component === detail.bottleneck}
-        />
-      ))}
+      {layout.nodes.map((place) => {
+        const { component: id, owner, stages, folded } = place.node;
+        const isOwn = (other: string | null | undefined) =>
+          other === id || (folded && !!other && ownerOf(detail.graph, other) === id);
+        return (
+          <g key={id}>
+            <NodeShape
+              place={place}
+              width={layout.nodeWidth}
+              type={types.get(id)}
+              metrics={folded ? foldedMetrics(detail, place.node) : components.get(id)}
+              href={topologyHref(name, "", { component: id })}
+              selected={isOwn(component)}
+              bottleneck={isOwn(detail.bottleneck)}
+            />
+            {stages > 1 && id === owner && (
+              <FoldButton place={place} width={layout.nodeWidth} onToggle={() => onToggle(owner)} />
+            )}
+          </g>
+        );
+      })}
     </>
   );
+}
+
+/** Returns the components whose stages are shown. Selecting a stage, or an edge between two, opens its component. */
+function useOpen({ detail: { graph }, component, edge }: GraphProps) {
+  const [open, setOpen] = useState<string[]>([]);
+  const owner = ownerOf(graph, component ?? edge?.from ?? "");
+  const isInside = edge ? ownerOf(graph, edge.to) === owner : !!component && component !== owner;
+  useLayoutEffect(() => {
+    if (isInside) setOpen((old) => (old.includes(owner) ? old : [...old, owner]));
+  }, [owner, isInside]);
+  const toggle = (name: string) => setOpen(open.includes(name) ? open.filter((it) => it !== name) : [...open, name]);
+  return [open, toggle] as const;
 }
 
 export function TopologyGraph(props: GraphProps) {
@@ -107,7 +141,12 @@ export function TopologyGraph(props: GraphProps) {
   const [viewport, width] = useWidth();
   const direction = width === 0 ? null : width < VERTICAL_BELOW ? "vertical" : "horizontal";
   const shape = JSON.stringify(detail.graph);
-  const layout = useMemo(() => direction && layOut(JSON.parse(shape), direction === "vertical"), [shape, direction]);
+  const [open, toggle] = useOpen(props);
+  const layout = useMemo(
+    () => direction && (direction === "vertical" ? layOutColumn : layOut)(fold(JSON.parse(shape), open)),
+    [shape, direction, open],
+  );
+  const sections = useDefinition(detail).value?.sections ?? [];
   const maxHeight = direction === "vertical" ? MAX_VERTICAL_HEIGHT : MAX_HEIGHT;
   const { zoom, fit, initial, setZoom } = useZoom(viewport, layout, width, maxHeight);
 
@@ -144,7 +183,7 @@ export function TopologyGraph(props: GraphProps) {
     <Card
       title="Graph"
       note={direction === "horizontal" && "Select a component for details, or an edge to tap it"}
-      tools={tools}
+      tools={(direction === "horizontal" || fit < 1) && tools}
     >
       <div
         ref={viewport}
@@ -164,7 +203,12 @@ export function TopologyGraph(props: GraphProps) {
             <marker id="arrow" viewBox="0 0 8 8" refX="7.5" refY="4" markerWidth="5" markerHeight="5" orient="auto">
               <path d="M0 0L8 4 0 8z" />
             </marker>
-            <Shapes {...props} layout={first ? partNear(layout, first, width / zoom, maxHeight / zoom) : layout} />
+            <Shapes
+              {...props}
+              sections={sections}
+              onToggle={toggle}
+              layout={first ? partNear(layout, first, width / zoom, maxHeight / zoom) : layout}
+            />
           </svg>
         )}
       </div>

@@ -1,9 +1,10 @@
-// Positions a topology's components and edges.
+// Positions a topology's components and edges from left to right.
 
 import { type EdgeLabel, type GraphLabel, Graph as LayoutGraph, layout, type NodeLabel } from "@dagrejs/dagre";
-import type { Graph, GraphEdge, GraphNode } from "../api/types";
+import type { GraphEdge } from "../api/types";
+import type { ShownEdge, ShownGraph, ShownNode } from "./fold";
 
-export const NODE = { width: 140, height: 80 };
+export const NODE = { width: 148, height: 84 };
 export const LABEL = { width: 56, height: 24 };
 
 /** The extra length of an edge that must bend because it shares a component's side with others. */
@@ -18,8 +19,9 @@ interface Point {
 export interface Layout {
   width: number;
   height: number;
-  nodes: (Point & { node: GraphNode })[];
-  edges: (Point & { edge: GraphEdge; path: string })[];
+  nodeWidth: number;
+  nodes: (Point & { node: ShownNode })[];
+  edges: (Point & { edge: ShownEdge; path: string })[];
 }
 
 export function edgeKey({ from, stream, to }: Omit<GraphEdge, "grouping">): string {
@@ -27,11 +29,10 @@ export function edgeKey({ from, stream, to }: Omit<GraphEdge, "grouping">): stri
 }
 
 /** Connects points with curves that leave and arrive along the direction of flow. */
-function curve(points: Point[], vertical: boolean): string {
+function curve(points: Point[]): string {
   const segment = (to: Point, from: Point) => {
-    const [x, y] = [(from.x + to.x) / 2, (from.y + to.y) / 2];
-    const controls = vertical ? [from.x, y, to.x, y] : [x, from.y, x, to.y];
-    return `C${controls} ${to.x},${to.y}`;
+    const x = (from.x + to.x) / 2;
+    return `C${x},${from.y} ${x},${to.y} ${to.x},${to.y}`;
   };
   return points
     .map((point, index) => (index === 0 ? `M${point.x},${point.y}` : segment(point, points[index - 1] ?? point)))
@@ -39,31 +40,23 @@ function curve(points: Point[], vertical: boolean): string {
 }
 
 /** Returns an edge's points. Forward edges attach to the middle of a side; edges of a cycle keep dagre's ends. */
-function route(label: EdgeLabel, from: Point, to: Point, vertical: boolean): Point[] {
-  const [dx, dy] = vertical ? [0, NODE.height / 2] : [NODE.width / 2, 0];
+function route(label: EdgeLabel, from: Point, to: Point): Point[] {
   const points = label.points ?? [];
-  if (vertical ? to.y <= from.y : to.x <= from.x) return points;
+  if (to.x <= from.x) return points;
   // The edge runs straight through its label.
-  const [lx, ly] = vertical ? [0, LABEL.height / 2] : [LABEL.width / 2, 0];
-  const inner = points.slice(1, -1).flatMap(({ x, y }) =>
-    x === label.x && y === label.y
-      ? [
-          { x: x - lx, y: y - ly },
-          { x: x + lx, y: y + ly },
-        ]
-      : [{ x, y }],
-  );
-  return [{ x: from.x + dx, y: from.y + dy }, ...inner, { x: to.x - dx, y: to.y - dy }];
+  const through = ({ x, y }: Point) => [-1, 1].map((side) => ({ x: x + (side * LABEL.width) / 2, y }));
+  const inner = points.slice(1, -1).flatMap((it) => (it.x === label.x && it.y === label.y ? through(it) : [it]));
+  return [{ x: from.x + NODE.width / 2, y: from.y }, ...inner, { x: to.x - NODE.width / 2, y: to.y }];
 }
 
 function centre({ x = 0, y = 0 }: Partial<Point>): Point {
   return { x, y };
 }
 
-export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
+export function layOut({ nodes, edges }: ShownGraph): Layout {
   const graph = new LayoutGraph<GraphLabel, NodeLabel, EdgeLabel>({ multigraph: true });
   graph.setGraph({
-    rankdir: vertical ? "TB" : "LR",
+    rankdir: "LR",
     // The default ranker gives slightly shorter edges, but is slow on large graphs.
     ranker: nodes.length > 50 ? "tight-tree" : "network-simplex",
     nodesep: 28,
@@ -79,8 +72,7 @@ export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
   for (const { component } of nodes) graph.setNode(id(component), { ...NODE });
   for (const [index, { from, to }] of drawn.entries()) {
     const room = drawn.some((it, other) => other !== index && (it.from === from || it.to === to)) ? BEND : 0;
-    const size = vertical ? { ...LABEL, height: LABEL.height + room } : { ...LABEL, width: LABEL.width + room };
-    graph.setEdge(id(from), id(to), { ...size, labelpos: "c" }, `e${index}`);
+    graph.setEdge(id(from), id(to), { ...LABEL, width: LABEL.width + room, labelpos: "c" }, `e${index}`);
   }
   // Without joins, dagre's initial depth-first order already has no crossings.
   layout(graph, { disableOptimalOrderHeuristic: new Set(drawn.map((it) => it.to)).size === drawn.length });
@@ -89,11 +81,12 @@ export function layOut({ nodes, edges }: Graph, vertical: boolean): Layout {
   return {
     width: graph.graph().width ?? 0,
     height: graph.graph().height ?? 0,
+    nodeWidth: NODE.width,
     nodes: nodes.map((node) => ({ node, ...position(node.component) })),
     edges: drawn.map((edge, index) => {
       const label = graph.edge(id(edge.from), id(edge.to), `e${index}`);
-      const points = route(label, position(edge.from), position(edge.to), vertical);
-      return { edge, path: curve(points, vertical), ...centre(label) };
+      const points = route(label, position(edge.from), position(edge.to));
+      return { edge, path: curve(points), ...centre(label) };
     }),
   };
 }

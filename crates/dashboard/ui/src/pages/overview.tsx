@@ -1,6 +1,8 @@
 // The cluster's health and its topologies.
 
-import type { Cluster, TopologyOverview } from "../api/types";
+import { usePoll } from "../api/hooks";
+import { apiUrl } from "../api/http";
+import type { Alerts, Cluster, TopologyOverview } from "../api/types";
 import { Snippet } from "../components/controls";
 import { Icon } from "../components/icon";
 import { Card, Empty, PageHeader, Stat } from "../components/layout";
@@ -8,8 +10,10 @@ import { Concerns, Notice, worstFirst } from "../components/notice";
 import { Sparkline } from "../components/sparkline";
 import { Ago, HealthBadge, StateBadge } from "../components/status";
 import { type Column, numberColumn, Table } from "../components/table";
-import { NONE, nanos, plural, rate } from "../format";
-import { topologyHref } from "../router";
+import { NONE, nanos, number, plural, rate } from "../format";
+import { href, topologyHref } from "../router";
+
+const ALERTS_POLL_MS = 5000;
 
 function columns(now: number): Column<TopologyOverview>[] {
   return [
@@ -62,6 +66,13 @@ function columns(now: number): Column<TopologyOverview>[] {
   ];
 }
 
+function FiringAlerts() {
+  const { value, failure } = usePoll<Alerts>(apiUrl(["alerts"]), ALERTS_POLL_MS);
+  const firing = failure ? undefined : value;
+  const link = <a href={href(["alerts"])}>{firing?.incomplete.length ? "Some may be missing" : "Show the list"}</a>;
+  return <Stat label="Alerts firing" value={number(firing?.total)} bad={!!firing?.total} note={link} />;
+}
+
 export function Overview({ cluster }: { cluster: Cluster }) {
   const { status, topologies } = cluster;
   const total = topologies.reduce((sum, it) => sum + (it.emitted_per_s ?? 0), 0);
@@ -80,6 +91,7 @@ export function Overview({ cluster }: { cluster: Cluster }) {
           value={rate(known ? total : null)}
           note={`from ${plural(topologies.length, "topology", "topologies")}`}
         />
+        <FiringAlerts />
         <Stat
           label="Executors placed"
           {...outOf(status.executors_placed, status.executors)}

@@ -12,9 +12,10 @@ import { Alerts } from "../pages/alerts";
 import { Events } from "../pages/events";
 import { Masters } from "../pages/masters";
 import { Overview } from "../pages/overview";
+import { Query } from "../pages/query";
 import { Topology } from "../pages/topology";
 import { Workers } from "../pages/workers";
-import { href, type Route, topologyHref, useRoute } from "../router";
+import { editorToken, href, type Route, topologyHref, useRoute } from "../router";
 import { SessionContext, useIsLocal } from "./session";
 import { Sidebar } from "./sidebar";
 
@@ -85,6 +86,7 @@ function Page({ route, live }: { route: Route; live: Live }) {
     if (live.missing) return <NotFound title={name} text="This topology does not exist, or has been killed" />;
     return topology ? <Topology detail={topology} tab={tab} query={route.query} /> : <Loading />;
   }
+  if (local && (section === "query" || (section === "" && cluster && !only))) return <Query token={editorToken()} />;
   if (!cluster || only) return <Loading />;
   if (section === "") return <Overview cluster={cluster} />;
   if (section === "alerts") return <Alerts />;

@@ -7,7 +7,7 @@ import { Dialog, IconButton } from "../components/controls";
 import { Icon } from "../components/icon";
 import { FailureNotice } from "../components/notice";
 import { HEALTH_LABELS } from "../components/status";
-import { href, type Route, topologyHref } from "../router";
+import { editorToken, href, type Route, topologyHref } from "../router";
 import { toggleTheme, useTheme } from "../theme";
 import { type Destination, Palette } from "./palette";
 
@@ -18,6 +18,7 @@ const SECTIONS = [
   { title: "Masters", path: "masters", icon: "masters" },
   { title: "Events", path: "events", icon: "events" },
 ] as const;
+const QUERY = { title: "Query", path: "query", icon: "code" } as const;
 
 interface SidebarProps {
   session: Session;
@@ -29,7 +30,8 @@ interface SidebarProps {
 }
 
 function sectionsOf(session: Session) {
-  return session.mode === "local" ? SECTIONS.filter(({ path }) => path === "alerts") : SECTIONS;
+  if (session.mode !== "local") return SECTIONS;
+  return [...(editorToken() ? [QUERY] : []), ...SECTIONS.filter(({ path }) => path === "alerts")];
 }
 
 function destinations({ session, cluster, topology }: SidebarProps): Destination[] {

@@ -3,10 +3,13 @@
 /** Markup that would show an image and run a script if the page did not treat it as text. */
 export const MARKUP = "<img src=x onerror=alert(1)><b>bold</b>";
 
-/** Follows `orders.jsonl`, and has a view of each kind. */
+/** Follows `orders.jsonl`, takes checkpoints, and has a view of each kind. */
 export const SHOP = `
 name = "shop"
 parallelism = 2
+
+[checkpoints]
+interval = "500ms"
 
 [spout.orders]
 type = "file"
@@ -16,6 +19,13 @@ fields = { id = "int", shop = "text", amount = "float", at = "timestamp" }
 
 [bolt.priced]
 sql = "SELECT id, shop, amount * 2 AS price, at FROM orders"
+
+[bolt.totals]
+sql = """
+SELECT shop, sum(price) AS total
+FROM priced
+GROUP BY shop
+"""
 
 [sink.out]
 type = "stdout"

@@ -1,14 +1,18 @@
 // The details of one component.
 
 import type { ComponentChildren } from "preact";
+import { useDefinition } from "../../api/hooks";
 import type { ComponentMetrics, GraphNode, Percentiles, TopologyDetail } from "../../api/types";
 import { Facts } from "../../components/layout";
 import { Message, Notice } from "../../components/notice";
 import { Badge, LiveBadge } from "../../components/status";
-import { type Column, Table } from "../../components/table";
-import { clock, dateTime, millis, NONE, nanos, number, percent, plural, rate, sentence } from "../../format";
+import { type Column, numberColumn, Table } from "../../components/table";
+import { bytes, clock, dateTime, millis, NONE, nanos, number, percent, plural, rate, sentence } from "../../format";
+import { ownerOf, stagesOf } from "../../graph/fold";
+import { roleOf, throughput } from "../../graph/shapes";
 import { topologyHref } from "../../router";
 import { useIsLocal } from "../../shell/session";
+import { SectionDetails } from "./definition";
 import { ErrorTable } from "./errors";
 import { Selection } from "./selection";
 import { useViews, ViewContent } from "./views";
@@ -62,14 +66,39 @@ function factsOf(metrics: ComponentMetrics): Fact[] {
   ];
 }
 
-function Measurements({ metrics }: { metrics: ComponentMetrics }) {
-  const latencies: [string, Percentiles][] = metrics.is_spout
-    ? [["Complete: from emit to ack", metrics.complete_ns]]
-    : [
-        ["Execute: in the bolt's code", metrics.execute_ns],
-        ["Process: from receipt to ack", metrics.process_ns],
-      ];
-  const own = [...Object.entries(metrics.counters), ...Object.entries(metrics.gauges)];
+/** The counters and gauges that have a fact of their own. */
+const BUILT_IN =
+  /^(state_(keys|memory_bytes|disk_bytes|reads|disk_reads|uploaded_bytes|download_bytes)|rejected|skipped|late)$/;
+
+/** Describes the state of one or more stages, or returns nothing if they do not use the state store. */
+function stateFacts(stages: ComponentMetrics[]): Fact[] {
+  if (stages.every((it) => it.gauges.state_keys === undefined)) return [];
+  const sum = (name: string) => stages.reduce((total, it) => total + (it.gauges[name] ?? it.counters[name] ?? 0), 0);
+  return [
+    ["Keys", number(sum("state_keys"))],
+    ["In memory", bytes(sum("state_memory_bytes"))],
+    ["On disk", bytes(sum("state_disk_bytes"))],
+    ["Cache hit rate", percent(1 - sum("state_disk_reads") / sum("state_reads"))],
+    ["Uploaded", bytes(sum("state_uploaded_bytes"))],
+    ...(sum("state_download_bytes") > 0
+      ? [["Still to download", bytes(sum("state_download_bytes"))] satisfies Fact]
+      : []),
+  ];
+}
+
+function Stages({ topology, stages }: { topology: string; stages: ComponentMetrics[] }) {
+  const columns: Column<ComponentMetrics>[] = [
+    { title: "Stage", cell: ({ component }) => <a href={topologyHref(topology, "", { component })}>{component}</a> },
+    numberColumn("Throughput", throughput, rate),
+    numberColumn("Emitted", (it) => it.emitted_per_s, rate),
+    numberColumn("Capacity", (it) => it.busy, percent),
+    numberColumn("Rejected", (it) => it.rejected),
+    numberColumn("Late", (it) => it.late),
+  ];
+  return <Table label="Stages" columns={columns} rows={stages} />;
+}
+
+function Problems({ metrics }: { metrics: ComponentMetrics }) {
   return (
     <>
       {metrics.problem && (
@@ -86,8 +115,31 @@ function Measurements({ metrics }: { metrics: ComponentMetrics }) {
           </Notice>
         </div>
       ))}
+    </>
+  );
+}
+
+function Measurements({ metrics, state }: { metrics: ComponentMetrics; state: Fact[] }) {
+  const latencies: [string, Percentiles][] = metrics.is_spout
+    ? [["Complete: from emit to ack", metrics.complete_ns]]
+    : [
+        ["Execute: in the bolt's code", metrics.execute_ns],
+        ["Process: from receipt to ack", metrics.process_ns],
+      ];
+  const own = [...Object.entries(metrics.counters), ...Object.entries(metrics.gauges)].filter(
+    ([name]) => !BUILT_IN.test(name),
+  );
+  return (
+    <>
+      <h3 class="facts-title">Metrics</h3>
       <Facts facts={factsOf(metrics)} />
       <Table label="Latency" columns={LATENCY_COLUMNS} rows={latencies} />
+      {state.length > 0 && (
+        <>
+          <h3 class="facts-title">State</h3>
+          <Facts facts={state} />
+        </>
+      )}
       {own.length > 0 && (
         <>
           <h3 class="facts-title">Counters and gauges</h3>
@@ -112,14 +164,20 @@ function ViewPanel({ detail, view }: { detail: TopologyDetail; view: string }) {
 
 export function ComponentPanel({ detail, node }: { detail: TopologyDetail; node: GraphNode }) {
   const local = useIsLocal();
+  const sections = useDefinition(detail).value?.sections;
   if (node.view) return <ViewPanel detail={detail} view={node.view} />;
   const { name } = detail.summary;
   const { component } = node;
   const metrics = detail.metrics?.components.find((it) => it.component === component);
-  const errors = detail.errors.filter((it) => it.component === component);
+  const section = sections?.find((it) => it.name === component);
+  const ids = ownerOf(detail.graph, component) === component ? stagesOf(detail.graph, component) : [node];
+  const isOwn = (it: { component: string }) => ids.some((stage) => stage.component === it.component);
+  const [stages, errors] = [detail.metrics?.components.filter(isOwn) ?? [], detail.errors.filter(isOwn)];
+  const fields = node.streams.find((it) => it.name === "default")?.fields ?? [];
   const note = (
     <>
-      <Badge>{node.is_spout ? "Spout" : "Bolt"}</Badge>
+      <Badge>{sentence(roleOf(node))}</Badge>
+      {section?.type && <Badge tone="accent">{section.type}</Badge>}
       {plural(node.executors, "executor")}, {plural(node.tasks, "task")}
     </>
   );
@@ -137,7 +195,17 @@ export function ComponentPanel({ detail, node }: { detail: TopologyDetail; node:
   );
   return (
     <Selection topology={name} title={component} note={note} tools={links}>
-      {metrics ? <Measurements metrics={metrics} /> : <p class="empty">This component reports no metrics yet.</p>}
+      {stages.map((it) => (
+        <Problems key={it.component} metrics={it} />
+      ))}
+      {section && <SectionDetails section={section} />}
+      {!section && fields.length > 0 && <p class="card-body muted">Fields: {fields.join(", ")}</p>}
+      {stages.length > 1 && <Stages topology={name} stages={stages} />}
+      {metrics ? (
+        <Measurements metrics={metrics} state={stateFacts(stages)} />
+      ) : (
+        <p class="empty">This component reports no metrics yet.</p>
+      )}
       {errors.length > 0 && <ErrorTable detail={detail} errors={errors} />}
     </Selection>
   );

@@ -1,10 +1,11 @@
-// Errors and rejected records, grouped by message.
+// Errors and rejected records, grouped by message, and samples of bad records.
 
 import type { ErrorGroup, TopologyDetail } from "../../api/types";
 import { Card, Empty } from "../../components/layout";
 import { Ago, Badge } from "../../components/status";
 import { type Column, numberColumn, Table } from "../../components/table";
 import { topologyHref } from "../../router";
+import { Samples } from "./samples";
 
 export function ErrorTable({ detail, errors }: { detail: TopologyDetail; errors: ErrorGroup[] }) {
   const seen = (title: string, at: (group: ErrorGroup) => number): Column<ErrorGroup> => ({
@@ -31,14 +32,17 @@ export function ErrorTable({ detail, errors }: { detail: TopologyDetail; errors:
   return <Table label="Errors" columns={columns} rows={errors} />;
 }
 
-export function Errors({ detail }: { detail: TopologyDetail }) {
+export function Errors({ detail, query }: { detail: TopologyDetail; query: URLSearchParams }) {
   return (
-    <Card title="Errors and rejected records" note="Grouped by message">
-      {detail.errors.length > 0 ? (
-        <ErrorTable detail={detail} errors={detail.errors} />
-      ) : (
-        <Empty icon="ok" title="No errors or rejected records" />
-      )}
-    </Card>
+    <>
+      <Card title="Errors and rejected records" note="Grouped by message">
+        {detail.errors.length > 0 ? (
+          <ErrorTable detail={detail} errors={detail.errors} />
+        ) : (
+          <Empty icon="ok" title="No errors or rejected records" />
+        )}
+      </Card>
+      <Samples detail={detail} query={query} />
+    </>
   );
 }

@@ -1,5 +1,6 @@
 // A topology's header, actions and tabs.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { ActionButton } from "../../actions/provider";
 import type { TopologyDetail, Upgrade } from "../../api/types";
@@ -9,6 +10,8 @@ import { Ago, HealthBadge, StateBadge } from "../../components/status";
 import { clock, plural } from "../../format";
 import { topologyHref } from "../../router";
 import { useIsLocal } from "../../shell/session";
+import { CheckpointsTab } from "./checkpoints";
+import { Definition } from "./definition";
 import { Errors } from "./errors";
 import { Metrics } from "./history";
 import { Logs } from "./logs";
@@ -23,16 +26,27 @@ interface TopologyProps {
   query: URLSearchParams;
 }
 
-function tabsOf({ detail, query }: TopologyProps, local: boolean) {
+interface Tab {
+  path: string;
+  title: string;
+  count?: number;
+  content: ComponentChildren;
+}
+
+function tabsOf({ detail, tab, query }: TopologyProps, local: boolean): Tab[] {
+  const checkpoints = { path: "checkpoints", title: "Checkpoints", content: <CheckpointsTab detail={detail} /> };
   const everywhere = [
     { path: "", title: "Graph", content: <Summary detail={detail} query={query} /> },
     { path: "views", title: "Views", count: detail.views.length, content: <Views detail={detail} /> },
+    { path: "definition", title: "Definition", content: <Definition detail={detail} /> },
     { path: "metrics", title: "Metrics", content: <Metrics detail={detail} query={query} /> },
-    { path: "errors", title: "Errors", count: detail.errors.length, content: <Errors detail={detail} /> },
+    { path: "errors", title: "Errors", count: detail.errors.length, content: <Errors detail={detail} query={query} /> },
+    // No slot reports checkpoints while their coordinator restarts.
+    ...(detail.checkpoints || tab === "checkpoints" ? [checkpoints] : []),
   ];
-  const onCluster: typeof everywhere = [
+  const onCluster = [
     { path: "placement", title: "Placement", content: <Placement detail={detail} /> },
-    { path: "versions", title: "Versions", content: <Versions detail={detail} /> },
+    { path: "versions", title: "Versions", content: <Versions detail={detail} query={query} /> },
     { path: "logs", title: "Logs", content: <Logs detail={detail} query={query} /> },
   ];
   return local ? everywhere : [...everywhere, ...onCluster];

@@ -1,15 +1,16 @@
 // The Graph tab: totals, the live graph, the selected component or edge, and all components.
 
-import type { Checkpoints, ComponentMetrics, Guarantee, TopologyDetail } from "../../api/types";
-import { Card, Empty, Facts, Stat, useDrawn } from "../../components/layout";
+import type { ComponentMetrics, Guarantee, TopologyDetail } from "../../api/types";
+import { Card, Empty, Stat, useDrawn } from "../../components/layout";
 import { Message } from "../../components/notice";
 import { Badge, Meter } from "../../components/status";
 import { type Column, numberColumn, Table } from "../../components/table";
-import { bytes, compact, millis, nanos, number, percent, plural, rate, sentence } from "../../format";
+import { compact, nanos, percent, plural, rate, sentence } from "../../format";
 import { TopologyGraph } from "../../graph/graph";
 import { edgeKey } from "../../graph/layout";
 import { markOf, throughput } from "../../graph/shapes";
 import { topologyHref } from "../../router";
+import { CheckpointsCard } from "./checkpoints";
 import { ComponentPanel, latencyOf, watermarkText } from "./component";
 import { Tap } from "./tap";
 
@@ -62,36 +63,6 @@ function Totals({ detail }: { detail: TopologyDetail }) {
         note={detail.bottleneck ? `Bottleneck: ${detail.bottleneck}` : busiest?.component}
       />
     </dl>
-  );
-}
-
-function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
-  const { late_task } = checkpoints;
-  const latest = checkpoints.number > 0 ? checkpoints : undefined;
-  return (
-    <Card
-      title="Checkpoints"
-      note={
-        late_task && (
-          <>
-            <Badge tone="amber">Late</Badge>
-            {sentence(late_task)}
-          </>
-        )
-      }
-    >
-      <Facts
-        facts={[
-          ["Latest", latest ? `#${latest.number}` : "None yet"],
-          ["Age", millis(latest?.age_ms)],
-          ["Size", bytes(latest?.bytes)],
-          ["Duration", millis(latest?.duration_ms)],
-          ["Pause", millis(latest?.pause_ms)],
-          ["Generation", number(checkpoints.generation)],
-          ["Rollbacks", number(checkpoints.rollbacks)],
-        ]}
-      />
-    </Card>
   );
 }
 

@@ -5,12 +5,13 @@ import { useStream } from "../../api/hooks";
 import { apiUrl } from "../../api/http";
 import type { TopologyDetail, ViewSpec, ViewUpdate } from "../../api/types";
 import { Chart } from "../../components/chart";
-import { Snippet } from "../../components/controls";
+import { IconButton, Snippet } from "../../components/controls";
 import { Card, Empty, Loading } from "../../components/layout";
 import { FailureNotice } from "../../components/notice";
 import { Ago, LiveBadge } from "../../components/status";
 import { Table } from "../../components/table";
-import { compact, number, valueText } from "../../format";
+import { saveCsv } from "../../csv";
+import { compact, number, plural, valueText } from "../../format";
 import { TopologyGraph } from "../../graph/graph";
 import { linesOf, numberOf } from "./lines";
 import { valueColumns } from "./values";
@@ -46,7 +47,7 @@ function LineView({ spec, update }: ViewProps) {
   const axisFormat = (value: number) => (Math.abs(value) < 1000 ? number : compact)(value);
   return (
     <>
-      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={250} fitted />
+      <Chart label={spec.title} {...lines} format={number} axisFormat={axisFormat} height={250} fitted zoomable />
       {hidden > 0 && (
         <footer class="muted small">
           Showing the {lines.series.length} most recent of {lines.series.length + hidden} lines
@@ -91,10 +92,22 @@ function TableView({ spec, update: { columns, rows } }: ViewProps) {
 
 const KINDS = { line: LineView, bar: BarView, number: NumberView, table: TableView };
 
+/** Says which rows a view shows when it has left some out. */
+function selectionText({ kind, downsample }: ViewSpec, { rows, received }: ViewUpdate): string {
+  if (downsample) return `Downsampled to ${plural(rows.length, "point")} from ${plural(received, "row")}`;
+  if (kind === "bar") return `Showing the highest ${plural(rows.length, "value")}`;
+  return `Showing the latest ${plural(rows.length, kind === "line" ? "point" : "row")}`;
+}
+
 export function ViewContent({ spec, update }: { spec: ViewSpec; update: ViewUpdate | undefined }) {
   if (!update?.rows.length) return <Loading label="Waiting for rows" />;
   const Content = KINDS[spec.kind];
-  return <Content spec={spec} update={update} />;
+  return (
+    <>
+      <Content spec={spec} update={update} />
+      {update.partial && spec.kind !== "number" && <footer class="muted small">{selectionText(spec, update)}</footer>}
+    </>
+  );
 }
 
 export function Views({ detail }: { detail: TopologyDetail }) {
@@ -122,6 +135,13 @@ export function Views({ detail }: { detail: TopologyDetail }) {
               </span>
             )}
             <LiveBadge connection={connection} />
+            {!isNumber && !!update?.rows.length && (
+              <IconButton
+                icon="download"
+                label="Save as CSV"
+                onClick={() => saveCsv(spec.name, update.columns, update.rows)}
+              />
+            )}
           </>
         );
         return (
