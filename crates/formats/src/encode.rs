@@ -37,8 +37,8 @@ impl Encoder {
             let changed_rows = Some(Box::new(Self::new(&json, &columns[..width])?));
             return Ok(Self { changed_rows, ..Self::new(&json, columns)? });
         }
-        if format == Format::Avro {
-            return Err(FormatError::new("format", "sinks cannot write Avro; use JSON or CSV"));
+        if matches!(format, Format::Avro | Format::Protobuf) {
+            return Err(FormatError::new("format", "only the Kafka sink writes Avro and Protobuf; use JSON or CSV"));
         }
         if format == Format::Regex {
             return Err(FormatError::new("format", "only sources use the regex format; write `text`, JSON or CSV"));

@@ -1,10 +1,9 @@
-//! Decoders and encoders for JSON, CSV, text lines and bytes, and a decoder for Avro.
+//! Decoders and encoders for JSON, CSV, logs, text lines, bytes, Avro and Protobuf.
 //!
 //! A [`Reader`] cuts a file or stream into [`Chunk`]s of whole records. A [`Decoder`] turns a chunk, or one broker
 //! message, into typed rows. The [`pool`] decodes chunks on all cores and returns the results in order. An
 //! [`Encoder`] turns rows back into bytes.
 
-mod avro;
 mod convert;
 mod decode;
 mod dialect;
@@ -16,15 +15,16 @@ mod options;
 mod pattern;
 pub mod pool;
 mod read;
+mod schema;
 mod size;
 
-pub use avro::{RegistryError, SchemaRegistryOptions};
 pub use convert::{parse_json, parse_text, parse_timestamp};
 pub use decode::{Decoder, Filter, Output, Pushdown};
 pub use encode::{Encoder, write_json, write_text, write_typed_json};
 pub use error::{EncodeError, FormatError, ReadError};
 pub use fields::{Field, FieldType, Fields, TimeUnit};
 pub use infer::{Disorder, Sample, infer, infer_stream};
-pub use options::{DecodeOptions, EncodeOptions, Format};
+pub use options::{DecodeOptions, EncodeOptions, Format, SourceOptions};
 pub use read::{Chunk, Cursor, Reader, Step, read_all};
+pub use schema::{RegistryError, SchemaEncoder, SchemaRegistryOptions};
 pub use size::Size;

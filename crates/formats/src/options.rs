@@ -1,7 +1,7 @@
 //! The options that connectors embed to choose and configure a format.
 
 use std::borrow::Cow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub enum Format {
     Text,
     /// One field of bytes for each line or message.
     Bytes,
-    /// Avro with a Confluent schema registry. Only the Kafka source reads it.
+    /// Apache Avro, in container files or in messages. Only the Kafka sink writes it.
     Avro,
     /// Apache Parquet. Only the file and S3 connectors read and write it.
     Parquet,
@@ -32,6 +32,8 @@ pub enum Format {
     DebeziumJson,
     /// Lines of text, whose fields are the named groups of `pattern`.
     Regex,
+    /// Protocol Buffers, in messages. Only the Kafka sink writes it.
+    Protobuf,
 }
 
 impl Format {
@@ -40,6 +42,7 @@ impl Format {
         match extension(path)?.as_str() {
             "csv" | "tsv" => Some(Self::Csv),
             "json" | "jsonl" | "ndjson" => Some(Self::Json),
+            "avro" => Some(Self::Avro),
             "parquet" => Some(Self::Parquet),
             _ => None,
         }
@@ -61,7 +64,7 @@ pub(crate) fn is_tsv(path: &Path) -> bool {
 #[serde(default)]
 #[non_exhaustive]
 pub struct DecodeOptions {
-    /// The format of the records. The default is `json`, unless a file ends in `.csv`, `.tsv` or `.parquet`.
+    /// The format of the records. The default is `json`, unless a file ends in `.csv`, `.tsv`, `.avro` or `.parquet`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub format: Option<Format>,
     /// The names and types of the fields. Required except for `text`, `bytes` and `regex`.
@@ -71,6 +74,12 @@ pub struct DecodeOptions {
     /// `syslog` or `logfmt`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pattern: Option<String>,
+    /// For `avro` and `protobuf` messages: the `.avsc` or `.proto` file that has their schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schema_file: Option<PathBuf>,
+    /// For `protobuf`: the name of the message in `schema_file`, if it has several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message_type: Option<String>,
     /// The time zone of timestamps that have none, such as `Europe/Paris` or `+02:00`. The default is UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
@@ -108,6 +117,8 @@ impl Default for DecodeOptions {
             format: None,
             fields: Fields::new(),
             pattern: None,
+            schema_file: None,
+            message_type: None,
             timezone: None,
             delimiter: None,
             quote: None,
@@ -139,10 +150,10 @@ impl DecodeOptions {
     /// # Errors
     /// Returns every invalid option.
     pub fn check(&self) -> Result<Vec<Column>, Vec<FormatError>> {
-        self.check_with_registry(None)
+        self.check_for(SourceOptions::stream())
     }
 
-    /// Like [`check`](Self::check), for a source that supports Avro.
+    /// Like [`check`](Self::check), for a source of messages.
     ///
     /// # Errors
     /// Returns every invalid option.
@@ -150,7 +161,15 @@ impl DecodeOptions {
         &self,
         registry: Option<&SchemaRegistryOptions>,
     ) -> Result<Vec<Column>, Vec<FormatError>> {
-        Decoder::build_with_registry(self, registry, &Pushdown::default()).map(|_| self.effective_fields().columns())
+        self.check_for(SourceOptions::messages(registry))
+    }
+
+    /// Like [`check`](Self::check), for any kind of source.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    pub fn check_for(&self, source: SourceOptions<'_>) -> Result<Vec<Column>, Vec<FormatError>> {
+        Decoder::for_source(self, source, &Pushdown::default()).map(|_| self.effective_fields().columns())
     }
 
     /// Returns the declared fields, or the format's default field.
@@ -163,6 +182,26 @@ impl DecodeOptions {
             }
             _ => Cow::Borrowed(&self.fields),
         }
+    }
+}
+
+/// The properties of a source that decide which formats it can read.
+#[derive(Clone, Copy, Debug)]
+pub struct SourceOptions<'a> {
+    pub(crate) has_messages: bool,
+    pub(crate) registry: Option<&'a SchemaRegistryOptions>,
+}
+
+impl<'a> SourceOptions<'a> {
+    /// Describes a source that cuts files or streams into records with a [`Reader`](crate::Reader).
+    pub fn stream() -> Self {
+        Self { has_messages: false, registry: None }
+    }
+
+    /// Describes a source of messages. With a `registry`, it must pass each message to [`Decoder::load_schema`] before
+    /// it decodes it.
+    pub fn messages(registry: Option<&'a SchemaRegistryOptions>) -> Self {
+        Self { has_messages: true, registry }
     }
 }
 
@@ -203,7 +242,8 @@ impl EncodeOptions {
     /// Returns these options with the format and delimiter that `path` implies, unless they are set.
     #[must_use]
     pub fn for_path(&self, path: &Path) -> Self {
-        let format = self.format.or_else(|| Format::of_path(path));
+        // No sink writes Avro files.
+        let format = self.format.or_else(|| Format::of_path(path).filter(|format| *format != Format::Avro));
         let tabs = format == Some(Format::Csv) && is_tsv(path);
         Self { format, delimiter: self.delimiter.or(tabs.then_some('\t')), ..self.clone() }
     }

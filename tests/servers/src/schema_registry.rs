@@ -1,10 +1,10 @@
-//! A stand-in for a Confluent schema registry, which serves fixed answers.
+//! A stand-in for a Confluent schema registry, which serves fixed answers and the schemas that are posted to it.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
 use rustls::pki_types::pem::PemObject;
@@ -28,6 +28,8 @@ pub struct SchemaRegistry {
 
 struct State {
     answers: BTreeMap<String, String>,
+    /// The registered schemas. Their ids count from 1.
+    posted: Mutex<Vec<String>>,
     tls: Option<Arc<ServerConfig>>,
     requests: AtomicUsize,
     is_down: AtomicBool,
@@ -48,6 +50,7 @@ impl SchemaRegistry {
         let certificates = Certificates::create(dir.path());
         let state = Arc::new(State {
             answers,
+            posted: Mutex::default(),
             tls: is_secure.then(|| tls_config(&certificates)),
             requests: AtomicUsize::new(0),
             is_down: AtomicBool::new(false),
@@ -110,18 +113,40 @@ impl State {
         self.serve(StreamOwned::new(connection, stream))
     }
 
+    /// Looks up or registers a posted schema, or returns one by its id.
+    fn registered(&self, path: &str, request: String) -> Option<String> {
+        let mut posted = self.posted.lock().expect("no request has panicked");
+        if let Some(id) = path.strip_prefix("/schemas/ids/") {
+            return posted.get(id.parse::<usize>().ok()?.checked_sub(1)?).cloned();
+        }
+        let known = posted.iter().position(|schema| *schema == request);
+        let index = known.or_else(|| {
+            path.ends_with("/versions").then(|| {
+                posted.push(request);
+                posted.len() - 1
+            })
+        });
+        index.map(|index| format!(r#"{{"id":{}}}"#, index + 1))
+    }
+
     fn serve(&self, mut stream: impl Read + Write) -> io::Result<()> {
-        let lines = BufReader::new(&mut stream).lines();
+        let mut reader = BufReader::new(&mut stream);
+        let lines = reader.by_ref().lines();
         let head: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
         let Some(target) = head.first().and_then(|line| line.split(' ').nth(1)) else { return Ok(()) };
         let path = target.split('?').next().unwrap_or_default();
+        let length = head.iter().find_map(|line| line.to_lowercase().strip_prefix("content-length: ")?.parse().ok());
+        let mut request = String::new();
+        reader.take(length.unwrap_or(0)).read_to_string(&mut request)?;
+        let registered = self.registered(path, request);
         self.requests.fetch_add(1, Ordering::SeqCst);
         let is_allowed = self.tls.is_none() || head.iter().any(|line| line.ends_with(CREDENTIALS));
-        let (status, body) = match self.answers.get(target).or(self.answers.get(path)) {
+        let (status, body) = match self.answers.get(target).or(self.answers.get(path)).or(registered.as_ref()) {
             _ if self.is_down.load(Ordering::SeqCst) => (503, "{}"),
             _ if !is_allowed => (401, r#"{"error_code":401}"#),
             Some(answer) => (200, answer.as_str()),
             None if path.starts_with("/schemas/ids/") => (404, r#"{"error_code":40403}"#),
+            None if path.starts_with("/subjects/") => (404, r#"{"error_code":40401}"#),
             None => (404, r#"{"error_code":404}"#),
         };
         let length = body.len();

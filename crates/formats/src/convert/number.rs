@@ -130,6 +130,16 @@ fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
     Ok(fraction.map_or_else(|| format!("{sign}{whole}"), |fraction| format!("{sign}{whole}.{fraction}")).into())
 }
 
+/// Returns the decimal whose digits are a big-endian two's complement, unless it has more than 38.
+#[cfg(feature = "protobuf")]
+pub(crate) fn from_twos_complement(bytes: &[u8], scale: i64) -> Option<squall::Decimal> {
+    let sign: i128 = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
+    let digits = bytes.iter().try_fold(sign, |digits, byte| digits.checked_mul(256)?.checked_add((*byte).into()))?;
+    let zeros = u32::try_from(scale.min(0).unsigned_abs()).ok()?;
+    let scale = u8::try_from(scale.max(0)).ok()?;
+    squall::Decimal::new(digits.checked_mul(10_i128.checked_pow(zeros)?)?, scale.into())
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -28,7 +28,7 @@ use self::shape::Shape;
 use crate::convert::Converter;
 use crate::dialect::{Dialect, Splitter};
 use crate::pattern::Captures;
-use crate::{Chunk, DecodeOptions, Format, FormatError, RegistryError, SchemaRegistryOptions};
+use crate::{Chunk, DecodeOptions, Format, FormatError, RegistryError, SchemaRegistryOptions, SourceOptions};
 
 /// The number of bytes kept of a record that is rejected for its size.
 pub(crate) const KEPT_PREFIX: usize = 1024;
@@ -133,10 +133,10 @@ impl Decoder {
     /// # Errors
     /// Returns the first invalid option. [`DecodeOptions::check`] returns all of them.
     pub fn new(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, FormatError> {
-        Self::build(options, pushdown).map_err(|mut errors| errors.swap_remove(0))
+        Self::for_source(options, SourceOptions::stream(), pushdown).map_err(|mut errors| errors.swap_remove(0))
     }
 
-    /// Like [`new`](Self::new), for a source that supports Avro. The source must pass each message to
+    /// Like [`new`](Self::new), for a source of messages. With a `registry`, the source must pass each message to
     /// [`load_schema`](Self::load_schema) before it decodes it.
     ///
     /// # Errors
@@ -146,19 +146,20 @@ impl Decoder {
         registry: Option<&SchemaRegistryOptions>,
         pushdown: &Pushdown,
     ) -> Result<Self, FormatError> {
-        Self::build_with_registry(options, registry, pushdown).map_err(|mut errors| errors.swap_remove(0))
+        Self::for_source(options, SourceOptions::messages(registry), pushdown)
+            .map_err(|mut errors| errors.swap_remove(0))
     }
 
-    fn build(options: &DecodeOptions, pushdown: &Pushdown) -> Result<Self, Vec<FormatError>> {
-        Self::build_with_registry(options, None, pushdown)
-    }
-
-    pub(crate) fn build_with_registry(
+    /// Creates a decoder for any kind of source.
+    ///
+    /// # Errors
+    /// Returns every invalid option.
+    pub fn for_source(
         options: &DecodeOptions,
-        registry: Option<&SchemaRegistryOptions>,
+        source: SourceOptions<'_>,
         pushdown: &Pushdown,
     ) -> Result<Self, Vec<FormatError>> {
-        Plan::new(options, registry, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
+        Plan::new(options, source, pushdown).map(|plan| Self::with_plan(Arc::new(plan)))
     }
 
     pub(crate) fn with_plan(plan: Arc<Plan>) -> Self {
@@ -229,7 +230,7 @@ impl Decoder {
         })
     }
 
-    /// Fetches the Avro schema of a message for all clones, unless it is cached. Other formats need none.
+    /// Fetches the schema of a message from the registry for all clones, unless it is cached or there is no registry.
     ///
     /// This blocks for up to 10 seconds, so do not call it on the [`pool`](crate::pool) or in an async task.
     ///
@@ -344,7 +345,9 @@ impl Decoder {
     #[inline]
     fn record(&mut self, text: &str, header: Option<&Header>, out: &mut impl Output) -> Decoded {
         match self.plan.format {
-            Format::Json | Format::DebeziumJson | Format::Avro => self.json(text, out),
+            #[cfg(feature = "avro")]
+            Format::Avro if text.starts_with(crate::schema::BAD_RECORD) => Err(text[1..].to_owned()),
+            Format::Json | Format::DebeziumJson | Format::Avro | Format::Protobuf => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
             Format::Regex => self.pattern(text, out),
             Format::Text | Format::Bytes => {

@@ -11,11 +11,11 @@ use super::json::{self, Node};
 use super::local_time::LocalTimes;
 use super::presence::Presence;
 use super::{Filter, Pushdown};
-use crate::avro::{self, SchemaRegistryOptions, Schemas};
 use crate::convert::{Converter, time};
 use crate::dialect::Quoting;
 use crate::pattern::Pattern;
-use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, options};
+use crate::schema::{self, Schemas};
+use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, SourceOptions, options};
 
 pub(crate) struct Plan {
     pub format: Format,
@@ -39,7 +39,7 @@ pub(crate) struct Plan {
     pub local_times: Option<LocalTimes>,
     /// Whether a used field holds lists or maps.
     has_trees: bool,
-    /// The cache of schemas, if the format is Avro.
+    /// The schemas of Avro or Protobuf messages.
     pub(super) schemas: Option<Schemas>,
     /// Set if the format is `regex`.
     pub(super) pattern: Option<Pattern>,
@@ -63,7 +63,7 @@ pub(crate) struct Plan {
 impl Plan {
     pub fn new(
         options: &DecodeOptions,
-        registry: Option<&SchemaRegistryOptions>,
+        source: SourceOptions<'_>,
         pushdown: &Pushdown,
     ) -> Result<Self, Vec<FormatError>> {
         let (format, fields) = (options.format.unwrap_or_default(), options.effective_fields());
@@ -77,7 +77,10 @@ impl Plan {
         let zone = zone.map_err(|reason| errors.push(FormatError::new("timezone", reason))).ok().flatten();
         let encoding = options.encoding.as_deref().map(encoding).transpose();
         let encoding = encoding.map_err(|error| errors.push(error)).ok().flatten();
-        let schemas = avro::open(options, registry).map_err(|error| errors.push(error)).ok().flatten();
+        let schemas = schema::open(options, source.registry, source.has_messages)
+            .map_err(|error| errors.push(error))
+            .ok()
+            .flatten();
         let pattern = Pattern::new(options, &fields).map_err(|error| errors.push(error)).ok().flatten();
         if !errors.is_empty() {
             return Err(errors);
@@ -257,7 +260,7 @@ fn check_field(field: &Field, format: Format) -> Result<(), String> {
     }
     let is_invalid = |path: &&String| json::parse_path(path).is_none_or(|keys| keys.len() > squall_types::MAX_DEPTH);
     match (format, field.path.iter().find(is_invalid)) {
-        (Format::Json | Format::Avro, Some(path)) => {
+        (Format::Json | Format::DebeziumJson | Format::Avro | Format::Protobuf, Some(path)) => {
             Err(format!("invalid `path` {path:?}; write it like `user.name` or `tags[0]`"))
         }
         (Format::Text | Format::Bytes, _) if !field.path.is_empty() => {

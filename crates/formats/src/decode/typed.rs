@@ -5,7 +5,7 @@ use squall::{DataType, Timestamp, Value};
 use super::csv::Header;
 use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place};
 use crate::convert::{Converter, time};
-use crate::{DecodeOptions, Format, FormatError, options, write_json};
+use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
 
 impl Decoder {
     /// Creates a decoder for [`typed_row`](Self::typed_row). Fields are matched with columns as in CSV.
@@ -25,7 +25,11 @@ impl Decoder {
         if !errors.is_empty() {
             return Err(errors);
         }
-        Self::build(&DecodeOptions { format: Some(Format::Csv), ..options.clone() }, pushdown)
+        Self::for_source(
+            &DecodeOptions { format: Some(Format::Csv), ..options.clone() },
+            SourceOptions::stream(),
+            pushdown,
+        )
     }
 
     /// Returns, for each field, the indexes in `names` of the columns from which it is read. A field that is missing

@@ -135,9 +135,25 @@ pub fn infer(path: &Path) -> Result<Sample, ReadError> {
 ///
 /// # Errors
 /// Fails if the stream cannot be read, is empty or is not text.
-pub fn infer_stream(stream: impl Read + Send + 'static, name: &str) -> Result<Sample, ReadError> {
-    let (head, end) = read_head(stream).map_err(|error| ReadError::Io { name: name.to_owned(), error })?;
+pub fn infer_stream(mut stream: impl Read + Send + 'static, name: &str) -> Result<Sample, ReadError> {
+    let unreadable = |error| ReadError::Io { name: name.to_owned(), error };
     let fail = |reason: &str| ReadError::Content { position: name.to_owned(), reason: reason.to_owned() };
+    let mut magic = Vec::new();
+    stream.by_ref().take(4).read_to_end(&mut magic).map_err(unreadable)?;
+    let (is_avro, stream) = (magic == b"Obj\x01", io::Cursor::new(magic).chain(stream));
+    if is_avro {
+        let mut sample = Sample::empty(Format::Avro);
+        for (column, kind) in avro_columns(stream).map_err(unreadable)? {
+            let name = name::identifier(&column, &sample.options.fields);
+            sample.declare(name, &crate::decode::json::format_path(&[column]), Field::new(kind), &[]);
+        }
+        return if sample.options.fields.is_empty() {
+            Err(fail("the Avro file's schema is not a record"))
+        } else {
+            Ok(sample)
+        };
+    }
+    let (head, end) = read_head(stream).map_err(unreadable)?;
     let mut sample = Sample::empty(Format::Json);
     let text = decode(head.strip_prefix(BOM).unwrap_or(&head), head.starts_with(BOM), &mut sample)
         .ok_or_else(|| fail("the sample is not text, or is UTF-16 without a byte order mark; save it as UTF-8"))?;
@@ -166,9 +182,19 @@ pub fn infer_stream(stream: impl Read + Send + 'static, name: &str) -> Result<Sa
     Ok(sample)
 }
 
+#[cfg(feature = "avro")]
+fn avro_columns(stream: impl Read) -> io::Result<Vec<(String, FieldType)>> {
+    crate::schema::Container::new(stream).map(|file| file.columns())
+}
+
+#[cfg(not(feature = "avro"))]
+fn avro_columns(_: impl Read) -> io::Result<Vec<(String, FieldType)>> {
+    Err(io::Error::other("this is an Avro file, which needs a build with the cargo feature `avro`"))
+}
+
 /// Returns the start of the decompressed input, and whether that is all of it.
 fn read_head(stream: impl Read + Send + 'static) -> io::Result<(Vec<u8>, bool)> {
-    let mut input = Input::new(Box::new(stream), None, None, true);
+    let mut input = Input::new(Box::new(stream), None, None, Format::Text);
     let (mut head, mut length) = (vec![0; MAX_HEAD], 0);
     while length < MAX_HEAD {
         match input.read(&mut head[length..], false)? {

@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use encoding_rs::{DecoderResult, Encoding};
 
+use crate::Format;
+
 /// The largest zstd window, as a power of two. It bounds the memory that a file can demand.
 const ZSTD_WINDOW_LOG: u32 = 27;
 const GZIP: &[u8] = &[0x1F, 0x8B];
@@ -17,7 +19,7 @@ const MARKS: [&[u8]; 6] = [GZIP, ZSTD, PZSTD, b"\xFF\xFE", b"\xFE\xFF", b"\xEF\x
 /// The first bytes of files that cannot be read as text, and the reasons. See [`signature`] for bzip2.
 const UNSUPPORTED: [(&[u8], &str); 8] = [
     (b"PAR1\x15", "this is a Parquet file; set `format = \"parquet\"`, which `file` and `s3` sources support"),
-    (b"Obj\x01", "Avro container files are not supported; convert it to Parquet or JSON"),
+    (b"Obj\x01", "this is an Avro file; set `format = \"avro\"`"),
     (b"PK\x03\x04", "zip and Excel files are not supported; extract it, or export it as CSV or JSON"),
     (b"\xD0\xCF\x11\xE0", "Excel and other Office files are not supported; export it as CSV"),
     (b"7z\xBC\xAF", "7z archives are not supported; extract it"),
@@ -43,7 +45,7 @@ pub(crate) struct Input {
     stage: Stage,
     head: Vec<u8>,
     encoding: Option<&'static Encoding>,
-    is_text: bool,
+    format: Format,
 }
 
 impl Input {
@@ -51,9 +53,9 @@ impl Input {
         stream: Stream,
         seekable: Option<Arc<File>>,
         encoding: Option<&'static Encoding>,
-        is_text: bool,
+        format: Format,
     ) -> Self {
-        Self { stream, seekable, stage: Stage::Compression, head: Vec::new(), encoding, is_text }
+        Self { stream, seekable, stage: Stage::Compression, head: Vec::new(), encoding, format }
     }
 
     /// Reads once. With `follow`, returns 0 while the first bytes are too few to identify the content.
@@ -76,9 +78,17 @@ impl Input {
         let head = mem::take(&mut self.head);
         let rest = io::Cursor::new(head.clone()).chain(mem::replace(&mut self.stream, Box::new(io::empty())));
         let starts = |mark| head.starts_with(mark);
+        let is_text = !matches!(self.format, Format::Bytes | Format::Avro);
+        // An empty file has no records in any format.
+        #[cfg(feature = "avro")]
+        if self.stage == Stage::Encoding && self.format == Format::Avro && !head.is_empty() {
+            (self.stream, self.seekable) = (Box::new(crate::schema::Container::new(rest)?), None);
+            self.stage = Stage::Ready;
+            return Ok(());
+        }
         let (stream, unchanged): (Stream, bool) = if self.stage == Stage::Encoding {
             let marked = Encoding::for_bom(&head).map(|(encoding, _)| encoding);
-            match marked.or(self.encoding).filter(|&it| self.is_text && it != encoding_rs::UTF_8) {
+            match marked.or(self.encoding).filter(|&it| is_text && it != encoding_rs::UTF_8) {
                 Some(encoding) => (Box::new(Transcoder::new(Box::new(rest), encoding)), false),
                 None => (Box::new(rest), true),
             }
@@ -88,9 +98,7 @@ impl Input {
             let mut decoder = zstd::Decoder::new(rest)?;
             decoder.window_log_max(ZSTD_WINDOW_LOG)?;
             (Box::new(decoder), false)
-        } else if let Some((_, reason)) =
-            UNSUPPORTED.iter().find(|it| self.is_text && signature(&head).starts_with(it.0))
-        {
+        } else if let Some((_, reason)) = UNSUPPORTED.iter().find(|it| is_text && signature(&head).starts_with(it.0)) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, *reason));
         } else {
             (Box::new(rest), true)

@@ -162,10 +162,10 @@ impl Reader {
     ) -> Self {
         let plan = decoder.plan.clone();
         Self {
-            coverage: (plan.format == Format::Json).then(|| Arc::new(Coverage::new(name.into()))),
+            coverage: matches!(plan.format, Format::Json | Format::Avro).then(|| Arc::new(Coverage::new(name.into()))),
             chunks: 0,
             is_file: file.is_some(),
-            input: Input::new(stream, file, plan.encoding, plan.format != Format::Bytes),
+            input: Input::new(stream, file, plan.encoding, plan.format),
             name: name.into(),
             plan,
             buffer: Buffer::default(),

@@ -12,6 +12,8 @@ mod pool;
 mod properties;
 mod quoting;
 mod reading;
+#[cfg(all(feature = "avro", feature = "protobuf"))]
+mod schemas;
 mod support;
 mod values;
 mod warnings;

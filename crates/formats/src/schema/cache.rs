@@ -1,13 +1,14 @@
-//! Reads the schema id of a message, and caches schemas by id.
+//! Finds the schema of each message of a source.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use super::client::{Registry, SchemaId};
-use super::datum::WriterSchema;
-use super::{RegistryError, SchemaRegistryOptions};
-use crate::FormatError;
+use super::codec::{Codec, unframe};
+use super::options::{Location, NO_SCHEMA, RegistryError};
+use super::parse::{parse, read_file};
+use crate::{Format, FormatError};
 
 /// The limit on the text of all cached schemas. None is evicted, because a queued message may still need it.
 const MAX_CACHED_BYTES: usize = 64 << 20;
@@ -16,7 +17,16 @@ const UNKNOWN_FOR: Duration = Duration::from_secs(10);
 const MAX_UNKNOWN_IDS: usize = 1_024;
 
 /// The schemas of one source, shared by its tasks in a process.
-pub(crate) struct Schemas {
+pub(crate) struct Schemas(Origin);
+
+enum Origin {
+    File(Format, Arc<dyn Codec>),
+    Registry(Box<Cache>),
+}
+
+/// The schemas of a registry, by id.
+struct Cache {
+    format: Format,
     registry: Registry,
     known: RwLock<Known>,
     /// The ids that the registry did not have, and when it said so.
@@ -26,24 +36,48 @@ pub(crate) struct Schemas {
 #[derive(Default)]
 struct Known {
     /// Each schema, or the reason why it cannot be used.
-    schemas: HashMap<SchemaId, Result<Arc<WriterSchema>, String>>,
+    schemas: HashMap<SchemaId, Result<Arc<dyn Codec>, String>>,
     bytes: usize,
 }
 
-/// Splits a message into its schema id and its data.
-fn unframe(message: &[u8]) -> Option<(SchemaId, &[u8])> {
-    let (id, data) = message.strip_prefix(&[0])?.split_first_chunk()?;
-    Some((SchemaId(u32::from_be_bytes(*id)), data))
+fn name(format: Format) -> &'static str {
+    if format == Format::Protobuf { "Protobuf" } else { "Avro" }
 }
 
 impl Schemas {
-    pub(super) fn new(options: &SchemaRegistryOptions) -> Result<Self, FormatError> {
-        Ok(Self { registry: Registry::new(options)?, known: RwLock::default(), unknown: Mutex::default() })
+    pub(super) fn new(location: Location<'_>) -> Result<Self, FormatError> {
+        let format = location.format;
+        Ok(Self(match (location.file, location.registry) {
+            (Some(path), _) => Origin::File(format, read_file(location, path)?.0),
+            (None, Some(options)) => {
+                let (known, unknown) = Default::default();
+                Origin::Registry(Box::new(Cache { format, registry: Registry::new(options)?, known, unknown }))
+            }
+            (None, None) => return Err(FormatError::new("format", NO_SCHEMA)),
+        }))
     }
 
     /// Fetches the schema of `message`, unless it is cached or the message has no id.
     pub fn load(&self, message: &[u8]) -> Result<(), RegistryError> {
-        let Some((id, _)) = unframe(message) else { return Ok(()) };
+        match (&self.0, unframe(message)) {
+            (Origin::Registry(cache), Some((id, _))) => cache.load(SchemaId(id)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Converts a message whose schema has been loaded. The error is the reason for rejecting it.
+    pub fn to_json(&self, message: &[u8]) -> Result<String, String> {
+        match &self.0 {
+            Origin::File(format, codec) => {
+                codec.to_json(message, false).map_err(|cause| format!("invalid {}: {cause}", name(*format)))
+            }
+            Origin::Registry(cache) => cache.to_json(message),
+        }
+    }
+}
+
+impl Cache {
+    fn load(&self, id: SchemaId) -> Result<(), RegistryError> {
         let unknown = || self.unknown.lock().unwrap_or_else(PoisonError::into_inner);
         let is_known = self.known.read().unwrap_or_else(PoisonError::into_inner).schemas.contains_key(&id);
         if is_known || unknown().get(&id).is_some_and(|since| since.elapsed() < UNKNOWN_FOR) {
@@ -57,7 +91,8 @@ impl Schemas {
             unknown.insert(id, Instant::now());
             return Ok(());
         };
-        let (schema, bytes) = (WriterSchema::parse(&fetched).map(Arc::new), fetched.bytes());
+        let location = Location { format: self.format, file: None, message_type: None, registry: None };
+        let (schema, bytes) = (parse(location, &fetched), fetched.bytes());
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         if known.bytes + bytes > MAX_CACHED_BYTES {
             let limit = MAX_CACHED_BYTES >> 20;
@@ -70,15 +105,16 @@ impl Schemas {
         Ok(())
     }
 
-    /// Converts a message whose schema has been loaded. The error is the reason for rejecting it.
-    pub fn to_json(&self, message: &[u8]) -> Result<String, String> {
+    fn to_json(&self, message: &[u8]) -> Result<String, String> {
         let (id, data) = unframe(message).ok_or(
             "the message does not start with a zero byte and a schema id; check `format`, and that the producer uses \
              the schema registry",
         )?;
-        let schema = self.known.read().unwrap_or_else(PoisonError::into_inner).schemas.get(&id).cloned();
+        let schema = self.known.read().unwrap_or_else(PoisonError::into_inner).schemas.get(&SchemaId(id)).cloned();
         match schema {
-            Some(Ok(schema)) => schema.to_json(data).map_err(|cause| format!("invalid Avro for schema {id}: {cause}")),
+            Some(Ok(schema)) => schema
+                .to_json(data, true)
+                .map_err(|cause| format!("invalid {} for schema {id}: {cause}", name(self.format))),
             Some(Err(cause)) => Err(format!("cannot use schema {id}: {cause}")),
             None => Err(format!("the registry has no schema {id}; check that the producer uses the same registry")),
         }

@@ -10,23 +10,19 @@ use jiff::SignedDuration;
 use jiff::civil::DateTime;
 use squall::Value;
 
-use super::client::Fetched;
 use super::tolerance::{accept_any_name, without_defaults};
 use crate::convert::time::YEARS;
+use crate::schema::codec::{Definition, MAX_DEPTH, MAX_MEMORY, MICROS_PER_DAY};
 use crate::write_json;
 
-/// The memory that one decoded record may take. The library's default lets a corrupt length allocate 512 MiB.
-const MAX_ALLOCATION: usize = 64 << 20;
-/// The library recurses with large stack frames, which must fit the stack of a decoding thread.
-const MAX_DEPTH: usize = 32;
 /// Printing a decimal takes quadratic time in its length.
 const MAX_DECIMAL_BITS: u64 = 1_024;
 /// A decimal is printed with all the zeros that its scale implies.
 const MAX_DECIMAL_SCALE: u64 = 1_024;
 
-/// The schema with which a message was written.
-pub(super) struct WriterSchema {
-    root: Schema,
+/// A schema with its references.
+pub(in crate::schema) struct AvroSchema {
+    pub(super) root: Schema,
     /// The schemas that `root` refers to, each after those that it needs itself.
     references: Vec<Schema>,
 }
@@ -36,16 +32,14 @@ fn describe(error: apache_avro::Error) -> String {
     error.to_string().chars().take(200).collect()
 }
 
-impl WriterSchema {
-    pub fn parse(fetched: &Fetched) -> Result<Self, String> {
-        if fetched.kind != "AVRO" {
-            return Err(format!("its type is {}, and only AVRO is supported", crate::error::quote(&fetched.kind)));
-        }
+impl AvroSchema {
+    pub fn parse(fetched: &Definition) -> Result<Self, String> {
         // These limits are global, and only the first call in a process sets them.
-        util::max_allocation_bytes(MAX_ALLOCATION);
+        util::max_allocation_bytes(MAX_MEMORY);
         util::max_decode_recursion_depth(MAX_DEPTH);
         accept_any_name();
-        let texts: Vec<_> = fetched.references.iter().map(|it| without_defaults(it)).collect::<Result<_, _>>()?;
+        let texts: Vec<_> =
+            fetched.references.iter().map(|(_, text)| without_defaults(text)).collect::<Result<_, _>>()?;
         let (root, mut pending) =
             Schema::parse_str_with_list(&without_defaults(&fetched.schema)?, &texts).map_err(describe)?;
         // The library resolves names in one pass, so a schema can be added only after those that it needs.
@@ -61,25 +55,37 @@ impl WriterSchema {
         Ok(schema)
     }
 
-    fn resolve(&self) -> Result<ResolvedSchema<'_>, String> {
+    pub(super) fn resolve(&self) -> Result<ResolvedSchema<'_>, String> {
         ResolvedSchema::new_with_schemata(self.references.iter().chain([&self.root]).collect()).map_err(describe)
     }
 
-    pub fn to_json(&self, mut data: &[u8]) -> Result<String, String> {
+    pub(super) fn reader(&self) -> Result<Reader<'_>, String> {
         let resolved = self.resolve()?;
-        let mut writer = JsonWriter { names: resolved.get_names().clone(), json: Vec::with_capacity(data.len() * 4) };
-        let reader = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build();
-        let value = reader.and_then(|reader| reader.read_value(&mut data)).map_err(describe)?;
-        if !data.is_empty() {
-            return Err(format!("{} bytes follow the record", data.len()));
-        }
-        writer.write(value, &self.root, None)?;
-        String::from_utf8(writer.json).map_err(|error| error.to_string())
+        let names = resolved.get_names().clone();
+        let datums = GenericDatumReader::builder(&self.root).resolved_writer_schemata(resolved).build();
+        Ok(Reader { root: &self.root, names, datums: datums.map_err(describe)? })
+    }
+}
+
+pub(super) struct Reader<'a> {
+    root: &'a Schema,
+    names: HashMap<Name, &'a Schema>,
+    datums: GenericDatumReader<'a>,
+}
+
+impl Reader<'_> {
+    /// Removes a record from the start of `data`, and returns it as JSON. After the inner error, the next record can
+    /// still be read.
+    pub fn next(&self, data: &mut &[u8]) -> Result<Result<String, String>, String> {
+        let value = self.datums.read_value(data).map_err(describe)?;
+        let mut writer = JsonWriter { names: &self.names, json: Vec::with_capacity(256) };
+        let written = writer.write(value, self.root, None);
+        Ok(written.and_then(|()| String::from_utf8(writer.json).map_err(|error| error.to_string())))
     }
 }
 
 struct JsonWriter<'a> {
-    names: HashMap<Name, &'a Schema>,
+    names: &'a HashMap<Name, &'a Schema>,
     json: Vec<u8>,
 }
 
@@ -172,7 +178,7 @@ fn scalar(value: Avro) -> Result<Value, String> {
         }
         Avro::String(text) | Avro::Enum(_, text) => text,
         Avro::Uuid(id) => id.to_string(),
-        Avro::Date(days) => local(days.into(), 86_400_000_000)?.date().to_string(),
+        Avro::Date(days) => local(days.into(), MICROS_PER_DAY)?.date().to_string(),
         Avro::TimeMillis(millis) => local(millis.into(), 1_000)?.time().to_string(),
         Avro::TimeMicros(micros) => local(micros, 1)?.time().to_string(),
         Avro::TimestampMillis(millis) => instant(millis, 1_000)?,

@@ -1,4 +1,4 @@
-//! Fetches schemas from the registry's HTTP API.
+//! Fetches and registers schemas with the registry's HTTP API.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,7 +7,8 @@ use std::time::Duration;
 use reqwest::{Certificate, Client, Url, redirect};
 use serde::Deserialize;
 
-use super::{RegistryError, SchemaRegistryOptions};
+use super::codec::Definition;
+use super::options::{RegistryError, SchemaRegistryOptions};
 use crate::FormatError;
 
 /// The time limit for connecting, and for each further piece of an answer.
@@ -17,6 +18,8 @@ const MAX_BYTES: usize = 8 << 20;
 const MAX_REFERENCES: usize = 100;
 /// The registry's error code for an unknown schema id. A 404 without it means that the URL is wrong.
 const SCHEMA_NOT_FOUND: u32 = 40_403;
+/// The error codes for an unknown subject, version or schema.
+const NOT_REGISTERED: &[u32] = &[40_401, 40_402, SCHEMA_NOT_FOUND];
 
 /// The number by which a message names its schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -28,23 +31,12 @@ impl fmt::Display for SchemaId {
     }
 }
 
-/// A schema, and those that it refers to.
-pub(super) struct Fetched {
-    /// `AVRO`, `PROTOBUF` or `JSON`.
-    pub kind: String,
-    pub schema: String,
-    pub references: Vec<String>,
-}
-
-impl Fetched {
-    pub fn bytes(&self) -> usize {
-        self.schema.len() + self.references.iter().map(String::len).sum::<usize>()
-    }
-}
-
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Answer {
+    id: Option<u32>,
+    /// The answer to a registration may have only the id.
+    #[serde(default)]
     schema: String,
     schema_type: Option<String>,
     subject: Option<String>,
@@ -53,6 +45,8 @@ struct Answer {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 struct Reference {
+    #[serde(default)]
+    name: String,
     subject: String,
     version: i32,
 }
@@ -61,6 +55,18 @@ struct Reference {
 struct Refusal {
     error_code: u32,
 }
+
+/// The parts of a request besides its path.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    query: Option<(&'a str, &'a str)>,
+    /// The schema to post.
+    body: Option<&'a Definition>,
+    /// The error codes that mean that there is no answer.
+    missing: &'a [u32],
+}
+
+const GET: Request<'static> = Request { query: None, body: None, missing: &[SCHEMA_NOT_FOUND] };
 
 pub(super) struct Registry {
     url: Url,
@@ -86,36 +92,72 @@ impl Registry {
     }
 
     /// Blocks until the registry answers. Returns `None` if it has no such schema.
-    pub fn fetch(&self, id: SchemaId) -> Result<Option<Fetched>, RegistryError> {
-        // Fetches are rare, so each has its own runtime and client, and sees the current password and certificates.
+    pub fn fetch(&self, id: SchemaId) -> Result<Option<Definition>, RegistryError> {
+        self.block_on(async |client| match self.fetch_root(client, id).await? {
+            Some(root) => self.with_references(client, id, root).await.map(Some),
+            None => Ok(None),
+        })
+    }
+
+    /// Returns the latest version of the subject. Blocks.
+    pub fn latest(&self) -> Result<(SchemaId, Definition), RegistryError> {
+        let subject = self.subject()?;
+        self.block_on(async |client| {
+            let request = Request { missing: NOT_REGISTERED, ..GET };
+            let found = self.send(client, &["subjects", subject, "versions", "latest"], request).await?;
+            let help = "register a schema, or set `schema_file`";
+            let root = found.ok_or_else(|| self.setup(&format!("it has no subject {subject:?}; {help}")))?;
+            let id = SchemaId(root.id.ok_or_else(|| self.setup("its answer has no schema id"))?);
+            Ok((id, self.with_references(client, id, root).await?))
+        })
+    }
+
+    /// Returns the id of a schema in the subject, after adding it if it is new. Blocks.
+    pub fn register(&self, definition: &Definition) -> Result<SchemaId, RegistryError> {
+        let (subject, request) = (self.subject()?, Request { body: Some(definition), missing: NOT_REGISTERED, ..GET });
+        self.block_on(async |client| {
+            // Looking a schema up needs no permission to write.
+            let found = match self.send(client, &["subjects", subject], request).await? {
+                None => self.send(client, &["subjects", subject, "versions"], request).await?,
+                found => found,
+            };
+            found.and_then(|it| it.id).map(SchemaId).ok_or_else(|| self.setup("its answer has no schema id"))
+        })
+    }
+
+    fn subject(&self) -> Result<&str, RegistryError> {
+        self.options.subject.as_deref().ok_or_else(|| self.setup("no `subject` is set"))
+    }
+
+    /// Requests are rare, so each has its own runtime and client, and sees the current password and certificates.
+    fn block_on<T>(&self, work: impl AsyncFnOnce(&Client) -> Result<T, RegistryError>) -> Result<T, RegistryError> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| self.outage(&error.to_string()))?;
-        let fetched = runtime.block_on(self.fetch_all(id));
+        let result = runtime.block_on(async { work(&self.client()?).await });
         // Dropping the runtime would wait for a name lookup that hangs.
         runtime.shutdown_background();
-        fetched
+        result
     }
 
     /// Fetches a schema by its id, which is unique only within the schema context that the subject selects.
     async fn fetch_root(&self, client: &Client, id: SchemaId) -> Result<Option<Answer>, RegistryError> {
         let (path, subject) = (["schemas", "ids", &id.to_string()], self.options.subject.as_deref());
-        let found = self.get(client, &path, subject.map(|subject| ("subject", subject))).await;
+        let found =
+            self.send(client, &path, Request { query: subject.map(|subject| ("subject", subject)), ..GET }).await;
         let is_refused = found.as_ref().map_or_else(|error| error.is_setup, Option::is_none);
         // With another naming strategy, the subject may not exist or be forbidden. A named context has no substitute.
         match subject {
-            Some(subject) if is_refused && context(subject).is_none() => self.get(client, &path, None).await,
+            Some(subject) if is_refused && context(subject).is_none() => self.send(client, &path, GET).await,
             _ => found,
         }
     }
 
-    async fn fetch_all(&self, id: SchemaId) -> Result<Option<Fetched>, RegistryError> {
-        let client = self.client()?;
-        let Some(root) = self.fetch_root(&client, id).await? else { return Ok(None) };
+    async fn with_references(&self, client: &Client, id: SchemaId, root: Answer) -> Result<Definition, RegistryError> {
         let prefix = root.subject.iter().chain(&self.options.subject).find_map(|it| context(it)).unwrap_or_default();
         let kind = root.schema_type.unwrap_or_else(|| "AVRO".to_owned());
-        let mut fetched = Fetched { kind, schema: root.schema, references: Vec::new() };
+        let mut fetched = Definition { kind, schema: root.schema, references: Vec::new() };
         let (mut pending, mut seen) = (root.references.unwrap_or_default(), BTreeSet::new());
-        while let Some(reference) = pending.pop().filter(|_| fetched.kind == "AVRO") {
+        while let Some(reference) = pending.pop().filter(|_| fetched.kind != "JSON") {
             if !seen.insert(reference.clone()) {
                 continue;
             }
@@ -123,16 +165,16 @@ impl Registry {
                 let limits = format!("{MAX_REFERENCES} references or {} MiB", MAX_BYTES >> 20);
                 return Err(self.setup(&format!("schema {id} exceeds the limit of {limits}")));
             }
-            let Reference { subject, version } = reference;
+            let Reference { name, subject, version } = reference;
             let subject = if context(&subject).is_some() { subject } else { format!("{prefix}{subject}") };
             // Old messages can refer to a version that has been soft-deleted since.
             let path = ["subjects", &subject, "versions", &version.to_string()];
-            let answer = self.get(&client, &path, Some(("deleted", "true"))).await?;
+            let answer = self.send(client, &path, Request { query: Some(("deleted", "true")), ..GET }).await?;
             let answer = answer.ok_or_else(|| self.setup(&format!("it lacks {subject:?}, which schema {id} needs")))?;
-            fetched.references.push(answer.schema);
+            fetched.references.push((name, answer.schema));
             pending.extend(answer.references.unwrap_or_default());
         }
-        Ok(Some(fetched))
+        Ok(fetched)
     }
 
     fn client(&self) -> Result<Client, RegistryError> {
@@ -158,18 +200,25 @@ impl Registry {
         builder.build().map_err(|error| self.setup(&root_cause(&error)))
     }
 
-    async fn get(
+    async fn send(
         &self,
         client: &Client,
         path: &[&str],
-        query: Option<(&str, &str)>,
+        request: Request<'_>,
     ) -> Result<Option<Answer>, RegistryError> {
+        let Request { query, body: posted, missing } = request;
         let mut url = self.url.clone();
         url.path_segments_mut().map_err(|()| self.setup("invalid URL"))?.pop_if_empty().extend(path);
         if let Some((name, value)) = query {
             url.query_pairs_mut().append_pair(name, value);
         }
-        let mut request = client.get(url);
+        let mut request = match posted {
+            Some(Definition { kind, schema, .. }) => client
+                .post(url)
+                .header(reqwest::header::CONTENT_TYPE, "application/vnd.schemaregistry.v1+json")
+                .body(serde_json::json!({ "schemaType": kind, "schema": schema }).to_string()),
+            None => client.get(url),
+        };
         if let Some(user) = &self.options.username {
             let password = self.options.password.as_ref().map(squall::Secret::resolve).transpose();
             request = request.basic_auth(user, password.map_err(|error| self.setup(&error.to_string()))?);
@@ -190,8 +239,17 @@ impl Registry {
         // Messages never quote the body, which could repeat the credentials.
         let error_code = || serde_json::from_slice::<Refusal>(&body).ok().map(|refusal| refusal.error_code);
         match status.as_u16() {
-            200 => serde_json::from_slice(&body).map(Some).map_err(|_| self.setup("its answer is not a schema")),
-            404 if error_code() == Some(SCHEMA_NOT_FOUND) => Ok(None),
+            200 => {
+                let answer = serde_json::from_slice::<Answer>(&body).ok();
+                let answer = answer.filter(|answer| posted.is_some() || !answer.schema.is_empty());
+                answer.map(Some).ok_or_else(|| self.setup("its answer is not a schema"))
+            }
+            404 if error_code().is_some_and(|code| missing.contains(&code)) => Ok(None),
+            409 if posted.is_some() => Err(self.setup(
+                "the schema is incompatible with an earlier version of the subject; restore the columns' types, or set \
+                 `schema_file` or another `subject`",
+            )),
+            422 if posted.is_some() => Err(self.setup("it refuses the schema, or is read-only; check `schema_file`")),
             401 | 403 => Err(self.setup(&format!("it answered {status}; check `username` and `password`"))),
             408 | 425 | 429 | 500.. => Err(self.outage(&format!("it answered {status}"))),
             _ => Err(self.setup(&format!("it answered {status} for /{}; check `url`", path.join("/").escape_debug()))),
@@ -203,7 +261,7 @@ impl Registry {
         RegistryError { message, is_setup: false }
     }
 
-    fn setup(&self, cause: &str) -> RegistryError {
+    pub fn setup(&self, cause: &str) -> RegistryError {
         RegistryError { is_setup: true, ..self.outage(cause) }
     }
 }

@@ -1,0 +1,39 @@
+//! The types of a build without Avro and Protobuf. They have no values.
+
+use squall::{Column, Value};
+
+use super::options::{Location, RegistryError};
+use crate::FormatError;
+
+pub(crate) enum Schemas {}
+
+impl Schemas {
+    pub(super) fn new(location: Location<'_>) -> Result<Self, FormatError> {
+        Err(location.unsupported())
+    }
+
+    pub fn load(&self, _: &[u8]) -> Result<(), RegistryError> {
+        match *self {}
+    }
+
+    pub fn to_json(&self, _: &[u8]) -> Result<String, String> {
+        match *self {}
+    }
+}
+
+pub(super) enum Writer {}
+
+impl Writer {
+    pub fn new(location: Location<'_>, _: &[Column]) -> Result<Self, FormatError> {
+        Err(location.unsupported())
+    }
+
+    pub fn load(&self) -> Result<(), RegistryError> {
+        match *self {}
+    }
+
+    #[allow(clippy::ptr_arg, reason = "the signature is that of the real writer")]
+    pub fn write(&self, _: &[Value], _: &mut Vec<u8>) -> Result<(), String> {
+        match *self {}
+    }
+}

@@ -1,0 +1,116 @@
+//! Avro and Protobuf, whose schemas are in a file or in a Confluent schema registry.
+//!
+//! A message is converted to JSON with its writer's schema, and then decoded like any JSON record. So fields are
+//! matched by name, whichever version of the schema wrote them.
+//!
+//! Decoding never waits for the registry. A source first calls [`Decoder::load_schema`](crate::Decoder::load_schema)
+//! on a thread of its own, where it can retry and report an outage.
+
+#[cfg(feature = "avro")]
+mod avro;
+#[cfg(feature = "schemas")]
+mod cache;
+#[cfg(feature = "schemas")]
+mod client;
+#[cfg(feature = "schemas")]
+mod codec;
+#[cfg(not(feature = "schemas"))]
+mod disabled;
+mod options;
+#[cfg(feature = "schemas")]
+mod parse;
+#[cfg(feature = "protobuf")]
+mod protobuf;
+#[cfg(feature = "schemas")]
+mod writer;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use squall::{Column, Value};
+
+#[cfg(feature = "avro")]
+pub(crate) use self::avro::container::{BAD_RECORD, Container};
+#[cfg(feature = "schemas")]
+pub(crate) use self::cache::Schemas;
+#[cfg(not(feature = "schemas"))]
+pub(crate) use self::disabled::Schemas;
+#[cfg(not(feature = "schemas"))]
+use self::disabled::Writer;
+use self::options::Location;
+pub use self::options::{RegistryError, SchemaRegistryOptions};
+#[cfg(feature = "schemas")]
+use self::writer::Writer;
+use crate::{DecodeOptions, EncodeError, Format, FormatError};
+
+/// Validates the options that concern schemas, and reads a schema file. Returns `None` if records need no schema, or
+/// are in files that hold their own.
+pub(crate) fn open(
+    options: &DecodeOptions,
+    registry: Option<&SchemaRegistryOptions>,
+    has_messages: bool,
+) -> Result<Option<Schemas>, FormatError> {
+    let (format, file) = (options.format.unwrap_or_default(), options.schema_file.as_deref());
+    let location = Location { format, file, message_type: options.message_type.as_deref(), registry };
+    let (key, message) = match (location.check()?, file, registry) {
+        (false, ..) => return Ok(None),
+        _ if options.encoding.is_some() => ("encoding", "text in this format is always UTF-8; remove `encoding`"),
+        _ if !has_messages && format == Format::Protobuf => {
+            ("format", "the protobuf format applies only to the messages of a broker or a WebSocket")
+        }
+        (_, Some(_), _) if !has_messages => ("schema_file", "an Avro file holds its own schema; remove `schema_file`"),
+        _ if !has_messages => return Ok(None),
+        (_, None, None) => ("format", options::NO_SCHEMA),
+        (_, Some(_), Some(_)) => ("schema_file", "each message names its schema in the registry; remove `schema_file`"),
+        (_, None, _) if location.message_type.is_some() => {
+            ("message_type", "each message names its type in the registry; remove `message_type`")
+        }
+        _ => return Schemas::new(location).map(Some),
+    };
+    Err(FormatError::new(key, message))
+}
+
+/// Encodes rows as Avro or Protobuf messages. Clones share their schema.
+#[derive(Clone)]
+pub struct SchemaEncoder(Arc<Writer>);
+
+impl SchemaEncoder {
+    /// Validates the options and reads the schema `file`. Returns `None` if `format` has no schema.
+    ///
+    /// With a `registry`, which must have a subject, each message starts with the id of its schema.
+    ///
+    /// # Errors
+    /// Fails if an option is invalid, or if the schema does not fit the columns.
+    pub fn new(
+        format: Format,
+        file: Option<&Path>,
+        message_type: Option<&str>,
+        registry: Option<&SchemaRegistryOptions>,
+        columns: &[Column],
+    ) -> Result<Option<Self>, FormatError> {
+        let location = Location { format, file, message_type, registry };
+        if !location.check()? {
+            return Ok(None);
+        }
+        Writer::new(location, columns).map(|writer| Some(Self(Arc::new(writer))))
+    }
+
+    /// Finds or registers the schema in the registry, unless that is done. Call this before [`row`](Self::row).
+    ///
+    /// This blocks, so do not call it in an async task.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be used, or refuses the schema.
+    pub fn load_schema(&self) -> Result<(), RegistryError> {
+        self.0.load()
+    }
+
+    /// Appends the message of a row to `out`.
+    ///
+    /// # Errors
+    /// Fails, and appends nothing, if a value does not fit its field.
+    pub fn row(&self, row: &[Value], out: &mut Vec<u8>) -> Result<(), EncodeError> {
+        let start = out.len();
+        self.0.write(row, out).map_err(EncodeError).inspect_err(|_| out.truncate(start))
+    }
+}

@@ -1,0 +1,47 @@
+//! Parses the schemas of files and registries.
+
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::Arc;
+
+use super::codec::{Codec, Definition};
+use super::options::Location;
+use crate::error::quote;
+use crate::{Format, FormatError};
+
+const MAX_FILE_BYTES: u64 = 8 << 20;
+
+/// Returns the name that registries use for the schemas of a format.
+pub(super) fn kind(format: Format) -> &'static str {
+    if format == Format::Protobuf { "PROTOBUF" } else { "AVRO" }
+}
+
+pub(super) fn parse(location: Location<'_>, definition: &Definition) -> Result<Arc<dyn Codec>, String> {
+    match location.format {
+        format if definition.kind != kind(format) => {
+            Err(format!("its type is {}, but `format` needs {}", quote(&definition.kind), kind(format)))
+        }
+        #[cfg(feature = "avro")]
+        Format::Avro => Ok(Arc::new(super::avro::AvroSchema::parse(definition)?)),
+        #[cfg(feature = "protobuf")]
+        Format::Protobuf => {
+            Ok(Arc::new(super::protobuf::ProtoSchema::parse(definition, location.file, location.message_type)?))
+        }
+        _ => Err(location.unsupported().message),
+    }
+}
+
+/// Returns the schema in a file, and its text.
+pub(super) fn read_file(location: Location<'_>, path: &Path) -> Result<(Arc<dyn Codec>, Definition), FormatError> {
+    let invalid = |cause: String| FormatError::new("schema_file", format!("cannot use {}: {cause}", path.display()));
+    // Opening a pipe would block.
+    if std::fs::metadata(path).is_ok_and(|it| !it.is_file() || it.len() > MAX_FILE_BYTES) {
+        return Err(invalid(format!("it is not a regular file of at most {} MiB", MAX_FILE_BYTES >> 20)));
+    }
+    let mut text = String::new();
+    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_string(&mut text));
+    read.map_err(|error| invalid(format!("{error}; on a cluster, each worker needs it at the same absolute path")))?;
+    let schema = text.strip_prefix('\u{feff}').unwrap_or(&text).to_owned();
+    let definition = Definition { kind: kind(location.format).to_owned(), schema, references: Vec::new() };
+    Ok((parse(location, &definition).map_err(invalid)?, definition))
+}
