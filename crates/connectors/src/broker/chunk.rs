@@ -4,13 +4,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use squall::{Column, DataType, RecordBatch, Timestamp, Value};
-use squall_formats::{DecodeOptions, Decoder, Pushdown};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions};
 
 use crate::connector::OptionError;
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {
     pub decode: &'a DecodeOptions,
+    pub registry: Option<&'a SchemaRegistryOptions>,
     /// The option that adds a column for a message's topic, subject or ID, and its value.
     pub name: (&'static str, Option<&'a str>),
     pub timestamp: Option<&'a str>,
@@ -19,7 +20,7 @@ pub(crate) struct Columns<'a> {
 impl Columns<'_> {
     /// Returns the source's columns, or else `errors` and those of these options.
     pub(crate) fn check(&self, mut errors: Vec<OptionError>) -> Result<Vec<Column>, Vec<OptionError>> {
-        let mut columns = self.decode.check().unwrap_or_else(|invalid| {
+        let mut columns = self.decode.check_with_registry(self.registry).unwrap_or_else(|invalid| {
             errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
             Vec::new()
         });
@@ -39,8 +40,10 @@ impl Columns<'_> {
         let columns = self.check(Vec::new()).map_err(|mut errors| errors.swap_remove(0))?;
         Ok(Layout {
             fields: columns.into_iter().map(|column| column.name).collect(),
-            decoder: Decoder::new(self.decode, pushdown).map_err(|error| OptionError::new(error.key, error.message))?,
+            decoder: Decoder::with_registry(self.decode, self.registry, pushdown)
+                .map_err(|error| OptionError::new(error.key, error.message))?,
             max_record_size: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
+            has_registry: self.registry.is_some(),
             has_name: self.name.1.is_some(),
             has_timestamp: self.timestamp.is_some(),
         })
@@ -51,6 +54,7 @@ impl Columns<'_> {
 pub(super) struct Layout {
     pub fields: Vec<String>,
     pub decoder: Decoder,
+    pub has_registry: bool,
     max_record_size: usize,
     has_name: bool,
     has_timestamp: bool,
@@ -127,6 +131,12 @@ impl Chunk {
     pub(crate) fn bytes(&self) -> usize {
         let per_message = size_of::<Entry>().max(self.layout.fields.len() * size_of::<Value>());
         self.payloads.len() + self.names.len() + self.json_memory + self.messages.len() * per_message
+    }
+
+    /// Fetches the schemas that [`decode`](Self::decode) needs. Blocks.
+    pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
+        let mut valid = self.messages.iter().filter(|entry| entry.invalid.is_none());
+        valid.try_for_each(|entry| self.layout.decoder.load_schema(&self.payloads[entry.payload.clone()]))
     }
 
     /// Returns the decoder of this chunk. Call this for a task's chunks in their order.

@@ -329,8 +329,9 @@ impl<S: Session> Reader<S> {
                 let position = Position { chunk: self.position.borrow().chunk + 1, cursor };
                 self.position.replace(position.clone());
                 let count = receipts.len() as u64;
-                self.shared.queued.fetch_add(count, Relaxed);
                 unacked.borrow_mut().push(position.chunk, receipts);
+                let chunk = self.with_schemas(chunk).await?;
+                self.shared.queued.fetch_add(count, Relaxed);
                 let decoder = chunk.decoder(self.shared.task.index);
                 self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position, count));
             }
@@ -340,6 +341,27 @@ impl<S: Session> Reader<S> {
             // A session whose messages are all buffered does not wait, and would starve the acknowledgements.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Retries until the schemas of a chunk are loaded. The leases of its messages are renewed meanwhile.
+    async fn with_schemas(&self, mut chunk: Chunk) -> Result<Chunk, Fault> {
+        let (health, mut has_failed) = (&self.shared.health, false);
+        while self.layout.has_registry && !chunk.is_empty() {
+            let loading = tokio::task::spawn_blocking(move || (chunk.load_schemas(), chunk)).await;
+            let (result, returned) = loading.map_err(|error| Fault::outage(error.to_string()))?;
+            chunk = returned;
+            match result {
+                Ok(()) => break,
+                Err(error) if error.is_setup => health.fatal(&error.message),
+                Err(error) => health.problem(&error.message),
+            }
+            has_failed = true;
+            sleep(PROBE_INTERVAL).await;
+        }
+        if has_failed {
+            health.clear();
+        }
+        Ok(chunk)
     }
 
     /// Acknowledges committed chunks, renews the lease of the others and measures the lag, until the task stops.

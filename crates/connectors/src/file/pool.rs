@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use squall::{Discovery, Next, RecordBatch, Source, SourceCollector, SourceEvent, Split, SplitHandle, SpoutContext};
+use squall::{
+    Discovery, Logger, Next, RecordBatch, Source, SourceCollector, SourceEvent, Split, SplitHandle, SpoutContext,
+};
 
 use super::lag::Lag;
 use super::lane::{self, Lane, LanePosition, Listed};
@@ -108,6 +110,8 @@ pub(crate) struct Pool<S: FileSet> {
     /// Whether lanes may be used. That needs the saved positions.
     may_share: bool,
     is_sharing: bool,
+    has_checkpoints: bool,
+    logger: Option<Logger>,
     /// The files that have a position of their own, whether or not they are listed.
     own: HashSet<String>,
     /// The files that have been listed as splits, and the size of their positions.
@@ -133,6 +137,8 @@ impl<S: FileSet> Pool<S> {
             losses,
             may_share,
             is_sharing,
+            has_checkpoints: false,
+            logger: None,
             own,
             counted,
             unfinished,
@@ -153,6 +159,13 @@ impl<S: FileSet> Pool<S> {
             self.counted.1 += new.iter().map(|file| file.id.len() + S::POSITION_BYTES).sum::<usize>();
             let is_saved = |file: &&Listed| self.own.contains(&file.id);
             self.is_sharing = self.may_share && self.counted.1 > OWN_BYTES && !new.iter().all(is_saved);
+            let risks_late_rows = self.is_sharing && self.settings.has_event_time && !self.settings.follow;
+            if let Some(logger) = self.logger.as_ref().filter(|_| risks_late_rows) {
+                logger.warn(
+                    "there are too many files to save a position for each, so new files are read in order of arrival, and \
+                     rows are late unless `max_delay` covers the disorder between them; enable checkpoints to avoid this",
+                );
+            }
             for file in new.into_iter().filter(|_| !self.is_sharing) {
                 self.counted.0.insert(file.hash());
                 self.own.insert(file.id.clone());
@@ -274,6 +287,7 @@ impl<S: FileSet> Source for Pool<S> {
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> squall::Result {
         self.losses = Some(FileLosses::new(self.settings.on_loss, context));
+        (self.has_checkpoints, self.logger) = (context.has_checkpoints(), Some(context.logger()));
         self.source.open(context)
     }
 
@@ -282,8 +296,9 @@ impl<S: FileSet> Source for Pool<S> {
     }
 
     fn saved_positions(&mut self, positions: Vec<(String, Self::Position)>, is_durable: bool) {
-        // Only separate splits let a bounded read keep name order, and hold the watermark for every unread file.
-        self.may_share = self.settings.follow || is_durable && !self.settings.has_event_time;
+        // Only separate splits let a bounded read keep name order, and hold the watermark for every unread file. Only a
+        // checkpoint has room for any number of them.
+        self.may_share = self.settings.follow || is_durable && !(self.settings.has_event_time && self.has_checkpoints);
         for (id, place) in positions {
             let position = match place {
                 Place::Own(position) => position,

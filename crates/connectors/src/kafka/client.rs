@@ -6,10 +6,11 @@ use rdkafka::ClientConfig;
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use squall::Secret;
 
 use super::link::Link;
+use super::sasl::{Mechanism, Sasl};
 use crate::connector::OptionError;
 use crate::outage::Fault;
 use crate::tls::Tls;
@@ -63,40 +64,6 @@ pub struct ClientOptions {
     pub properties: BTreeMap<String, Property>,
 }
 
-/// SASL credentials.
-#[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub struct Sasl {
-    /// The mechanism.
-    pub mechanism: Mechanism,
-    /// The user name.
-    pub username: Secret,
-    /// The password.
-    pub password: Secret,
-}
-
-impl Sasl {
-    /// Creates credentials.
-    pub fn new(mechanism: Mechanism, username: Secret, password: Secret) -> Self {
-        Self { mechanism, username, password }
-    }
-}
-
-/// A SASL mechanism.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
-pub enum Mechanism {
-    /// Sends the password itself, so it needs TLS to be safe.
-    #[serde(rename = "PLAIN")]
-    Plain,
-    /// SCRAM with SHA-256.
-    #[serde(rename = "SCRAM-SHA-256")]
-    ScramSha256,
-    /// SCRAM with SHA-512.
-    #[serde(rename = "SCRAM-SHA-512")]
-    ScramSha512,
-}
-
 /// The value of a librdkafka property.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(untagged, expecting = "expected a string, a boolean, an integer, { env = \"NAME\" } or { file = \"PATH\" }")]
@@ -137,6 +104,7 @@ impl ClientOptions {
             errors.push(OptionError::new("topic", "a topic name has 1 to 249 letters, digits, `.`, `_` or `-`"));
         }
         errors.extend(self.tls.as_ref().and_then(Tls::check));
+        errors.extend(self.sasl.as_ref().and_then(Sasl::check));
         let invalid = self.properties.iter().filter_map(|(name, value)| check_property(name, value).err());
         errors.extend(invalid.map(|message| OptionError::new("properties", message)));
         errors
@@ -150,6 +118,9 @@ impl ClientOptions {
     ) -> Result<T, Fault> {
         // This turns off OpenSSL's cleanup at exit, which would crash a thread of librdkafka that is still connecting.
         openssl_sys::init();
+        if let Some(sasl) = self.sasl.as_ref().filter(|sasl| sasl.mechanism == Mechanism::OAuthBearer) {
+            link.use_tokens_of(sasl);
+        }
         let client = self.config(settings).and_then(|config| config.create_with_context(link).map_err(describe));
         client.map_err(|cause| Fault::setup(format!("cannot create a Kafka client for {}: {cause}", self.brokers)))
     }
@@ -202,9 +173,12 @@ impl ClientOptions {
                 Mechanism::Plain => "PLAIN",
                 Mechanism::ScramSha256 => "SCRAM-SHA-256",
                 Mechanism::ScramSha512 => "SCRAM-SHA-512",
+                Mechanism::OAuthBearer => "OAUTHBEARER",
             };
             config.set("sasl.mechanisms", mechanism);
-            config.set("sasl.username", resolve(&sasl.username)?).set("sasl.password", resolve(&sasl.password)?);
+            if sasl.mechanism != Mechanism::OAuthBearer {
+                config.set("sasl.username", resolve(&sasl.username)?).set("sasl.password", resolve(&sasl.password)?);
+            }
         }
         for (name, value) in &self.properties {
             config.set(canonical(name), value.resolve()?);
@@ -253,6 +227,18 @@ fn resolve(secret: &Secret) -> Result<String, String> {
 fn check_property(name: &str, value: &Property) -> Result<(), String> {
     if let Some((_, reason)) = RESERVED.iter().find(|(names, _)| names.contains(&name)) {
         return Err(format!("the property `{name}` cannot be set: {reason}"));
+    }
+    let is_literal = |text: &str| match value {
+        Property::Text(secret) if secret.is_literal() => secret.resolve().is_ok_and(|it| it == text),
+        _ => false,
+    };
+    let is_mechanism = |mechanism| canonical(name) == "sasl.mechanisms" && is_literal(mechanism);
+    if name.starts_with("sasl.kerberos.") || is_mechanism("GSSAPI") {
+        return Err(format!("the property `{name}` cannot be set: Kerberos is not supported"));
+    }
+    if name.contains("sasl.oauthbearer.") || is_mechanism("OAUTHBEARER") {
+        let help = "use the option `sasl`, which supports client credentials without SASL extensions";
+        return Err(format!("the property `{name}` cannot be set: {help}"));
     }
     // The value of a secret is only available where the topology runs, but its name can be checked here.
     let is_known = !matches!(value, Property::Text(secret) if !secret.is_literal());

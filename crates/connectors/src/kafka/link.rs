@@ -1,14 +1,15 @@
-//! Collects what the callbacks of a client report: connection errors, deliveries and the topic's ID.
+//! Collects what the callbacks of a client report: connection errors, deliveries and the topic's ID. Also supplies its
+//! OAuth tokens.
 //!
 //! A librdkafka request that fails reports only a timeout. The cause, such as a refused password, arrives separately
 //! as an error event.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use rdkafka::client::Client;
+use rdkafka::client::{Client, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
@@ -17,6 +18,8 @@ use rdkafka::producer::ProducerContext;
 use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
 use tokio::sync::Notify;
 
+use super::oauth;
+use super::sasl::Sasl;
 use crate::outage::{Fault, SLOW};
 
 /// The ID that brokers before Kafka 2.8 give to every topic.
@@ -35,9 +38,12 @@ struct Inner {
     deliveries: Mutex<Deliveries>,
     /// Notified at a failed delivery, and at the last report of a round.
     reported: Notify,
-    /// The number of log lines and errors that the client has passed on.
+    /// The number of log lines, errors and requests for a token that the client has passed on.
     events: AtomicU64,
     topic: Mutex<Topic>,
+    oauth: OnceLock<Sasl>,
+    /// The failure of the last request for a token.
+    token_fault: Mutex<Option<Fault>>,
 }
 
 /// The topic and its cluster, as the brokers last described them.
@@ -99,7 +105,14 @@ impl Link {
             reported: Notify::new(),
             events: AtomicU64::new(0),
             topic: Mutex::default(),
+            oauth: OnceLock::new(),
+            token_fault: Mutex::default(),
         }))
+    }
+
+    /// Sets the credentials with which the client gets its tokens.
+    pub(super) fn use_tokens_of(&self, sasl: &Sasl) {
+        self.0.oauth.get_or_init(|| sasl.clone());
     }
 
     /// Sets whether the producer runs with `acks = 0`.
@@ -115,7 +128,7 @@ impl Link {
 
     /// Returns `true` if a connection has failed since the last successful request.
     pub(super) fn has_failed(&self) -> bool {
-        lock(&self.0.cause).is_some()
+        lock(&self.0.cause).is_some() || lock(&self.0.token_fault).is_some()
     }
 
     /// Returns the numbers of brokers and of partitions that [`count_partitions`](Self::count_partitions) found.
@@ -129,7 +142,8 @@ impl Link {
         lock(&self.0.topic).ids.last().cloned()
     }
 
-    /// Handles the log lines and errors of a consumer that fetches nothing, and whose context this is.
+    /// Handles the events of a consumer that fetches nothing, and whose context this is. Call this before a request,
+    /// because the consumer gets a token only here.
     pub(super) fn drain(&self, consumer: &BaseConsumer<Self>) {
         loop {
             let before = self.0.events.load(Ordering::Relaxed);
@@ -164,6 +178,9 @@ impl Link {
     /// Describes an unanswered request. Refused credentials count as a wrong setup only if they have never worked.
     pub(super) fn unreachable(&self) -> Fault {
         let brokers = &self.0.brokers;
+        if let Some(fault) = lock(&self.0.token_fault).clone() {
+            return Fault { is_setup: fault.is_setup && !self.0.has_connected.load(Ordering::Relaxed), ..fault };
+        }
         let Some((code, cause)) = lock(&self.0.cause).clone() else {
             return Fault::outage(format!("Kafka at {brokers} has not answered; check the brokers and the network"));
         };
@@ -228,6 +245,16 @@ impl Link {
 }
 
 impl ClientContext for Link {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    /// librdkafka asks at the start, after four fifths of a token's lifetime, and ten seconds after a failure.
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.0.events.fetch_add(1, Ordering::Relaxed);
+        let token = oauth::fetch(self.0.oauth.get().ok_or("OAUTHBEARER needs the option `sasl`")?);
+        *lock(&self.0.token_fault) = token.as_ref().err().cloned();
+        token.map_err(|fault| fault.message.into())
+    }
+
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(facility, "librdkafka: {message}");
         // Only this line reveals the ID, since rdkafka has no safe call for it. A broker with outdated metadata can
@@ -245,6 +272,8 @@ impl ClientContext for Link {
         self.0.events.fetch_add(1, Ordering::Relaxed);
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::AllBrokersDown) => (self.0.on_down)(self.unreachable()),
+            // This repeats `token_fault`, which also tells an outage from a refusal.
+            Some(RDKafkaErrorCode::Authentication) if reason.contains("cannot get a token") => {}
             Some(
                 code @ (RDKafkaErrorCode::BrokerTransportFailure
                 | RDKafkaErrorCode::Resolve

@@ -2,10 +2,13 @@
 
 mod client;
 mod link;
+mod oauth;
+mod sasl;
 mod sink;
 mod source;
 
-pub use client::{ClientOptions, Mechanism, Property, Sasl};
+pub use client::{ClientOptions, Property};
+pub use sasl::{Mechanism, Sasl};
 pub use sink::{Compression, KafkaSinkOptions};
 pub use source::{KafkaSourceOptions, KeyType, Start};
 

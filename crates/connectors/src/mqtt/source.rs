@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
-use squall_formats::{DecodeOptions, Pushdown};
+use squall_formats::{DecodeOptions, Pushdown, SchemaRegistryOptions};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -37,6 +37,8 @@ pub struct MqttSourceOptions {
     /// The format of messages.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
+    pub schema_registry: Option<SchemaRegistryOptions>,
     /// The topic filters, such as `["plant/+/temp"]`.
     pub topics: Vec<String>,
     /// The name of the session that keeps messages while the source is down. No other client may use it.
@@ -66,6 +68,7 @@ impl MqttSourceOptions {
         Self {
             client,
             decode,
+            schema_registry: None,
             topics,
             client_id,
             session_expiry: None,
@@ -77,7 +80,12 @@ impl MqttSourceOptions {
 
     fn columns(&self) -> Columns<'_> {
         let name = ("topic_column", self.topic_column.as_deref());
-        Columns { decode: &self.decode, name, timestamp: self.timestamp_column.as_deref() }
+        Columns {
+            decode: &self.decode,
+            registry: self.schema_registry.as_ref(),
+            name,
+            timestamp: self.timestamp_column.as_deref(),
+        }
     }
 }
 

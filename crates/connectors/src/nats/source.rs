@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
-use squall_formats::{DecodeOptions, Pushdown};
+use squall_formats::{DecodeOptions, Pushdown, SchemaRegistryOptions};
 
 use super::jetstream::Puller;
 use super::subscriber::Subscriber;
@@ -24,6 +24,8 @@ pub struct NatsSourceOptions {
     /// The format of messages.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
+    pub schema_registry: Option<SchemaRegistryOptions>,
     /// The JetStream stream. Without it, the source uses core NATS, which loses messages while the source is down.
     pub stream: Option<String>,
     /// The stream's durable pull consumer, which is created if it does not exist. Required with `stream`.
@@ -64,6 +66,7 @@ impl NatsSourceOptions {
         Self {
             client,
             decode,
+            schema_registry: None,
             stream: None,
             consumer: None,
             subject: None,
@@ -78,7 +81,12 @@ impl NatsSourceOptions {
 
     fn columns(&self) -> Columns<'_> {
         let name = ("subject_column", self.subject_column.as_deref());
-        Columns { decode: &self.decode, name, timestamp: self.timestamp_column.as_deref() }
+        Columns {
+            decode: &self.decode,
+            registry: self.schema_registry.as_ref(),
+            name,
+            timestamp: self.timestamp_column.as_deref(),
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{Column, Rewind, SourceSettings, SpoutDeclarer, TopologyBuilder};
-use squall_formats::{DecodeOptions, Format, Pushdown};
+use squall_formats::{DecodeOptions, Format, Pushdown, SchemaRegistryOptions};
 
 use super::ClientOptions;
 use super::consumer::Consumer;
@@ -23,6 +23,8 @@ pub struct RedisSourceOptions {
     /// The format of records.
     #[serde(flatten)]
     pub decode: DecodeOptions,
+    /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
+    pub schema_registry: Option<SchemaRegistryOptions>,
     /// The key of the stream.
     pub stream: String,
     /// The consumer group, which is created if it does not exist. No other source may use it.
@@ -68,6 +70,7 @@ impl RedisSourceOptions {
         Self {
             client,
             decode,
+            schema_registry: None,
             stream: stream.into(),
             group: group.into(),
             start: Start::default(),
@@ -81,7 +84,12 @@ impl RedisSourceOptions {
 
     fn columns(&self) -> Columns<'_> {
         let name = ("id_column", self.id_column.as_deref());
-        Columns { decode: &self.decode, name, timestamp: self.timestamp_column.as_deref() }
+        Columns {
+            decode: &self.decode,
+            registry: self.schema_registry.as_ref(),
+            name,
+            timestamp: self.timestamp_column.as_deref(),
+        }
     }
 }
 

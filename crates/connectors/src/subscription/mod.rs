@@ -65,7 +65,7 @@ pub(crate) fn handle_gap(skipped: Option<&crate::loss::Losses>, cause: &str, rec
 
 /// Returns the columns of `decode`, or else its errors together with the other `errors`.
 pub(crate) fn columns(decode: &DecodeOptions, mut errors: Vec<OptionError>) -> Result<Vec<Column>, Vec<OptionError>> {
-    match decode.check() {
+    match decode.check_with_registry(None) {
         Ok(columns) if errors.is_empty() => return Ok(columns),
         Ok(_) => {}
         Err(invalid) => errors.extend(invalid.into_iter().map(option_error)),
@@ -81,7 +81,7 @@ pub(crate) fn factory<P: Protocol>(
     pushdown: &Pushdown,
 ) -> Result<impl Fn() -> Subscription<P> + use<P>, OptionError> {
     let columns = checked.map_err(|mut errors| errors.swap_remove(0))?;
-    let decoder = Decoder::new(decode, pushdown).map_err(option_error)?;
+    let decoder = Decoder::with_registry(decode, None, pushdown).map_err(option_error)?;
     Ok(move || Subscription {
         protocol: protocol.clone(),
         fields: columns.iter().map(|column| column.name.clone()).collect(),

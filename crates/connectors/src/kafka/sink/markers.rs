@@ -8,7 +8,7 @@
 //! Kafka does not fence these writes, so a task that has been replaced can still complete one. The next call on its
 //! producer fails. Each group alone shows the progress, so one outdated write does no harm.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
@@ -28,6 +28,9 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const HAS_REFUSED: &str = "refused";
 /// Precedes the number of committed rows in the metadata of an incomplete commit.
 const PARTIAL: &str = "rows-of-next=";
+/// The default of the brokers' `offset.metadata.max.bytes`.
+const MAX_METADATA_BYTES: usize = 4_096;
+const RECEIPT_SUFFIX: &str = "-receipt";
 
 /// The settings of the consumers. They replace the user's, and make a fetch return one batch from the leader.
 const SETTINGS: &[(&str, &str)] = &[
@@ -107,11 +110,19 @@ pub(super) fn spans(messages: &[Placed]) -> Spans {
     spans
 }
 
+/// The options that chose the partitions of a transaction's rows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Routing {
+    pub key: Vec<String>,
+    pub partition_column: Option<String>,
+}
+
 /// The record of a transaction that was about to be committed.
 #[derive(Clone, Debug)]
 pub(super) struct Receipt {
     pub header: Header,
     pub spans: Spans,
+    pub routing: Option<Routing>,
 }
 
 /// The metadata of a receipt's offset in one partition.
@@ -119,6 +130,8 @@ pub(super) struct Receipt {
 struct Entry {
     header: Header,
     span: Span,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    routing: Option<Routing>,
 }
 
 /// The two groups of a task. Their consumers also read the topic.
@@ -140,7 +153,7 @@ impl Markers {
         };
         // Only `read_committed` waits for a marker that release 0.2.0 has written in a transaction.
         let committed = create(writer, "read_committed")?;
-        let uncommitted = create(&format!("{writer}-receipt"), "read_uncommitted")?;
+        let uncommitted = create(&format!("{writer}{RECEIPT_SUFFIX}"), "read_uncommitted")?;
         Ok(Self { committed, uncommitted, topic: options.topic.clone() })
     }
 
@@ -155,8 +168,18 @@ impl Markers {
         };
         let entries: Vec<_> = self.read(&self.uncommitted, partitions)?.into_iter().filter_map(decode).collect();
         let latest = entries.iter().map(|(_, entry)| entry.header).max_by_key(|it| (it.marker.checkpoint, it.serial));
-        let spans = entries.iter().filter(|(_, entry)| Some(entry.header) == latest);
-        Ok(latest.map(|header| Receipt { header, spans: spans.map(|(number, entry)| (*number, entry.span)).collect() }))
+        let mut own = entries.iter().filter(|(_, entry)| Some(entry.header) == latest);
+        let spans = own.clone().map(|(number, entry)| (*number, entry.span)).collect();
+        Ok(latest.map(|header| Receipt { header, spans, routing: own.find_map(|(_, entry)| entry.routing.clone()) }))
+    }
+
+    /// Returns the other tasks of the sink of `writer` that have a marker or a receipt, including former ones.
+    pub(super) fn siblings(&self, writer: &str) -> KafkaResult<BTreeSet<String>> {
+        let prefix = writer.trim_end_matches(|c: char| c.is_ascii_digit());
+        let is_sibling = |name: &&str| name.strip_prefix(prefix).is_some_and(|task| task.parse::<u32>().is_ok());
+        let list = self.committed.fetch_group_list(None, REQUEST_TIMEOUT)?;
+        let names = list.groups().iter().map(|group| group.name().strip_suffix(RECEIPT_SUFFIX).unwrap_or(group.name()));
+        Ok(names.filter(is_sibling).filter(|name| *name != writer).map(str::to_owned).collect())
     }
 
     pub(super) fn write_marker(&self, marker: Committed) -> KafkaResult<()> {
@@ -165,15 +188,18 @@ impl Markers {
     }
 
     /// Writes the entries of a receipt atomically. Those of other partitions stay part of it if they have its header.
-    pub(super) fn write_receipt(&self, header: Header, spans: &Spans) -> KafkaResult<()> {
+    pub(super) fn write_receipt(&self, receipt: &Receipt) -> KafkaResult<()> {
         let entry = |(partition, &span): (&i32, &Span)| {
-            (*partition, span.last, serde_json::to_string(&Entry { header, span }).unwrap_or_default())
+            let json = |routing| serde_json::to_string(&Entry { header: receipt.header, span, routing });
+            let whole = json(receipt.routing.clone()).ok().filter(|json| json.len() <= MAX_METADATA_BYTES);
+            (*partition, span.last, whole.or_else(|| json(None).ok()).unwrap_or_default())
         };
-        self.write(&self.uncommitted, spans.iter().map(entry))
+        self.write(&self.uncommitted, receipt.spans.iter().map(entry))
     }
 
     /// Returns the partition, offset and metadata of a group's entries for the first `partitions` partitions.
     fn read(&self, group: &BaseConsumer<Link>, partitions: usize) -> KafkaResult<Vec<(i32, i64, String)>> {
+        group.context().drain(group);
         let mut wanted = TopicPartitionList::new();
         (0..partitions as i32).for_each(|number| _ = wanted.add_partition(&self.topic, number));
         let mut entries = Vec::new();
@@ -191,7 +217,6 @@ impl Markers {
         group: &BaseConsumer<Link>,
         entries: impl IntoIterator<Item = (i32, i64, String)>,
     ) -> KafkaResult<()> {
-        // Log lines and connection errors would pile up without a poll.
         group.context().drain(group);
         let mut offsets = TopicPartitionList::new();
         for (partition, offset, metadata) in entries {

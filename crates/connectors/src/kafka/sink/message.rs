@@ -3,25 +3,64 @@
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::BaseRecord;
 use squall::{Column, DataType, Value};
-use squall_formats::{EncodeOptions, Encoder, Format};
+use squall_formats::{EncodeOptions, Encoder, Format, FormatError, SchemaEncoder};
 
 use super::KafkaSinkOptions;
+use super::markers::Routing;
 use crate::columns::{find_column, split_deleted};
 use crate::connector::OptionError;
+use crate::outage::Fault;
+
+#[derive(Clone)]
+enum Encoding {
+    Plain(Encoder),
+    Schema(SchemaEncoder),
+}
 
 /// Encodes some of a row's columns.
+#[derive(Clone)]
 struct Part {
     columns: Vec<usize>,
     /// Whether `columns` is the whole row, in order.
     is_whole_row: bool,
-    encoder: Encoder,
+    encoding: Encoding,
 }
 
 impl Part {
-    fn new(columns: Vec<usize>, options: &EncodeOptions, input: &[Column]) -> Result<Self, OptionError> {
+    fn new(
+        columns: Vec<usize>,
+        input: &[Column],
+        encoding: impl FnOnce(&[Column]) -> Result<Encoding, FormatError>,
+    ) -> Result<Self, OptionError> {
         let selected: Vec<_> = columns.iter().map(|&column| input[column].clone()).collect();
-        let encoder = Encoder::new(options, &selected).map_err(|error| OptionError::new(error.key, error.message))?;
-        Ok(Self { is_whole_row: selected == input, columns, encoder })
+        let encoding = encoding(&selected).map_err(|error| OptionError::new(error.key, error.message))?;
+        Ok(Self { is_whole_row: selected == input, columns, encoding })
+    }
+
+    /// Returns `None` if messages have no key.
+    fn of_key(columns: Vec<usize>, input: &[Column]) -> Result<Option<Self>, OptionError> {
+        let format = EncodeOptions::new(if columns.len() == 1 { Format::Bytes } else { Format::Json });
+        let encoding = |selected: &[Column]| Encoder::new(&format, selected).map(Encoding::Plain);
+        (!columns.is_empty()).then(|| Self::new(columns, input, encoding)).transpose()
+    }
+
+    fn of_value(columns: Vec<usize>, options: &KafkaSinkOptions, input: &[Column]) -> Result<Self, OptionError> {
+        let mut registry = options.schema_registry.clone();
+        if let Some(registry) = &mut registry {
+            registry.subject.get_or_insert_with(|| format!("{}-value", options.client.topic));
+        }
+        let (format, file) = (options.encode.format.unwrap_or_default(), options.schema_file.as_deref());
+        Self::new(columns, input, |selected| {
+            let Some(encoder) =
+                SchemaEncoder::new(format, file, options.message_type.as_deref(), registry.as_ref(), selected)?
+            else {
+                return Encoder::new(&options.encode, selected).map(Encoding::Plain);
+            };
+            // This refuses the options of CSV.
+            let mut others = options.encode.clone();
+            others.format = None;
+            Encoder::new(&others, selected).map(|_| Encoding::Schema(encoder))
+        })
     }
 
     /// Returns `None` for a single null that is written as plain text or bytes, which differs from an empty value.
@@ -38,11 +77,15 @@ impl Part {
             values.extend(self.columns.iter().map(|&column| row[column].clone()));
             values
         };
-        if matches!((self.encoder.format(), row), (Format::Text | Format::Bytes, [Value::Null])) {
-            return Ok(None);
-        }
         out.clear();
-        self.encoder.row(row, out).map_err(|error| error.to_string())?;
+        let written = match (&self.encoding, row) {
+            (Encoding::Plain(encoder), [Value::Null]) if matches!(encoder.format(), Format::Text | Format::Bytes) => {
+                return Ok(None);
+            }
+            (Encoding::Plain(encoder), _) => encoder.row(row, out),
+            (Encoding::Schema(encoder), _) => encoder.row(row, out),
+        };
+        written.map_err(|error| error.to_string())?;
         Ok(Some(out))
     }
 }
@@ -56,6 +99,7 @@ pub(super) struct Buffers {
 }
 
 /// The way rows become messages.
+#[derive(Clone)]
 pub(super) struct Layout {
     pub input: Vec<Column>,
     topic: String,
@@ -89,11 +133,50 @@ impl Layout {
         if value.is_empty() {
             value.extend((0..input.len()).filter(|column| ![headers, tombstone].contains(&Some(*column))));
         }
-        let key_format = EncodeOptions::new(if key.len() == 1 { Format::Bytes } else { Format::Json });
-        let key = (!key.is_empty()).then(|| Part::new(key, &key_format, input)).transpose().map_err(|it| vec![it])?;
-        let value = Part::new(value, &options.encode, input).map_err(|error| vec![error])?;
+        let key = Part::of_key(key, input).map_err(|error| vec![error])?;
+        let value = Part::of_value(value, options, input).map_err(|error| vec![error])?;
         let (input, topic) = (input.to_vec(), options.client.topic.clone());
         Ok(Self { input, topic, key, value, timestamp, headers, partition, tombstone })
+    }
+
+    /// Returns the layout for rows that also have columns which an update has removed. A schema has no place for them.
+    pub(super) fn widened(&self, options: &KafkaSinkOptions, input: &[Column]) -> Option<Self> {
+        match &self.value.encoding {
+            Encoding::Plain(_) => Self::new(options, input).ok(),
+            Encoding::Schema(_) => {
+                let partial = |part: &Part| Part { is_whole_row: false, ..part.clone() };
+                let (key, value) = (self.key.as_ref().map(partial), partial(&self.value));
+                Some(Self { input: input.to_vec(), key, value, ..self.clone() })
+            }
+        }
+    }
+
+    /// Finds or registers the schema of the values, if they have one. Blocks.
+    pub(super) fn load_schema(&self) -> Result<(), Fault> {
+        let Encoding::Schema(encoder) = &self.value.encoding else { return Ok(()) };
+        encoder.load_schema().map_err(|error| Fault { message: error.message, is_setup: error.is_setup })
+    }
+
+    pub(super) fn routing(&self) -> Routing {
+        let name = |column: &usize| self.input[*column].name.clone();
+        let key = self.key.iter().flat_map(|key| &key.columns).map(name).collect();
+        Routing { key, partition_column: self.partition.as_ref().map(name) }
+    }
+
+    /// Returns this layout with the key and the partition of another version, unless the input lacks their columns.
+    pub(super) fn with_routing(&self, routing: &Routing) -> Option<Self> {
+        let find = |name: &String| self.input.iter().position(|column| column.name == *name);
+        let key = Part::of_key(routing.key.iter().map(find).collect::<Option<_>>()?, &self.input).ok()?;
+        let partition = routing.partition_column.iter().map(find).collect::<Option<Vec<_>>>()?.pop();
+        Some(Self { key, partition, ..self.clone() })
+    }
+
+    /// Returns the key of a row's message.
+    pub(super) fn key_bytes<'a>(&self, row: &[Value], buffers: &'a mut Buffers) -> Result<Option<&'a [u8]>, String> {
+        match &self.key {
+            Some(key) => key.encode(row, &mut buffers.values, &mut buffers.key),
+            None => Ok(None),
+        }
     }
 
     /// Returns the values of a row's key, or `None` if messages have no key.

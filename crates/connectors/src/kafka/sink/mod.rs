@@ -1,19 +1,22 @@
 //! The Kafka sink.
 
+mod client;
 mod markers;
 mod message;
 mod outcome;
+mod partitioner;
 mod producer;
 mod task;
 mod transaction;
 mod watchdog;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{BoltDeclarer, Column, OnError, TopologyBuilder};
-use squall_formats::EncodeOptions;
+use squall_formats::{EncodeOptions, SchemaRegistryOptions};
 
 use self::message::Layout;
 use super::ClientOptions;
@@ -21,6 +24,7 @@ use crate::connector::{Commits, OptionError, SinkConnector};
 
 /// Writes each row as one message to a Kafka topic.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[schemars(transform = list_formats)]
 #[non_exhaustive]
 pub struct KafkaSinkOptions {
     /// The topic and the connection.
@@ -29,6 +33,12 @@ pub struct KafkaSinkOptions {
     /// The format of message values.
     #[serde(flatten)]
     pub encode: EncodeOptions,
+    /// For `avro` and `protobuf`: the `.avsc` or `.proto` file that has the schema.
+    pub schema_file: Option<PathBuf>,
+    /// For `protobuf`: the name of the message, if the schema has several.
+    pub message_type: Option<String>,
+    /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
+    pub schema_registry: Option<SchemaRegistryOptions>,
     /// The columns of the message key. One column is written as plain text or bytes, and several as a JSON object.
     #[serde(default)]
     pub key: Vec<String>,
@@ -50,6 +60,14 @@ pub struct KafkaSinkOptions {
     /// and a rollback sends them again.
     #[serde(default = "crate::marker::enabled")]
     pub exactly_once: bool,
+}
+
+/// Replaces the formats that other sinks write.
+fn list_formats(schema: &mut schemars::Schema) {
+    if let Some(format) = schema.get_mut("properties").and_then(|properties| properties.get_mut("format")) {
+        format["enum"] = serde_json::json!(["json", "csv", "text", "bytes", "avro", "protobuf", "debezium-json"]);
+        format["description"] = "The format of message values. The default is `json`.".into();
+    }
 }
 
 /// A compression codec.
@@ -76,6 +94,9 @@ impl KafkaSinkOptions {
         Self {
             client,
             encode: EncodeOptions::default(),
+            schema_file: None,
+            message_type: None,
+            schema_registry: None,
             key: Vec::new(),
             value: Vec::new(),
             timestamp_column: None,

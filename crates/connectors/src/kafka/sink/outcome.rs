@@ -1,7 +1,8 @@
 //! Finds the outcome of a transaction in the partitions that it has written. All calls block.
 //!
 //! The coordinator acknowledges a commit before it has written the commit marker to each partition. If it restarts in
-//! between, it can skip some of them. The transaction then stays open there, and the next abort removes its rows.
+//! between, it can skip some of them. The transaction then stays open there, and shares the outcome of the producer's
+//! next one: an abort removes the rows of a lost commit, and a commit would publish the rows of a lost abort.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,10 +14,10 @@ use rdkafka::{Message, Offset, TopicPartitionList};
 use super::markers::{Markers, REQUEST_TIMEOUT, Spans};
 use crate::kafka::link::Link;
 
-/// A transaction that stays open for this long after its end is taken to have lost its commit marker.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// A transaction that stays open for this long after its end is taken to have lost its marker.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const TIMED_OUT: KafkaError = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
+pub(super) const TIMED_OUT: KafkaError = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
 
 /// The fate of a transaction's messages in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,31 +38,63 @@ pub(super) fn lost(outcomes: &BTreeMap<i32, Outcome>) -> BTreeSet<i32> {
     outcomes.iter().filter(|(_, outcome)| is_lost(**outcome)).map(|(partition, _)| *partition).collect()
 }
 
-/// Waits until `read_committed` consumers can pass the spans. Returns `false` if their transaction stays open.
-///
-/// An older open transaction of another producer hides the outcome. The call then fails after [`REQUEST_TIMEOUT`].
-pub(super) fn wait_until_ended(markers: &Markers, spans: &Spans) -> KafkaResult<bool> {
+/// The state of a transaction after a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Ended,
+    Open,
+    /// An older open transaction of another producer hides it.
+    Hidden,
+}
+
+/// Waits for up to `limit` until `read_committed` consumers can pass the spans.
+pub(super) fn wait_until_ended(markers: &Markers, spans: &Spans, limit: Duration) -> KafkaResult<State> {
     let (began, mut waiting) = (Instant::now(), spans.clone());
     loop {
         let stable = ends(markers, &markers.committed, &waiting)?;
         let stable = |partition: &i32| stable.get(partition).copied().unwrap_or_default();
         waiting.retain(|partition, span| stable(partition) <= span.last);
         if waiting.is_empty() {
-            return Ok(true);
+            return Ok(State::Ended);
         }
         if began.elapsed() >= PATIENCE {
             // Messages that the broker has lost with the end of its log never become stable.
             let high = ends(markers, &markers.uncommitted, &waiting)?;
             let is_open = |partition: &i32| high.get(partition).is_some_and(|high| *high > stable(partition));
             if !waiting.keys().any(is_open) || waiting.iter().any(|(number, span)| stable(number) == span.first) {
-                return Ok(false);
+                return Ok(State::Open);
             }
         }
-        if began.elapsed() >= REQUEST_TIMEOUT {
-            return Err(TIMED_OUT);
+        if began.elapsed() >= limit {
+            return Ok(State::Hidden);
         }
         std::thread::sleep((began.elapsed() / 2).min(MAX_POLL_INTERVAL));
     }
+}
+
+/// Waits for up to `limit` until all transactions that are open now have ended. Returns the partitions that still have
+/// one.
+pub(super) fn wait_for_all(markers: &Markers, partitions: usize, limit: Duration) -> KafkaResult<Vec<i32>> {
+    let (began, mut highs) = (Instant::now(), ends(markers, &markers.uncommitted, &all(partitions))?);
+    loop {
+        let stable = ends(markers, &markers.committed, &highs)?;
+        highs.retain(|partition, high| stable.get(partition).is_none_or(|stable| *stable < *high));
+        if highs.is_empty() || began.elapsed() >= limit {
+            return Ok(highs.into_keys().collect());
+        }
+        std::thread::sleep((began.elapsed() / 2).min(MAX_POLL_INTERVAL));
+    }
+}
+
+/// Returns `true` if the topic has ever had a message from before `millis`.
+pub(super) fn has_messages_before(markers: &Markers, partitions: usize, millis: i64) -> KafkaResult<bool> {
+    let highs = ends(markers, &markers.uncommitted, &all(partitions))?;
+    let newer = offsets(markers, &markers.uncommitted, &highs, Offset::Offset(millis))?;
+    Ok(highs.iter().any(|(partition, high)| *high > 0 && newer.get(partition) != Some(&0)))
+}
+
+fn all(partitions: usize) -> BTreeMap<i32, ()> {
+    (0..partitions as i32).map(|number| (number, ())).collect()
 }
 
 /// Reads the outcome in each partition. Returns `None` if the transaction is still open in one of them.
@@ -84,17 +117,32 @@ pub(super) fn read(markers: &Markers, spans: &Spans) -> KafkaResult<Option<BTree
     Ok(Some(outcomes))
 }
 
-/// Returns the end of what `consumer` may read in the partitions of `spans`.
-fn ends(markers: &Markers, consumer: &BaseConsumer<Link>, spans: &Spans) -> KafkaResult<BTreeMap<i32, i64>> {
+/// Returns the end of what `consumer` may read in each of the partitions.
+fn ends<T>(
+    markers: &Markers,
+    consumer: &BaseConsumer<Link>,
+    partitions: &BTreeMap<i32, T>,
+) -> KafkaResult<BTreeMap<i32, i64>> {
+    let ends = offsets(markers, consumer, partitions, Offset::End)?;
+    if ends.len() == partitions.len() { Ok(ends) } else { Err(TIMED_OUT) }
+}
+
+/// Returns the offset of the end or of a time in each of the partitions that has one.
+fn offsets<T>(
+    markers: &Markers,
+    consumer: &BaseConsumer<Link>,
+    partitions: &BTreeMap<i32, T>,
+    which: Offset,
+) -> KafkaResult<BTreeMap<i32, i64>> {
     let mut list = TopicPartitionList::new();
-    for partition in spans.keys() {
-        list.add_partition_offset(&markers.topic, *partition, Offset::End)?;
+    for partition in partitions.keys() {
+        list.add_partition_offset(&markers.topic, *partition, which)?;
     }
-    if spans.is_empty() {
+    if partitions.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let ends = crate::kafka::link::offsets(&consumer.offsets_for_times(list, REQUEST_TIMEOUT)?)?;
-    if ends.len() == spans.len() { Ok(ends) } else { Err(TIMED_OUT) }
+    consumer.context().drain(consumer);
+    crate::kafka::link::offsets(&consumer.offsets_for_times(list, REQUEST_TIMEOUT)?)
 }
 
 /// Returns `true` if `consumer` sees a message at `offset`, which must be below the end of what it may read.

@@ -12,10 +12,11 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::KafkaSinkOptions;
+use super::client::Refused;
 use super::markers::REQUEST_TIMEOUT;
 use super::message::{Buffers, Layout};
 use super::producer::{self, DEFAULT_MAX_BYTES, Producer, QUEUE_FULL_DELAY, SMALL_BATCH_BYTES, is_bad_row};
-use super::transaction::{CommitError, Refused, Transactor, transaction_timeout};
+use super::transaction::{CommitError, Transactor, transaction_timeout};
 use super::watchdog::{Step, Watchdog};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_open};
@@ -33,6 +34,8 @@ pub(super) struct KafkaSink {
     producer: Option<(Producer, Arc<Watchdog>)>,
     /// Whether the sink commits after checkpoints.
     uses_transactions: bool,
+    /// Whether the task has staged a checkpoint. Until then, its commits repeat those of a restored one.
+    has_staged: bool,
     /// The transactor of the last commit, and its writer's name. After a restore, a task also commits for others.
     transactor: Option<(String, Transactor)>,
     /// The values of the rows written since the last `stage`.
@@ -47,6 +50,7 @@ impl KafkaSink {
             health: None,
             producer: None,
             uses_transactions: false,
+            has_staged: false,
             transactor: None,
             rows: Vec::new(),
         }
@@ -54,7 +58,11 @@ impl KafkaSink {
 
     async fn connect(&self) -> Result<(Producer, Arc<Watchdog>), Fault> {
         let (options, watchdog) = (self.options.clone(), Arc::new(Watchdog::new(&self.options.client.brokers)));
-        let connect = move || Ok((producer::create(&options, RETRY_FOREVER, &watchdog.link)?, watchdog));
+        let layout = self.layout.clone();
+        let connect = move || {
+            layout.load_schema()?;
+            Ok((producer::create(&options, RETRY_FOREVER, &watchdog.link)?, watchdog))
+        };
         tokio::task::spawn_blocking(connect).await.map_err(|error| Fault::outage(error.to_string()))?
     }
 
@@ -96,9 +104,11 @@ impl KafkaSink {
         let new_watchdog = || Arc::new(Watchdog::new(&self.options.client.brokers));
         let watchdog = last.as_ref().map_or_else(new_watchdog, Transactor::watchdog);
         let (options, watched) = (self.options.clone(), watchdog.clone());
+        let (health, is_restored) = (self.health.clone(), !self.has_staged);
         let commit = move || {
-            let mut transactor = last.map_or_else(|| Transactor::open(&options, &marker.writer, watched), Ok)?;
-            let refused = transactor.commit(&marker, &layout, &values)?;
+            let mut transactor =
+                last.map_or_else(|| Transactor::open(&options, &marker.writer, watched, health), Ok)?;
+            let refused = transactor.commit(&marker, &layout, &values, is_restored)?;
             Ok::<_, CommitError>(((marker.writer, transactor), refused))
         };
         let ((send, result), runtime) = (oneshot::channel(), Handle::current());
@@ -260,6 +270,7 @@ impl Sink for KafkaSink {
     }
 
     async fn stage(&mut self) -> Result<StagedRows, SinkError> {
+        self.has_staged = true;
         Ok(StagedRows::new(&self.layout.input, std::mem::take(&mut self.rows)))
     }
 
@@ -272,7 +283,7 @@ impl Sink for KafkaSink {
         if let Some(id) = id {
             // An update may have removed a column since the rows were staged.
             let widened = staged.with_removed(&self.layout.input).and_then(|(columns, values)| {
-                Some((Arc::new(Layout::new(&self.options, &columns).ok()?), Cow::Owned(values)))
+                Some((Arc::new(self.layout.widened(&self.options, &columns)?), Cow::Owned(values)))
             });
             let (layout, values) = widened.unwrap_or_else(|| (self.layout.clone(), staged.values(&self.layout.input)));
             return self.transact(Marker::new(&id), (layout, &values), rejects).await;

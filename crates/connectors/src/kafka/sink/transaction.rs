@@ -10,28 +10,28 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant, SystemTime};
 
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::producer::{BaseRecord, Producer as _, PurgeConfig};
-use squall::{SinkError, Value};
-use tokio::runtime::Handle;
+use rdkafka::producer::Producer as _;
+use squall::{Code, HealthReporter, Severity, SinkError, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::markers::{Committed, Header, Markers, REQUEST_TIMEOUT, Receipt, spans};
-use super::message::{Buffers, Layout};
-use super::producer::{self, Producer, QUEUE_FULL_DELAY, SMALL_BATCH_BYTES, is_bad_row, is_too_large};
+use super::KafkaSinkOptions;
+use super::client::{Batch, Client, Intent, Refused};
+use super::markers::{Committed, Header, REQUEST_TIMEOUT, Receipt, spans};
+use super::message::Layout;
+use super::outcome::{self, Outcome};
+use super::producer::{self, SMALL_BATCH_BYTES, is_too_large};
 use super::watchdog::{Step, Watchdog};
-use super::{KafkaSinkOptions, outcome};
-use crate::kafka::link::Placed;
 use crate::marker::Marker;
 use crate::pace::Pace;
 
-/// The number of consecutive rows without a key that go to one partition.
-const KEYLESS_RUN: usize = 256;
-
-/// The reason for each refused row, by its index in the batch.
-pub(super) type Refused = BTreeMap<usize, String>;
+/// A sink cannot tell whether Kafka has the rows of a commit.
+const UNKNOWN_OUTCOME: Code = Code::new(9013);
+/// Brokers are assumed to keep a marker for at least this long.
+const MARKER_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The reason why a transactor must be replaced.
 pub(super) enum CommitError {
@@ -54,46 +54,42 @@ pub(super) fn transaction_timeout(options: &KafkaSinkOptions) -> Duration {
 /// The producer of one sink task. Creating another for the same task fences it.
 pub(super) struct Transactor {
     client: Client,
-    markers: Markers,
+    health: Option<HealthReporter>,
     committed: Option<Committed>,
     /// The receipt of an earlier producer, if the marker does not cover it.
     unverified: Option<Receipt>,
     /// The serial number of the latest receipt.
     serial: u64,
+    /// Whether the current commit belongs to a restored checkpoint.
+    is_restored: bool,
     has_small_batches: bool,
     /// A transaction takes no further rows at this age.
     max_age: Duration,
     pace: Pace,
 }
 
-struct Client {
-    producer: Producer,
-    watchdog: Arc<Watchdog>,
-    topic: String,
-    writer: String,
-}
-
 impl Transactor {
     /// Fences the task's earlier producers, ends their transaction, and then reads the marker and the receipt.
-    pub(super) fn open(options: &KafkaSinkOptions, writer: &str, watchdog: Arc<Watchdog>) -> Result<Self, SinkError> {
-        let producer = producer::create(options, ("transactional.id", writer), &watchdog.link);
-        let producer = producer.map_err(|fault| SinkError::retry(fault.message))?;
-        let markers = Markers::new(&options.client, writer).map_err(|fault| SinkError::retry(fault.message))?;
-        let client = Client { producer, watchdog, topic: options.client.topic.clone(), writer: writer.to_owned() };
+    pub(super) fn open(
+        options: &KafkaSinkOptions,
+        writer: &str,
+        watchdog: Arc<Watchdog>,
+        health: Option<HealthReporter>,
+    ) -> Result<Self, SinkError> {
+        let client = Client::open(options, writer, watchdog)?;
         let fail = |error| client.failure(&error);
-        client.enter(Step::InitTransactions).map_err(fail)?;
-        client.producer.init_transactions(REQUEST_TIMEOUT).map_err(fail)?;
-
         client.enter(Step::ReadMarker).map_err(fail)?;
-        let committed = markers.read_marker().map_err(fail)?;
-        let receipt = markers.read_receipt(client.watchdog.link.counts().1).map_err(fail)?;
+        let committed = client.markers.read_marker().map_err(fail)?;
+        let receipt = client.markers.read_receipt(client.watchdog.link.counts().1).map_err(fail)?;
+        // Release 0.2.0 wrote no receipts, so a commit that it has lost could not be repaired after an abort.
+        client.has_aborted.store(committed.is_none() || receipt.is_some(), Relaxed);
         let serial = receipt.as_ref().map_or(0, |it| it.header.serial);
         let unverified = receipt.filter(|it| Some(it.header.marker.progress()) > committed.map(Committed::progress));
         // The last part of a transaction can take several times as long as the one before it.
         let max_age = transaction_timeout(options) / 6;
         let has_small_batches = producer::batch_size(options) <= SMALL_BATCH_BYTES;
         let pace = Pace::new(max_age / 2);
-        Ok(Self { client, markers, committed, unverified, serial, has_small_batches, max_age, pace })
+        Ok(Self { client, health, committed, unverified, serial, is_restored: false, has_small_batches, max_age, pace })
     }
 
     pub(super) fn watchdog(&self) -> Arc<Watchdog> {
@@ -108,7 +104,10 @@ impl Transactor {
         marker: &Marker,
         layout: &Layout,
         values: &[Value],
+        is_restored: bool,
     ) -> Result<Refused, CommitError> {
+        self.is_restored = is_restored;
+        self.client.may_release.store(is_restored, Relaxed);
         let target = format!("the Kafka topic `{}`", self.client.topic);
         let receipt = self.unverified.take();
         let latest = receipt.as_ref().map(|it| it.header.marker).or(self.committed);
@@ -117,11 +116,15 @@ impl Transactor {
 
         let rows: Vec<_> = values.chunks(layout.input.len()).collect();
         let seed = xxh3_64_with_seed(marker.writer.as_bytes(), marker.checkpoint.cast_unsigned());
-        let mut batch = Batch { layout, rows: &rows, refused: Refused::new(), placed: Vec::new(), seed, partitions: 1 };
+        let (refused, placed, pinned) = Default::default();
+        let mut batch = Batch { layout, rows: &rows, refused, placed, seed, partitions: 1, pinned };
         if !rows.is_empty() {
             self.client.enter(Step::Connect).map_err(|error| self.client.failure(&error))?;
             let count = self.client.watchdog.link.count_partitions(self.client.producer.client(), &self.client.topic);
             batch.partitions = count.map_err(|fault| SinkError::retry(fault.message))?;
+        }
+        if is_restored && latest.is_none() && !rows.is_empty() {
+            self.check_expiry(marker, &batch).map_err(|error| self.client.failure(&error))?;
         }
         let mut done = begun.map_or(0, |it| it.progress().1.min(rows.len()));
         if begun.is_some_and(|it| it.has_refused) {
@@ -129,7 +132,7 @@ impl Transactor {
             self.find_refused_again(&mut batch, done)?;
         }
         if let Some(receipt) = receipt {
-            done = self.settle(&mut batch, receipt, false).map_err(|error| self.client.failure(&error))?;
+            done = self.settle(&batch, receipt, false).map_err(|error| self.client.failure(&error))?;
         }
         while done < rows.len() {
             match self.write(&mut batch, marker, done).map_err(|error| self.client.failure(&error))? {
@@ -140,10 +143,54 @@ impl Transactor {
         Ok(batch.refused)
     }
 
+    /// Turns the status amber, because the guarantee may not hold for a checkpoint.
+    fn doubt(&self, checkpoint: i64, cause: &str, next_step: &str) {
+        let Client { writer, topic, .. } = &self.client;
+        let cause = format!("checkpoint {checkpoint} of `{writer}` in the Kafka topic `{topic}`: {cause}");
+        tracing::warn!("{cause}; {next_step}; see `squall explain {UNKNOWN_OUTCOME}`");
+        self.health.as_ref().inspect(|health| health.raise(Severity::Amber, UNKNOWN_OUTCOME, &cause, next_step));
+    }
+
+    /// Reports that a restored commit has no marker, unless the topic is too young for a marker to have expired.
+    fn check_expiry(&self, marker: &Marker, batch: &Batch<'_>) -> KafkaResult<()> {
+        let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(MARKER_LIFETIME);
+        if outcome::has_messages_before(&self.client.markers, batch.partitions, since.as_millis() as i64)? {
+            let cause = format!(
+                "Kafka has no marker, so it is unknown whether the commit never began or its marker has expired; its {} \
+                 rows are written, and may be repeated",
+                batch.rows.len()
+            );
+            let next_step = "if the topology was stopped for longer than the brokers' `offsets.retention.minutes`, remove \
+                             the repeated rows downstream and raise that setting";
+            self.doubt(marker.checkpoint, &cause, next_step);
+        }
+        Ok(())
+    }
+
+    /// Reports the partitions that no longer show a transaction's outcome.
+    fn check_evidence(&self, receipt: &Receipt, outcomes: &BTreeMap<i32, Outcome>, lost: &BTreeSet<i32>) {
+        let unknown =
+            Vec::from_iter(outcomes.iter().filter(|(_, it)| **it == Outcome::Unknown).map(|(number, _)| *number));
+        let action = match unknown.first().map(|first| lost.contains(first)) {
+            None => return,
+            Some(true) => "their rows are written again, and may be repeated",
+            Some(false) => "other partitions have the commit, so their rows are not written again, and may be missing",
+        };
+        let offsets = receipt.spans.iter().filter(|(number, _)| unknown.contains(number)).take(8);
+        let offsets = Vec::from_iter(offsets.map(|(number, span)| format!("{number}@{}-{}", span.first, span.last)));
+        let cause = format!(
+            "retention or compaction has removed its messages from the partitions {unknown:?}, so it is unknown whether \
+             they were committed; {action}"
+        );
+        let next_step = format!("check whether consumers have read the offsets {}", offsets.join(", "));
+        self.doubt(receipt.header.marker.checkpoint, &cause, &next_step);
+    }
+
     /// Runs one transaction, with as many rows from `start` on as it has time for.
     fn write(&mut self, batch: &mut Batch<'_>, marker: &Marker, start: usize) -> KafkaResult<Attempt> {
         let Self { client, pace, max_age, .. } = self;
-        let attempt = client.transaction(batch, |batch| {
+        let attempt = client.transaction(Intent::Commit, || {
+            batch.placed.clear();
             let (began, mut end) = (Instant::now(), start);
             loop {
                 let (count, bytes) = pace.next_part(batch.rows[end..].iter().copied());
@@ -163,14 +210,15 @@ impl Transactor {
         let marker = Committed { checkpoint: marker.checkpoint, rows, has_refused: !batch.refused.is_empty() };
         self.serial += 1;
         let header = Header { serial: self.serial, start, marker, partitions: batch.partitions };
-        let receipt = Receipt { header, spans: spans(&batch.placed) };
+        let receipt = Receipt { header, spans: spans(&batch.placed), routing: Some(batch.layout.routing()) };
         self.end_transaction(&receipt)?;
-        self.settle(batch, receipt, true).map(Attempt::Committed)
+        // During a restore, another task may abort what a partition has left open.
+        self.settle(batch, receipt, !self.is_restored).map(Attempt::Committed)
     }
 
     fn end_transaction(&self, receipt: &Receipt) -> KafkaResult<()> {
         self.client.enter(Step::WriteMarker)?;
-        self.markers.write_receipt(receipt.header, &receipt.spans)?;
+        self.client.markers.write_receipt(receipt)?;
         self.client.enter(Step::EndTransaction)?;
         self.client.producer.commit_transaction(REQUEST_TIMEOUT)
     }
@@ -179,22 +227,21 @@ impl Transactor {
     /// checkpoint's rows that are then committed.
     ///
     /// `is_acknowledged` tells that this producer has just committed it. No abort has followed, so its end is a commit.
-    fn settle(&mut self, batch: &mut Batch<'_>, mut receipt: Receipt, mut is_acknowledged: bool) -> KafkaResult<usize> {
+    fn settle(&mut self, batch: &Batch<'_>, mut receipt: Receipt, mut is_acknowledged: bool) -> KafkaResult<usize> {
         let Header { start, marker, .. } = receipt.header;
         let end = marker.progress().1.min(batch.rows.len());
         loop {
-            self.client.enter(Step::Verify)?;
-            let has_ended = outcome::wait_until_ended(&self.markers, &receipt.spans)?;
-            if has_ended && is_acknowledged {
+            if self.client.wait_until_ended(&receipt)? && is_acknowledged {
                 break;
             }
             is_acknowledged = false;
             self.client.enter(Step::Verify)?;
-            let Some(outcomes) = outcome::read(&self.markers, &receipt.spans)? else {
-                self.client.close_open(batch, &receipt)?;
+            let Some(outcomes) = outcome::read(&self.client.markers, &receipt.spans)? else {
+                self.client.close_open(&Vec::from_iter(receipt.spans.keys().copied()))?;
                 continue;
             };
             let lost = outcome::lost(&outcomes);
+            self.check_evidence(&receipt, &outcomes, &lost);
             if lost.is_empty() {
                 break;
             }
@@ -203,51 +250,57 @@ impl Transactor {
             }
         }
         self.client.enter(Step::WriteMarker)?;
-        self.markers.write_marker(marker)?;
+        self.client.markers.write_marker(marker)?;
         self.client.watchdog.link.succeeded();
         self.committed = Some(marker);
         Ok(end)
     }
 
-    /// Commits those of a transaction's rows again that were in the `lost` partitions. Returns `false` if they cannot be
-    /// told from the others.
+    /// Commits those of a transaction's rows again that were in the `lost` partitions, with the keys and the partitions
+    /// that they had. Returns `false` if they cannot be told from the others.
     fn repair(
         &self,
-        batch: &mut Batch<'_>,
+        batch: &Batch<'_>,
         receipt: &mut Receipt,
         lost: &BTreeSet<i32>,
         rows: Range<usize>,
     ) -> KafkaResult<bool> {
-        let Self { client, .. } = self;
-        // Only librdkafka knows the partition of a key, so a transaction that is aborted finds it.
-        let partitions = std::mem::replace(&mut batch.partitions, receipt.header.partitions);
-        let refusal = client.transaction(batch, |batch| client.deliver(batch, rows.clone()))?;
-        client.abort()?;
-        let mut again: Vec<_> = batch.placed.iter().filter(|it| lost.contains(&it.partition)).copied().collect();
-        let found = spans(&again);
-        let is_same = |number| found.get(number).map(|it| it.rows) == receipt.spans.get(number).map(|it| it.rows);
-        let is_exact = refusal.is_none() && lost.iter().all(is_same);
+        let (client, Header { marker, partitions, .. }) = (&self.client, receipt.header);
+        // The current layout serves if a column has been renamed.
+        let earlier = receipt.routing.as_ref().and_then(|routing| batch.layout.with_routing(routing));
+        let located = earlier.iter().chain([batch.layout]).find_map(|layout| {
+            let (refused, placed, pinned) = (batch.refused.clone(), Vec::new(), BTreeMap::new());
+            let again = Batch { layout, rows: batch.rows, refused, placed, seed: batch.seed, partitions, pinned };
+            Some(Batch { pinned: again.locate(rows.clone(), receipt, lost)?, ..again })
+        });
+        let Some(mut again) = located else {
+            let cause = format!(
+                "Kafka has lost the commit in the partitions {lost:?}, and it is unknown which rows they had; all {} rows \
+                 are written again, so those of the other partitions are repeated",
+                rows.len()
+            );
+            self.doubt(marker.checkpoint, &cause, "remove the repeated rows downstream");
+            return Ok(false);
+        };
         tracing::warn!(
-            "Kafka has lost the commit of checkpoint {} from `{}` in the partitions {lost:?} of `{}`; {}",
-            receipt.header.marker.checkpoint,
+            "Kafka has lost the commit of checkpoint {} from `{}` in the partitions {lost:?} of `{}`; writing their rows again",
+            marker.checkpoint,
             client.writer,
             client.topic,
-            match is_exact {
-                true => "writing their rows again",
-                false => "the rows now go to other partitions, so all are written again, and some are repeated",
-            }
         );
-        if is_exact {
-            again.sort_unstable_by_key(|it| it.row);
-            let send = |batch: &mut Batch<'_>| client.deliver(batch, again.iter().map(|it| it.row));
-            if let Some(code) = client.transaction(batch, send)? {
-                return Err(KafkaError::MessageProduction(code));
-            }
-            receipt.spans.extend(spans(&batch.placed));
-            self.end_transaction(receipt)?;
+        let numbers = Vec::from_iter(again.pinned.keys().copied());
+        let refusal = client.transaction(Intent::Commit, || {
+            again.placed.clear();
+            client.deliver(&mut again, numbers.iter().copied())
+        })?;
+        if let Some(code) = refusal {
+            return Err(KafkaError::MessageProduction(code));
         }
-        batch.partitions = partitions;
-        Ok(is_exact)
+        if again.refused.len() > batch.refused.len() {
+            return Err(KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord));
+        }
+        receipt.spans.extend(spans(&again.placed));
+        self.end_transaction(receipt).map(|()| true)
     }
 
     /// Finds the rows for which the brokers have refused `part`.
@@ -276,173 +329,10 @@ impl Transactor {
     }
 }
 
-/// The rows of one commit.
-struct Batch<'a> {
-    layout: &'a Layout,
-    rows: &'a [&'a [Value]],
-    refused: Refused,
-    /// The messages of the current or last transaction.
-    placed: Vec<Placed>,
-    /// Chooses the first partition for rows without a key.
-    seed: u64,
-    partitions: usize,
-}
-
-impl Batch<'_> {
-    /// Returns the partition of a row that has no key. Unlike librdkafka's choice, it is the same in every attempt.
-    fn spread(&self, row: usize) -> i32 {
-        (self.seed.wrapping_add((row / KEYLESS_RUN) as u64) % self.partitions as u64) as i32
-    }
-}
-
 /// The outcome of a transaction.
 enum Attempt {
     /// The rows before this index are delivered.
     Committed(usize),
     /// A broker has refused a message of these rows, so the transaction can only be aborted.
     Refused(Range<usize>, RDKafkaErrorCode),
-}
-
-impl Client {
-    /// Starts a step, unless the sink has given up on this producer.
-    fn enter(&self, step: Step) -> KafkaResult<()> {
-        self.watchdog.enter(step);
-        if self.watchdog.link.is_abandoned() { Err(KafkaError::Canceled) } else { Ok(()) }
-    }
-
-    fn failure(&self, error: &KafkaError) -> SinkError {
-        use RDKafkaErrorCode as Code;
-        let Self { watchdog, topic, writer, .. } = self;
-        let code = match error {
-            KafkaError::Transaction(error) => Some(error.code()),
-            other => other.rdkafka_error_code(),
-        };
-        SinkError::retry(match code {
-            Some(Code::OperationTimedOut | Code::MessageTimedOut | Code::CoordinatorNotAvailable) => {
-                watchdog.describe()
-            }
-            Some(Code::TransactionalIdAuthorizationFailed | Code::GroupAuthorizationFailed) => format!(
-                "permission denied for the Kafka transaction `{writer}`; allow transactional IDs and groups with the \
-                 prefix `squall-`, or set `exactly_once = false`"
-            ),
-            Some(Code::InvalidRecord | Code::InvalidTimestamp) => {
-                producer::describe(&watchdog.link, topic, code).message
-            }
-            _ => format!("the Kafka transaction `{writer}` has failed: {error}"),
-        })
-    }
-
-    fn abort(&self) -> KafkaResult<()> {
-        self.enter(Step::EndTransaction)?;
-        self.producer.abort_transaction(REQUEST_TIMEOUT)
-    }
-
-    /// Begins a transaction and calls `send`. The caller ends the transaction.
-    fn transaction<T>(
-        &self,
-        batch: &mut Batch<'_>,
-        mut send: impl FnMut(&mut Batch<'_>) -> KafkaResult<T>,
-    ) -> KafkaResult<T> {
-        let mut attempt = || {
-            batch.placed.clear();
-            self.producer.begin_transaction()?;
-            send(batch)
-        };
-        match attempt() {
-            // An earlier refusal leaves a gap in a partition's sequence numbers. That fails the next transaction on the
-            // partition, whose abort resets them.
-            Err(KafkaError::MessageProduction(code)) if code != RDKafkaErrorCode::MessageTimedOut => {
-                self.abort()?;
-                attempt()
-            }
-            result => result,
-        }
-    }
-
-    /// Aborts a transaction in the partitions where it is still open, by aborting another one that includes them.
-    ///
-    /// The coordinator starts that one only after it has finished the first, so a commit that is merely slow is safe.
-    fn close_open(&self, batch: &mut Batch<'_>, receipt: &Receipt) -> KafkaResult<()> {
-        self.transaction(batch, |_| {
-            self.enter(Step::Deliver)?;
-            for partition in receipt.spans.keys() {
-                // A compacted topic needs a key.
-                let message = BaseRecord::with_opaque_to(&self.topic, 0).key(&self.writer).payload("");
-                self.producer.send(message.partition(*partition)).map_err(|(error, _)| error)?;
-            }
-            let failed = Handle::current().block_on(self.watchdog.link.delivered(receipt.spans.len()));
-            self.watchdog.link.take_placed();
-            failed.first().map_or(Ok(()), |(_, code)| Err(KafkaError::MessageProduction(*code)))
-        })?;
-        self.abort()
-    }
-
-    /// Delivers the rows of `part` that are not known to be refused. Returns a broker's refusal of a message.
-    fn deliver(
-        &self,
-        batch: &mut Batch<'_>,
-        part: impl Iterator<Item = usize>,
-    ) -> KafkaResult<Option<RDKafkaErrorCode>> {
-        self.enter(Step::Deliver)?;
-        let (layout, rows, link) = (batch.layout, batch.rows, &self.watchdog.link);
-        let (mut buffers, mut sent, mut stopped) = (Buffers::default(), 0, None);
-        for number in part {
-            let (spread, refused) = (batch.spread(number), &mut batch.refused);
-            while stopped.is_none() && !refused.contains_key(&number) {
-                let mut message = layout.message(rows[number], number, &mut buffers);
-                if let Ok(BaseRecord { key: None, partition: partition @ None, .. }) = &mut message {
-                    *partition = Some(spread);
-                }
-                match message.map(|it| self.producer.send(it).map_err(|(error, _)| error.rdkafka_error_code())) {
-                    Ok(Ok(())) => {
-                        sent += 1;
-                        break;
-                    }
-                    Ok(Err(Some(RDKafkaErrorCode::QueueFull))) if !link.is_abandoned() => {
-                        std::thread::sleep(QUEUE_FULL_DELAY);
-                    }
-                    Ok(Err(Some(code))) if is_bad_row(layout, link, code, rows[number]) => {
-                        refused.insert(number, format!("cannot send the message: {code}"));
-                    }
-                    Ok(Err(code)) => stopped = Some(code.unwrap_or(RDKafkaErrorCode::Unknown)),
-                    Err(reason) => drop(refused.insert(number, reason)),
-                }
-            }
-        }
-        Handle::current().block_on(link.first_failure(sent));
-        // librdkafka sends nothing after a failure, but queues the batches that were in flight again until they expire.
-        while link.is_awaiting_reports() {
-            self.producer.purge(PurgeConfig::default().queue());
-            std::thread::sleep(QUEUE_FULL_DELAY);
-        }
-        let failed = Handle::current().block_on(link.delivered(0));
-        batch.placed.append(&mut link.take_placed());
-        // The reports of an abandoned producer are incomplete.
-        self.enter(Step::Deliver)?;
-        // One refusal also fails the other messages of the transaction, with local codes, which are negative.
-        let refusal = failed.iter().find(|(number, code)| is_bad_row(layout, link, *code, rows[*number]));
-        match (refusal, failed.iter().map(|(_, code)| *code).min_by_key(|code| (*code as i32) < 0).or(stopped)) {
-            (Some((_, code)), _) => Ok(Some(*code)),
-            (None, Some(code)) => Err(KafkaError::MessageProduction(code)),
-            (None, None) => Ok(None),
-        }
-    }
-
-    /// Finds the rows that the brokers refuse, by sending ever smaller parts in transactions that are aborted.
-    fn find_refused(&self, batch: &mut Batch<'_>, rows: Range<usize>) -> KafkaResult<()> {
-        let mut parts = Vec::from_iter(Some(rows));
-        while let Some(part) = parts.pop() {
-            let refusal = self.transaction(batch, |batch| self.deliver(batch, part.clone()))?;
-            self.abort()?;
-            let middle = part.start.midpoint(part.end);
-            match refusal {
-                Some(code) if part.len() == 1 => {
-                    batch.refused.insert(part.start, format!("Kafka refused the message: {code}"));
-                }
-                Some(_) => parts.extend([middle..part.end, part.start..middle]),
-                None => {}
-            }
-        }
-        Ok(())
-    }
 }

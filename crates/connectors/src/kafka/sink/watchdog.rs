@@ -76,9 +76,8 @@ impl Watchdog {
             Step::Deliver => unanswered("a batch of messages", ", their produce quotas"),
             Step::WriteMarker => unanswered("a commit of offsets", ""),
             Step::Verify => format!(
-                "Kafka at {brokers} has not answered whether a commit is visible; check the brokers, and whether \
-                 another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`); \
-                 if the sink has just been given fewer tasks, restore their number once"
+                "Kafka at {brokers} has not answered whether a transaction has ended; check the brokers, and whether \
+                 another producer keeps a transaction open on the topic (`kafka-transactions.sh find-hanging`)"
             ),
             Step::EndTransaction => unanswered("the end of a transaction", ""),
         }

@@ -11,7 +11,7 @@ use rdkafka::message::{BorrowedMessage, Headers};
 use squall::{RecordBatch, Str, Timestamp, Value};
 use squall_formats::{Decoder, RegistryError};
 
-use super::position::Fingerprint;
+use super::position::{Fingerprint, Read};
 
 const MAX_MESSAGES: usize = 2_048;
 const MAX_BYTES: usize = 256 << 10;
@@ -109,13 +109,18 @@ impl Chunk {
         self.messages.last().map(|entry| entry.message)
     }
 
+    pub(super) fn read(&self) -> Option<Read> {
+        let own = |entry: &Entry| Read { first: entry.message.offset, newest: entry.message.timestamp };
+        self.messages.iter().map(own).reduce(Read::then)
+    }
+
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
     pub(super) fn bytes(&self) -> usize {
         let per_message = size_of::<Entry>().max(self.layout.width() * size_of::<Value>());
         self.data.len() + self.extra_bytes + self.messages.len() * per_message
     }
 
-    /// Fetches the Avro schemas that [`decode`](Self::decode) needs.
+    /// Fetches the schemas that [`decode`](Self::decode) needs.
     pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
         let mut values = self.messages.iter().filter_map(|entry| entry.value.clone());
         values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))

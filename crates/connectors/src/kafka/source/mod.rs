@@ -34,7 +34,7 @@ pub struct KafkaSourceOptions {
     /// The format of message values.
     #[serde(flatten)]
     pub decode: DecodeOptions,
-    /// For the `avro` format: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
+    /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]

@@ -9,6 +9,7 @@ use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::Start;
+use super::position::Position;
 use super::task::{Found, Shared, Topic};
 use crate::kafka::link::{Link, lock, offsets};
 use crate::outage::{Fault, SLOW};
@@ -49,7 +50,7 @@ impl Monitor<'_> {
         }
     }
 
-    /// Handles the probe's log lines and errors, which would otherwise pile up.
+    /// Handles the probe's events, which would otherwise pile up.
     fn drain_probe(&self) {
         self.probe.context().drain(self.probe);
     }
@@ -59,6 +60,7 @@ impl Monitor<'_> {
         // The lock keeps another thread from handling the log line with the ID after this one has read it.
         let _identifying = lock(&self.shared.identifying);
         let link = self.probe.context();
+        self.drain_probe();
         let counted = link.count_partitions(self.probe.client(), self.topic());
         self.drain_probe();
         let found = Topic { id: link.topic_id(), partitions: counted? };
@@ -118,12 +120,14 @@ impl Monitor<'_> {
         self.query_with(self.probe, numbers, Offset::End)
     }
 
-    /// Returns the offset of a partition's first message that is newer than `millis`, if it has one.
-    pub(super) fn first_after(&self, number: i32, millis: i64) -> Result<Option<i64>, Fault> {
-        let list = self.list([(number, Offset::Offset(millis.saturating_add(1).max(0)))]);
+    /// Returns the offset of a partition's first message that is newer than all that were read, if it has one. After a
+    /// truncation, that is where the logs diverge.
+    pub(super) fn first_unread(&self, number: i32, position: &Position) -> Result<Option<i64>, Fault> {
+        let Some(read) = position.horizon() else { return Ok(None) };
+        let list = self.list([(number, Offset::Offset(read.newest.saturating_add(1).max(0)))]);
         let found = list.and_then(|list| offsets(&self.probe.offsets_for_times(list, SLOW)?));
         let found = found.map_err(|error| self.link().fault(self.topic(), error.rdkafka_error_code()))?;
-        Ok(found.get(&number).copied())
+        Ok(found.get(&number).copied().filter(|offset| *offset >= read.first))
     }
 
     fn query_with(

@@ -2,6 +2,7 @@
 
 use rdkafka::Message;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The next offset to read, and the log to which that offset refers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +15,23 @@ pub(super) struct Position {
     /// The last message that was read. No other message lies between it and `offset`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last: Option<Fingerprint>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read: Option<Read>,
+}
+
+/// Summarizes the messages that were read from one log. A newer message among their offsets belongs to another log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Read {
+    /// The offset of the first.
+    pub first: i64,
+    /// The highest timestamp, in milliseconds.
+    pub newest: i64,
+}
+
+impl Read {
+    pub(super) fn then(self, later: Self) -> Self {
+        Self { first: self.first, newest: self.newest.max(later.newest) }
+    }
 }
 
 #[derive(Deserialize)]
@@ -25,14 +43,15 @@ enum Stored {
         offset: i64,
         topic_id: Option<String>,
         last: Option<Fingerprint>,
+        read: Option<Read>,
     },
 }
 
 impl From<Stored> for Position {
     fn from(stored: Stored) -> Self {
         match stored {
-            Stored::Offset(offset) => Self { offset, topic_id: None, last: None },
-            Stored::Position { offset, topic_id, last } => Self { offset, topic_id, last },
+            Stored::Offset(offset) => Self::new(offset, None),
+            Stored::Position { offset, topic_id, last, read } => Self { offset, topic_id, last, read },
         }
     }
 }
@@ -46,18 +65,32 @@ pub(super) struct Fingerprint {
     /// In milliseconds.
     pub timestamp: i64,
     /// The size of the value.
-    pub bytes: usize,
+    pub bytes: u32,
+    /// A hash of the value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hash: Option<u16>,
 }
 
 impl Fingerprint {
     #[inline]
     pub(super) fn of(message: &impl Message) -> Self {
         let timestamp = message.timestamp().to_millis().unwrap_or(-1);
-        Self { offset: message.offset(), timestamp, bytes: message.payload().map_or(0, <[u8]>::len) }
+        let value = message.payload().unwrap_or_default();
+        Self { offset: message.offset(), timestamp, bytes: value.len() as u32, hash: Some(xxh3_64(value) as u16) }
     }
 }
 
 impl Position {
+    /// Creates a position from which nothing has been read.
+    pub(super) fn new(offset: i64, topic_id: Option<String>) -> Self {
+        Self { offset, topic_id, last: None, read: None }
+    }
+
+    /// Returns the timestamp that the messages of a rewritten log probably exceed, and the first offset that was read.
+    pub(super) fn horizon(&self) -> Option<Read> {
+        self.read.or(self.last.map(|last| Read { first: 0, newest: last.timestamp }))
+    }
+
     /// Returns the offset from which to fetch. The last message is fetched again, to check that it is unchanged.
     pub(super) fn fetch_from(&self) -> i64 {
         self.last.map_or(self.offset, |last| last.offset)
@@ -65,7 +98,10 @@ impl Position {
 
     /// Returns `true` if a fetched message shows that the log no longer has what was read from it.
     pub(super) fn contradicts(&self, message: Fingerprint) -> bool {
-        self.last.is_some_and(|last| (last.offset..self.offset).contains(&message.offset) && message != last)
+        let is_since = |offset: i64| (offset..self.offset).contains(&message.offset);
+        let differs = |last: Fingerprint| message != Fingerprint { hash: last.hash.or(message.hash), ..last };
+        self.last.is_some_and(|last| is_since(last.offset) && differs(last))
+            || self.read.is_some_and(|read| is_since(read.first) && message.timestamp > read.newest)
     }
 }
 
@@ -73,23 +109,36 @@ impl Position {
 mod tests {
     use super::*;
 
-    const LAST: Fingerprint = Fingerprint { offset: 7, timestamp: 1_500, bytes: 8 };
+    const LAST: Fingerprint = Fingerprint { offset: 7, timestamp: 1_500, bytes: 8, hash: None };
 
     #[test]
     fn both_stored_forms_are_read() {
         let position = |json| serde_json::from_str::<Position>(json).unwrap();
-        assert_eq!(position("9"), Position { offset: 9, topic_id: None, last: None });
+        assert_eq!(position("9"), Position::new(9, None));
         assert_eq!(position(r#"{"offset":9}"#), position("9"));
         let json = r#"{"offset":9,"topic_id":"id","last":{"offset":7,"timestamp":1500,"bytes":8}}"#;
-        assert_eq!(position(json), Position { offset: 9, topic_id: Some("id".to_owned()), last: Some(LAST) });
+        assert_eq!(
+            position(json),
+            Position { offset: 9, topic_id: Some("id".to_owned()), last: Some(LAST), read: None }
+        );
         assert_eq!(serde_json::to_string(&position(json)).unwrap(), json);
     }
 
     #[test]
     fn a_changed_last_message_or_one_in_place_of_a_marker_is_a_contradiction() {
-        let position = Position { offset: 9, topic_id: None, last: Some(LAST) };
+        let position = Position { offset: 9, topic_id: None, last: Some(LAST), read: None };
         assert!(!position.contradicts(LAST) && !position.contradicts(Fingerprint { offset: 9, ..LAST }));
         assert!(position.contradicts(Fingerprint { timestamp: 1_501, ..LAST }));
         assert!(position.contradicts(Fingerprint { offset: 8, ..LAST }));
+    }
+
+    #[test]
+    fn another_value_or_a_newer_message_among_those_read_is_a_contradiction() {
+        let last = Fingerprint { hash: Some(1), ..LAST };
+        let position =
+            Position { last: Some(last), read: Some(Read { first: 3, newest: 2_000 }), ..Position::new(9, None) };
+        assert!(!position.contradicts(last) && position.contradicts(Fingerprint { hash: Some(2), ..last }));
+        let contradicts = |offset, timestamp| position.contradicts(Fingerprint { offset, timestamp, ..last });
+        assert!(contradicts(5, 2_001) && !contradicts(5, 2_000) && !contradicts(2, 2_001) && !contradicts(9, 2_001));
     }
 }

@@ -18,7 +18,7 @@ use squall_formats::pool::Jobs;
 
 use super::chunk::{Chunk, Layout};
 use super::monitor::{Monitor, PROBE_SETTINGS};
-use super::position::{Fingerprint, Position};
+use super::position::{Fingerprint, Position, Read};
 use super::task::{Event, Shared};
 use crate::backoff::Backoff;
 use crate::kafka::client::Detached;
@@ -92,6 +92,16 @@ fn create_clients(shared: &Arc<Shared>) -> Option<(BaseConsumer<Link>, BaseConsu
     }
 }
 
+/// The progress of comparing a position with the log, which is done each time fetching starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Done,
+    /// The last message that was read is being fetched again.
+    AwaitsLast,
+    /// That message is gone, so the messages from this offset are compared instead.
+    From(i64),
+}
+
 struct Partition {
     /// The position after the last message that was passed on.
     position: Position,
@@ -101,6 +111,7 @@ struct Partition {
     fetching: bool,
     /// Whether the position has had a topic ID from the start, so that it cannot belong to an earlier topic.
     is_identified: bool,
+    check: Check,
     /// Whether it is finished, or cannot be read because of a loss.
     ended: bool,
 }
@@ -160,13 +171,22 @@ impl Reader<'_> {
         }
         let (chunk, stop) = match &mut self.chunk {
             Some(open) => open,
-            closed => match self.partitions.get(&number).filter(|it| it.fetching && !it.ended) {
+            closed => match self.partitions.get_mut(&number).filter(|it| it.fetching && !it.ended) {
+                Some(it) if message.offset() >= it.position.offset && it.check == Check::AwaitsLast => {
+                    self.look_back(number);
+                    return false;
+                }
                 Some(it) if message.offset() >= it.position.offset => {
+                    it.check = Check::Done;
                     closed.insert((Chunk::new(self.layout.clone(), number), it.stop.unwrap_or(i64::MAX)))
                 }
                 Some(it) if it.position.contradicts(Fingerprint::of(message)) => {
                     self.recover(Some((number, message.offset())));
                     return false;
+                }
+                Some(it) if it.check == Check::AwaitsLast => {
+                    it.check = Check::Done;
+                    return true;
                 }
                 _ => return true,
             },
@@ -191,6 +211,7 @@ impl Reader<'_> {
         }
         let Some(Partition { position, .. }) = self.partitions.get_mut(&number) else { return };
         (position.offset, position.last) = (last.offset + 1, Some(last));
+        position.read = position.read.into_iter().chain(chunk.read()).reduce(Read::then);
         let position = position.clone();
         self.monitor.shared.tombstones.add(chunk.skipped_tombstones());
         let decoder = chunk.decoder();
@@ -248,7 +269,8 @@ impl Reader<'_> {
         for (number, wanted) in assigned {
             let (position, stop) = (wanted.from, wanted.stop);
             let is_identified = position.topic_id.is_some();
-            let new = Partition { position, stop, paused: false, fetching: false, is_identified, ended: false };
+            let check = Check::Done;
+            let new = Partition { position, stop, paused: false, fetching: false, is_identified, check, ended: false };
             self.partitions.entry(number).or_insert(new).paused = wanted.paused;
         }
         if let Err(fault) = self.check_topic_id() {
@@ -277,7 +299,11 @@ impl Reader<'_> {
     fn fetch_only(&mut self, test: impl Fn(i32, &Partition) -> bool) -> KafkaResult<()> {
         let consumer = self.monitor.consumer;
         for (number, partition) in self.partitions.iter_mut().filter(|(number, it)| test(**number, it) != it.fetching) {
-            let list = self.monitor.list([(*number, Offset::Offset(partition.position.fetch_from()))])?;
+            let from = if let Check::From(offset) = partition.check { offset } else { partition.position.fetch_from() };
+            let list = self.monitor.list([(*number, Offset::Offset(from))])?;
+            if partition.check == Check::Done && partition.position.last.is_some() && !partition.fetching {
+                partition.check = Check::AwaitsLast;
+            }
             if partition.fetching {
                 consumer.incremental_unassign(&list)?;
             } else {
@@ -332,6 +358,9 @@ impl Reader<'_> {
 
     fn reached_end(&mut self, number: i32) {
         let Some(partition) = self.partitions.get(&number).filter(|partition| !partition.ended) else { return };
+        if partition.check == Check::AwaitsLast {
+            return self.look_back(number);
+        }
         if partition.stop.is_some() {
             return self.finish(number);
         }
@@ -339,6 +368,19 @@ impl Reader<'_> {
         let positions = self.monitor.consumer.position().and_then(|list| offsets(&list)).unwrap_or_default();
         self.advance(number, positions.get(&number).copied().unwrap_or_default());
         self.jobs.send((number, Event::Drained));
+    }
+
+    /// Handles a log that lacks the last message that was read. Either compaction has removed it, or the log was
+    /// rewritten. In that case it has newer messages before the position, so those are fetched again.
+    fn look_back(&mut self, number: i32) {
+        let Some(Partition { position, check, .. }) = self.partitions.get_mut(&number) else { return };
+        match self.monitor.first_unread(number, position) {
+            Ok(newer) => {
+                *check = Check::From(newer.map_or(position.offset, |newer| newer.min(position.offset)));
+                self.restart_fetching();
+            }
+            Err(fault) => self.retry(&fault.message),
+        }
     }
 
     /// Handles a position that its partition no longer has, and fetches again.
@@ -369,9 +411,8 @@ impl Reader<'_> {
                 let cause = format!("offsets {next} to {} of {name} were deleted before they were read", low - 1);
                 self.lose(number, &cause, (low - next).cast_unsigned(), low, high);
             } else if changed.is_some() || next > high {
-                // The messages that were written after the truncation are newer than the last one that was read.
                 let resume = match last {
-                    Some(last) => monitor.first_after(number, last.timestamp)?.unwrap_or(high),
+                    Some(_) => monitor.first_unread(number, &partition.position)?.unwrap_or(high),
                     None if partition.is_identified => high,
                     // The topic may as well have been recreated.
                     None => low,
@@ -380,8 +421,9 @@ impl Reader<'_> {
                 let cause =
                     format!("{name} was truncated or replaced from offset {resume}, before the position {next}");
                 self.lose(number, &cause, 0, resume, high);
-            } else if last.is_some_and(|last| last.offset < low) {
-                partition.position.last = None;
+            } else {
+                partition.position.last = last.filter(|last| last.offset >= low);
+                partition.check = Check::Done;
             }
         }
         Ok(())
@@ -425,6 +467,7 @@ impl Reader<'_> {
         partition.stop = partition.stop.map(|stop| stop.min(high));
         let topic_id = lock(&shared.topic).id.clone();
         partition.is_identified = topic_id.is_some();
-        self.reposition(number, |position| *position = Position { offset: resume, topic_id, last: None });
+        partition.check = Check::Done;
+        self.reposition(number, |position| *position = Position::new(resume, topic_id));
     }
 }

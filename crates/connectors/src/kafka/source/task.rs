@@ -298,7 +298,7 @@ impl Source for KafkaSource {
         // The monitor identifies the topic before it lists the partitions.
         let found = lock(&shared.found).clone();
         let topic_id = lock(&shared.topic).id.clone();
-        let position = |offset| Position { offset, topic_id: topic_id.clone(), last: None };
+        let position = |offset| Position::new(offset, topic_id.clone());
         let split = |(found, number): (&Found, u32)| {
             let id = format!("{}/{number}", shared.options.client.topic);
             Split::new(id, position(found.start)).beginning(position(found.beginning)).ordinal(number)
@@ -389,7 +389,7 @@ impl Source for KafkaSource {
         let partition = running.partitions.get(running.numbers.get(&split.index())?)?;
         let (_, messages) = partition.batches.iter().rfind(|(position, _)| position == end)?;
         let last = *messages.get(records.checked_sub(1)?)?;
-        Some(Position { offset: last.offset + 1, topic_id: end.topic_id.clone(), last: Some(last) })
+        Some(Position { offset: last.offset + 1, last: Some(last), ..end.clone() })
     }
 
     fn close(&mut self) {

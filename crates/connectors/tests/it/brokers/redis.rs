@@ -47,6 +47,7 @@ fn source_and_sink() {
         a_refused_key_repeats_no_other_row,
         writes_and_trims_a_stream,
         writes_hashes,
+        an_outage_of_the_schema_registry_delays_entries,
         writes_a_sorted_set,
         setup_errors_stop_the_job,
     );
@@ -232,4 +233,21 @@ fn invalid_options_are_named() {
         (set(json!({ "member": "name", "score": "id", "max_len": 5 })), "max_len"),
     ];
     assert_invalid(check_sink::<RedisSinkOptions>, &base, &cases);
+}
+
+/// The sources of MQTT and NATS share this code.
+fn an_outage_of_the_schema_registry_delays_entries(broker: &Broker) {
+    let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "id", "type": "int" }] }).to_string();
+    let answers = [("/schemas/ids/1".to_owned(), json!({ "schema": schema }).to_string())];
+    let registry = squall_test_servers::SchemaRegistry::start(answers.into(), false);
+    registry.set_down(true);
+    add_lines(broker, "avro", "\0\0\0\0\x01\0\nnot Avro\n\0\0\0\0\x01\x02");
+    let mut job =
+        reader(source(broker, "avro"), json!({ "format": "avro", "schema_registry": { "url": registry.url() } }));
+    job.start();
+    job.wait_until("the outage", |job| job.problem("source").is_some_and(|it| it.contains("schema registry")));
+    registry.set_down(false);
+    wait_for_ids(&job, 0..2);
+    job.stop();
+    assert_reasons(&job, &["zero byte"]);
 }

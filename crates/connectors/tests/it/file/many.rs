@@ -24,10 +24,18 @@ fn deliver(job: &Job, ids: Range<i64>, name: fn(i64) -> String) {
     ids.for_each(|id| fs::write(job.path(&name(id)), id_lines([id])).unwrap());
 }
 
-/// Waits for the rows, without parsing them each time.
+/// Waits for the rows, without parsing them each time. Only the time without a new row is limited.
 fn wait_for_rows(job: &Job, count: i64) {
-    let lines = |job: &Job| fs::read(job.path("out.json")).unwrap_or_default().split(|byte| *byte == b'\n').count() - 1;
-    job.wait_until("all rows", |job| lines(job) >= count as usize);
+    let output = || fs::read(job.path("out.json")).unwrap_or_default();
+    loop {
+        let before = output();
+        if memchr::memchr_iter(b'\n', &before).count() >= count as usize {
+            return;
+        }
+        job.wait_until("more rows", |job| {
+            job.path("out.json").metadata().is_ok_and(|it| it.len() != before.len() as u64)
+        });
+    }
 }
 
 fn largest_file(path: &Path) -> u64 {
@@ -81,20 +89,37 @@ fn repeated_bounded_runs_read_only_the_new_files() {
     }
 }
 
-#[test]
-fn a_bounded_run_with_event_time_keeps_a_position_for_each_file() {
-    let mut job = folder(false, true);
+/// Returns a bounded job with event time, whose 1,400 files have positions of more than 1 MiB.
+fn timed(checkpoints: bool) -> Job {
+    let mut job = folder(false, checkpoints);
     job.spec.source["fields"]["at"] = json!({ "type": "timestamp", "path": "id", "unit": "s" });
     job.spec.event_time = Some("at".to_owned());
-    // Three folders with long names make these positions take more than 1 MiB.
     let deep = |id| format!("in/{0}/{0}/{0}/{id:04}", "x".repeat(250));
     job.spec.source["path"] = "in/*/*/*/*".into();
     fs::create_dir_all(job.path(&deep(0)).parent().unwrap()).unwrap();
     deliver(&job, 0..1_400, deep);
+    job
+}
+
+#[test]
+fn a_bounded_run_with_event_time_keeps_a_position_for_each_file() {
+    let mut job = timed(true);
     for _ in 0..2 {
         job.run().unwrap();
         assert_eq!(ids(&job.rows()), Vec::from_iter(0..1_400));
     }
+}
+
+#[test]
+fn a_bounded_run_with_event_time_and_no_checkpoints_uses_queues() {
+    let mut job = timed(false);
+    for is_first in [true, false] {
+        job.run().unwrap();
+        assert_eq!(job.metric("source.records"), Some(if is_first { 1_400 } else { 0 }), "{}", job.log());
+        assert_eq!(job.log().contains("enable checkpoints"), is_first, "{}", job.log());
+    }
+    // Files that arrive within one tick of the clock have no order, so some rows may be late.
+    assert_eq!(job.metric("source.lost"), Some(0));
 }
 
 mod soak {

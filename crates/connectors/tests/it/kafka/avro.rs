@@ -1,4 +1,4 @@
-//! The source with the `avro` format.
+//! The formats that use a schema registry.
 
 use serde_json::{Value, json};
 use squall::DataType;
@@ -47,4 +47,24 @@ pub fn a_registry_outage_delays_messages_and_rejects_none(kafka: &Kafka) {
     job.stop();
     assert_eq!(ids(&job.rows()), [1, (1 << 53) + 1, 1]);
     assert_eq!(job.rejected().iter().map(|it| &it["position"]).collect::<Vec<_>>(), ["avro/0@2"]);
+}
+
+#[cfg(feature = "protobuf")]
+pub fn the_source_reads_what_the_sink_has_registered(kafka: &Kafka) {
+    let registry = SchemaRegistry::start(Default::default(), false);
+    let schema = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&schema, "syntax = 'proto3'; message Row { int32 id = 1; string text = 2; }").unwrap();
+    for (format, sink_only, expected) in [
+        ("avro", json!({}), vec![0, 1 << 40, 2]),
+        // The second row does not fit its field, and is rejected.
+        ("protobuf", json!({ "schema_file": schema.path() }), vec![0, 2]),
+    ] {
+        let topic = format!("written-{format}");
+        kafka.create_topic(&topic, 1);
+        let options = json!({ "format": format, "schema_registry": { "url": registry.url() } });
+        assert_eq!(
+            super::round_trip(kafka, &topic, &crate::job::id_lines([0, 1 << 40, 2]), &options, sink_only),
+            expected
+        );
+    }
 }

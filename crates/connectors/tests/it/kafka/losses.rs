@@ -56,6 +56,29 @@ pub fn reading_resumes_where_a_rewritten_log_diverges(kafka: &Kafka) {
     }
 }
 
+/// The offset of the last message that was read now holds a transaction marker, and the first message is from the future.
+pub fn a_rewritten_log_is_noticed_without_its_last_message(kafka: &Kafka) {
+    kafka.create_topic("refilled", 1);
+    let producer: BaseProducer = kafka.client_config().set("transactional.id", "refilled").create().unwrap();
+    producer.init_transactions(TIMEOUT).unwrap();
+    for part in [0..9, 10..12] {
+        producer.begin_transaction().unwrap();
+        for id in part {
+            let millis = if id == 0 { 1_500 } else { id + if id < 6 { 1_000 } else { 2_000 } };
+            producer.send(BaseRecord::<(), _>::to("refilled").payload(&id_lines([id])).timestamp(millis)).unwrap();
+        }
+        producer.commit_transaction(TIMEOUT).unwrap();
+    }
+    let mut job = reader(kafka, "refilled", json!({ "bounded": true }));
+    let (last, read) = (json!({ "offset": 9, "timestamp": 1_009, "bytes": 9 }), json!({ "first": 0, "newest": 1_500 }));
+    save_position(&mut job, &json!({ "offset": 10, "last": last, "read": read }));
+    let error = job.run().unwrap_err();
+    assert!(error.contains("truncated or replaced from offset 6") && job.rows().is_empty(), "{error}");
+    job.spec.source["on_loss"] = "skip".into();
+    job.run().unwrap();
+    assert_eq!(ids(&job.rows())[..3], [6, 7, 8]);
+}
+
 pub fn an_open_transaction_is_not_silence(kafka: &Kafka) {
     kafka.create_topic("undecided", 1);
     kafka.kcat(&["-P", "-t", "undecided"], r#"{"id":0,"at":1}"#);

@@ -4,6 +4,7 @@
 mod avro;
 mod commits;
 mod losses;
+mod oauth;
 mod options;
 mod sink;
 mod soak;
@@ -51,25 +52,30 @@ fn source_and_sink() {
         source::a_missing_topic_is_named_until_it_exists,
         source::a_group_with_members_is_reported,
         sink::writes_keys_headers_timestamps_and_tombstones,
+        sink::an_upsert_that_leaves_the_result_is_a_tombstone,
         sink::partitions_keys_as_the_java_client_does,
         sink::rejects_only_the_rows_that_the_broker_refuses,
     );
     run_cases!(&kafka;
         every_compression_works,
         every_authentication_works,
+        oauth::tokens_are_fetched_and_refreshed,
         an_untrusted_broker_is_refused,
         the_systems_authorities_are_trusted,
         losses::a_position_of_release_0_2_0_is_resumed,
         losses::reading_resumes_where_a_rewritten_log_diverges,
+        losses::a_rewritten_log_is_noticed_without_its_last_message,
         losses::an_open_transaction_is_not_silence,
-        commits::a_column_that_an_update_has_removed_keeps_its_staged_values,
+        commits::restored_commits,
         sink::batches_shrink_to_the_limit_of_the_topic,
         sink::a_compacted_topic_holds_back_a_sink_without_a_key,
     );
     #[cfg(feature = "avro")]
     avro::a_registry_outage_delays_messages_and_rejects_none(&kafka);
+    #[cfg(all(feature = "avro", feature = "protobuf"))]
+    avro::the_source_reads_what_the_sink_has_registered(&kafka);
     sink::retries_neither_repeat_nor_reorder(&kafka);
-    commits::a_commit_that_a_partition_has_lost_is_repaired_after_a_restart(&mut kafka);
+    commits::lost_markers_are_repaired_after_a_restart(&mut kafka);
 }
 
 /// Writes rows with the sink and reads them with the source, both with the options of `more`.

@@ -46,6 +46,17 @@ pub fn writes_keys_headers_timestamps_and_tombstones(kafka: &Kafka) {
     assert_eq!(consume(kafka, "composite", "%k %s"), r#"{"b":"x","a":1} {"a":1,"b":"x"}"#);
 }
 
+/// With `emit = "upsert"`, the sink's input ends with the column `squall.deleted`.
+pub fn an_upsert_that_leaves_the_result_is_a_tombstone(kafka: &Kafka) {
+    kafka.create_topic("upserted", 1);
+    let fields = json!({ "id": "int", "n": "int", "squall.deleted": { "type": "bool", "path": "gone" } });
+    let mut job = Job::writing(fields, connector(kafka, "upserted", json!({ "key": ["id"] })));
+    (job.spec.checkpoints, job.spec.durable) = (true, true);
+    job.feed("{\"id\":1,\"n\":5,\"gone\":false}\n{\"id\":1,\"n\":5,\"gone\":true}\n");
+    job.run().unwrap();
+    assert_eq!(consume(kafka, "upserted", "%k %S:%s\n"), "1 14:{\"id\":1,\"n\":5}\n1 -1:\n");
+}
+
 pub fn partitions_keys_as_the_java_client_does(kafka: &Kafka) {
     let placement = |topic| consume(kafka, topic, "%k@%p\n").lines().map(str::to_owned).collect::<BTreeSet<_>>();
     for topic in ["ours", "murmur2", "crc32"] {
