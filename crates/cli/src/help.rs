@@ -4,7 +4,7 @@ use clap::Command;
 
 /// Headings and their commands, in display order.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Get started", &["demo", "new", "up"]),
+    ("Get started", &["demo", "sql", "new", "up"]),
     ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
     ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
     ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),

@@ -11,6 +11,7 @@ mod assets;
 mod auth;
 mod backend;
 mod definition;
+pub mod editor;
 mod failure;
 mod guard;
 mod openapi;
@@ -67,15 +68,25 @@ impl Dashboard {
         self.0.sampler.run(&self.0.backend).await;
     }
 
-    /// Samples the backend and serves plain HTTP, for a local run.
+    /// Samples the backend and serves plain HTTP, for a local run. Unlike [`router`](Self::router), this also serves the
+    /// query editor, to callers that present `token`.
     ///
     /// # Errors
-    /// Returns only if the server fails.
-    pub async fn serve(&self, listener: tokio::net::TcpListener) -> std::io::Result<()> {
+    /// Returns only if the server fails, or if `listener` can be reached from other machines.
+    pub async fn serve(
+        &self,
+        listener: tokio::net::TcpListener,
+        editor: Arc<dyn editor::QueryEditor>,
+        token: &str,
+    ) -> std::io::Result<()> {
         use axum::serve::ListenerExt as _;
+        if !listener.local_addr()?.ip().is_loopback() {
+            return Err(std::io::Error::other("the query editor is served only on a loopback address"));
+        }
+        let router = self.router().merge(routes::editor::router(self.0.clone(), editor, token));
         let listener = listener.tap_io(|stream| _ = stream.set_nodelay(true));
         tokio::select! {
-            served = axum::serve(listener, self.router()).into_future() => served,
+            served = axum::serve(listener, router).into_future() => served,
             () = self.run() => Ok(()),
         }
     }

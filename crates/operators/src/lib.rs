@@ -75,6 +75,7 @@ mod operator;
 mod options;
 mod ordered;
 mod prefilter;
+mod results;
 mod table;
 mod top_n;
 mod topology;
@@ -97,4 +98,6 @@ pub use operator::{Operator, OperatorError, OperatorInput, OperatorOptions, add_
 pub use options::{QueryOptions, Table};
 #[doc(hidden)]
 pub use prefilter::prefilter;
+#[doc(hidden)]
+pub use results::{ResultTable, add_result_sink};
 pub use topology::{Added, Pinned, add_query};

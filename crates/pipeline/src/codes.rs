@@ -14,3 +14,7 @@ pub const NOT_FOR_CLUSTER: Code = Code::new(9004);
 pub const ROWS_REJECTED: Code = Code::new(9005);
 /// The fields of a sample cannot be inferred.
 pub const UNUSABLE_SAMPLE: Code = Code::new(9006);
+/// An ad hoc query names an input that it must not or cannot read.
+pub const INPUT_NOT_QUERYABLE: Code = Code::new(9007);
+/// An ad hoc query ended without a complete result.
+pub const QUERY_INCOMPLETE: Code = Code::new(9008);

@@ -147,6 +147,11 @@ impl<T: TableConnector> AnyTable for Erased<T> {
     }
 }
 
+/// Returns the object-safe form of a source's options.
+pub(crate) fn erase_source(options: impl SourceConnector) -> Arc<dyn AnySource> {
+    Arc::new(Erased(options))
+}
+
 /// One value of `type`, with the means to read its options.
 pub(crate) struct ConnectorType<T: ?Sized> {
     pub name: &'static str,

@@ -2,8 +2,10 @@
 //!
 //! [`Pipeline::parse`] checks a file without opening a connector, and reports all of its errors at once. A checked pipeline can
 //! then be [built](Pipeline::local) for a local run, [deployed](Pipeline::deploy) to a cluster,
-//! [tested](Pipeline::test) against its fixtures, or [outlined](Pipeline::outline).
+//! [tested](Pipeline::test) against its fixtures, or [outlined](Pipeline::outline). A [`Session`] builds a topology
+//! for an ad hoc query.
 
+mod adhoc;
 mod backtest;
 mod build;
 mod changes;
@@ -25,7 +27,9 @@ mod retractions;
 mod scaffold;
 mod schema;
 mod secrets;
+mod source_text;
 
+pub use adhoc::{AdHocQuery, Form, KEYWORDS, NamedInput, Results, Session, Stdin, split_statements};
 pub use backtest::{Backtest, Episode, RuleTotals};
 pub use check::MAX_FILE_BYTES;
 pub use deploy::{Attachment, Deployment, Worker, rebuild};
@@ -35,7 +39,7 @@ pub use model::Pipeline;
 pub use outline::{ComponentOutline, Outline, Role};
 pub use problem::{InvalidFile, Problem};
 pub use scaffold::scaffold;
-pub use schema::{option_schemas, schema};
+pub use schema::{option_schemas, option_types, schema};
 
 /// The text metric in which the runtime records a component's fatal error.
 pub const FATAL_METRIC: &str = "squall.fatal";

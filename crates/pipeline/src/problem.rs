@@ -32,6 +32,11 @@ pub struct Problem {
 }
 
 impl Problem {
+    /// Returns the bytes of the text that caused the problem, if it has a place.
+    pub fn range(&self) -> Option<Range<usize>> {
+        self.span.clone()
+    }
+
     /// Sets the suggested fix.
     pub(crate) fn help(&mut self, help: impl Into<String>) -> &mut Self {
         self.help = Some(help.into());

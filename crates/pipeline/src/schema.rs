@@ -42,7 +42,8 @@ pub fn schema() -> Value {
     root["title"] = json!("Squall topology file");
     root["description"] = json!("A topology of sources, SQL queries and sinks.");
     root["additionalProperties"] = json!(false);
-    root["required"] = json!(["name", "spout"]);
+    root["required"] = json!(["name"]);
+    root["allOf"] = json!([{ "anyOf": [{ "required": ["spout"] }, { "required": ["source"] }] }]);
     root["anyOf"] = json!([{ "required": ["sink"] }, { "required": ["view"] }]);
     let mut view = schema_of::<ViewKeys>();
     accept_placeholders(&mut view);
@@ -59,6 +60,7 @@ pub fn schema() -> Value {
         accept_placeholders(&mut properties[section]);
     }
     properties["spout"] = named("Sources.", sections(&registry.sources, &[schema_of::<SpoutKeys>(), common()]));
+    properties["source"] = properties["spout"].clone();
     properties["bolt"] = named("Queries and other operators.", [sql].into_iter().chain(operators).collect());
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
     properties["view"] = named("Live views in the dashboard.", vec![view]);
@@ -89,6 +91,29 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
     let mut own = own.map(|(name, schema)| (name.to_owned(), schema)).to_vec();
     own.extend(OPERATORS.iter().map(|it| (format!("bolt {}", it.name), (it.schema)())));
     [own, named("source", &sources), named("sink", &sinks), named("table", &tables)].into_iter().flatten().collect()
+}
+
+/// Returns the types or values that an option's schema accepts.
+pub fn option_types(schema: &Value) -> Vec<String> {
+    let list = |key: &str| match &schema[key] {
+        Value::Null => Vec::new(),
+        Value::Array(values) => values.clone(),
+        value => vec![value.clone()],
+    };
+    let alternatives = [list("anyOf"), list("oneOf"), list("allOf")].concat();
+    let values = [list("enum"), list("const")].concat();
+    if alternatives.iter().any(|it| it["properties"].get("env").is_some()) {
+        return vec!["secret".to_owned()];
+    }
+    let mut found: Vec<String> = alternatives.iter().flat_map(option_types).collect();
+    found.extend(values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")));
+    if found.is_empty() {
+        let types = list("type");
+        let types = types.iter().filter_map(Value::as_str).filter(|name| *name != "null");
+        found.extend(types.map(|name| name.replace("object", "table")));
+    }
+    found.dedup();
+    found
 }
 
 fn sections<T: ?Sized>(types: &[ConnectorType<T>], shared: &[Value]) -> Vec<Value> {

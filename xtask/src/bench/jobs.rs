@@ -15,6 +15,8 @@ pub enum Suite {
     Pipeline(Arguments),
     /// Pipe JSON events through a filter, and measure the peak memory and the time until the first row.
     Stdio(Arguments),
+    /// Time a `GROUP BY` in `squall sql` over large and small files, and compare with DuckDB.
+    Sql(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
 }
@@ -33,6 +35,7 @@ impl Suite {
         let (module, Arguments { args }) = match self {
             Self::Pipeline(arguments) => ("pipeline", arguments),
             Self::Stdio(arguments) => ("pipeline.stdio", arguments),
+            Self::Sql(arguments) => ("pipeline.adhoc", arguments),
             Self::Nexmark(arguments) => ("nexmark", arguments),
         };
         tools::python()?;

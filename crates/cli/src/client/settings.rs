@@ -12,7 +12,7 @@ use squall_types::nearest;
 
 use super::ids::now;
 use crate::error::{CliError, SettingsError};
-use crate::output::Output;
+use crate::output::{Output, OutputFlag};
 
 const KEYS: [&str; 7] = ["connect", "token", "ca", "cert", "key", "timeout", "output"];
 
@@ -22,7 +22,7 @@ const KEYS: [&str; 7] = ["connect", "token", "ca", "cert", "key", "timeout", "ou
 pub struct SettingsFlags {
     /// Output format [default: table]
     #[arg(short, long, value_enum, global = true, value_name = "FORMAT")]
-    pub output: Option<Output>,
+    pub output: Option<OutputFlag>,
     /// Comma-separated master addresses [default: 127.0.0.1:7400]
     #[arg(long, global = true, value_name = "HOST:PORT,…")]
     pub connect: Option<String>,
@@ -86,7 +86,7 @@ impl Settings {
             |path: PathBuf| squall_daemon::config::expand_home(&path, lookup("HOME").as_deref()).unwrap_or(path);
         let path = |flag: &Option<PathBuf>, key| flag.clone().or_else(|| of(key).map(PathBuf::from)).map(expand);
         let output = match (flags.output, of("output")) {
-            (Some(output), _) => output,
+            (Some(output), _) => output.common().ok_or(SettingsError::Output)?,
             (None, Some(text)) => Output::from_str(&text, true).map_err(|_| SettingsError::Output)?,
             (None, None) => Output::default(),
         };
@@ -200,7 +200,7 @@ mod tests {
             (settings.output, settings.token.as_deref(), settings.ca),
             (Output::Wide, Some(TOKEN), Some("/ca".into()))
         );
-        let flags = SettingsFlags { connect: Some("b:2, c:3".into()), output: Some(Output::Json), ..none };
+        let flags = SettingsFlags { connect: Some("b:2, c:3".into()), output: Some(OutputFlag::Json), ..none };
         let settings = load(&flags, &[("SQUALL_CONNECT", "x:1")], file).unwrap();
         assert_eq!(settings.connect.iter().map(ToString::to_string).collect::<Vec<_>>(), ["b:2", "c:3"]);
         assert_eq!(settings.output, Output::Json);

@@ -64,6 +64,8 @@ pub enum Command {
     Node(daemon::NodeArgs),
     /// Create a Rust project, or a pipeline for a sample of data
     New(new::NewArgs),
+    /// Query files, standard input or a pipeline's streams with SQL
+    Sql(pipeline::SqlArgs),
     /// Run a pipeline in this process
     Run(pipeline::RunArgs),
     /// Check a pipeline, and show its graph, column types and guarantees
@@ -74,8 +76,8 @@ pub enum Command {
     Backtest(pipeline::BacktestArgs),
     /// Print the JSON Schema of pipeline files
     Schema,
-    /// List the sources, sinks and lookup tables that this binary includes
-    Connectors,
+    /// List the sources, sinks and lookup tables, or the options of one
+    Connectors(connectors::ConnectorsArgs),
     /// Show cluster health and current problems
     Status(status::StatusArgs),
     /// Show live rates, latencies and queues
@@ -174,12 +176,13 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Worker(args) => daemon::worker(&args, settings(flags)?.output),
         Command::Node(args) => daemon::node(&args, settings(flags)?.output),
         Command::New(args) => new::run(&args, settings(flags)?.output),
+        Command::Sql(args) => pipeline::sql(&args, flags),
         Command::Run(args) => pipeline::run(&args, settings(flags)?.output),
         Command::Check(args) => pipeline::check(&args, settings(flags)?.output),
         Command::Test(args) => pipeline::test(&args, settings(flags)?.output),
         Command::Backtest(args) => pipeline::backtest(&args, settings(flags)?.output),
         Command::Schema => pipeline::schema(),
-        Command::Connectors => connectors::run(settings(flags)?.output),
+        Command::Connectors(args) => connectors::run(&args, settings(flags)?.output),
         Command::Certs(command) => certs::run(&command, settings(flags)?.output),
         Command::Config(command) => config::run(&command, settings(flags)?.output),
         Command::Doctor(args) => {
@@ -246,12 +249,13 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         | Command::Worker(_)
         | Command::Node(_)
         | Command::New(_)
+        | Command::Sql(_)
         | Command::Run(_)
         | Command::Check(_)
         | Command::Test(_)
         | Command::Backtest(_)
         | Command::Schema
-        | Command::Connectors
+        | Command::Connectors(_)
         | Command::Doctor(_)
         | Command::Debug(_)
         | Command::Certs(_)

@@ -92,8 +92,9 @@ impl View for CreatedFile<'_> {
     fn text(&self, _: bool) -> String {
         let file = self.file.display();
         let notes: String = self.notes().iter().map(|note| format!("check: {note}\n")).collect();
-        let input = if self.content.lines().any(|line| line == "type = \"stdin\"") { " < FILE" } else { "" };
-        format!("created {file}\n{notes}next:\n  squall check {file}\n  squall run {file}{input}\n")
+        let input = if self.content.lines().any(|line| line == "type = \"stdin\"") { "< FILE" } else { "" };
+        let run = format!("squall run {file} --ui {input}");
+        format!("created {file}\n{notes}next:\n  squall check {file}\n  {}\n", run.trim_end())
     }
 
     fn json(&self) -> Value {

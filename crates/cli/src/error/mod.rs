@@ -2,6 +2,7 @@
 
 mod demo;
 mod pipeline;
+mod report;
 mod settings;
 
 use std::error::Error;
@@ -21,6 +22,7 @@ use squall_worker::WorkerError;
 
 pub use demo::DemoError;
 pub use pipeline::PipelineError;
+pub use report::report;
 pub use settings::SettingsError;
 
 /// A process exit code, as listed in `docs/cli.md`.

@@ -8,7 +8,7 @@ use squall_types::Code;
 use super::Exit;
 use crate::output::Grouped;
 
-/// An error of `run`, `test`, `new --from`, or of `submit` with a pipeline.
+/// An error of `sql`, `run`, `test`, `new --from`, or of `submit` with a pipeline.
 #[derive(Debug, thiserror::Error)]
 pub enum PipelineError {
     /// The runtime refuses the topology.
@@ -24,6 +24,29 @@ pub enum PipelineError {
         count: u64,
         /// The components that rejected them. There is at least one.
         components: Vec<String>,
+    },
+    /// An ad hoc query rejected this many rows.
+    #[error("the result leaves out {} row(s), which were rejected", Grouped(*.0))]
+    LeftOut(u64),
+    /// An ad hoc query has no complete result, for this reason.
+    #[error("{0}")]
+    Incomplete(String),
+    /// The SQL shell cannot run a command, for this reason.
+    #[error("{0}")]
+    Command(String),
+    /// A query is to be saved under a name that other commands would not take for a pipeline.
+    #[error("cannot save the query as {}", .0.display())]
+    NotToml(PathBuf),
+    /// `--watch` was given a pipeline that reads standard input.
+    #[error("--watch cannot run this pipeline again, because it reads standard input")]
+    WatchedStdin,
+    /// This binary has no connector of this type.
+    #[error("unknown connector type {name:?}")]
+    UnknownConnector {
+        /// The type that was asked for.
+        name: String,
+        /// The suggested fix.
+        help: String,
     },
     /// The file has no fixtures.
     #[error("{} has no tests", .0.display())]
@@ -51,15 +74,26 @@ pub enum PipelineError {
 
 impl PipelineError {
     pub(super) fn exit(&self) -> Exit {
-        if matches!(self, Self::WrongOption(_)) { Exit::Usage } else { Exit::Failed }
+        match self {
+            Self::WrongOption(_)
+            | Self::Command(_)
+            | Self::NotToml(_)
+            | Self::WatchedStdin
+            | Self::UnknownConnector { .. } => Exit::Usage,
+            _ => Exit::Failed,
+        }
     }
 
     pub(super) fn code(&self) -> Code {
         match self {
             Self::Topology(invalid) => invalid.code(),
             Self::Run(error) => error.code(),
-            Self::Rejected { .. } => codes::ROWS_REJECTED,
-            Self::NoTests(_) => codes::INVALID_FILE,
+            Self::Rejected { .. } | Self::LeftOut(_) => codes::ROWS_REJECTED,
+            Self::Incomplete(_) => codes::QUERY_INCOMPLETE,
+            Self::Command(_) => codes::INVALID_SQL,
+            Self::NoTests(_) | Self::NotToml(_) | Self::WatchedStdin | Self::UnknownConnector { .. } => {
+                codes::INVALID_FILE
+            }
             Self::Sample { .. } => codes::UNUSABLE_SAMPLE,
             Self::UiPort { .. } => squall_types::codes::HTTP_NOT_SERVED,
             Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
@@ -74,6 +108,14 @@ impl PipelineError {
                 "fix the causes shown above, add a sink with input = \"{}.rejected\", or set on_error = \"skip\"",
                 components[0]
             ),
+            Self::LeftOut(_) => {
+                "fix the causes shown above; to change the inferred fields, write them to a file with --save".to_owned()
+            }
+            Self::Incomplete(_) => "fix any cause shown above, or select fewer rows with WHERE or LIMIT".to_owned(),
+            Self::Command(_) => "pass the query as an argument, or enter .help in the shell".to_owned(),
+            Self::NotToml(_) => "choose a name that ends in .toml".to_owned(),
+            Self::WatchedStdin => "save the input to a file, and read it with type = \"file\"".to_owned(),
+            Self::UnknownConnector { help, .. } => help.clone(),
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
             Self::Sample { .. } => "pass a file or a folder of JSON, CSV, Parquet or lines of text".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),

@@ -28,6 +28,32 @@ pub enum Output {
     Json,
 }
 
+/// The value of `--output`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum OutputFlag {
+    /// Human-readable table
+    Table,
+    /// Table with all columns
+    Wide,
+    /// Machine-readable JSON
+    Json,
+    /// Only `squall sql` has this format, and its help describes it.
+    #[value(hide = true)]
+    Csv,
+}
+
+impl OutputFlag {
+    /// Returns the format if every command has it.
+    pub fn common(self) -> Option<Output> {
+        match self {
+            Self::Table => Some(Output::Table),
+            Self::Wide => Some(Output::Wide),
+            Self::Json => Some(Output::Json),
+            Self::Csv => None,
+        }
+    }
+}
+
 /// A command result that can be rendered as text or JSON.
 pub trait View {
     /// Renders text, with all columns if `wide` is set.
@@ -76,7 +102,7 @@ pub fn write(text: &str) -> Result<(), CliError> {
 /// # Errors
 /// Fails on a write error.
 pub fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
-    put(bytes).map(drop)
+    write_exact(bytes).map(drop)
 }
 
 /// Writes part of an endless output. Returns `false` if the reader has closed stdout.
@@ -84,10 +110,14 @@ pub fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
 /// # Errors
 /// Fails on any other write error.
 pub fn write_on(text: &str) -> Result<bool, CliError> {
-    put(escape_bidi(text).as_bytes())
+    write_exact(escape_bidi(text).as_bytes())
 }
 
-fn put(bytes: &[u8]) -> Result<bool, CliError> {
+/// Writes bytes to stdout unchanged. Returns `false` if the reader has closed stdout.
+///
+/// # Errors
+/// Fails on any other write error.
+pub fn write_exact(bytes: &[u8]) -> Result<bool, CliError> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CliError::NoStdout(error)),

@@ -108,7 +108,8 @@ fn the_event_time_that_new_proposes_counts_an_unsorted_file_whole() {
         let file = std::fs::read_to_string(&path).unwrap();
         assert!(file.contains(&format!("max_delay = \"{max_delay}\", on_late = \"fail\"")), "{file}");
         let sql = "SELECT count(*) AS n FROM TUMBLE(events, pickup, INTERVAL '1 hour') GROUP BY window_start";
-        std::fs::write(&path, file.replace("# event_time", "event_time").replace("SELECT * FROM events", sql)).unwrap();
+        let file = file.replace("# event_time", "event_time").replace("\"summary\"\nemit", "\"hourly\"\nemit");
+        std::fs::write(&path, format!("{file}[bolt.hourly]\nsql = \"{sql}\"\n")).unwrap();
         assert_eq!(sum(&run(&folder, &format!("run {name}.toml --cores 2 {input}"), 0).0, "n"), 6_433);
     }
 }

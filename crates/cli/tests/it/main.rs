@@ -14,3 +14,4 @@ mod limits;
 mod new;
 mod pipeline;
 mod python;
+mod sql;

@@ -43,6 +43,15 @@ impl Folder {
         folder
     }
 
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// Makes a file from `squall new` print its rows instead of their summary.
+    fn print_rows(&self, name: &str) {
+        self.write(name, &self.read(name).replace("input = \"summary\"\nemit", "input = \"events\"\nemit"));
+    }
+
     pub fn write(&self, name: &str, text: &str) {
         std::fs::write(self.0.path().join(name), text).unwrap();
     }
@@ -102,10 +111,15 @@ pub fn column(lines: &str, name: &str) -> Vec<i64> {
 async fn the_tutorial_works_as_written() {
     let page = std::fs::read_to_string(repository("docs/getting-started.md")).unwrap();
     let blocks: Vec<_> = page.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect();
-    let [orders, file, outline, results, test, ..] = blocks[..] else { panic!("the tutorial has too few blocks") };
+    let [orders, question, answer, _, file, outline, results, test, ..] = blocks[..] else {
+        panic!("the tutorial has too few blocks")
+    };
     let folder = Folder::with(&[("orders.jsonl", orders)]);
+    let printed = folder.command("sql").arg(question.split('"').nth(1).unwrap()).output().unwrap().stdout;
+    assert_eq!(String::from_utf8(printed).unwrap(), answer);
     folder.run("new sales --from orders.jsonl", 0);
-    assert_eq!(folder.run("run sales.toml", 0).0.lines().count(), 4);
+    assert!(folder.read("sales.toml").contains("[view.chart]\ninput = \"summary\"\ntype = \"line\""));
+    assert_eq!(column(&folder.run("run sales.toml", 0).0, "records").iter().sum::<i64>(), 4);
     folder.run("new sales --from orders.jsonl", 1);
     folder.write("sales.toml", file);
     assert_eq!(folder.run("check sales.toml", 0).0, outline);
@@ -325,6 +339,7 @@ fn new_reads_awkward_names_and_refuses_an_empty_sample() {
     let csv = "Order ID;select;Price ${x}\n1;a;2.5\n2;b;3.5\n";
     let folder = Folder::with(&[("a[1]${x}.csv", csv), ("empty.json", "")]);
     folder.run("new orders --from a[1]${x}.csv", 0);
+    folder.print_rows("orders.toml");
     assert_eq!(column(&folder.run("run orders.toml", 0).0, "order_id"), [1, 2]);
     assert!(folder.run("new none --from empty.json", 1).1.starts_with("error[SQ9006]"));
 }
@@ -338,6 +353,7 @@ fn new_reads_a_folder_and_a_run_names_the_file_that_lacks_a_field() {
     }
     let created = folder.run("new all --from in", 0).0;
     assert!(created.contains("check: `new` is in in/b.csv") && created.contains("2 of the 3 files"), "{created}");
+    folder.print_rows("all.toml");
     let (stdout, stderr) = folder.run("run all.toml --cores 1", 0);
     assert_eq!(["n", "old", "new"].map(|name| column(&stdout, name)), [vec![1, 2], vec![5], vec![6]]);
     assert!(stderr.contains("in/b.csv has no column for the field `old`"), "{stderr}");
@@ -350,7 +366,8 @@ fn new_reads_standard_input() {
         let sample = std::fs::File::open(folder.0.path().join("sample")).unwrap();
         String::from_utf8(folder.command(line).stdin(sample).output().unwrap().stdout).unwrap()
     };
-    assert!(run("new piped --from -").contains("squall run piped.toml < FILE"));
+    assert!(run("new piped --from -").contains("squall run piped.toml --ui < FILE"));
+    folder.print_rows("piped.toml");
     assert_eq!(column(&run("run piped.toml"), "n"), [1, 2]);
 }
 

@@ -3,6 +3,7 @@
 mod actions;
 mod alerts;
 mod definition;
+pub(crate) mod editor;
 mod extract;
 mod reads;
 mod session;

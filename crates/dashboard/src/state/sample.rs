@@ -62,7 +62,10 @@ impl Sample {
 
     fn local(run: &dyn LocalRun) -> Self {
         let mut topology = run.topology();
-        let mut summary = topology.summary.take().unwrap_or_default();
+        let Some(mut summary) = topology.summary.take() else {
+            let status = v1::StatusResponse { health: v1::Health::Green.into(), ..v1::StatusResponse::default() };
+            return Self { status, ..Self::default() };
+        };
         let slots: Vec<_> =
             run.stats().map(|it| v1::SlotStats { topology: summary.name.clone(), ..it }).into_iter().collect();
         let components = slots.iter().flat_map(|slot| &slot.components);

@@ -8,7 +8,7 @@ pub(crate) mod write;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use offsets::span_in_string;
+pub(crate) use offsets::{range_in_string, span_in_string};
 
 use crate::problem::{Problems, Span};
 
@@ -153,8 +153,27 @@ pub(crate) fn parse(text: &str, problems: &mut Problems) -> Option<Node> {
     if problems.len() > before {
         return None;
     }
-    let root = Node::new(convert_table(table.get_ref(), 0, problems), 0..0);
+    let mut root = Node::new(convert_table(table.get_ref(), 0, problems), 0..0);
+    merge_sources(&mut root);
     (problems.len() == before).then_some(root)
+}
+
+/// Moves each `[source.NAME]` to `[spout.NAME]`, of which it is another spelling.
+fn merge_sources(root: &mut Node) {
+    let Item::Table(sections) = &mut root.item else { return };
+    let position = |name| sections.iter().position(|it| it.key == name && matches!(it.node.item, Item::Table(_)));
+    match (position("source"), position("spout")) {
+        (Some(source), Some(spout)) => {
+            let sources = sections[source].node.entries().to_vec();
+            if let Item::Table(spouts) = &mut sections[spout].node.item {
+                spouts.extend(sources);
+                spouts.sort_by_key(|entry| entry.span.start);
+            }
+            sections.remove(source);
+        }
+        (Some(source), None) => "spout".clone_into(&mut sections[source].key),
+        (None, _) => {}
+    }
 }
 
 fn convert_table(table: &DeTable<'_>, depth: usize, problems: &mut Problems) -> Item {

@@ -26,6 +26,22 @@ pub(crate) fn string(text: &str) -> String {
     quoted + "\""
 }
 
+/// Returns a multi-line basic string, in which only necessary escapes appear.
+pub(crate) fn multiline(text: &str) -> String {
+    let mut quoted = String::from("\"\"\"\n");
+    for letter in text.chars() {
+        match letter {
+            '"' if !quoted.ends_with('"') => quoted.push(letter),
+            '\n' | '\t' => quoted.push(letter),
+            _ => {
+                let escaped = string(letter.encode_utf8(&mut [0; 4]));
+                quoted.push_str(&escaped[1..escaped.len() - 1]);
+            }
+        }
+    }
+    quoted + "\"\"\""
+}
+
 /// Escapes text so that parameter substitution leaves it unchanged.
 pub(crate) fn escape_placeholders(text: &str) -> String {
     text.replace("${", "$${")
@@ -64,12 +80,14 @@ mod tests {
             name in "(?s).{0,6}",
             text in "(?s)([${}\"\\\\]|.){0,12}",
         ) {
-            let file = format!("a = {{ {} = {} }}", key(&name), string(&escape_placeholders(&text)));
+            let escaped = escape_placeholders(&text);
+            let file = format!("a = {{ {} = {} }}\nb = {}", key(&name), string(&escaped), multiline(&escaped));
             let mut problems = Problems::default();
             let mut root = super::super::parse(&file, &mut problems).unwrap();
             Params::default().substitute(&mut root, &mut problems);
             prop_assert!(problems.is_empty());
             prop_assert_eq!(root.get("a").unwrap().get(&name).unwrap().as_text(), Some(text.as_str()));
+            prop_assert_eq!(root.get("b").unwrap().as_text(), Some(text.as_str()));
         }
     }
 }

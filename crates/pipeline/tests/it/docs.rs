@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
-use squall_pipeline::option_schemas;
+use squall_pipeline::{option_schemas, option_types};
 
 const START: &str = "<!-- options: ";
 const END: &str = "<!-- /options -->";
@@ -13,29 +13,6 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let all = paths.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
     all.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
-}
-
-/// Returns the types or values that a schema accepts.
-fn kinds(schema: &Value) -> Vec<String> {
-    let list = |key: &str| match &schema[key] {
-        Value::Null => Vec::new(),
-        Value::Array(values) => values.clone(),
-        value => vec![value.clone()],
-    };
-    let alternatives = [list("anyOf"), list("oneOf"), list("allOf")].concat();
-    let values = [list("enum"), list("const")].concat();
-    if alternatives.iter().any(|it| it["properties"].get("env").is_some()) {
-        return vec!["secret".to_owned()];
-    }
-    let mut found: Vec<String> = alternatives.iter().flat_map(kinds).collect();
-    found.extend(values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")));
-    if found.is_empty() {
-        let types = list("type");
-        let types = types.iter().filter_map(Value::as_str).filter(|name| *name != "null");
-        found.extend(types.map(|name| name.replace("object", "table")));
-    }
-    found.dedup();
-    found
 }
 
 /// Returns the options that all sources with a format share. A file table has only those and its path.
@@ -60,7 +37,7 @@ fn table(schema: &Value, formats: &Value, formats_page: &str) -> String {
         };
         let description = option["description"].as_str().unwrap_or_else(|| panic!("`{key}` has no doc comment"));
         let description = description.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
-        table += &format!("| `{key}` | {} | {default} | {description} |\n", kinds(option).join(", "));
+        table += &format!("| `{key}` | {} | {default} | {description} |\n", option_types(option).join(", "));
     }
     if !shared.is_empty() {
         table += &format!("| `format`, `fields`, … | | | The [format options]({formats_page}#options). |\n");

@@ -1,22 +1,29 @@
-//! Commands for pipelines: `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
+//! Commands for pipelines: `sql`, `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
 
 mod backtest;
 mod deploy;
+mod editor;
 mod progress;
 mod run;
+mod sql;
 mod summary;
 mod test;
 mod ui;
+mod watch;
 
 use std::io::Read as _;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
+use squall::Options;
 use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
 
 pub use backtest::{BacktestArgs, backtest};
 pub use deploy::{Prepared, is_topology_file, prepare};
 pub use run::{RunArgs, run};
+pub use sql::{SqlArgs, sql};
 pub use test::test;
 
 use crate::client::Output;
@@ -49,14 +56,28 @@ pub fn pair(text: &str) -> Result<(String, String), &'static str> {
     parts.map(|(key, value)| (key.to_owned(), value.to_owned())).ok_or("expected KEY=VALUE")
 }
 
-/// Reads and checks a pipeline.
-fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> {
+/// Reads a pipeline's file.
+fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     let mut contents = Vec::new();
     // One byte beyond the limit is enough for the check to refuse the file.
     let read =
         std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut contents));
     read.map_err(|source| CliError::File { what: "read", path: path.to_owned(), source })?;
-    Ok(Pipeline::parse(&path.to_string_lossy(), &contents, params)?)
+    Ok(contents)
+}
+
+/// Reads and checks a pipeline.
+fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> {
+    Ok(Pipeline::parse(&path.to_string_lossy(), &read(path)?, params)?)
+}
+
+/// Returns the runtime's options for a pipeline or a query in this process.
+fn runtime_options(cores: Option<NonZeroUsize>) -> Options {
+    let mut options = Options::default();
+    options.cores = cores.map_or(options.cores, NonZeroUsize::get);
+    // The warning about a busy component is meant for Rust code. A short stall here means a loaded machine.
+    options.stuck_after = Duration::from_secs(10);
+    options
 }
 
 impl View for Outline {

@@ -1,6 +1,8 @@
-//! The progress bar of `squall run`, and the warnings that are printed above it.
+//! The progress bar of `squall run` and `squall sql`, and the warnings that are printed above it.
 
 use std::io::{self, IsTerminal as _, Write};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use squall::metrics::Snapshot;
@@ -12,36 +14,53 @@ use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use crate::client::Output;
 use crate::output::Grouped;
 
+/// The interval at which a display is updated.
+pub const REFRESH: Duration = Duration::from_millis(200);
+
+/// The display of the current run. The process has one log subscriber, but can have many runs.
+static DISPLAY: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
 /// A progress bar on stderr. It is hidden unless stderr is a terminal.
-#[derive(Clone)]
 pub struct Progress {
     bar: ProgressBar,
     bounded: bool,
 }
 
+/// Writes warnings above the current display.
+struct Warnings;
+
 impl Progress {
-    /// Creates the bar and routes the runtime's warnings through it.
+    /// Creates the bar of a pipeline.
     pub fn start(outline: &Outline, output: Output) -> Self {
         // Rows printed to the same terminal would be mixed with the bar.
         let prints = outline.components.iter().any(|it| it.role == Role::Sink && it.type_name == "stdout");
         let reads = outline.components.iter().any(|it| it.type_name == "stdin");
         let shares_terminal = (prints && !is_file(&io::stdout())) || (reads && io::stdin().is_terminal());
-        let is_visible = io::stderr().is_terminal() && output != Output::Json && !shares_terminal;
+        Self::new(!shares_terminal, outline.bounded, output)
+    }
+
+    /// Creates a bar, which is hidden unless `is_wanted`.
+    pub fn new(is_wanted: bool, bounded: bool, output: Output) -> Self {
+        let is_visible = is_wanted && io::stderr().is_terminal() && output != Output::Json;
         let bar = if is_visible { ProgressBar::no_length() } else { ProgressBar::hidden() };
         bar.set_style(style("{elapsed} {msg}"));
-        let progress = Self { bar, bounded: outline.bounded };
-        let writer = progress.clone();
+        Self { bounded, ..Self::around(bar, output) }
+    }
+
+    /// Prints the runtime's warnings above `bar`.
+    pub fn around(bar: ProgressBar, output: Output) -> Self {
+        *DISPLAY.lock().unwrap_or_else(PoisonError::into_inner) = Some(bar.clone());
         // The summary prints a fatal error, with its code.
         let is_fatal = |event: &Metadata<'_>| *event.level() == Level::ERROR && event.target().ends_with("::reporter");
-        let writer = (move || writer.clone()).with_filter(move |event| !is_fatal(event));
+        let writer = (|| Warnings).with_filter(move |event| !is_fatal(event));
         let logs = tracing_subscriber::fmt().with_writer(writer).with_max_level(LevelFilter::WARN);
         let logs = logs.with_ansi(false).with_target(false).log_internal_errors(false);
-        // No other subscriber is installed in this process.
+        // Only the first run installs the subscriber.
         let _ = match output {
             Output::Json => tracing::subscriber::set_global_default(logs.json().finish()),
             Output::Table | Output::Wide => tracing::subscriber::set_global_default(logs.without_time().finish()),
         };
-        progress
+        Self { bar, bounded: false }
     }
 
     pub fn is_visible(&self) -> bool {
@@ -66,10 +85,12 @@ impl Progress {
 
     pub fn finish(&self) {
         self.bar.finish_and_clear();
+        DISPLAY.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 }
 
-fn counter(snapshot: &Snapshot, name: &str) -> u64 {
+/// Returns the sum of a counter over all components.
+pub fn counter(snapshot: &Snapshot, name: &str) -> u64 {
     snapshot.components.iter().filter_map(|it| it.user.counters.get(name)).sum()
 }
 
@@ -82,9 +103,12 @@ fn is_file(stream: &impl std::os::fd::AsFd) -> bool {
     rustix::fs::fstat(stream).is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file())
 }
 
-impl Write for Progress {
+impl Write for Warnings {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.bar.suspend(|| crate::output::write_stderr(&String::from_utf8_lossy(bytes)));
+        let display = DISPLAY.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        display
+            .unwrap_or_else(ProgressBar::hidden)
+            .suspend(|| crate::output::write_stderr(&String::from_utf8_lossy(bytes)));
         Ok(bytes.len())
     }
 

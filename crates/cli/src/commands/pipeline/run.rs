@@ -5,26 +5,25 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall::{Cause, Options, Runner};
+use squall::{Cause, Runner, Stopper};
+use squall_pipeline::{Pipeline, Session};
 use squall_types::duration;
+use tokio::sync::oneshot;
 
-use super::progress::Progress;
+use super::progress::{Progress, REFRESH};
 use super::summary::Summary;
 use super::ui::{Ui, guarantees};
-use super::{FileArgs, load};
+use super::{FileArgs, read, runtime_options};
 use crate::client::Output;
 use crate::commands::checkpoints::FromArgs;
 use crate::error::{CliError, PipelineError};
 use crate::output::{View as _, write_stderr};
 
-/// The interval at which the progress bar is updated.
-const REFRESH: Duration = Duration::from_millis(200);
-
 /// Arguments of `squall run`.
 #[derive(clap::Args)]
 pub struct RunArgs {
     #[command(flatten)]
-    file: FileArgs,
+    pub(super) file: FileArgs,
     /// Save checkpoints or the sources' positions in this folder, and resume from them
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
@@ -39,6 +38,9 @@ pub struct RunArgs {
     /// Time that rows in flight get to finish after a stop
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     drain_timeout: Duration,
+    /// Run the pipeline again whenever its file is saved
+    #[arg(long)]
+    watch: bool,
     /// Serve the dashboard on this machine, and keep it open after the input ends
     #[arg(long)]
     ui: bool,
@@ -47,19 +49,48 @@ pub struct RunArgs {
     ui_port: Option<u16>,
 }
 
+/// One version of a pipeline's file.
+pub(super) struct Loaded {
+    pub pipeline: Pipeline,
+    /// The session of the dashboard's query editor.
+    session: Option<Session>,
+}
+
+impl Loaded {
+    pub fn parse(args: &RunArgs, contents: &[u8]) -> Result<Self, CliError> {
+        let (file, params) = (args.file.file.to_string_lossy(), &args.file.params);
+        let session = args.ui.then(|| Session::with_file(&file, contents, params)).transpose()?;
+        Ok(Self { pipeline: Pipeline::parse(&file, contents, params)?, session })
+    }
+}
+
 /// Runs the file until its input ends or it is stopped, and prints a summary to stderr.
 pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
-    let pipeline = load(&args.file.file, &args.file.params)?;
-    let outline = pipeline.outline();
-    let mut options = Options::default();
-    options.cores = args.cores.map_or(options.cores, NonZeroUsize::get);
-    // The warning about a busy component is advice for Rust code. A short stall here means a loaded machine.
-    options.stuck_after = Duration::from_secs(10);
+    let loaded = (!args.watch).then(|| Loaded::parse(args, &read(&args.file.file)?)).transpose()?;
+    let ui = args.ui.then(|| Ui::start(args.ui_port)).transpose()?;
+    match loaded {
+        Some(loaded) => run_once(args, &loaded, ui.as_ref(), output, None),
+        None => super::watch::watch(args, ui.as_ref(), output),
+    }
+}
+
+/// Runs one version of the file. A `supervisor` gets the handle that stops it, and handles the signals.
+pub(super) fn run_once(
+    args: &RunArgs,
+    Loaded { pipeline, session }: &Loaded,
+    ui: Option<&Ui>,
+    output: Output,
+    supervisor: Option<oneshot::Sender<Stopper>>,
+) -> Result<ExitCode, CliError> {
+    let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
     let resumes = args.state.is_some() || args.from.path().is_some();
     let program = pipeline.local(options.cores, resumes)?.build().map_err(PipelineError::Topology)?;
     args.from.check(program.topology())?;
-    let ui =
-        args.ui.then(|| Ui::start(&program, guarantees(&outline, args.state.is_some()), args.ui_port)).transpose()?;
+    if let Some((ui, session)) = ui.zip(session.clone()) {
+        let first = session.inputs().into_iter().find(|input| input.kind == "source");
+        ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
+        ui.set_topology(&program, guarantees(&outline, args.state.is_some()));
+    }
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(folder) = &args.state {
@@ -71,14 +102,19 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     if let Some(time) = args.run_for {
         runner = runner.run_for(time);
     }
-    if let Some(ui) = &ui {
+    if let Some(ui) = ui {
         runner = runner.on_start(|monitor| ui.show(monitor));
     }
     if progress.is_visible() {
         runner = runner.every(REFRESH, |now| progress.update(now));
     }
+    if let Some(supervisor) = supervisor {
+        runner = runner.without_signals();
+        let _ = supervisor.send(runner.stopper());
+    }
     let outcome = runner.run();
     progress.finish();
+    ui.into_iter().for_each(Ui::finish);
     let outcome = outcome.map_err(PipelineError::Run)?;
     let summary = Summary::new(&outline, &outcome, args.state.is_some() && pipeline.has_checkpoints());
     // The reader of the only output has seen enough, as after `| head`.
@@ -89,7 +125,7 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
         Output::Json => write_stderr(&format!("{}\n", summary.json())),
         Output::Table | Output::Wide => write_stderr(&summary.text(false)),
     }
-    if let Some(ui) = ui.filter(|_| outcome.cause == Cause::Finished && args.run_for.is_none()) {
+    if let Some(ui) = ui.filter(|_| outcome.cause == Cause::Finished && args.run_for.is_none() && !args.watch) {
         ui.linger()?;
     }
     match summary.lost_rejects() {

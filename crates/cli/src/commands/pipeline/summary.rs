@@ -66,6 +66,20 @@ impl<'a> Summary<'a> {
         others.all(|part| part.total.errors.last.is_none() && !part.user.texts.contains_key(FATAL_METRIC))
     }
 
+    /// Returns the issues, errors and warnings, without the counts.
+    pub fn problems(&self) -> String {
+        self.failures() + &self.warning_lines()
+    }
+
+    fn failures(&self) -> String {
+        // An issue such as an unreachable server is the cause of the errors, so it comes first.
+        self.issues().iter().map(|(name, issue)| issue.warning(name)).collect::<String>() + &self.outcome.report()
+    }
+
+    fn warning_lines(&self) -> String {
+        self.warnings().iter().map(|warning| format!("warning: {warning}\n")).collect()
+    }
+
     fn ending(&self) -> &'static str {
         match self.outcome.cause {
             _ if !self.outcome.is_success() => "failed",
@@ -103,9 +117,7 @@ impl<'a> Summary<'a> {
 
 impl View for Summary<'_> {
     fn text(&self, _: bool) -> String {
-        // An issue such as an unreachable server is the cause of the errors, so it comes first.
-        let mut text: String = self.issues().iter().map(|(name, issue)| issue.warning(name)).collect();
-        text += &self.outcome.report();
+        let mut text = self.failures();
         let seconds = self.outcome.ran_for.as_secs_f64();
         text += &format!("{}: {} after {seconds:.1} s\n", self.outline.name, self.ending());
         let width = self.counts.iter().map(|(it, _)| it.name.len()).max().unwrap_or(0);
@@ -124,8 +136,7 @@ impl View for Summary<'_> {
                 text += &format!("  {:width$}  {}\n", it.name, shown.join(", "));
             }
         }
-        text.extend(self.warnings().iter().map(|warning| format!("warning: {warning}\n")));
-        text
+        text + &self.warning_lines()
     }
 
     fn json(&self) -> Value {

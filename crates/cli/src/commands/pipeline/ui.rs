@@ -1,19 +1,19 @@
-//! `squall run --ui`: serves the dashboard for a topology that runs in this process.
+//! `--ui`: serves the dashboard and its query editor for the topologies that run in this process.
 
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use futures_util::stream::BoxStream;
 use squall::{Monitor, Program};
 use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
-use squall_pipeline::{ComponentOutline, Outline};
+use squall_pipeline::{ComponentOutline, Outline, Session};
 use squall_proto::v1;
 use squall_runtime::host::LiveSlot;
 use tokio::runtime::Runtime;
 use tonic::Status;
 
+use super::editor::Editor;
 use crate::client::{now, on_runtime};
 use crate::error::{CliError, PipelineError};
 use crate::output::write_stderr;
@@ -25,41 +25,77 @@ const DEFAULT_PORT: u16 = 7480;
 /// A running dashboard. Dropping it stops the server.
 pub(super) struct Ui {
     run: Arc<Run>,
+    editor: Arc<Editor>,
+    address: SocketAddr,
+    /// The secret that the query editor requires.
+    token: String,
+    announced: Once,
     _server: Runtime,
 }
 
-/// The topology, as the dashboard sees it.
+/// The latest topology, as the dashboard sees it.
+#[derive(Default)]
 struct Run {
-    topology: v1::Topology,
+    topology: Mutex<v1::Topology>,
     slot: LiveSlot,
-    finished: AtomicBool,
+}
+
+impl Run {
+    fn lock(&self) -> MutexGuard<'_, v1::Topology> {
+        self.topology.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Ui {
-    /// Starts the server and prints its URL. It listens only on loopback, because it has no authentication.
-    pub fn start(program: &Program, guarantees: Vec<v1::SinkGuarantee>, port: Option<u16>) -> Result<Self, CliError> {
+    /// Starts the server. It listens only on loopback, because only its query editor has authentication.
+    pub fn start(port: Option<u16>) -> Result<Self, CliError> {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = match port {
             Some(port) => bind(port).map_err(|source| PipelineError::UiPort { port, source })?,
             None => bind(DEFAULT_PORT).or_else(|_| bind(0)).map_err(failed)?,
         };
         let address = listener.local_addr().map_err(failed)?;
-        let topology = v1::Topology { guarantees, ..describe(program) };
-        let run = Arc::new(Run { topology, slot: LiveSlot::default(), finished: false.into() });
+        let mut secret = [0; 16];
+        getrandom::fill(&mut secret).map_err(|error| failed(error.into()))?;
+        let token = format!("{:032x}", u128::from_le_bytes(secret));
+        let (run, editor) = (Arc::new(Run::default()), Arc::new(Editor::default()));
         let dashboard = Dashboard::new(Backend::Local(run.clone()), Site { port: address.port(), ..Site::default() });
         let server =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().map_err(failed)?;
         listener.set_nonblocking(true).map_err(failed)?;
         let listener = server.block_on(async { tokio::net::TcpListener::from_std(listener) }).map_err(failed)?;
+        let (queries, required) = (editor.clone(), token.clone());
         server.spawn(async move {
-            if let Err(error) = dashboard.serve(listener).await {
+            if let Err(error) = dashboard.serve(listener, queries, &required).await {
                 write_stderr(&format!("warning: the dashboard stopped: {error}\n"));
             }
         });
+        Ok(Self { run, editor, address, token, announced: Once::new(), _server: server })
+    }
+
+    /// Prints the URL of a page, unless one has been printed. The token is in the fragment, which is never sent.
+    pub fn announce(&self, page: &str) {
+        let Self { address, token, .. } = self;
+        self.announced.call_once(|| write_stderr(&format!("dashboard: http://{address}/#/{page}?token={token}\n")));
+    }
+
+    /// Sets the names that the editor's queries can read, and its first query.
+    pub fn set_queries(&self, session: Session, query: &str) {
+        self.editor.set(session, query);
+    }
+
+    /// Replaces the topology with the next version, and announces its page.
+    pub fn set_topology(&self, program: &Program, guarantees: Vec<v1::SinkGuarantee>) {
+        let mut topology = v1::Topology { guarantees, ..describe(program) };
+        let mut current = self.run.lock();
+        if let Some((summary, previous)) = topology.summary.as_mut().zip(current.summary.as_ref()) {
+            summary.version = previous.version + 1;
+        }
+        *current = topology;
+        drop(current);
         let has_views = squall_proto::live::view_components(program.topology()).next().is_some();
         let (name, page) = (&program.topology().topology().name, if has_views { "/views" } else { "" });
-        write_stderr(&format!("dashboard: http://{address}/#/topologies/{name}{page}\n"));
-        Ok(Self { run, _server: server })
+        self.announce(&format!("topologies/{name}{page}"));
     }
 
     /// Shows the slot that has started.
@@ -67,9 +103,13 @@ impl Ui {
         self.run.slot.set(monitor);
     }
 
+    /// Marks the topology as no longer running.
+    pub fn finish(&self) {
+        self.run.lock().summary.iter_mut().for_each(|summary| summary.state = v1::TopologyState::Inactive.into());
+    }
+
     /// Keeps the results of a finished run on display until Ctrl-C.
     pub fn linger(&self) -> Result<(), CliError> {
-        self.run.finished.store(true, Relaxed);
         on_runtime(async {
             let mut stop = Stop::new(false)?;
             write_stderr("the input has ended; the dashboard stays open until Ctrl-C\n");
@@ -118,11 +158,7 @@ fn describe(program: &Program) -> v1::Topology {
 
 impl LocalRun for Run {
     fn topology(&self) -> v1::Topology {
-        let mut topology = self.topology.clone();
-        if let Some(summary) = topology.summary.as_mut().filter(|_| self.finished.load(Relaxed)) {
-            summary.state = v1::TopologyState::Inactive.into();
-        }
-        topology
+        self.lock().clone()
     }
 
     fn stats(&self) -> Option<v1::SlotStats> {

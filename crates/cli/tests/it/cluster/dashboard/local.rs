@@ -56,7 +56,7 @@ fn a_local_run_shows_its_rows_and_stays_open_after_its_input_ends() {
     let mut run = Run(command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap());
     let mut stderr = BufReader::new(run.0.stderr.take().unwrap()).lines().map(Result::unwrap);
     let first = stderr.next().unwrap();
-    assert!(first.starts_with("dashboard: ") && first.ends_with("/#/topologies/sales/views"), "{first}");
+    assert!(first.starts_with("dashboard: ") && first.contains("/#/topologies/sales/views?token="), "{first}");
     let api = Api::new(&first["dashboard: ".len()..]);
     assert_eq!(api.get("/session").json(200)["mode"], "local");
     api.post("/actions", &json!({ "action": { "action": "kill", "topology": "sales" } })).json(404);

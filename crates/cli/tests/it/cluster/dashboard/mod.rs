@@ -2,6 +2,7 @@
 
 mod access;
 mod alerts;
+mod editor;
 mod http;
 mod live;
 mod local;

@@ -1,0 +1,118 @@
+//! Runs one query and prints its result.
+
+use std::io::{self, IsTerminal as _};
+
+use squall::{Cause, Outcome, RunError, Runner};
+use squall_pipeline::{AdHocQuery, Form, Outline, Results, Session};
+
+use super::printer::{Printer, Style};
+use super::{Emit, SqlArgs};
+use crate::client::Output;
+use crate::commands::pipeline::progress::{Progress, REFRESH};
+use crate::commands::pipeline::runtime_options;
+use crate::commands::pipeline::summary::Summary;
+use crate::commands::pipeline::ui::Ui;
+use crate::error::{CliError, PipelineError};
+use crate::output::{View as _, write_stderr};
+
+/// The settings with which queries run.
+pub(super) struct Executor<'a> {
+    pub args: &'a SqlArgs,
+    pub session: &'a Session,
+    pub style: Style,
+    /// The format of diagnostics.
+    pub output: Output,
+    pub ui: Option<&'a Ui>,
+}
+
+/// One run of a query.
+struct Attempt {
+    outline: Outline,
+    outcome: Outcome,
+    results: Results,
+    printer: Printer,
+}
+
+impl Executor<'_> {
+    /// Runs a query. Returns `false` if it was stopped, or the reader of the output has gone.
+    pub fn execute(&self, sql: &str) -> Result<bool, CliError> {
+        let mut query = self.session.prepare(sql)?;
+        let Attempt { outline, outcome, results, mut printer } = loop {
+            let attempt = self.attempt(&mut query)?;
+            let can_repeat = attempt.outcome.cause == Cause::Finished && !attempt.printer.has_printed();
+            match if can_repeat { query.widen_after(&attempt.outcome)? } else { None } {
+                Some(field) => {
+                    self.note(&format!("note: `{field}` has fractions, so the query runs again with it as a float\n"))
+                }
+                None => break attempt,
+            }
+        };
+        if self.output != Output::Json {
+            query.notes().for_each(|note| write_stderr(&format!("check: {note}\n")));
+        }
+        let is_finished = outcome.cause == Cause::Finished || results.has_reached_limit();
+        // Part of a recorded input does not give the answer. For other input, the rows so far are all there is.
+        let has_answer = outcome.is_success() && results.failure().is_none() && (is_finished || !query.is_recorded());
+        if !printer.finish(&results, has_answer)? {
+            return Ok(false);
+        }
+        let summary = Summary::new(&outline, &outcome, false);
+        match summary.problems() {
+            problems if problems.is_empty() => {}
+            _ if self.output == Output::Json => write_stderr(&format!("{}\n", summary.json())),
+            problems => write_stderr(&problems),
+        }
+        let cause = match (results.failure(), summary.lost_rejects()) {
+            (Some(failure), _) => failure,
+            _ if !outcome.is_success() => "the query failed",
+            _ if !has_answer => "the query was stopped before its input ended",
+            (_, Some(PipelineError::Rejected { count, .. })) if !results.has_reached_limit() => {
+                return Err(PipelineError::LeftOut(count).into());
+            }
+            _ => return Ok(is_finished),
+        };
+        Err(PipelineError::Incomplete(cause.to_owned()).into())
+    }
+
+    fn note(&self, text: &str) {
+        if self.output != Output::Json {
+            write_stderr(text);
+        }
+    }
+
+    fn attempt(&self, query: &mut AdHocQuery) -> Result<Attempt, CliError> {
+        let can_redraw = matches!(self.style, Style::Table { .. }) && io::stdout().is_terminal();
+        let wants_changes = self.args.emit.map_or(query.is_live() && !can_redraw, |emit| emit == Emit::Changes);
+        let options = runtime_options(self.args.cores);
+        let (topology, outline, mut results) = query.build(options.cores, wants_changes, self.ui.is_some())?;
+        let program = topology.build().map_err(PipelineError::Topology)?;
+        let is_table = results.form() == Form::Table;
+        let redraws = is_table && can_redraw && !query.is_recorded() && self.args.emit.is_none();
+        let mut printer = Printer::new(&results, self.style, query.is_live(), redraws);
+        let progress = match printer.display() {
+            Some(display) => Progress::around(display, self.output),
+            None => Progress::new(is_table && query.is_recorded(), true, self.output),
+        };
+        if let Some(ui) = self.ui {
+            ui.set_topology(&program, Vec::new());
+        }
+        let mut runner = Runner::new(program).options(options);
+        if let Some(time) = self.args.run_for {
+            runner = runner.run_for(time);
+        }
+        if let Some(ui) = self.ui {
+            runner = runner.on_start(|monitor| ui.show(monitor));
+        }
+        if progress.is_visible() && !redraws {
+            runner = runner.every(REFRESH, |now| progress.update(now));
+        }
+        let outcome = results.run(runner, |results| printer.update(results));
+        progress.finish();
+        self.ui.into_iter().for_each(Ui::finish);
+        let outcome = outcome.map_err(|error| match error {
+            RunError::Interrupted => PipelineError::Incomplete("the query was stopped before it started".to_owned()),
+            error => PipelineError::Run(error),
+        })?;
+        Ok(Attempt { outline, outcome, results, printer })
+    }
+}

@@ -1,0 +1,97 @@
+//! Lays out rows as aligned text. Unlike [`crate::output::Table`], it can print rows before the last one is known.
+
+use squall::{Column, DataType, Value};
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
+/// A longer value does not widen its column for the other rows.
+const MAX_PADDING: usize = 120;
+
+/// The layout of a table.
+pub(super) struct Grid {
+    columns: Vec<Column>,
+    widths: Vec<usize>,
+    /// The width at which a value is cut.
+    max_width: usize,
+}
+
+/// Cuts a text to `width` columns of a terminal, and marks the cut.
+pub(super) fn cut(text: &mut String, width: usize) {
+    if text.len() <= width || text.width() <= width {
+        return;
+    }
+    let mut used = 0;
+    let end = text.char_indices().find(|(_, letter)| {
+        used += letter.width().unwrap_or(0);
+        used >= width
+    });
+    text.truncate(end.map_or(text.len(), |(at, _)| at));
+    text.push('…');
+}
+
+/// Escapes the characters that a terminal would interpret.
+fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        if letter.is_control() || squall_types::is_bidi_control(letter) {
+            shown.extend(letter.escape_default());
+        } else {
+            shown.push(letter);
+        }
+    }
+    shown
+}
+
+impl Grid {
+    pub fn new(columns: &[Column], max_width: usize) -> Self {
+        Self { columns: columns.to_vec(), widths: columns.iter().map(|it| it.name.width()).collect(), max_width }
+    }
+
+    /// Formats the values of a row, and widens the columns to hold them.
+    pub fn cells(&mut self, row: &[Value]) -> Vec<String> {
+        let mut bytes = Vec::new();
+        let cell = |((value, column), width): ((&Value, &Column), &mut usize)| {
+            bytes.clear();
+            squall_formats::write_text(value, column.data_type, &mut bytes);
+            let mut text =
+                if value.is_null() { "NULL".to_owned() } else { printable(&String::from_utf8_lossy(&bytes)) };
+            cut(&mut text, self.max_width);
+            *width = text.width().min(MAX_PADDING).max(*width);
+            text
+        };
+        row.iter().zip(&self.columns).zip(&mut self.widths).map(cell).collect()
+    }
+
+    /// Returns the names of the columns, and a rule below them.
+    pub fn heading(&self) -> String {
+        let names: Vec<_> = self.columns.iter().map(|column| column.name.clone()).collect();
+        self.line(&names) + &self.line(&Vec::from_iter(self.widths.iter().map(|width| "-".repeat(*width))))
+    }
+
+    /// Returns one line. Numbers are aligned to the right.
+    pub fn line(&self, cells: &[String]) -> String {
+        let mut line = String::new();
+        for (index, ((cell, column), width)) in cells.iter().zip(&self.columns).zip(&self.widths).enumerate() {
+            let padding = " ".repeat(width.saturating_sub(cell.width()));
+            let parts = match column.data_type.base() {
+                DataType::Int | DataType::Float => [padding.as_str(), cell],
+                _ if index + 1 == cells.len() => [cell.as_str(), ""],
+                _ => [cell.as_str(), &padding],
+            };
+            line.extend([if index == 0 { "" } else { "  " }, parts[0], parts[1]]);
+        }
+        line + "\n"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_aligned_escaped_and_cut() {
+        let mut grid = Grid::new(&[Column::new("name", DataType::Text), Column::new("n", DataType::Int)], 8);
+        let rows = [["日本".into(), Value::Null], ["a\n\u{1b}[2J".into(), Value::Int(7)]].map(|row| grid.cells(&row));
+        let text = grid.heading() + &grid.line(&rows[0]) + &grid.line(&rows[1]);
+        assert_eq!(text, "name         n\n--------  ----\n日本      NULL\na\\n\\u{1…     7\n");
+    }
+}

@@ -1,0 +1,182 @@
+//! Prints the result of a query as a table, JSON or CSV.
+
+use std::io::{self, IsTerminal as _};
+use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use squall::{Column, DataType, Value};
+use squall_formats::{EncodeOptions, Encoder, Format};
+use squall_operators::Delivery;
+use squall_pipeline::{Form, Results};
+use terminal_size::{Height, Width};
+
+use super::grid::{Grid, cut};
+use crate::commands::pipeline::progress::REFRESH;
+use crate::error::CliError;
+use crate::output::{Grouped, write_exact};
+
+/// The first rows of input that is not live are held back, up to this many and for this long. They set the widths of the
+/// columns, and a query that ends meanwhile can still be repeated with corrected types.
+const HELD_ROWS: usize = 20_000;
+const HELD_TIME: Duration = Duration::from_secs(1);
+/// The width at which a terminal's table cuts a value, unless it is wide.
+const MAX_CELL: usize = 60;
+
+/// The format of results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Style {
+    Table { is_wide: bool },
+    Json,
+    Csv { escape_formulas: bool },
+}
+
+enum Layout {
+    /// The cells of the rows that have not been printed.
+    Grid(Grid, Vec<Vec<String>>),
+    /// The bytes that have not been printed.
+    Encoded(Encoder, Vec<u8>),
+}
+
+/// Writes one result to stdout.
+pub(super) struct Printer {
+    layout: Layout,
+    /// The number of values of a delivered row that are printed.
+    width: usize,
+    is_live: bool,
+    is_terminal: bool,
+    has_printed: bool,
+    /// The result of the last write, which is `false` if the reader has gone.
+    written: Result<bool, CliError>,
+    /// The table that is redrawn in place.
+    display: Option<ProgressBar>,
+    /// The time of the start, and later of the last redraw.
+    since: Instant,
+}
+
+impl Printer {
+    /// With `redraws`, the current rows are shown in place until the query ends.
+    pub fn new(results: &Results, style: Style, is_live: bool, redraws: bool) -> Self {
+        let (mut columns, is_terminal) = (results.columns().to_vec(), io::stdout().is_terminal());
+        let has_changes = results.form() == Form::Changes;
+        match style {
+            Style::Json if has_changes => columns.extend(Delivery::Log.columns()),
+            _ => columns.extend(has_changes.then(|| Column::new("op", DataType::Text))),
+        }
+        let encoded = |options: EncodeOptions| {
+            let encoder = Encoder::new(&options, &columns).expect("JSON and CSV can hold any columns");
+            let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+            Layout::Encoded(encoder, header)
+        };
+        let layout = match style {
+            Style::Table { is_wide } => Layout::Grid(
+                Grid::new(&columns, if is_terminal && !is_wide { MAX_CELL } else { usize::MAX }),
+                Vec::new(),
+            ),
+            Style::Json => encoded(EncodeOptions::new(if has_changes { Format::DebeziumJson } else { Format::Json })),
+            Style::Csv { escape_formulas } => {
+                let mut options = EncodeOptions::new(Format::Csv);
+                options.escape_formulas = escape_formulas;
+                encoded(options)
+            }
+        };
+        let display = redraws.then(|| {
+            let style = ProgressStyle::with_template("{msg}").expect("the template is valid");
+            ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(style)
+        });
+        let (width, since) = (columns.len(), Instant::now());
+        Self { layout, width, is_live, is_terminal, has_printed: false, written: Ok(true), display, since }
+    }
+
+    /// Returns the table that is redrawn in place, above which warnings must be printed.
+    pub fn display(&self) -> Option<ProgressBar> {
+        self.display.clone()
+    }
+
+    /// Returns `true` if any part of the result has been written.
+    pub fn has_printed(&self) -> bool {
+        self.has_printed
+    }
+
+    /// Prints the rows that have arrived. Returns `false` if no more can be written.
+    pub fn update(&mut self, results: &Results) -> bool {
+        if results.form() == Form::Table {
+            self.redraw(results);
+            return true;
+        }
+        results.new_rows().for_each(|row| self.add(row));
+        let is_due = self.is_live || results.total() > HELD_ROWS || self.since.elapsed() >= HELD_TIME;
+        if is_due && results.total() > 0 {
+            self.flush();
+        }
+        matches!(self.written, Ok(true))
+    }
+
+    /// Prints the rest. A table is printed only if it `is_complete`. Returns `false` if the reader has gone.
+    pub fn finish(&mut self, results: &Results, is_complete: bool) -> Result<bool, CliError> {
+        if is_complete && results.form() == Form::Table {
+            for rows in results.table(usize::MAX).chunks(HELD_ROWS) {
+                rows.iter().for_each(|row| self.add(row));
+                self.flush();
+            }
+        }
+        if is_complete || (results.form() != Form::Table && results.total() > 0) {
+            self.flush();
+        }
+        std::mem::replace(&mut self.written, Ok(false))
+    }
+
+    fn add(&mut self, row: &[Value]) {
+        match &mut self.layout {
+            Layout::Grid(grid, rows) => rows.push(grid.cells(&row[..self.width])),
+            Layout::Encoded(encoder, bytes) => {
+                encoder.line(&row[..self.width], bytes).expect("the row has a value for each column");
+            }
+        }
+    }
+
+    fn flush(&mut self) {
+        let bytes = match &mut self.layout {
+            Layout::Grid(grid, rows) => {
+                let heading = if self.has_printed { String::new() } else { grid.heading() };
+                rows.drain(..).fold(heading, |text, cells| text + &grid.line(&cells)).into_bytes()
+            }
+            Layout::Encoded(_, bytes) if self.is_terminal => escape_controls(&std::mem::take(bytes)),
+            Layout::Encoded(_, bytes) => std::mem::take(bytes),
+        };
+        self.has_printed = true;
+        if !bytes.is_empty() && matches!(self.written, Ok(true)) {
+            self.written = write_exact(&bytes);
+        }
+    }
+
+    fn redraw(&mut self, results: &Results) {
+        let (Some(display), Layout::Grid(grid, _)) = (&self.display, &mut self.layout) else { return };
+        if self.since.elapsed() < REFRESH {
+            return;
+        }
+        let (Width(width), Height(height)) = terminal_size::terminal_size().unwrap_or((Width(80), Height(24)));
+        // The heading, the count and the cursor take four lines.
+        let rows = results.table(usize::from(height).saturating_sub(4).max(1));
+        let rows: Vec<_> = rows.into_iter().map(|row| grid.cells(row)).collect();
+        let shown = if rows.len() < results.total() { format!("{} of ", rows.len()) } else { String::new() };
+        let count = format!("{shown}{} row(s) so far; press Ctrl-C to stop", Grouped(results.total() as u64));
+        let text = rows.iter().fold(grid.heading(), |text, cells| text + &grid.line(cells)) + &count;
+        let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
+        lines.iter_mut().for_each(|line| cut(line, usize::from(width)));
+        display.set_message(lines.join("\n"));
+        self.since = Instant::now();
+    }
+}
+
+/// Replaces the characters that a terminal would interpret with JSON escapes.
+fn escape_controls(bytes: &[u8]) -> Vec<u8> {
+    let mut text = String::with_capacity(bytes.len());
+    for letter in String::from_utf8_lossy(bytes).chars() {
+        if (letter.is_control() && !matches!(letter, '\n' | '\t')) || squall_types::is_bidi_control(letter) {
+            text += &format!("\\u{:04x}", u32::from(letter));
+        } else {
+            text.push(letter);
+        }
+    }
+    text.into_bytes()
+}

@@ -1,0 +1,112 @@
+//! The topology file whose spouts, tables and bolts a query can read.
+
+use std::collections::BTreeSet;
+
+use crate::document::write::{inline, key, multiline};
+use crate::document::{self, Entry, Item, Node};
+use crate::model::{Component, Kind, Pipeline, owner};
+use crate::problem::{InvalidFile, Problems};
+use crate::source_text::UNLIMITED;
+
+/// The sources that a query can read without affecting the file's own topology, each with the options that must be
+/// removed for that. Other types are refused, so a new connector is refused until it is listed here.
+const SAFE_SOURCES: [(&str, &[&str]); 9] = [
+    ("bluesky", &[]),
+    ("file", &[]),
+    ("generator", &[]),
+    // Without a group, the source commits no offsets.
+    ("kafka", &["group"]),
+    // A member of the queue group would take messages from the others. JetStream is refused separately.
+    ("nats", &["queue_group", "parallelism", "tasks"]),
+    ("s3", &[]),
+    ("sse", &[]),
+    ("stdin", &[]),
+    ("websocket", &[]),
+];
+/// The sections that are copied whole, because the components may depend on them.
+const SHARED_SECTIONS: [&str; 3] = ["params", "state", "function"];
+
+/// A checked topology file, and its document before parameters were substituted.
+pub(super) struct Base {
+    pub pipeline: Pipeline,
+    pub params: Vec<(String, String)>,
+    root: Node,
+}
+
+impl Base {
+    pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
+        let pipeline = Pipeline::parse(file, contents, params)?;
+        let text = String::from_utf8_lossy(contents);
+        let root = document::parse(text.trim_start_matches('\u{feff}'), &mut Problems::default());
+        Ok(Self { pipeline, params: params.to_vec(), root: root.expect("the text has just been parsed") })
+    }
+
+    /// Returns the names of the streams and tables that a query can read.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let is_on = |name: &&String| self.pipeline.component(owner(name)).is_some_and(|it| it.section() != "sink");
+        let tables = self.pipeline.tables.iter().map(|table| &table.id);
+        self.pipeline.streams.keys().filter(is_on).chain(tables).map(String::as_str)
+    }
+
+    /// Returns the components and tables that produce the stream or table `name`.
+    pub fn upstream(&self, name: &str) -> BTreeSet<String> {
+        let mut needed = BTreeSet::from([owner(name).to_owned()]);
+        for component in self.pipeline.components.iter().rev() {
+            if needed.contains(&component.id) {
+                needed.extend(component.inputs.iter().map(|input| owner(input).to_owned()));
+                if let Kind::Query { tables, .. } = &component.kind {
+                    needed.extend(tables.iter().cloned());
+                }
+            }
+        }
+        needed
+    }
+
+    pub fn sources<'a>(&'a self, needed: &'a BTreeSet<String>) -> impl Iterator<Item = &'a Component> {
+        self.pipeline.components.iter().filter(|it| it.section() == "spout" && needed.contains(&it.id))
+    }
+
+    /// Returns `true` if reading the source could take data from the file's own topology.
+    pub fn is_unsafe(&self, source: &Component) -> bool {
+        let has_stream = || ["spout", &source.id, "stream"].into_iter().try_fold(&self.root, Node::get).is_some();
+        SAFE_SOURCES.iter().all(|(name, _)| *name != source.type_name) || (source.type_name == "nats" && has_stream())
+    }
+
+    /// Returns the sections that declare the `needed` components. With `waits_for_end`, no row is late.
+    pub fn sections(&self, needed: &BTreeSet<String>, waits_for_end: bool) -> String {
+        let mut text = String::new();
+        for shared in self.root.entries().iter().filter(|it| SHARED_SECTIONS.contains(&it.key.as_str())) {
+            text += &format!("\n[{}]\n", shared.key);
+            text.extend(shared.node.entries().iter().map(line));
+        }
+        for section in ["table", "spout", "bolt"] {
+            for declared in self.root.section(section).iter().filter(|it| needed.contains(&it.key)) {
+                let source = self.pipeline.component(&declared.key).filter(|_| section == "spout");
+                let safe = source.and_then(|source| SAFE_SOURCES.iter().find(|(name, _)| *name == source.type_name));
+                let removed = safe.map_or(&[][..], |(_, removed)| removed);
+                text += &format!("\n[{section}.{}]\n", key(&declared.key));
+                for option in declared.node.entries().iter().filter(|it| !removed.contains(&it.key.as_str())) {
+                    text += &match option.key.as_str() {
+                        "event_time" if waits_for_end => without_late_rows(&option.node),
+                        _ => line(option),
+                    };
+                }
+            }
+        }
+        text
+    }
+}
+
+fn line(Entry { key: name, node, .. }: &Entry) -> String {
+    let value = match &node.item {
+        Item::Text(text) if text.contains('\n') => multiline(text),
+        other => inline(other),
+    };
+    format!("{} = {value}\n", key(name))
+}
+
+fn without_late_rows(event_time: &Node) -> String {
+    let kept = event_time.entries().iter().filter(|it| matches!(it.key.as_str(), "field" | "max_future"));
+    let kept: String = kept.map(|it| format!("{} = {}, ", it.key, inline(&it.node.item))).collect();
+    format!("event_time = {{ {kept}max_delay = \"{UNLIMITED}\", advance_when_idle = false }}\n")
+}

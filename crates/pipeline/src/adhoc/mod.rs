@@ -1,0 +1,20 @@
+//! Turns an ad hoc query into a topology.
+//!
+//! A [`Session`] finds the inputs that a query names, writes a topology file for them in memory, and checks it like any
+//! other. Its sink is then replaced by a channel to the caller, who reads the [`Results`].
+
+mod base;
+mod chart;
+mod input;
+mod pipe;
+mod query;
+mod results;
+mod rewrite;
+mod session;
+mod statement;
+
+pub use query::AdHocQuery;
+pub use results::{Form, Results};
+pub use session::{KEYWORDS, NamedInput, Session, Stdin};
+pub(crate) use statement::identifier;
+pub use statement::split_statements;

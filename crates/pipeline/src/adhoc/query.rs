@@ -1,0 +1,341 @@
+//! Writes the topology file of an ad hoc query, and builds its topology.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::os::fd::AsRawFd as _;
+use std::sync::Arc;
+
+use squall::{Code, Column, Outcome, TopologyBuilder};
+use squall_connectors::stdio::StdinOptions;
+use squall_operators::Delivery;
+use squall_sql::StreamSchema;
+use squall_sql::stage::SortOrder;
+
+use super::base::Base;
+use super::input::{Input, Origin};
+use super::pipe::{self, Pace, Sampled};
+use super::results::{Form, Results};
+use super::rewrite::{Edits, Rewritten};
+use super::statement::{KeyName, Statement};
+use super::{chart, identifier};
+use crate::codes;
+use crate::connectors::erase_source;
+use crate::document::write::{key, multiline, string};
+use crate::document::{Node, range_in_string};
+use crate::model::{Kind, Pipeline};
+use crate::options::Reader;
+use crate::outline::Outline;
+use crate::problem::{InvalidFile, Problems, Quotable, Span};
+
+/// The name of the topology, and of the query's text in messages.
+const NAME: &str = "query";
+/// The end of the reason for which an int field rejects a number with a fraction.
+const NEEDS_FLOAT: &str = "declare the field as float";
+
+/// Returns problems as an error that quotes `sql`.
+pub(super) fn into_error(sql: &str, problems: Problems) -> InvalidFile {
+    problems.into_error(&Quotable::new(NAME, sql))
+}
+
+/// Returns an error with one problem. `help` may be empty.
+pub(super) fn invalid(
+    sql: &str,
+    code: Code,
+    span: Option<&Span>,
+    message: impl Into<String>,
+    help: &str,
+) -> InvalidFile {
+    let mut problems = Problems::default();
+    let problem = problems.general(message).code(code);
+    (problem.span, problem.help) = (span.cloned(), (!help.is_empty()).then(|| help.to_owned()));
+    into_error(sql, problems)
+}
+
+/// Everything that a query reads.
+#[derive(Default)]
+pub(super) struct Sources {
+    pub base: Option<Arc<Base>>,
+    /// The components and tables of `base` that the query needs.
+    pub needed: BTreeSet<String>,
+    /// The pace of the sources among them, unless they are all recorded.
+    pub pace: Option<Pace>,
+    /// The `stdin` source among them, and its pipe until the query has started.
+    pub declared_pipe: Option<(String, Option<Sampled>)>,
+    pub reads_late_rows: bool,
+    pub reads_stdin: bool,
+    pub inputs: Vec<Input>,
+    /// The SQL that replaces each mention of a path.
+    pub names: Vec<(Span, String)>,
+    /// The names that a new component cannot have, besides those of `base`.
+    pub taken: BTreeSet<String>,
+}
+
+impl Sources {
+    /// Reserves `name`, with a number if it is taken.
+    pub fn free_name(&mut self, name: &str) -> String {
+        let is_declared =
+            |name: &str| self.base.iter().flat_map(|it| it.names()).any(|it| it.eq_ignore_ascii_case(name));
+        let mut candidates = [name.to_owned()].into_iter().chain((2..).map(|number| format!("{name}_{number}")));
+        let name = candidates.find(|name| !self.taken.contains(name) && !is_declared(name)).unwrap_or_default();
+        self.taken.insert(name.clone());
+        name
+    }
+
+    fn pace(&self) -> Pace {
+        self.inputs.iter().map(|input| input.pace).chain(self.pace).max().unwrap_or(Pace::Recorded)
+    }
+}
+
+/// A query that has been checked.
+pub struct AdHocQuery {
+    statement: Statement,
+    sources: Sources,
+    /// The names of the query's bolt, sink and view.
+    ids: [String; 3],
+    schema: StreamSchema,
+    /// The keys of `ORDER BY`, as positions among the results and the `sort_columns`.
+    order: Vec<(usize, SortOrder)>,
+    /// The places of the keys that are not results.
+    sort_columns: Vec<Span>,
+    /// For each input, the columns that the query reads.
+    used: Vec<BTreeSet<usize>>,
+}
+
+impl AdHocQuery {
+    pub(super) fn new(statement: Statement, mut sources: Sources) -> Result<Self, InvalidFile> {
+        let ids = ["result", "out", "chart"].map(|name| sources.free_name(name));
+        let (schema, order, sort_columns, used) = Default::default();
+        let mut query = Self { statement, sources, ids, schema, order, sort_columns, used };
+        query.plan()?;
+        Ok(query)
+    }
+
+    fn plan(&mut self) -> Result<(), InvalidFile> {
+        (self.order, self.sort_columns, self.schema) = Default::default();
+        let mut pipeline = self.check(&self.edits(true, true), false)?;
+        self.schema = pipeline.streams[&self.ids[0]].clone();
+        self.resolve_order()?;
+        if !self.sort_columns.is_empty() {
+            pipeline = self.check(&self.edits(true, true), false)?;
+        }
+        if let Some(Kind::Query { query, .. }) = pipeline.component(&self.ids[0]).map(|bolt| &bolt.kind) {
+            self.used = self.sources.inputs.iter().map(|input| query.used_columns(&input.id)).collect();
+        }
+        Ok(())
+    }
+
+    fn resolve_order(&mut self) -> Result<(), InvalidFile> {
+        let (columns, sql) = (&self.schema.columns, &self.statement.sql);
+        for key in &self.statement.order {
+            let fail = |message: &str, help| invalid(sql, codes::INVALID_SQL, Some(&key.span), message, help);
+            let column = match &key.name {
+                KeyName::Position(position) if (1..=columns.len()).contains(position) => Some(position - 1),
+                KeyName::Position(_) => return Err(fail("this position is not in the select list", "")),
+                KeyName::Name(name) => columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)),
+                KeyName::Expression => None,
+            };
+            if column.is_none() && self.statement.select_end.is_none() {
+                let message = "with DISTINCT or a set operation, ORDER BY must name a result column";
+                return Err(fail(message, "use the column's name or its position"));
+            }
+            self.order.push((column.unwrap_or(columns.len() + self.sort_columns.len()), key.order));
+            self.sort_columns.extend(column.is_none().then(|| key.span.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns the edits for a run. With `sorts` and `limits`, the reader of the results applies those clauses.
+    fn edits(&self, sorts: bool, limits: bool) -> Edits<'_> {
+        let limit = self.statement.limit.clone().filter(|(_, rows)| limits || *rows == 0).map(|(span, _)| span);
+        let nothing = self.sources.inputs.iter().find(|input| matches!(input.origin, Origin::Nothing));
+        let wrapper = match nothing {
+            Some(input) => Some(format!("WITH squall_unused AS (SELECT * FROM {}) ", identifier(&input.id))),
+            // A plain GROUP BY emits a result for each row, and none for empty input. As a subquery, it is a batch
+            // aggregate, whose sums also do not depend on the order of the rows.
+            None => self.schema.update_key.as_ref().map(|_| String::new()),
+        };
+        let sort_columns = if sorts { &self.sort_columns[..] } else { &[] };
+        Edits { cut: self.statement.sort_clause.clone().or(limit), sort_columns, wrapper }
+    }
+
+    /// Returns a topology file that runs `sql`. `sink` has the options of its sink.
+    fn file(&self, name: &str, sql: &str, sink: &str, has_view: bool) -> Result<(String, Span), InvalidFile> {
+        let (sources, [bolt, out, view]) = (&self.sources, &self.ids);
+        let mut text = format!("name = {}\n", string(name));
+        if let Some(base) = &sources.base {
+            text += &base.sections(&sources.needed, sources.pace() != Pace::Live && !sources.reads_late_rows);
+        }
+        for input in &sources.inputs {
+            text += &input.section().map_err(|cause| self.error(codes::UNUSABLE_SAMPLE, cause, ""))?;
+        }
+        text += &format!("\n[bolt.{}]\nsql = ", key(bolt));
+        let start = text.len();
+        text += &multiline(&format!("{sql}\n"));
+        let literal = start..text.len();
+        text += &format!("\n\n[sink.{}]\ntype = \"stdout\"\ninput = {}\n{sink}", key(out), string(bolt));
+        if has_view {
+            text += &format!("\n[view.{}]\ninput = {}\n{}", key(view), string(bolt), chart::options(&self.schema));
+        }
+        Ok((text, literal))
+    }
+
+    /// Checks a file from [`file`](Self::file), and moves its problems to their places in the query.
+    fn parse(&self, (text, literal): &(String, Span), rewritten: &Rewritten) -> Result<Pipeline, InvalidFile> {
+        let params = self.sources.base.as_ref().map_or(&[][..], |base| &base.params);
+        Pipeline::parse(NAME, text.as_bytes(), params).map_err(|found| {
+            let mut problems = Problems::default();
+            for problem in found.problems() {
+                let moved = problems.general(&problem.message).code(problem.code);
+                let range = problem.span.as_ref().and_then(|span| range_in_string(text, literal, span));
+                (moved.span, moved.help) = (range.and_then(|range| rewritten.origin(&range)), problem.help.clone());
+            }
+            into_error(&self.statement.sql, problems)
+        })
+    }
+
+    fn check(&self, edits: &Edits<'_>, has_view: bool) -> Result<Pipeline, InvalidFile> {
+        let rewritten = Rewritten::new(&self.statement, &self.sources.names, edits);
+        // This format accepts every result.
+        self.parse(&self.file(NAME, &rewritten.sql, "format = \"debezium-json\"\n", has_view)?, &rewritten)
+    }
+
+    fn error(&self, code: Code, message: impl Into<String>, help: &str) -> InvalidFile {
+        invalid(&self.statement.sql, code, None, message, help)
+    }
+
+    /// Returns the columns of the result.
+    pub fn columns(&self) -> &[Column] {
+        &self.schema.columns
+    }
+
+    /// Returns `true` if rows arrive as they happen, so the input may never end.
+    pub fn is_live(&self) -> bool {
+        self.sources.pace() == Pace::Live
+    }
+
+    /// Returns `true` if all input is known to be complete, so only its end gives the answer.
+    pub fn is_recorded(&self) -> bool {
+        self.sources.pace() == Pace::Recorded
+    }
+
+    /// Returns `true` if [`to_file`](Self::to_file) copies sections of a topology file, which may hold secrets.
+    pub fn copies_sections(&self) -> bool {
+        self.sources.base.is_some()
+    }
+
+    /// Returns the guesses about the inputs. After [`build`](Self::build), those about unused fields are left out.
+    pub fn notes(&self) -> impl Iterator<Item = &str> {
+        self.sources.inputs.iter().flat_map(|input| &input.notes).map(String::as_str)
+    }
+
+    /// Returns a topology file named `name` that prints and charts the result. It does not sort the rows.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid, or the query reads something that a file cannot declare.
+    pub fn to_file(&self, name: &str) -> Result<String, InvalidFile> {
+        let is_declarable = |input: &Input| match input.origin {
+            Origin::File(_) => true,
+            Origin::Pipe(_) => self.sources.reads_stdin && input.id.starts_with("stdin"),
+            Origin::Spooled(_) | Origin::Table(_) | Origin::Nothing => false,
+        };
+        if !self.sources.inputs.iter().all(is_declarable) {
+            let message = "only a query that starts from files, text on standard input or a source can be saved";
+            return Err(self.error(codes::INPUT_NOT_QUERYABLE, message, "put the data in a file, and query that"));
+        }
+        let edits = Edits { cut: self.statement.sort_clause.clone(), ..Edits::default() };
+        let rewritten = Rewritten::new(&self.statement, &self.sources.names, &edits);
+        let sink = match self.schema.is_updating() || self.statement.limit.is_some() {
+            true if self.is_live() => "format = \"debezium-json\"\n",
+            true => "emit = \"final\"\n",
+            false => "",
+        };
+        let file = self.file(name, &rewritten.sql, sink, true)?;
+        self.parse(&file, &rewritten).map(|_| file.0)
+    }
+
+    /// Builds the topology, with a view of the result if `has_view` is set. With `wants_changes`, a result that updates
+    /// is delivered as [`Form::Changes`].
+    ///
+    /// # Errors
+    /// Fails if a lookup table cannot be loaded, or a pipe has already been read.
+    pub fn build(
+        &mut self,
+        cores: usize,
+        wants_changes: bool,
+        has_view: bool,
+    ) -> Result<(TopologyBuilder, Outline, Results), InvalidFile> {
+        self.sources.inputs.iter_mut().zip(&self.used).for_each(|(input, used)| input.skip_unused(used));
+        let form = match self.schema.is_updating() {
+            true if wants_changes => Form::Changes,
+            false if self.order.is_empty() => Form::Rows,
+            _ => Form::Table,
+        };
+        // Where the reader applies the limit, the query can stop as soon as it has enough rows.
+        let edits = self.edits(form == Form::Table, form != Form::Changes && !has_view);
+        let limit = self.statement.limit.as_ref().filter(|_| edits.cut.is_some()).map(|(_, rows)| *rows);
+        let mut pipeline = self.check(&edits, has_view)?;
+        let schema = &pipeline.streams[&self.ids[0]];
+        let (is_updating, width) = (schema.is_updating(), schema.columns.len());
+        let form = if is_updating && form == Form::Rows { Form::Table } else { form };
+        let mut results = Results::new(self.columns().to_vec(), form, (width, is_updating), self.order.clone(), limit);
+        let outline = pipeline.outline();
+        for component in &mut pipeline.components {
+            if let Kind::Sink { connector, reading, .. } = &mut component.kind {
+                *connector = results.sink();
+                reading.iter_mut().filter(|_| form == Form::Table).for_each(|it| it.delivery = Delivery::Changes);
+            }
+        }
+        let connected = self.connect_pipes(&mut pipeline, &mut results);
+        connected.map_err(|cause| self.error(codes::UNUSABLE_SAMPLE, cause, ""))?;
+        Ok((pipeline.local(cores, false)?, outline, results))
+    }
+
+    /// Makes each `stdin` source read its own pipe.
+    fn connect_pipes(&mut self, pipeline: &mut Pipeline, results: &mut Results) -> Result<(), String> {
+        let mut pipes: Vec<(&str, Box<dyn Read + Send>)> = Vec::new();
+        if let Some((id, pipe)) = &mut self.sources.declared_pipe {
+            pipes.push((id, Box::new(pipe.take().ok_or("a pipe can be read only once")?)));
+        }
+        for input in &mut self.sources.inputs {
+            if let Some(bytes) = input.take_bytes()? {
+                pipes.push((&input.id, bytes));
+            }
+        }
+        for (id, bytes) in pipes {
+            let section = ["spout", id].into_iter().try_fold(&pipeline.root, Node::get);
+            let options = section.and_then(|section| Reader::default().read_own::<StdinOptions>(section));
+            let source = pipeline.components.iter_mut().find(|component| component.id == id).map(|it| &mut it.kind);
+            let (Some(mut options), Some(Kind::Source { connector, .. })) = (options, source) else {
+                unreachable!("the file declares `{id}` as a stdin source, and has been checked");
+            };
+            let reader =
+                pipe::feed(bytes, results.failure.clone()).map_err(|error| format!("cannot create a pipe: {error}"))?;
+            options.pipe = Some(format!("/dev/fd/{}", reader.as_raw_fd()).into());
+            *connector = erase_source(options);
+            results.pipes.push(reader);
+        }
+        Ok(())
+    }
+
+    /// Changes a field from int to float if the run rejected one of its values for having a fraction, which the sample
+    /// did not show. Returns the field's name; the query can then be built again.
+    ///
+    /// # Errors
+    /// Fails if the query is invalid with the new type.
+    pub fn widen_after(&mut self, outcome: &Outcome) -> Result<Option<String>, InvalidFile> {
+        let sources = &mut self.sources;
+        if sources.reads_stdin || sources.inputs.iter().any(|input| matches!(input.origin, Origin::Pipe(_))) {
+            return Ok(None);
+        }
+        let widened = sources.inputs.iter_mut().find_map(|input| {
+            let source = outcome.last.components.iter().find(|it| it.id.as_str() == input.id)?;
+            let reason = source.user.texts.values().find(|text| text.ends_with(NEEDS_FLOAT))?;
+            let (field, _) = reason.strip_prefix("field `")?.split_once('`')?;
+            input.widen(field).then(|| field.to_owned())
+        });
+        if widened.is_some() {
+            self.plan()?;
+        }
+        Ok(widened)
+    }
+}

@@ -1,0 +1,79 @@
+//! Writes the SQL that a bolt runs for an ad hoc query, and maps places in it back to the user's text.
+
+use super::statement::Statement;
+use crate::problem::Span;
+
+/// The changes that are made to a query, besides naming its files.
+#[derive(Default)]
+pub(super) struct Edits<'a> {
+    /// A final clause to leave out.
+    pub cut: Option<Span>,
+    /// The places of expressions to add to the select list.
+    pub sort_columns: &'a [Span],
+    /// Text before a `SELECT *` that reads the query as a subquery.
+    pub wrapper: Option<String>,
+}
+
+/// A rewritten query.
+#[derive(Default)]
+pub(super) struct Rewritten {
+    pub sql: String,
+    /// For each part that comes from the user's text: its place here and its place there.
+    parts: Vec<(Span, Span)>,
+}
+
+impl Rewritten {
+    /// Applies the edits. `names` has the SQL that replaces each mention of a file, in the order of the text.
+    pub fn new(statement: &Statement, names: &[(Span, String)], edits: &Edits<'_>) -> Self {
+        let mut out = Self::default();
+        if let Some(wrapper) = &edits.wrapper {
+            out.sql = format!("{wrapper}SELECT * FROM (\n");
+        }
+        let end = edits.cut.as_ref().map_or(statement.end, |cut| statement.sql[..cut.start].trim_end().len());
+        let select_end = statement.select_end.filter(|_| !edits.sort_columns.is_empty()).map_or(end, |at| at.min(end));
+        out.copy(statement, names, 0..select_end);
+        for (index, column) in edits.sort_columns.iter().enumerate() {
+            out.sql += ", ";
+            out.copy(statement, names, column.clone());
+            out.sql += &format!(" AS squall_sort_{index} ");
+        }
+        out.copy(statement, names, select_end..end);
+        if edits.wrapper.is_some() {
+            out.sql += "\n) AS result";
+        }
+        out
+    }
+
+    fn copy(&mut self, statement: &Statement, names: &[(Span, String)], span: Span) {
+        let mut start = span.start;
+        for (mention, name) in names.iter().filter(|(mention, _)| span.contains(&mention.start)) {
+            self.push(&statement.sql[start..mention.start], start..mention.start);
+            // The quotes may have been all that separated the path from its neighbours.
+            if !self.sql.ends_with([' ', '\n', '(']) {
+                self.sql.push(' ');
+            }
+            self.push(name, mention.clone());
+            if statement.sql[mention.end..]
+                .starts_with(|next: char| next.is_alphanumeric() || matches!(next, '_' | '"'))
+            {
+                self.sql.push(' ');
+            }
+            start = mention.end;
+        }
+        self.push(&statement.sql[start..span.end], start..span.end);
+    }
+
+    fn push(&mut self, text: &str, origin: Span) {
+        self.parts.push((self.sql.len()..self.sql.len() + text.len(), origin));
+        self.sql += text;
+    }
+
+    /// Returns the place in the user's text from which the bytes `span` come, if they come from there.
+    pub fn origin(&self, span: &Span) -> Option<Span> {
+        let (first, from) = self.parts.iter().find(|(part, _)| part.contains(&span.start))?;
+        let start = if first.len() == from.len() { from.start + span.start - first.start } else { from.start };
+        let (last, to) = self.parts.iter().rfind(|(part, _)| part.start < span.end)?;
+        let end = if last.len() == to.len() { to.start + span.end.min(last.end) - last.start } else { to.end };
+        Some(start..end.max(start))
+    }
+}

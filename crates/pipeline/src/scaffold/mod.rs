@@ -1,0 +1,107 @@
+//! Writes a first topology file for a sample of data.
+
+mod summary;
+
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use squall::DataType;
+use squall_connectors::file;
+use squall_formats::{Disorder, infer};
+use tempfile::TempDir;
+
+use self::summary::Profile;
+use crate::document::write::string;
+use crate::model::Pipeline;
+use crate::source_text::{self, UNLIMITED};
+
+/// The part of a pipe that is sampled. It is a little more than inference reads, which then knows that more follows.
+const PIPE_SAMPLE_BYTES: u64 = (1 << 20) + 1;
+
+/// Returns a topology file that reads `sample`, and prints and charts a summary of its rows. Guesses about the data
+/// become comments that start with `# Check: `.
+///
+/// `sample` is a file, a folder or a pattern. For `-` or a pipe, the topology reads standard input.
+///
+/// # Errors
+/// Returns the cause if the sample cannot be read or its fields cannot be inferred.
+pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
+    let given = sample.to_str().ok_or("the path is not UTF-8")?;
+    let mut file = format!("name = {}\n\n", string(name));
+    let copy = copy_pipe(given).map_err(|error| format!("cannot read {given}: {error}"))?;
+    let (path, inferred) = match &copy {
+        Some((_, path)) => {
+            file += "[spout.events]\ntype = \"stdin\"\n";
+            let label = if given == "-" { "stdin" } else { given };
+            let mut inferred = infer(Path::new(path)).map_err(|error| error.to_string().replace(path, label))?;
+            inferred.notes.iter_mut().for_each(|note| *note = note.replace(path, label));
+            (path.clone(), inferred)
+        }
+        None => {
+            let (path, inferred) = file::sample(given)?;
+            file += &format!("[params]\ninput = {}\n\n", string(&path));
+            file += "[spout.events]\ntype = \"file\"\npath = \"${input}\"\n";
+            (path, inferred)
+        }
+    };
+    file += &source_text::options(&inferred.options)?;
+    let columns = inferred.options.fields.columns();
+    if let Some(time) = columns.iter().find(|column| column.data_type == DataType::Timestamp) {
+        file += &event_time(&time.name, inferred.disorder.as_ref());
+    }
+    file += &source_text::fields("events", &inferred.options.fields, &inferred.notes)?;
+    file += &Profile::measure(&path, &columns).unwrap_or_default().sections(&columns);
+    file += "\n[sink.out]\ntype = \"stdout\"\ninput = \"summary\"\nemit = \"final\"\nformat = \"json\"\n";
+    let checked = Pipeline::parse(name, file.as_bytes(), &[]);
+    checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+}
+
+/// If `path` names standard input or a pipe, copies its start to a temporary folder and returns the copy's path.
+fn copy_pipe(path: &str) -> io::Result<Option<(TempDir, String)>> {
+    let pipe: Box<dyn Read> = match path {
+        "-" | "/dev/stdin" => Box::new(io::stdin()),
+        _ if fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) => Box::new(File::open(path)?),
+        _ => return Ok(None),
+    };
+    let folder = tempfile::tempdir()?;
+    // The extension of a named pipe implies its format.
+    let copy = folder.path().join(Path::new(path).file_name().unwrap_or("sample".as_ref()));
+    io::copy(&mut pipe.take(PIPE_SAMPLE_BYTES), &mut File::create(&copy)?)?;
+    Ok(Some((folder, copy.to_string_lossy().into_owned())))
+}
+
+/// Returns comments that propose an `event_time` with which no row of the sample is late. Both kinds of source end, so
+/// a late row of other input can fail the run.
+fn event_time(field: &str, disorder: Option<&Disorder>) -> String {
+    let (max_delay, finding) = match disorder {
+        Some(Disorder { is_complete: true, max_delay, .. }) if max_delay.is_zero() => {
+            (round_up(*max_delay), "The sample is in order.".to_owned())
+        }
+        Some(Disorder { is_complete: true, max_delay, .. }) => {
+            (round_up(*max_delay), format!("The sample is up to {} out of order.", round_up(*max_delay)))
+        }
+        _ => (
+            UNLIMITED.to_owned(),
+            "Not all rows were measured, so this keeps every window open until the input ends. If the input is sorted\n\
+             # or live, lower max_delay to get results sooner and to use less memory."
+                .to_owned(),
+        ),
+    };
+    format!(
+        "# Windows need an event time. Rows that are more than max_delay out of order are late.\n# {finding}\n\
+         # event_time = {{ field = {}, max_delay = \"{max_delay}\", on_late = \"fail\" }}\n",
+        string(field)
+    )
+}
+
+/// Returns the next whole number of minutes, hours or days above `delay`.
+fn round_up(delay: Duration) -> String {
+    let (seconds, unit) = match delay.as_secs() {
+        0..3_600 => (60, 'm'),
+        3_600..86_400 => (3_600, 'h'),
+        _ => (86_400, 'd'),
+    };
+    format!("{}{unit}", delay.as_secs() / seconds + 1)
+}

@@ -1,0 +1,271 @@
+//! Ad hoc queries over files and over the components of a topology file.
+
+use std::fmt::Write as _;
+
+use squall::{Cause, Options, Runner, Value};
+use squall_pipeline::{AdHocQuery, Form, InvalidFile, Session, codes, scaffold};
+use tempfile::TempDir;
+
+use crate::valid;
+
+/// The rows are not in the order of their times, and one lies in the future.
+const TRIPS: &str = "\
+payment,tip,zone,at
+card,2.5,1,2024-03-02T10:00:00Z
+cash,0.0,2,2024-03-01T09:00:00Z
+card,1.5,2,2999-03-01T10:30:00Z
+,9.0,1,2024-03-01T09:59:00Z
+card,5.0,3,2024-03-02T10:10:00Z
+";
+
+struct Folder(TempDir);
+
+impl Folder {
+    fn new() -> Self {
+        let folder = Self(tempfile::tempdir().unwrap());
+        folder.write("trips.csv", TRIPS);
+        folder.write("zones.jsonl", "{\"id\": 1, \"name\": \"north\"}\n{\"id\": 2, \"name\": \"south\"}\n");
+        folder
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.0.path().join(name), text).unwrap();
+    }
+
+    /// Replaces `@` with the folder's path.
+    fn expand(&self, text: &str) -> String {
+        text.replace('@', &format!("{}/", self.0.path().display()))
+    }
+
+    fn session(&self, file: &str) -> Session {
+        Session::with_file("t.toml", self.expand(file).as_bytes(), &[]).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    #[track_caller]
+    fn prepare(&self, session: &Session, sql: &str) -> AdHocQuery {
+        session.prepare(&self.expand(sql)).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    #[track_caller]
+    fn answer(&self, session: &Session, sql: &str) -> String {
+        run(&mut self.prepare(session, sql), false).0
+    }
+
+    /// Returns the first error of a query, and the text at its place.
+    #[track_caller]
+    fn refusal(&self, session: &Session, sql: &str) -> (InvalidFile, String) {
+        let sql = self.expand(sql);
+        let error = session.prepare(&sql).err().expect("the query is accepted");
+        let text = error.problems()[0].range().map(|range| sql[range].to_owned());
+        (error, text.unwrap_or_default())
+    }
+}
+
+/// Returns the result, with spaces between values and commas between rows.
+#[track_caller]
+fn run(query: &mut AdHocQuery, has_view: bool) -> (String, squall::Outcome) {
+    let (topology, _, mut results) = query.build(2, false, has_view).unwrap_or_else(|error| panic!("{error}"));
+    let mut options = Options::default();
+    options.cores = 2;
+    let value = |value: &Value| value.as_str().map_or_else(|| value.to_string().to_lowercase(), str::to_owned);
+    let (line, mut lines) = (|row: &[Value]| Vec::from_iter(row.iter().map(value)).join(" "), Vec::new());
+    let runner = Runner::new(topology.build().unwrap()).options(options).without_signals();
+    let outcome = results.run(runner, |results| {
+        lines.extend(results.new_rows().map(line));
+        true
+    });
+    let outcome = outcome.unwrap();
+    assert!(outcome.is_success() && results.failure().is_none(), "{}", outcome.report());
+    if results.form() == Form::Table {
+        lines.extend(results.table(usize::MAX).into_iter().map(line));
+    }
+    (lines.join(", "), outcome)
+}
+
+#[test]
+fn a_query_over_files_gives_the_batch_answer() {
+    let (folder, session) = (Folder::new(), Session::default());
+    for (sql, expected) in [
+        ("SELECT payment, count(*) AS n FROM '@trips.csv' GROUP BY ALL ORDER BY n DESC", "card 3, cash 1, null 1"),
+        ("SELECT zone FROM '@trips.csv' ORDER BY trips.tip DESC; -- by a column that is not selected", "1, 3, 1, 2, 2"),
+        ("SELECT zone FROM '@trips.csv' GROUP BY zone ORDER BY sum(tip) DESC LIMIT 2", "1, 3"),
+        ("SELECT DISTINCT payment FROM '@trips.csv' ORDER BY 1 NULLS FIRST", "null, card, cash"),
+        ("SELECT count(*) FROM '@trips.csv' WHERE tip > 100", "0"),
+        ("SELECT zone FROM '@trips.csv' LIMIT 2", "1, 2"),
+        ("SELECT zone, count(*) FROM '@trips.csv' GROUP BY zone LIMIT 1", "1 2"),
+        ("SELECT zone FROM '@trips.csv' LIMIT 0", ""),
+        (
+            "SELECT count(*) FROM TUMBLE('@trips.csv', at, INTERVAL '1 hour') GROUP BY window_start ORDER BY window_start",
+            "2, 2, 1",
+        ),
+        ("SELECT count(*) AS n FROM '@t*.csv' GROUP BY tumble(INTERVAL '1' DAY) ORDER BY n", "1, 2, 2"),
+        (
+            "SELECT name, count(*) FROM '@trips.csv' t LEFT JOIN '@zones.jsonl' z ON t.zone = z.id GROUP BY 1",
+            "north 2, south 2, null 1",
+        ),
+        ("WITH trips AS (SELECT 7 AS x) SELECT max(x + zone) FROM trips, '@trips.csv'", "10"),
+        ("SELECT 1 + 1, '${x}\"\"\"\\'", "2 ${x}\"\"\"\\"),
+    ] {
+        assert_eq!(folder.answer(&session, sql), expected, "{sql}");
+    }
+}
+
+#[test]
+fn errors_point_into_the_text_that_the_user_wrote() {
+    let (folder, session) = (Folder::new(), Session::default());
+    for (sql, text, message) in [
+        ("SELECT 'é\\\"' FROM '@trips.csv' WHERE tpi > 1", "tpi", "did you mean"),
+        ("SELECT zone FROM '@trips.csv'\nORDER BY 1 + nope", "nope", "nope"),
+        ("SELECT zone FROM '@trips.csv' ORDER BY 3", "3", "position"),
+        ("SELECT DISTINCT zone FROM '@trips.csv' ORDER BY tip", "tip", "DISTINCT"),
+        ("SELECT * FROM trips", "trips", "single quotes"),
+        ("SELECT * FROM 'absent.csv'", "'absent.csv'", "SQ9006"),
+        ("SELECT * FROM stdin", "stdin", "SQ9007"),
+        ("SELECT * FROM '@trips.csv' WHERE )", ")", "syntax error"),
+        ("SELECT 1; SELECT 2", ";", "one statement"),
+    ] {
+        let (error, found) = folder.refusal(&session, sql);
+        assert!(found == text && error.to_string().contains(message), "{sql}: {found:?}\n{error}");
+    }
+    assert!(folder.refusal(&session, &"x".repeat(40_000)).0.to_string().contains("longer than 32 KiB"));
+}
+
+#[test]
+fn values_beyond_the_sample_lose_no_rows() {
+    let (folder, session) = (Folder::new(), Session::default());
+    folder.write("late.csv", &format!("n,unused\n{}0.5,word\n", "1,2\n".repeat(1_200)));
+    let mut query = folder.prepare(&session, "SELECT count(*), sum(n) FROM '@late.csv'");
+    let (first, outcome) = run(&mut query, false);
+    assert_eq!((first.as_str(), query.widen_after(&outcome).unwrap().as_deref()), ("1200 1200", Some("n")));
+    let (second, outcome) = run(&mut query, false);
+    assert_eq!((second.as_str(), query.widen_after(&outcome).unwrap()), ("1201 1200.5", None));
+}
+
+const PLANT: &str = r#"
+name = "plant"
+[params]
+least = 1.0
+[source.trips]
+type = "file"
+path = "@trips.csv"
+fields = { tip = "float", zone = "int", at = "timestamp" }
+event_time = { field = "at", max_delay = "1s", max_future = "999999d", on_late = "divert" }
+[spout.ticks]
+type = "generator"
+fields = { n = { type = "sequence" } }
+[spout.topic]
+type = "kafka"
+brokers = "localhost:1"
+topic = "t"
+group = "production"
+fields = { n = "int" }
+[spout.queue]
+type = "redis"
+server = "localhost:1"
+stream = "s"
+group = "production"
+fields = { n = "int" }
+[spout.durable]
+type = "nats"
+servers = "localhost:1"
+stream = "s"
+consumer = "production"
+fields = { n = "int" }
+[table.zones]
+type = "file"
+path = "@zones.jsonl"
+fields = { id = "int", name = "text" }
+[bolt.named]
+sql = "SELECT name, tip FROM trips JOIN zones ON zone = id WHERE tip > $least"
+[bolt.queued]
+sql = "SELECT n FROM queue"
+[sink.out]
+type = "file"
+input = "named"
+path = "@out.jsonl"
+"#;
+
+#[test]
+fn a_query_reads_the_components_of_a_file_without_its_sinks() {
+    let folder = Folder::new();
+    let session = folder.session(PLANT);
+    for (sql, expected) in [
+        ("SELECT name, count(*) FROM named GROUP BY ALL", "north 2, south 1"),
+        ("SELECT count(*) AS n FROM TUMBLE(trips, at, INTERVAL '1 day') GROUP BY window_start ORDER BY n", "1, 2, 2"),
+        ("SELECT name FROM Zones ORDER BY id DESC", "south, north"),
+        ("SELECT count(*) FROM '@trips.csv' JOIN zones ON zone = id", "4"),
+    ] {
+        assert_eq!(folder.answer(&session, sql), expected, "{sql}");
+    }
+    assert!(!folder.0.path().join("out.jsonl").exists());
+    let mut endless = folder.prepare(&session, "SELECT 1 FROM ticks LIMIT 3");
+    let (rows, outcome) = run(&mut endless, false);
+    assert_eq!((rows.as_str(), outcome.cause, endless.is_live()), ("1, 1, 1", Cause::Stopped, true));
+}
+
+#[test]
+fn a_query_never_takes_data_from_the_file_s_own_topology() {
+    let folder = Folder::new();
+    let session = folder.session(PLANT);
+    for name in ["queue", "queued", "durable"] {
+        let (error, text) = folder.refusal(&session, &format!("SELECT * FROM {name}"));
+        assert_eq!((error.problems()[0].code, text.as_str()), (codes::INPUT_NOT_QUERYABLE, name));
+    }
+    let file = folder.prepare(&session, "SELECT * FROM topic").to_file("saved").unwrap();
+    assert!(file.contains("type = \"kafka\"") && !file.contains("production"), "{file}");
+}
+
+#[test]
+fn a_saved_query_is_a_valid_file_with_a_suitable_view() {
+    let (folder, session) = (Folder::new(), Session::default());
+    for (sql, view) in [
+        ("SELECT zone, count(*) AS n FROM '@trips.csv' GROUP BY ALL ORDER BY max(tip)", "bar"),
+        ("SELECT date_trunc('day', at) AS day, payment, sum(tip) FROM '@trips.csv' GROUP BY ALL", "line"),
+        ("SELECT sum(tip) FROM '@trips.csv'", "number"),
+        ("SELECT payment, tip FROM '@trips.csv' LIMIT 2", "table"),
+    ] {
+        let mut query = folder.prepare(&session, sql);
+        let outline = valid(&query.to_file("saved").unwrap(), &[]).outline();
+        assert!(outline.components.iter().any(|it| it.name == "chart" && it.type_name == view), "{sql}: {outline}");
+        assert!(!run(&mut query, true).0.is_empty(), "{sql}");
+    }
+}
+
+#[test]
+fn completion_offers_the_columns_of_the_named_inputs_and_paths() {
+    let folder = Folder::new();
+    let session = folder.session(PLANT);
+    assert_eq!(session.complete(&folder.expand("SELECT pay FROM '@trips.csv' WHERE"), "pay"), ["payment"]);
+    assert_eq!(session.complete("SELECT * FROM named GROUP BY na", "nam"), ["name", "named"]);
+    assert_eq!(session.complete("", "date_tr"), ["date_trunc("]);
+    assert_eq!(session.complete("", "SEL"), ["SELECT"]);
+    assert_eq!(session.complete("", &folder.expand("'@tr")), [folder.expand("'@trips.csv'")]);
+}
+
+#[test]
+fn a_new_file_charts_a_summary_that_suits_the_sample() {
+    let folder = Folder::new();
+    let mut posts = "user,select,records,time\n".to_owned();
+    for hour in 0..240 {
+        writeln!(posts, "u{},{hour}.5,x{hour},2024-01-{:02}T{:02}:00:00Z", hour % 2, hour / 24 + 1, hour % 24).unwrap();
+    }
+    folder.write("posts.csv", &posts);
+    folder.write("lists.jsonl", "{\"a\": [1, {}]}\n");
+    for (sample, expected) in [
+        ("posts.csv", "type = \"line\"\nx = \"day\"\ny = \"avg_select\"\nseries = \"user\"\n"),
+        ("zones.jsonl", "type = \"bar\"\nx = \"name\"\ny = \"records\"\n"),
+        ("lists.jsonl", "type = \"number\"\n"),
+    ] {
+        let file = scaffold("new", &folder.0.path().join(sample)).unwrap();
+        assert!(file.contains(expected), "{file}");
+    }
+}
+
+#[test]
+fn source_is_another_name_for_spout() {
+    let file = crate::with_query("SELECT k FROM s", "");
+    let outline = |file: &str| valid(file, &[]).outline().to_string();
+    assert_eq!(outline(&file.replace("[spout.", "[source.")), outline(&file));
+    let twice = crate::invalid(&format!("{file}[source.s]\ntype = 'stdin'"), &[]);
+    assert!(twice.to_string().contains("`s` is already used"), "{twice}");
+}
