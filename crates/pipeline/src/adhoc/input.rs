@@ -115,7 +115,11 @@ impl Input {
                 fields = fields.with(name, field.clone());
             } else {
                 self.notes.retain(|note| !note.contains(&format!("`{name}`")));
-                fields = fields.with(name, Field::new(FieldType::Text).paths(&field.path).optional());
+                // A JSON array or object is not valid text, so such a field is not looked up at all. A CSV header is
+                // recognised by the names of its columns.
+                let is_json = self.options.format == Some(Format::Json);
+                let paths = if is_json { vec![format!("squall_unused_{index}")] } else { field.path.clone() };
+                fields = fields.with(name, Field::new(FieldType::Text).paths(paths).optional());
             }
         }
         self.options.fields = fields;

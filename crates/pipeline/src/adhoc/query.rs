@@ -278,6 +278,13 @@ impl AdHocQuery {
         let (is_updating, width) = (schema.is_updating(), schema.columns.len());
         let form = if is_updating && form == Form::Rows { Form::Table } else { form };
         let mut results = Results::new(self.columns().to_vec(), form, (width, is_updating), self.order.clone(), limit);
+        if !is_updating {
+            // With the format of changes, the sink could be sent the retractions of windows, which `form` cannot hold.
+            let sinks = pipeline.root.entries_mut().iter_mut().filter(|section| section.key == "sink");
+            for sink in sinks.flat_map(|section| section.node.entries_mut()) {
+                sink.node = sink.node.filtered(|key| key != "format");
+            }
+        }
         let outline = pipeline.outline();
         for component in &mut pipeline.components {
             if let Kind::Sink { connector, reading, .. } = &mut component.kind {

@@ -111,6 +111,25 @@ fn a_query_over_files_gives_the_batch_answer() {
 }
 
 #[test]
+fn unused_json_values_reject_no_record_and_user_can_be_grouped() {
+    let (folder, session) = (Folder::new(), Session::default());
+    folder.write("posts.jsonl", "{\"user\": \"a\", \"x\": [{}]}\n{\"x\": 1}\n{\"user\": \"a\"}\n");
+    assert_eq!(folder.answer(&session, "SELECT user, count(*) FROM '@posts.jsonl' GROUP BY ALL"), "a 2, null 1");
+    assert_eq!(folder.answer(&session, "SELECT count(*) FROM '@posts.jsonl'"), "3");
+}
+
+#[test]
+fn a_log_is_recognised() {
+    let (folder, session) = (Folder::new(), Session::default());
+    let line =
+        |status| format!("10.0.0.1 - - [01/Mar/2024:10:00:00 +0000] \"GET /a HTTP/1.1\" {status} 5 \"-\" \"curl\"\n");
+    folder.write("access.log", &[200, 404, 200].map(line).concat());
+    assert_eq!(folder.answer(&session, "SELECT status, count(*) FROM '@access.log' GROUP BY ALL"), "200 2, 404 1");
+    let file = scaffold("log", &folder.0.path().join("access.log")).unwrap();
+    assert!(file.contains("format = \"regex\"") && file.contains("[view.chart]"), "{file}");
+}
+
+#[test]
 fn errors_point_into_the_text_that_the_user_wrote() {
     let (folder, session) = (Folder::new(), Session::default());
     for (sql, text, message) in [

@@ -86,9 +86,12 @@ fn inline_windows(select: &mut ast::Select) {
 /// `GROUP BY ALL` groups by the results that read a column and have no aggregate.
 fn group_by_all(select: &mut ast::Select) {
     let ast::GroupByExpr::All(modifiers) = &select.group_by else { return };
+    // The parser reads a bare `user` as a call.
+    let is_bare = |it: &ast::Expr| matches!(it, ast::Expr::Function(call) if call.args == ast::FunctionArguments::None);
     let is_key = |expr: &&ast::Expr| {
         walk::find(*expr, |it| as_aggregate(it).is_some() || is_over(it)).is_empty()
-            && !walk::find(*expr, |it| as_name(it).is_some() || as_call(it, &WINDOWS).is_some()).is_empty()
+            && !walk::find(*expr, |it| as_name(it).is_some() || is_bare(it) || as_call(it, &WINDOWS).is_some())
+                .is_empty()
     };
     let keys = select.projection.iter().filter_map(expr_of).filter(is_key).cloned().collect();
     select.group_by = ast::GroupByExpr::Expressions(keys, modifiers.clone());
