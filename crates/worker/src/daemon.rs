@@ -400,7 +400,7 @@ impl Daemon {
             code: codes::LIMITS_NOT_KEPT,
             cause: format!("cannot enforce slot CPU and memory limits: {why}"),
             next_step:
-                "delegate a cgroup to the worker (docs/operations.md), or unset slots.cpu_percent and slots.memory"
+                "delegate a cgroup to the worker (systemd's Delegate=), or unset slots.cpu_percent and slots.memory"
                     .to_owned(),
         });
         let concerns = self

@@ -42,7 +42,7 @@ fn entries() -> Vec<Entry> {
     entries
 }
 
-/// Converts a table cell for a terminal. Links become their text, followed by a path from the repository's root.
+/// Converts a table cell for a terminal. Links become their text, followed by the manual's page.
 fn plain(cell: &str) -> String {
     let mut text = String::new();
     let mut rest = cell;
@@ -52,7 +52,7 @@ fn plain(cell: &str) -> String {
     {
         let place = match target.split_once("#sq") {
             Some((_, number)) if number.parse::<u16>().is_ok() => format!("SQ{number}"),
-            _ => target.replacen("../", "docs/", 1),
+            _ => target.replacen("../", "manual: ", 1).replacen(".md", "", 1),
         };
         text += before;
         text += &if label == place { place } else { format!("{label} ({place})") };
@@ -128,6 +128,6 @@ mod tests {
     #[test]
     fn links_and_line_breaks_become_plain_text() {
         let cell = "Add `[a]` or [`[b]`](../x.md#b).<br>See [SQ1001](#sq1001) and [this](rust.md#sq1002).";
-        assert_eq!(plain(cell), "Add `[a]` or `[b]` (docs/x.md#b).\nSee SQ1001 and this (SQ1002).");
+        assert_eq!(plain(cell), "Add `[a]` or `[b]` (manual: x#b).\nSee SQ1001 and this (SQ1002).");
     }
 }

@@ -60,14 +60,10 @@ impl Refusal {
             Self::NotAllowedInPhase { phase: Phase::Killed, .. } => {
                 "wait until the topology is removed, then submit it again"
             }
-            Self::NotAllowedInPhase { .. } => {
-                "change the topology's state first; docs/concepts.md describes the lifecycle"
-            }
+            Self::NotAllowedInPhase { .. } => "change the topology's state first; `squall describe` shows it",
             Self::WaitNotOver { .. } => "wait, or kill the topology again with a shorter wait",
             Self::UnknownVersion { .. } => "choose a retained version; `squall versions` lists them",
-            Self::NameTaken(_) => {
-                "submit with --update to deploy a new version, or rename the topology in its source code"
-            }
+            Self::NameTaken(_) => "submit with --update to deploy a new version, or give the topology another name",
             Self::KeyGroupsChanged { .. } => "keep the number of key groups, or kill the topology and submit it again",
             Self::Unreadable { .. } => "submit the output of running the topology's program with --describe",
             Self::Invalid { .. } => "fix the topology; `squall explain` describes the problem's code",
@@ -85,7 +81,7 @@ impl Refusal {
             }
             Self::UnknownToken(_) => "check the ID; `squall tokens` lists the tokens",
             Self::TokenTaken(_) => "request a new token",
-            Self::LimitExceeded { .. } => "stay within the limit; docs/concepts.md lists the limits",
+            Self::LimitExceeded { .. } => "stay within the limit, or remove something that counts towards it",
             Self::Moving { .. } => "retry in a few seconds, when the migration has finished or been cancelled",
             Self::Upgrading { .. } => {
                 "wait for the upgrade to finish (`squall describe` shows its progress), or run `squall rollback` \
@@ -104,8 +100,8 @@ impl Refusal {
                  `squall savepoint` first keeps a copy of the old state"
             }
             Self::TableUnreadable { .. } => {
-                "store the new type in a table with a different name, declare with state_version that the new \
-                 version can read the old entries, or rename the component so that it starts with empty state"
+                "rename the component so that it starts with empty state; in Rust, you can also store the new type in \
+                 a table with a different name, or declare with state_version that it can read the old entries"
             }
             Self::NotNewer { .. } => "restart this master; if the error recurs, replace the master and report a bug",
         }

@@ -80,7 +80,7 @@ impl ConfigError {
             Self::Unknown { nearest: Some(nearest), .. } => format!("did you mean {nearest}?"),
             Self::Unknown { nearest: None, .. } => "`squall config show` lists all settings".to_owned(),
             Self::Malformed { key, .. } => {
-                format!("see docs/configuration.md for valid values of {key}; `squall config show` prints the default")
+                format!("correct the value of {key}; `squall config show` prints the default")
             }
             Self::Violation(broken) => broken.next_step().to_owned(),
             Self::NoDataDir => "set data_dir, or --data-dir".to_owned(),

@@ -79,7 +79,7 @@ fn drops(topology: &Checked, replays: bool, progress: &VersionProgress) -> Vec<(
         if let Some(count) = recent(abandoned).filter(|_| it.is_spout) {
             drops.push((
                 format!("spout {id} has abandoned {count} failed tuple(s), which are not replayed"),
-                format!("squall logs {name} shows the errors; wrap the spout in squall::Replay to retry failed tuples"),
+                format!("squall logs {name} shows the errors; in Rust, squall::Replay retries failed tuples"),
             ));
         }
         if let Some(count) = recent(failed).filter(|_| !it.is_spout && !replays) {

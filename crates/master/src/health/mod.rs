@@ -225,7 +225,7 @@ impl ClusterSnapshot<'_> {
             let cause =
                 "the masters have no leader: changes and rescheduling are unavailable; running topologies continue";
             let next_step = "start the masters that are down and check their connectivity; if a majority is \
-                 permanently lost, stop this master and run: squall masters recover (docs/operations.md)";
+                 permanently lost, stop this master and run: squall masters recover";
             concerns.push(red("cluster".to_owned(), codes::NO_QUORUM, cause, next_step));
         }
         if let HostHealth::Stopped(reason) = &self.raft.health {

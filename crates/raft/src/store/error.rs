@@ -53,7 +53,7 @@ pub enum StorageError {
 }
 
 const REPLACE: &str = "do not copy another master's files: empty the data directory, start this master, and run \
-     `squall masters replace NAME`; if no majority of masters is intact, see docs/operations.md";
+     `squall masters replace NAME`; if no majority of masters is intact, see `squall help masters recover`";
 
 impl StorageError {
     /// Returns the stable error code.

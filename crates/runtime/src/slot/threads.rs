@@ -185,7 +185,8 @@ fn name_stuck(registry: &Registry, longer_than_ns: u64, named: &mut BTreeSet<Com
             tracing::warn!(
                 component = %component,
                 held_ms = ns / 1_000_000,
-                "a component is blocking a shared thread; declare it as blocking to give it a dedicated one"
+                "a component is blocking a shared thread; in a pipeline, the cause is a slow query or a busy machine; \
+                 in Rust, a component that waits must be declared as blocking"
             );
         }
     }

@@ -132,16 +132,18 @@ impl RunProblem {
             Self::GivenUp { .. } => report(
                 Code::new(3007),
                 self,
-                "check the component errors above; wrap the spout in squall::Replay to retry failed tuples",
+                "check the component errors above; in Rust, squall::Replay retries failed tuples",
             ),
             Self::Outside { .. } => report(
                 Code::new(3008),
                 self,
-                "check the component errors above; store unsent results in keyed state and retry on the next call",
+                "check the component errors above; a Rust bolt can keep unsent results in state and retry",
             ),
-            Self::Hung { .. } => {
-                report(Code::new(3006), self, "find where the component's execute or next blocks, and add a timeout")
-            }
+            Self::Hung { .. } => report(
+                Code::new(3006),
+                self,
+                "check the server or call that the component waits for, and add a timeout",
+            ),
         }
     }
 }

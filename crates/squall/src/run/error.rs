@@ -35,7 +35,7 @@ impl RunError {
         match self {
             Self::Start(error) => error.next_step(),
             Self::NoRuntime(_) | Self::NoSignals(_) => "raise the limit of open files for this user",
-            Self::Interrupted => "run it again; if startup hangs, check for blocking calls in prepare and open",
+            Self::Interrupted => "run it again; if startup hangs, check what the components wait for when they open",
         }
     }
 }

@@ -48,7 +48,7 @@ fn concerns(mood: Mood) -> Vec<v1::Concern> {
     let amber = |subject: &str, code, text: &str| concern(v1::Health::Amber, subject, code, text);
     let red = |subject: &str, code, text: &str| concern(v1::Health::Red, subject, code, text);
     let no_leader = "the masters have no leader: topologies keep running, but changes and rescheduling are blocked; \
-        start the masters that are down and check their connectivity; if quorum is lost, see docs/operations.md";
+        start the masters that are down and check their connectivity; if quorum is lost, run squall masters recover";
     match mood {
         Mood::Amber => vec![
             amber(
