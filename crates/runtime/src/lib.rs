@@ -48,6 +48,7 @@ pub use clock::Clock;
 pub use health::{Health, Issue};
 pub use output::{AckBatch, CustomGrouping};
 pub use replay::{DeadLetter, Replay, Undelivered};
+pub use sink::StagedParts;
 pub use sink::{Batching, CommitId, DEFER_SETTING, Rejects, Rows, Sink, SinkError};
 pub use slot::{
     Applied, Code, DeliveryStats, Fault, GroupingFactory, Injector, Instead, Look, Membership, Misread, Monitor,

@@ -62,7 +62,7 @@ pub use squall_runtime::{
     Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
 };
-pub use squall_runtime::{CHANGE, Change};
+pub use squall_runtime::{CHANGE, Change, StagedParts};
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
 pub use squall_state::Scope;

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
     BoltContext, BoltDeclarer, Column, CommitId, DataType, HealthReporter, OnError, Rejects, Rows, Secret, Sink,
-    SinkError, TopologyBuilder, Value,
+    SinkError, StagedParts, TopologyBuilder, Value,
 };
 use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
@@ -17,7 +17,7 @@ use super::markers::Markers;
 use super::target::{self, TableColumn};
 use super::write::{BEGIN, Writer, Written};
 use super::{check_url, encode, names};
-use crate::columns::find_column;
+use crate::columns::{find_column, split_deleted};
 use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_open};
@@ -148,6 +148,25 @@ enum Outcome {
     TableChanged,
 }
 
+/// The rows of one transaction.
+enum Output<'a> {
+    Whole(&'a StagedRows),
+    Parts(&'a mut StagedParts<StagedRows>),
+}
+
+impl Output<'_> {
+    async fn part(&mut self, index: usize) -> Result<Option<&StagedRows>, SinkError> {
+        match self {
+            Self::Whole(staged) => Ok((index == 0).then_some(*staged)),
+            Self::Parts(parts) => parts.get(index).await,
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Whole(staged) if staged.is_empty())
+    }
+}
+
 impl PostgresSink {
     /// Connects, and checks that the table can take the input.
     async fn connect(&self) -> Result<Session, Fault> {
@@ -184,17 +203,45 @@ impl PostgresSink {
         Ok((Writer::new(name, table, &columns, if has_key { key } else { &[] })?, earlier.values.into()))
     }
 
+    /// Writes all parts in the open transaction, or only their deletions. Refused rows are numbered across the parts.
+    async fn write_parts(
+        &self,
+        Session { connection, columns }: &Session,
+        output: &mut Output<'_>,
+        only_deletions: bool,
+    ) -> Result<Written, SinkError> {
+        let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let (mut refused, mut suspects, mut has_suspects) = (Vec::new(), self.suspects, false);
+        let (mut index, mut earlier_rows) = (0, 0);
+        while let Some(staged) = output.part(index).await? {
+            let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
+            let rows = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some()));
+            let rows: Vec<_> = rows.filter(|row| !only_deletions || writer.is_deleted(row)).collect();
+            let written = writer.write(&connection.client, &rows, suspects, held).await;
+            match written.map_err(|error| SinkError::retry(self.failure(connection, &error)))? {
+                Written::Rows { refused: more, suspects: since, has_suspects: found } => {
+                    refused.extend(more.into_iter().map(|(row, reason)| (earlier_rows + row, reason)));
+                    (suspects, has_suspects) = (since, has_suspects || found);
+                }
+                held @ Written::Held(_) => return Ok(held),
+            }
+            (index, earlier_rows) = (index + 1, earlier_rows + rows.len());
+        }
+        Ok(Written::Rows { refused, suspects, has_suspects })
+    }
+
     /// Writes rows in one transaction, unless the marker shows that they are written.
     ///
     /// Unless the outcome has written rows, the connection must be closed. After an error, either no row was written,
     /// or all were and the answer was lost.
     async fn transact(
         &self,
-        Session { connection, columns }: &Session,
+        session: &Session,
         marker: Option<&Marker>,
-        staged: &StagedRows,
+        staged: &mut Output<'_>,
         was_held: bool,
     ) -> Result<Outcome, SinkError> {
+        let Session { connection, columns } = session;
         let (client, fail) = (&connection.client, |error| SinkError::retry(self.failure(connection, &error)));
         let marker = self.markers.as_ref().zip(marker);
         if let Some((markers, marker)) = marker {
@@ -209,10 +256,11 @@ impl PostgresSink {
         } else {
             client.batch_execute(BEGIN).await.map_err(fail)?;
         }
-        let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
-        let rows: Vec<_> = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some())).collect();
-        let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
-        let written = writer.write(client, &rows, self.suspects, held).await.map_err(fail)?;
+        if matches!(staged, Output::Parts(_)) && split_deleted(&self.input).1.is_some() {
+            // A new row may take a unique value from one that a later part deletes. The second pass finds any refusal.
+            self.write_parts(session, staged, true).await?;
+        }
+        let written = self.write_parts(session, staged, false).await?;
         // The write has locked the table, so the columns cannot change between this check and the commit.
         if target::read_columns(client, &self.options.table).await.map_err(fail)? != *columns {
             return Ok(Outcome::TableChanged);
@@ -235,7 +283,7 @@ impl PostgresSink {
         &self,
         mut session: Option<Session>,
         marker: Option<&Marker>,
-        staged: &StagedRows,
+        staged: &mut Output<'_>,
     ) -> Result<(Session, Written), SinkError> {
         let mut was_held = self.held_since.is_some();
         loop {
@@ -249,6 +297,45 @@ impl PostgresSink {
                 return Ok((session, written));
             }
         }
+    }
+
+    /// Commits the output of a checkpoint or a batch, and rejects the rows that the server refuses.
+    async fn commit_output(
+        &mut self,
+        id: Option<CommitId>,
+        mut staged: Output<'_>,
+        rejects: &mut Rejects,
+    ) -> Result<(), SinkError> {
+        let marker = id.as_ref().map(Marker::new);
+        // The first commit of a writer reads the marker even without rows, to find out if it is ahead.
+        let writer = marker.as_ref().map(|marker| marker.writer.clone());
+        if staged.is_empty() && writer == self.checked {
+            return Ok(());
+        }
+        // The session is put back only after a success, so a retry starts with a new connection and a fresh schema.
+        let session = self.session.take().filter(|session| !session.connection.client.is_closed());
+        let write = Box::pin(self.write_staged(session, marker.as_ref(), &mut staged));
+        let (session, written) = report_if_slow(self.health.as_ref(), || self.slow(), write).await?;
+        let (refused, suspects) = match written {
+            Written::Rows { refused, suspects, .. } => (refused, suspects),
+            Written::Held(cause) => {
+                self.held_since.get_or_insert_with(Instant::now);
+                return Err(SinkError::retry(self.cannot_write(&session.connection, &cause)));
+            }
+        };
+        (self.session, self.checked, self.suspects, self.held_since) = (Some(session), writer, suspects, None);
+        let (mut refused, mut index, mut earlier_rows) = (refused.into_iter().peekable(), 0, 0);
+        while refused.peek().is_some()
+            && let Some(part) = staged.part(index).await?
+        {
+            let values = part.values(&self.input);
+            let (rows, end) = (values.chunks(self.input.len()), earlier_rows + values.len() / self.input.len());
+            while let Some((row, reason)) = refused.next_if(|(row, _)| *row < end) {
+                rows.clone().nth(row - earlier_rows).into_iter().for_each(|row| rejects.push(row, &reason));
+            }
+            (index, earlier_rows) = (index + 1, end);
+        }
+        Ok(())
     }
 
     fn failure(&self, connection: &Connection, error: &Error) -> String {
@@ -329,28 +416,19 @@ impl Sink for PostgresSink {
         staged: &StagedRows,
         rejects: &mut Rejects,
     ) -> Result<(), SinkError> {
-        let marker = id.as_ref().map(Marker::new);
-        // The first commit of a writer reads the marker even without rows, to find out if it is ahead.
-        let writer = marker.as_ref().map(|marker| marker.writer.clone());
-        if staged.is_empty() && writer == self.checked {
-            return Ok(());
-        }
-        // The session is put back only after a success, so a retry starts with a new connection and a fresh schema.
-        let session = self.session.take().filter(|session| !session.connection.client.is_closed());
-        let write = Box::pin(self.write_staged(session, marker.as_ref(), staged));
-        let (session, written) = report_if_slow(self.health.as_ref(), || self.slow(), write).await?;
-        let (refused, suspects) = match written {
-            Written::Rows { refused, suspects, .. } => (refused, suspects),
-            Written::Held(cause) => {
-                self.held_since.get_or_insert_with(Instant::now);
-                return Err(SinkError::retry(self.cannot_write(&session.connection, &cause)));
-            }
-        };
-        (self.session, self.checked, self.suspects, self.held_since) = (Some(session), writer, suspects, None);
-        let values = staged.values(&self.input);
-        for (index, reason) in refused {
-            values.chunks(self.input.len()).nth(index).into_iter().for_each(|row| rejects.push(row, &reason));
-        }
-        Ok(())
+        self.commit_output(id, Output::Whole(staged), rejects).await
+    }
+
+    fn stages_in_parts(&self) -> bool {
+        true
+    }
+
+    async fn commit_parts(
+        &mut self,
+        id: CommitId,
+        parts: &mut StagedParts<StagedRows>,
+        rejects: &mut Rejects,
+    ) -> Result<(), SinkError> {
+        self.commit_output(Some(id), Output::Parts(parts), rejects).await
     }
 }

@@ -128,10 +128,15 @@ impl Writer {
         copy.finish().await.map(drop)
     }
 
+    /// Returns `true` if a row deletes its key.
+    pub(super) fn is_deleted(&self, row: &[Value]) -> bool {
+        row.get(self.input.len()) == Some(&Value::Bool(true))
+    }
+
     /// Deletes first, so that a new row can take a value that another unique index has for a deleted one.
     async fn upsert(&self, client: &Client, rows: &[&[Value]]) -> Result<(), Error> {
-        let is_deleted = |row: &&[Value]| row.get(self.input.len()) == Some(&Value::Bool(true));
-        let (deleted, written): (Vec<_>, Vec<_>) = self.last_by_key(rows).into_iter().partition(is_deleted);
+        let (deleted, written): (Vec<_>, Vec<_>) =
+            self.last_by_key(rows).into_iter().partition(|row| self.is_deleted(row));
         if let Some(deletion) = self.deletion.as_ref().filter(|_| rows.is_empty() || !deleted.is_empty()) {
             self.execute(client, deletion, &self.key, &deleted).await?;
         }

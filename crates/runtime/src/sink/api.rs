@@ -7,6 +7,7 @@ use std::time::Duration;
 use squall_engine::state::StateValue;
 use squall_types::{Schema, Value};
 
+use super::StagedParts;
 use crate::api::{BoltContext, Failure, Result};
 
 /// A connector that writes rows to an external system.
@@ -63,6 +64,26 @@ pub trait Sink: Send + 'static {
         staged: &Self::Staged,
         rejects: &mut Rejects,
     ) -> impl Future<Output = Result<(), SinkError>> + Send;
+
+    /// Returns `true` if a transactional sink holds its staged rows in memory, and implements
+    /// [`commit_parts`](Self::commit_parts).
+    ///
+    /// While a barrier is delayed, the runtime then calls `stage` whenever the rows take eight times the batch limit in
+    /// bytes, and moves each result to the checkpoint store.
+    fn stages_in_parts(&self) -> bool {
+        false
+    }
+
+    /// Replaces [`commit`](Self::commit) for a checkpoint whose output was staged in several parts.
+    fn commit_parts(
+        &mut self,
+        id: CommitId,
+        parts: &mut StagedParts<Self::Staged>,
+        rejects: &mut Rejects,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send {
+        let _ = (id, parts, rejects);
+        ready(Err(SinkError::fatal("the checkpoint's output was staged in parts, which this sink cannot commit")))
+    }
 
     /// Checks the target against the last output that a transactional sink committed before a clean stop.
     ///

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use squall_types::topology::Fields;
 use squall_types::{ComponentId, Schema, StreamId, Value};
 
-use super::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
+use super::{Batching, CommitId, Rejects, Rows, Sink, SinkError, StagedParts};
 use crate::api::Result;
 
 /// The setting that makes a sink without transactions write rows only after their checkpoint is durable.
@@ -37,13 +37,23 @@ pub(super) struct Deferred<S: Sink> {
     bytes: usize,
     /// The number of parts of the current commit that are done.
     done: usize,
+    /// The number of [`StagedParts`] of the current commit that are done.
+    committed: usize,
     next: Next<S::Staged>,
     rejects: Rejects,
 }
 
 impl<S: Sink> Deferred<S> {
     pub fn new(inner: S) -> Self {
-        Self { inner, parts: Vec::new(), bytes: 0, done: 0, next: Next::Write, rejects: Rejects::default() }
+        Self {
+            inner,
+            parts: Vec::new(),
+            bytes: 0,
+            done: 0,
+            committed: 0,
+            next: Next::Write,
+            rejects: Rejects::default(),
+        }
     }
 
     async fn commit_part(&mut self, part: &Part) -> Result<(), SinkError> {
@@ -118,6 +128,27 @@ impl<S: Sink> Sink for Deferred<S> {
             self.done += 1;
         }
         self.done = 0;
+        rejects.0.append(&mut self.rejects.0);
+        Ok(())
+    }
+
+    fn stages_in_parts(&self) -> bool {
+        true
+    }
+
+    async fn commit_parts(
+        &mut self,
+        _: CommitId,
+        staged: &mut StagedParts<Vec<Part>>,
+        rejects: &mut Rejects,
+    ) -> Result<(), SinkError> {
+        while let Some(parts) = staged.get(self.committed).await? {
+            // The rejects of a failed call are discarded, so they stay in `self` until the end.
+            let mut so_far = Rejects::default();
+            self.commit(None, parts, &mut so_far).await?;
+            (self.rejects, self.committed) = (so_far, self.committed + 1);
+        }
+        self.committed = 0;
         rejects.0.append(&mut self.rejects.0);
         Ok(())
     }

@@ -5,10 +5,12 @@
 
 mod api;
 mod deferred;
+mod parts;
 mod transactional;
 mod writer;
 
 pub use api::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
 pub use deferred::DEFER_SETTING;
+pub use parts::StagedParts;
 pub(crate) use transactional::SinkCheckpoints;
 pub(crate) use writer::{Chunk, Link, Progress, Rejected, SinkFactory, Writer};

@@ -5,11 +5,23 @@ use std::sync::Arc;
 use squall_engine::state::{decode_value, encode_value};
 use squall_types::{KeyGroup, Schema};
 
+use super::parts::{self, PartWriter};
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
-use super::{CommitId, Rejects, Sink};
+use super::{CommitId, Rejects, Sink, StagedParts};
 use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
+
+/// Output is staged in parts of this many times the sink's batch limit in bytes. That is twice the amount at which the
+/// lane asks for a checkpoint, so only a delayed barrier causes parts.
+const BATCHES_PER_PART: usize = 8;
+
+/// The output of one checkpoint.
+enum Output<T> {
+    Whole(T),
+    /// The parts are in the checkpoint store.
+    Parts(Section),
+}
 
 /// A sink task's connection to the checkpoints of its slot.
 #[derive(Clone)]
@@ -26,16 +38,37 @@ impl SinkCheckpoints {
         CommitId::new(&lineage, self.info.component.as_str(), task_index, checkpoint)
     }
 
-    /// Hands staged output to the uploader, and returns its place in the checkpoint.
-    fn save<S: Sink>(&self, checkpoint: u64, staged: &S::Staged) -> Result<Section, Stopped> {
-        let unwritable = |error| Stopped::new(format!("{STATE_FAILED}: cannot save the staged output: {error}"));
-        let id = self.participant.generation().id(checkpoint);
-        let mut writer = SectionWriter::new(id, self.info.task, SectionKind::Staged);
-        writer.push(KeyGroup::NONE, &encode_value(staged).map_err(unwritable)?);
-        let (section, parts) = writer.finish();
-        parts.into_iter().for_each(|part| self.participant.report(LaneReport::Part(part)));
-        Ok(section)
+    fn section_writer(&self, checkpoint: u64) -> SectionWriter {
+        SectionWriter::new(self.participant.generation().id(checkpoint), self.info.task, SectionKind::Staged)
     }
+
+    /// Hands staged output to the uploader, after any earlier parts. Returns its place in the checkpoint.
+    async fn save<S: Sink>(
+        &self,
+        checkpoint: u64,
+        staged: S::Staged,
+        earlier: Option<PartWriter>,
+    ) -> Result<(Section, Output<S::Staged>), Stopped> {
+        let ((section, files), whole) = match earlier {
+            Some(mut parts) => {
+                parts.push(staged).await.map_err(unsaved)?;
+                (parts.finish(), None)
+            }
+            None => {
+                let mut writer = self.section_writer(checkpoint);
+                let encoded = encode_value(&staged).map_err(|error| unsaved(format!("{STATE_FAILED}: {error}")))?;
+                writer.push(KeyGroup::NONE, &encoded);
+                (writer.finish(), Some(staged))
+            }
+        };
+        files.into_iter().for_each(|file| self.participant.report(LaneReport::Part(file)));
+        let output = whole.map_or_else(|| Output::Parts(section.clone()), Output::Whole);
+        Ok((section, output))
+    }
+}
+
+fn unsaved(cause: String) -> Stopped {
+    Stopped::new(format!("cannot save the staged output: {cause}"))
 }
 
 impl Driver {
@@ -63,7 +96,7 @@ impl Driver {
             let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
             let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
             let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
-            let Some((_, bytes)) = record else { continue };
+            let Some((group, bytes)) = record else { continue };
             if !repeats {
                 // After a clean stop, an update may have given the name to another type of sink.
                 if let Ok(committed) = decode_value::<S::Staged>(&bytes) {
@@ -71,7 +104,12 @@ impl Driver {
                 }
                 continue;
             }
-            let staged = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
+            let staged = match group == parts::GROUP {
+                true => Output::Parts(entry.staged.clone()),
+                false => {
+                    Output::Whole(decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?)
+                }
+            };
             let id = checkpoints.commit_id(entry.index.into(), number);
             self.commit(sink, checkpoints, id, &staged, Open::default()).await?;
         }
@@ -86,7 +124,9 @@ impl Driver {
     ) -> Result<bool, Stopped> {
         let SinkCheckpoints { participant, info, .. } = checkpoints;
         // The rows since the last barrier, and the output that waits for its checkpoint.
-        let (mut open, mut waiting) = (Open::default(), None::<(u64, S::Staged, Open)>);
+        let (mut open, mut waiting) = (Open::default(), None::<(u64, Output<S::Staged>, Open)>);
+        // The last barrier that has arrived, and the parts that precede the next.
+        let (mut arrived, mut parts) = (0, None::<PartWriter>);
         loop {
             let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
             let message = tokio::select! {
@@ -99,10 +139,21 @@ impl Driver {
                     let began = tokio::time::Instant::now();
                     self.write(sink, chunk, &mut open).await?;
                     self.publish(&mut open, began.elapsed());
+                    let is_large = open.bytes >= sink.batching().max_bytes.saturating_mul(BATCHES_PER_PART);
+                    let announced = participant.progress().barrier;
+                    if is_large && announced > arrived && sink.stages_in_parts() {
+                        let (staged, health) = (retry_call!(self, sink.stage()), self.link.health.clone());
+                        let create = || {
+                            PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
+                        };
+                        parts.get_or_insert_with(create).push(staged).await.map_err(unsaved)?;
+                        open.bytes = 0;
+                    }
                 }
                 Some(Some(Message::Barrier(checkpoint))) => {
                     let staged = retry_call!(self, sink.stage());
-                    self.link.progress().staged = Some(checkpoints.save::<S>(checkpoint, &staged)?);
+                    let (section, staged) = checkpoints.save::<S>(checkpoint, staged, parts.take()).await?;
+                    (self.link.progress().staged, arrived) = (Some(section), checkpoint);
                     self.link.lane.notify();
                     waiting = Some((checkpoint, staged, std::mem::take(&mut open)));
                 }
@@ -126,12 +177,18 @@ impl Driver {
         sink: &mut S,
         checkpoints: &SinkCheckpoints,
         id: CommitId,
-        staged: &S::Staged,
+        staged: &Output<S::Staged>,
         mut rows: Open,
     ) -> Result<bool, Stopped> {
         let (began, mut rejects) = (tokio::time::Instant::now(), Rejects::default());
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
-        retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+        match staged {
+            Output::Whole(staged) => retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects))),
+            Output::Parts(section) => {
+                let mut parts = StagedParts::new(checkpoints.participant.store().clone(), section.clone());
+                retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
+            }
+        }
         self.link.committing.set(0);
         self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
         self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);

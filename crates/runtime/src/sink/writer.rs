@@ -248,7 +248,7 @@ pub(crate) struct Driver {
 pub(super) struct Open {
     chunks: usize,
     pub rows: usize,
-    bytes: usize,
+    pub bytes: usize,
     pub refused: usize,
     pub rejected: Vec<Rejected>,
     waited: Duration,

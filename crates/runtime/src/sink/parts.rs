@@ -1,0 +1,99 @@
+//! Staged output that is too large for memory.
+//!
+//! A barrier can wait for a long time, for example for a source's snapshot, and a sink must keep taking rows meanwhile.
+//! Its output is then staged in several parts, which go to the checkpoint store at once.
+//!
+//! Ordinary output is one record without a key group. Parts are records of [`GROUP`], after an empty one. A release
+//! without parts cannot decode that record, so it does not take the first part for the whole.
+
+use std::sync::Arc;
+
+use squall_engine::state::{StateValue, decode_value, encode_value};
+use squall_types::KeyGroup;
+
+use super::SinkError;
+use crate::api::HealthReporter;
+use crate::checkpoint::format::{Part, Section, SectionReader, SectionWriter};
+use crate::checkpoint::{STATE_FAILED, retry};
+use crate::store::{Store, StoreError};
+
+pub(super) const GROUP: KeyGroup = KeyGroup::new(0);
+
+/// Writes the parts of one checkpoint.
+pub(super) struct PartWriter {
+    section: SectionWriter,
+    store: Arc<dyn Store>,
+    health: HealthReporter,
+}
+
+impl PartWriter {
+    pub fn new(mut section: SectionWriter, store: Arc<dyn Store>, health: HealthReporter) -> Self {
+        section.push(GROUP, &[]);
+        Self { section, store, health }
+    }
+
+    /// Adds a part, and waits for its upload, so that a slow store causes back-pressure.
+    pub async fn push<T: StateValue>(&mut self, part: T) -> Result<(), String> {
+        let encoded = encode_value(&part).map_err(|error| format!("{STATE_FAILED}: {error}"))?;
+        drop(part);
+        self.section.push(GROUP, &encoded);
+        drop(encoded);
+        for file in self.section.take_parts() {
+            let mut has_failed = false;
+            let mut report = |error: &StoreError| {
+                has_failed = true;
+                self.health.problem(&format!("cannot upload staged output: {}: {error}", error.code()));
+            };
+            retry!(file.upload(&*self.store), &mut report).map_err(|error| format!("{}: {error}", error.code()))?;
+            if has_failed {
+                self.health.clear();
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the section, and the files that have yet to be uploaded.
+    pub fn finish(self) -> (Section, Vec<Part>) {
+        self.section.finish()
+    }
+}
+
+/// The parts of one checkpoint's output, for [`Sink::commit_parts`](super::Sink::commit_parts). They are read from the
+/// checkpoint store, one at a time.
+pub struct StagedParts<T> {
+    store: Arc<dyn Store>,
+    section: Section,
+    reader: SectionReader,
+    /// The number of records that have been read, including the empty one.
+    read: usize,
+    current: Option<T>,
+}
+
+impl<T: StateValue> StagedParts<T> {
+    pub(super) fn new(store: Arc<dyn Store>, section: Section) -> Self {
+        Self { reader: SectionReader::new(Arc::clone(&store), &section), store, section, read: 0, current: None }
+    }
+
+    /// Returns a part, or `None` after the last one. Parts are numbered from 0, and reading them in order is fastest.
+    ///
+    /// # Errors
+    /// Fails if the part is missing from the store or damaged.
+    pub async fn get(&mut self, index: usize) -> Result<Option<&T>, SinkError> {
+        let unreadable = |cause: String| SinkError::fatal(format!("cannot read the staged output: {cause}"));
+        self.current = None;
+        if self.read > index + 1 {
+            (self.reader, self.read) = (SectionReader::new(Arc::clone(&self.store), &self.section), 0);
+        }
+        while self.current.is_none() {
+            let record =
+                retry!(self.reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
+            let Some((_, bytes)) = record else { break };
+            self.read += 1;
+            if self.read > index + 1 {
+                let part = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
+                self.current = Some(part);
+            }
+        }
+        Ok(self.current.as_ref())
+    }
+}
