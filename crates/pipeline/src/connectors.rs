@@ -1,5 +1,6 @@
 //! The registered connectors, with their option types erased.
 
+use std::any::Any;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -14,11 +15,20 @@ use crate::document::Node;
 use crate::options::{Reader, schema_of};
 
 /// The object-safe form of [`SourceConnector`].
-pub(crate) trait AnySource: Send + Sync {
+pub(crate) trait AnySource: Any + Send + Sync {
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>>;
     fn is_bounded(&self) -> bool;
     fn is_replayable(&self) -> bool;
     fn is_acked(&self) -> bool;
+    fn change_key(&self) -> Option<&[String]>;
+    fn shares_reader(&self, other: &dyn AnySource) -> bool;
+    fn add_shared<'a>(
+        &self,
+        sources: &[(&str, &dyn AnySource)],
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+    ) -> Result<SpoutDeclarer<'a>, OptionError>;
     fn is_single_task(&self) -> bool;
     fn local_path(&self) -> Option<&Path>;
     fn add<'a>(
@@ -57,6 +67,11 @@ pub(crate) trait AnyTable: Send + Sync {
 
 struct Erased<T>(T);
 
+/// Returns the options of a source, if they have the type `T`.
+fn options_of<T: SourceConnector>(source: &dyn AnySource) -> Option<&T> {
+    (source as &dyn Any).downcast_ref::<Erased<T>>().map(|erased| &erased.0)
+}
+
 impl<T: SourceConnector> AnySource for Erased<T> {
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         self.0.check()
@@ -72,6 +87,25 @@ impl<T: SourceConnector> AnySource for Erased<T> {
 
     fn is_acked(&self) -> bool {
         self.0.is_acked()
+    }
+
+    fn change_key(&self) -> Option<&[String]> {
+        self.0.change_key()
+    }
+
+    fn shares_reader(&self, other: &dyn AnySource) -> bool {
+        options_of(other).is_some_and(|other| self.0.shares_reader(other))
+    }
+
+    fn add_shared<'a>(
+        &self,
+        sources: &[(&str, &dyn AnySource)],
+        topology: &'a mut TopologyBuilder,
+        id: &str,
+        settings: SourceSettings,
+    ) -> Result<SpoutDeclarer<'a>, OptionError> {
+        let sources: Vec<_> = sources.iter().filter_map(|(name, source)| Some((*name, options_of(*source)?))).collect();
+        self.0.add_shared(&sources, topology, id, settings)
     }
 
     fn is_single_task(&self) -> bool {

@@ -97,7 +97,8 @@ impl Component {
         match &self.kind {
             Kind::Query { query, .. } => query.is_stateful(),
             Kind::Operator(operators) => operators.live.is_stateful(),
-            Kind::Source { .. } | Kind::Sink { .. } | Kind::View(_) => false,
+            Kind::Source { connector, .. } => connector.change_key().is_some(),
+            Kind::Sink { .. } | Kind::View(_) => false,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Builds a topology from a checked pipeline.
 
 mod pushdown;
+mod upserts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -138,6 +139,9 @@ impl Builder<'_> {
         }
         let (rejected, late) = match &component.kind {
             Kind::Query { .. } if self.replace_query(component) => (Vec::new(), Vec::new()),
+            Kind::Source { connector, .. } if connector.change_key().is_some() => {
+                (self.updating_source(component, connector.as_ref())?, Vec::new())
+            }
             Kind::Source { connector, keys } => {
                 self.source(component, connector.as_ref(), keys)?;
                 (

@@ -129,6 +129,11 @@ impl Checker<'_> {
         let checked = connector.as_ref().and_then(|it| it.check().map_err(|errors| self.report(node, errors)).ok());
         let mut schema = StreamSchema::new(checked.or_else(|| Self::declared_columns(node))?);
         self.check_field_names(node);
+        if let Some(key) = connector.as_ref().and_then(|it| it.change_key()) {
+            let schema = super::upserts::schema(schema, key, node, &mut self.reader.problems);
+            self.catalog.streams.insert(it.id().to_owned(), schema);
+            return Some((type_name?, Kind::Source { connector: connector?, keys: keys? }));
+        }
         if let Some(SpoutKeys { arrival_column, .. }) = &mut keys {
             let implicit = self.need_arrival.contains(it.id()).then(|| IMPLICIT_ARRIVAL.to_owned());
             *arrival_column = arrival_column.take().or(implicit);

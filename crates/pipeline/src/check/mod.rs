@@ -10,6 +10,7 @@ mod event_time;
 mod graph;
 mod paths;
 pub(crate) mod templates;
+mod upserts;
 mod view;
 
 use std::collections::BTreeSet;
@@ -185,6 +186,7 @@ impl Checker<'_> {
         }
         paths::refuse_overlaps(&components, &tables, root, &mut self.reader.problems);
         changes::check(&components, &tables, root, &mut self.reader.problems);
+        upserts::check(&components, root, &mut self.reader.problems);
         event_time::check(&components, root, &mut self.reader.problems);
         (components, tables, declared.iter().map(|it| it.entry.key.clone()).collect())
     }
