@@ -22,7 +22,7 @@ pub mod generator;
 pub mod http;
 #[cfg(feature = "http-ingest")]
 pub mod ingest;
-#[cfg(any(feature = "http-ingest", feature = "sse", feature = "websocket"))]
+#[cfg(any(feature = "http-ingest", feature = "postgres", feature = "sse", feature = "websocket"))]
 mod io_thread;
 #[cfg(feature = "kafka")]
 pub mod kafka;

@@ -41,6 +41,8 @@ pub fn visit(visitor: &mut impl Visitor) {
     #[cfg(feature = "redis")]
     visitor.sink::<crate::redis::RedisSinkOptions>();
     #[cfg(feature = "postgres")]
+    visitor.source::<crate::postgres::PostgresCdcOptions>();
+    #[cfg(feature = "postgres")]
     visitor.sink::<crate::postgres::PostgresSinkOptions>();
     #[cfg(feature = "postgres")]
     visitor.table::<crate::postgres::PostgresTableOptions>();
@@ -63,6 +65,7 @@ pub fn missing_feature(name: &str) -> Option<&'static str> {
         ("sse", cfg!(feature = "sse")),
         ("websocket", cfg!(feature = "websocket")),
     ];
+    let name = if name == "postgres-cdc" { "postgres" } else { name };
     features.into_iter().find(|(feature, is_built)| *feature == name && !is_built).map(|(feature, _)| feature)
 }
 

@@ -21,7 +21,7 @@ host    all all       127.0.0.1/32 scram-sha-256
 /// A PostgreSQL server with an empty database, in UTF-8, UTC and the `C.UTF-8` locale. Dropping it stops the server and
 /// deletes its data.
 ///
-/// The server offers TLS. The superuser `postgres` needs no password. A role named `certified` authenticates with the
+/// The server offers TLS and logical replication. The superuser `postgres` needs no password. A role named `certified` authenticates with the
 /// client certificate, and any other role with its password.
 #[derive(Debug)]
 pub struct Postgres {
@@ -71,6 +71,7 @@ impl Postgres {
         let settings = format!(
             "listen_addresses = '127.0.0.1'\nport = {}\nunix_socket_directories = ''\n\
              fsync = off\nshared_buffers = 32MB\ndynamic_shared_memory_type = mmap\njit = off\ntimezone = 'UTC'\n\
+             wal_level = logical\nmax_replication_slots = 60\nmax_wal_senders = 30\n\
              ssl = on\nssl_ca_file = '../ca.pem'\nssl_cert_file = '../server.pem'\nssl_key_file = '../server.pem'\n",
             self.port.number()
         );
@@ -119,12 +120,22 @@ impl Postgres {
         self.try_psql_at(&self.url(), sql)
     }
 
-    pub(crate) fn try_psql_at(&self, url: &str, sql: &str) -> Result<String, String> {
-        let mut psql = Command::new(self.programs.join("psql"));
-        psql.env_clear().env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
+    /// Runs a script as [`try_psql`](Self::try_psql) does, in the database and with the role of `url`.
+    ///
+    /// # Errors
+    /// Returns the output of `psql` if it cannot connect or a statement fails.
+    pub fn try_psql_at(&self, url: &str, sql: &str) -> Result<String, String> {
+        let mut psql = self.client("psql");
         psql.args(["--no-psqlrc", "--quiet", "--no-align", "--tuples-only", "--set=ON_ERROR_STOP=1", url]);
         let rows = run(&mut psql, sql.as_bytes())?;
         Ok(rows.strip_suffix('\n').unwrap_or(&rows).to_owned())
+    }
+
+    /// Returns the command for one of PostgreSQL's client programs, such as `pgbench`.
+    pub fn client(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.env_clear().env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
+        command
     }
 
     /// Stops the server without a shutdown checkpoint, as a crash does, and waits until it has exited.

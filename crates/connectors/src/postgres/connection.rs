@@ -34,14 +34,7 @@ impl Connection {
                 Err(fault) => faults.push(fault),
             }
         }
-        // A failover may still make one of the other servers usable.
-        let is_setup = faults.iter().all(|fault| fault.is_setup);
-        let mut causes: Vec<_> = faults.into_iter().map(|fault| fault.message).collect();
-        causes.dedup();
-        Err(Fault {
-            message: format!("cannot connect to PostgreSQL at {}: {}", url.address(), causes.join("; ")),
-            is_setup,
-        })
+        Err(url.unreachable(faults))
     }
 
     async fn attempt(url: &Url, mut config: Config, role: Option<Role>) -> Result<Self, Fault> {

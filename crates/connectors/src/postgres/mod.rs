@@ -1,10 +1,11 @@
-//! A sink that writes to PostgreSQL, and lookup tables that are loaded from it.
+//! A source of PostgreSQL's changes, a sink that writes to it, and lookup tables that are loaded from it.
 //!
 //! Names are always quoted, and values travel as parameters or `COPY` data.
 //!
-//! A pooler may run each transaction on another server connection, so no prepared statement, setting or lock may
-//! outlive its transaction. Use the client's `*_typed` methods, which prepare no named statement.
+//! A pooler may run each transaction of a sink or table on another server connection, so no prepared statement,
+//! setting or lock may outlive its transaction. Use the client's `*_typed` methods, which prepare no named statement.
 
+mod cdc;
 mod connection;
 mod encode;
 mod fault;
@@ -20,6 +21,7 @@ mod write;
 
 use squall::Secret;
 
+pub use cdc::{DescribedField, DescribedTable, PostgresCdcOptions, describe_table};
 pub use sink::PostgresSinkOptions;
 pub use table::{PostgresTableOptions, load_table};
 

@@ -8,7 +8,7 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::tls::client;
@@ -35,6 +35,11 @@ pub(super) struct TlsSettings {
 impl TlsSettings {
     /// Reads the certificate files and returns a connector.
     pub(super) fn connector(&self) -> Result<MakeRustlsConnect, String> {
+        self.config().map(MakeRustlsConnect::new)
+    }
+
+    /// Reads the certificate files and returns the client's settings.
+    pub(super) fn config(&self) -> Result<ClientConfig, String> {
         let roots = match self.verify {
             Verify::Nothing => RootCertStore::empty(),
             _ => client::roots(("sslrootcert", self.roots.as_deref()))?,
@@ -47,7 +52,7 @@ impl TlsSettings {
             ("sslkey", self.key.as_deref()),
         )?;
         config.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(MakeRustlsConnect::new(config))
+        Ok(config)
     }
 }
 

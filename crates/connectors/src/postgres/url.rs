@@ -9,6 +9,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{Host, LoadBalanceHosts, SslMode};
 
 use super::tls::{TlsSettings, Verify};
+use crate::outage::Fault;
 
 const EXAMPLE: &str = "postgres://USER:PASSWORD@HOST:5432/DATABASE";
 
@@ -95,6 +96,16 @@ impl Url {
     ///
     /// The library tries all hosts itself, but cannot check their roles.
     pub(super) fn attempts(&self) -> Vec<(Config, Option<Role>)> {
+        let hosts = self.hosts();
+        let for_role = |role: &Option<Role>| match role {
+            Some(_) => hosts.iter().map(|host| (host.clone(), *role)).collect(),
+            None => vec![(self.config.clone(), None)],
+        };
+        self.roles.iter().flat_map(for_role).collect()
+    }
+
+    /// Returns the settings for each host, in the order in which to try them.
+    pub(super) fn hosts(&self) -> Vec<Config> {
         let (hosts, addresses, ports) = (self.config.get_hosts(), self.config.get_hostaddrs(), self.config.get_ports());
         let single = |index: usize| {
             let mut config = self.common.clone();
@@ -112,11 +123,19 @@ impl Url {
             let random = RandomState::new();
             order.sort_by_key(|index| random.hash_one(index));
         }
-        let for_role = |role: &Option<Role>| match role {
-            Some(_) => order.iter().map(|index| (single(*index), *role)).collect(),
-            None => vec![(self.config.clone(), None)],
-        };
-        self.roles.iter().flat_map(for_role).collect()
+        order.into_iter().map(single).collect()
+    }
+
+    /// Combines the faults of all attempts to connect.
+    pub(super) fn unreachable(&self, faults: Vec<Fault>) -> Fault {
+        // A failover may still make one of the other servers usable.
+        let is_setup = faults.iter().all(|fault| fault.is_setup);
+        let mut causes: Vec<_> = faults.into_iter().map(|fault| fault.message).collect();
+        causes.dedup();
+        Fault {
+            message: format!("cannot connect to PostgreSQL at {}: {}", self.address(), causes.join("; ")),
+            is_setup,
+        }
     }
 
     /// Returns the hosts and ports, for messages.

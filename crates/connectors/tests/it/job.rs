@@ -236,6 +236,10 @@ impl Visitor for Adder<'_> {
             let options: T = serde_json::from_value(without_type(self.options)).unwrap();
             self.columns = options.check().unwrap();
             let _ = options.add(self.topology, self.id, settings, &Pushdown::default()).unwrap();
+            if options.change_key().is_some() {
+                let names: Vec<_> = self.columns.iter().map(|column| column.name.clone()).collect();
+                self.topology.bolt(UPSERTS, move || Upserts(names.clone())).global(self.id);
+            }
         }
     }
 
@@ -254,6 +258,30 @@ fn without_type(options: &Value) -> Value {
     let mut options = options.clone();
     options.as_object_mut().unwrap().remove("type");
     options
+}
+
+/// The bolt behind a source that follows a table. Its counter `rejected` is reported as the source's.
+const UPSERTS: &str = "upserts";
+
+/// Passes on the rows that are inserted or updated, and rejects those with an invalid value.
+struct Upserts(Vec<String>);
+
+impl Bolt for Upserts {
+    fn declare(&self, streams: &mut Declarer) {
+        streams.stream("default", &self.0).rejected(OnError::Reject);
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> squall::Result {
+        let (change, row) = tuple.values().split_last().unwrap();
+        match squall::Change::from_value(change).unwrap() {
+            squall::Change::Upsert => out.emit(row),
+            squall::Change::Partial { invalid, .. } => {
+                invalid.iter().for_each(|(column, reason)| out.reject(format!("`{}`: {reason}", self.0[*column])));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
 }
 
 /// Fails every row until the file `gate` exists.
@@ -297,13 +325,16 @@ fn build(spec: &Spec) -> TopologyBuilder {
     };
     let columns = add(&mut topology, "source", &spec.source, Some(settings), Vec::new(), &[]);
     topology.set_tasks("source", spec.tasks.unwrap_or(1)).unwrap();
+    let has_upserts = topology.topology().components.iter().any(|it| it.id.as_str() == UPSERTS);
+    let source = if has_upserts { UPSERTS } else { "source" };
     if spec.gated {
         let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
-        topology.bolt("gate", move || Gate(names.clone())).global("source");
+        topology.bolt("gate", move || Gate(names.clone())).global(source);
     }
-    add(&mut topology, "sink", &spec.sink, None, columns, &[(if spec.gated { "gate" } else { "source" }, "default")]);
+    add(&mut topology, "sink", &spec.sink, None, columns, &[(if spec.gated { "gate" } else { source }, "default")]);
     let rejected = json!({ "type": "file", "path": "rejected.json", "if_exists": "append" });
-    let inputs = [("source", squall::REJECTED), ("sink", squall::REJECTED)];
+    let mut inputs = vec![("source", squall::REJECTED), ("sink", squall::REJECTED)];
+    inputs.extend(has_upserts.then_some((UPSERTS, squall::REJECTED)));
     add(&mut topology, "rejected", &rejected, None, squall::rejected_columns(), &inputs);
     topology
 }
@@ -314,6 +345,10 @@ fn save_metrics(snapshot: &Snapshot) {
         let name = |metric: &String| format!("{}.{metric}", component.id);
         metrics.extend(component.user.counters.iter().map(|(metric, value)| (name(metric), json!(value))));
         metrics.extend(component.user.gauges.iter().map(|(metric, value)| (name(metric), json!(value))));
+    }
+    if let Some(rejected) = metrics.remove("upserts.rejected").and_then(|it| it.as_i64()) {
+        let decoded = metrics.get("source.rejected").and_then(Value::as_i64).unwrap_or(0);
+        metrics.insert("source.rejected".to_owned(), json!(decoded + rejected));
     }
     let spouts = snapshot.spouts();
     metrics.extend([("acked".to_owned(), json!(spouts.acked)), ("failed".to_owned(), json!(spouts.failed))]);

@@ -71,3 +71,34 @@ fn files_get_changes_or_the_final_rows() {
     last.sort_by_key(Value::to_string);
     assert_eq!((Vec::from_iter(current.into_values()), last), (expected.to_vec(), expected.to_vec()));
 }
+
+#[test]
+fn a_spout_that_follows_a_table_is_an_updating_stream() {
+    let file = |options: &str, rest: &str| {
+        format!(
+            "name = 't'\n[spout.s]\ntype = 'postgres-cdc'\nurl = 'postgres://localhost/x'\ntable = 's'\n\
+             fields = {{ k = 'text', at = 'timestamp' }}\n{options}\n[bolt.q]\nsql = 'SELECT count(*) AS n FROM s'\n\
+             [view.v]\ntype = 'table'\ninput = 'q'\n{rest}"
+        )
+    };
+    let other =
+        "[spout.o]\ntype = 'postgres-cdc'\nurl = 'postgres://localhost/x'\ntable = 'o'\nfields = { k = 'text' }";
+    for (options, rest, cause) in [
+        ("key = ['id']", "", "unknown field `id`"),
+        ("key = ['k', 'k']", "", "twice"),
+        ("event_time = { field = 'at', max_delay = '1s' }", "", "cannot have `event_time`"),
+        ("parallelism = 2", "", "one task"),
+        ("", "[checkpoints]\nenabled = false", "needs checkpoints"),
+        ("", "[sink.out]\ntype = 'stdout'\ninput = 's'", "only appends"),
+        ("slot = 'a'", format!("{other}\nslot = 'b'").as_str(), "the same `slot`"),
+    ] {
+        let refusal = invalid(&file(options, rest), &[]).to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    let shared = valid(&file("key = ['k']", other), &[]).local(2, true).unwrap();
+    let sources = shared.topology().components.iter().filter(|it| it.id.as_str().ends_with(".source"));
+    assert_eq!(Vec::from_iter(sources.map(|it| it.id.as_str())), ["o.source"]);
+    let tests = "[test.empty]\nexpect.q = [{ n = 0 }]\n\
+                 [test.deleted]\ninput.s = [{ k = 'a' }, { k = 'b' }, { k = 'a', _weight = -1 }]\nexpect.q = [{ n = 1 }]";
+    valid(&file("key = ['k']", tests), &[]).test().iter().for_each(|result| assert!(result.passed(), "{result:?}"));
+}

@@ -5,6 +5,8 @@
 
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]
 mod brokers;
+#[cfg(feature = "postgres")]
+mod cdc;
 mod checkpoints;
 mod deleted;
 mod faults;

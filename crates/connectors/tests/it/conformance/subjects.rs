@@ -168,7 +168,7 @@ mod kafka {
 }
 
 #[cfg(feature = "postgres")]
-mod postgres {
+pub(super) mod postgres {
     use std::cell::RefCell;
 
     use squall_test_servers::Postgres;
@@ -176,7 +176,7 @@ mod postgres {
     use super::super::Server;
     use super::*;
 
-    struct Database(RefCell<Postgres>);
+    pub struct Database(pub RefCell<Postgres>);
 
     /// The sink with the given key, which may be empty.
     struct Sink<'a>(&'a Database, &'a [&'a str]);

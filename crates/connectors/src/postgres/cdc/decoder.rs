@@ -1,0 +1,316 @@
+//! Turns snapshot rows and replication messages into batches of changes.
+//!
+//! The decoder outlives connections. The server sends an interrupted transaction again from its start, so the decoder
+//! skips the changes that it has already taken.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use squall::{Change, RecordBatch, Value};
+
+use super::pgoutput::{Message, Relation};
+use super::plan::{Plan, Spout};
+use super::position::{RELOAD, retyped_column};
+use super::publication::Published;
+use super::table::{ColumnType, missing_column};
+use super::text::{self, Cell};
+use super::wire::Error;
+use crate::outage::Fault;
+
+/// A batch of this size ends at the next commit, where a barrier can pass.
+const ROWS: usize = 256;
+/// A batch of this size ends inside a transaction.
+const MAX_ROWS: usize = 2_048;
+const MAX_BYTES: usize = 1 << 20;
+
+/// The transaction or snapshot that has been partly decoded.
+struct Transaction {
+    /// The position of its commit record, or 0 for a snapshot.
+    commit: u64,
+    /// The number of changes that have been decoded, and the number that this connection has received.
+    decoded: u64,
+    received: u64,
+}
+
+/// For each spout of a table: its index, and the position of each field in the table's changes.
+type Readers = Vec<(usize, Vec<usize>)>;
+
+/// Collects the rows of the source.
+struct Rows {
+    batch: RecordBatch,
+    row: Vec<Value>,
+    /// The number of values before the spout's index and the change.
+    columns: usize,
+    has_index: bool,
+}
+
+impl Rows {
+    /// Adds a row of the spout `index`. Only an upsert reports its unchanged and invalid values.
+    fn push<'a>(&mut self, index: usize, spout: &Spout, cells: impl Iterator<Item = Cell<'a>>, mut change: Change) {
+        let (mut unchanged, mut invalid) = (Vec::new(), Vec::new());
+        for (field, (cell, (_, data_type))) in cells.zip(&spout.fields).enumerate() {
+            self.row.push(match cell {
+                Cell::Text(text) => text::parse(&text, *data_type).unwrap_or_else(|reason| {
+                    invalid.push((field, reason));
+                    text::shown(&text)
+                }),
+                Cell::Unchanged => {
+                    unchanged.push(field);
+                    Value::Null
+                }
+                Cell::Null => Value::Null,
+            });
+        }
+        if !(unchanged.is_empty() && invalid.is_empty()) && change == Change::Upsert {
+            change = Change::Partial { unchanged, invalid };
+        }
+        self.row.resize(self.columns, Value::Null);
+        self.row.extend(self.has_index.then_some(Value::Int(index as i64)));
+        self.row.push(change.into());
+        self.batch.push(self.row.drain(..));
+    }
+
+    /// Adds an insert, an update or a deletion. `positions` locates the spout's fields in `old` and `new`.
+    fn push_change(
+        &mut self,
+        (index, spout, positions): (usize, &Spout, &[usize]),
+        old: Option<&[Cell<'_>]>,
+        new: Option<&[Cell<'_>]>,
+    ) {
+        // An unchanged value is never null, so a null in the old row means that it has only the key.
+        let is_in_old =
+            |new: &[Cell<'_>], at: usize| new[at] == Cell::Unchanged && old.is_some_and(|old| old[at] != Cell::Null);
+        if let Some(old) = old {
+            let is_moved = |new: &[Cell<'_>]| {
+                spout.key.iter().map(|field| positions[*field]).any(|at| !is_in_old(new, at) && new[at] != old[at])
+            };
+            let cells = positions.iter().map(|at| old[*at].clone());
+            match new {
+                Some(new) if is_moved(new) => self.push(index, spout, cells, Change::Move),
+                Some(_) if !spout.key.is_empty() => {}
+                _ => self.push(index, spout, cells, Change::Delete),
+            }
+        }
+        if let Some(new) = new {
+            let cell = |at: &usize| {
+                old.filter(|_| is_in_old(new, *at)).map_or_else(|| new[*at].clone(), |old| old[*at].clone())
+            };
+            self.push(index, spout, positions.iter().map(cell), Change::Upsert);
+        }
+    }
+}
+
+pub(super) struct Decoder {
+    plan: Arc<Plan>,
+    rows: Rows,
+    /// By spout.
+    tables: Vec<Published>,
+    /// The readers of the tables that this connection has described, or the reason why they cannot be read.
+    relations: BTreeMap<u32, Result<Readers, String>>,
+    transaction: Option<Transaction>,
+    /// The position after the last whole transaction.
+    lsn: u64,
+    /// The position of the last batch, or `None` if that ended inside a transaction.
+    taken: Option<u64>,
+}
+
+impl Decoder {
+    pub fn new(plan: Arc<Plan>, lsn: u64) -> Self {
+        let (columns, has_index) = (plan.columns(), plan.spouts.len() > 1);
+        let batch = RecordBatch::new(columns + usize::from(has_index) + 1);
+        let rows = Rows { batch, row: Vec::new(), columns, has_index };
+        Self { plan, rows, tables: Vec::new(), relations: BTreeMap::new(), transaction: None, lsn, taken: Some(lsn) }
+    }
+
+    /// Returns the position from which the stream must continue.
+    pub fn lsn(&self) -> u64 {
+        self.lsn
+    }
+
+    /// Prepares for a new connection.
+    pub fn connect(&mut self, tables: Vec<Published>) {
+        (self.tables, self.relations) = (tables, BTreeMap::new());
+    }
+
+    /// Begins a snapshot, which replaces all earlier rows.
+    pub fn begin_snapshot(&mut self) {
+        self.transaction = Some(Transaction { commit: 0, decoded: 0, received: 0 });
+        for (index, spout) in self.plan.spouts.iter().enumerate() {
+            self.rows.push(index, spout, std::iter::empty(), Change::Truncate);
+        }
+    }
+
+    /// Adds a line of `COPY` for the spout `index`.
+    pub fn snapshot_row(&mut self, index: usize, line: &[u8]) {
+        self.rows.push(index, &self.plan.spouts[index], text::copy_cells(line), Change::Upsert);
+    }
+
+    /// Ends a snapshot that has all transactions before `lsn`.
+    pub fn end_snapshot(&mut self, lsn: u64) {
+        (self.transaction, self.lsn) = (None, lsn);
+    }
+
+    /// Decodes a message. After an error, the message has had no effect.
+    pub fn apply(&mut self, message: Message<'_>) -> Result<(), Fault> {
+        match (message, &mut self.transaction) {
+            (Message::Keepalive(lsn), None) => self.lsn = self.lsn.max(lsn),
+            (Message::Keepalive(_) | Message::Other, _) => {}
+            (Message::Relation(relation), _) => _ = self.relations.insert(relation.table, self.readers(&relation)),
+            (Message::Begin(commit), None) => self.transaction = Some(Transaction { commit, decoded: 0, received: 0 }),
+            (Message::Begin(commit), Some(interrupted)) if interrupted.commit == commit => interrupted.received = 0,
+            (Message::Begin(_), Some(_)) => {
+                return Err(Fault::setup(format!("the server no longer has a transaction that it sent; {RELOAD}")));
+            }
+            (_, None) => return Err(Error::malformed().into()),
+            (Message::Commit(lsn), Some(_)) => (self.transaction, self.lsn) = (None, lsn),
+            (_, Some(transaction)) if transaction.received < transaction.decoded => transaction.received += 1,
+            (change, Some(transaction)) => {
+                decode(change, &self.plan.spouts, &self.relations, &mut self.rows)?;
+                (transaction.decoded, transaction.received) = (transaction.decoded + 1, transaction.received + 1);
+            }
+        }
+        Ok(())
+    }
+
+    fn readers(&self, relation: &Relation) -> Result<Readers, String> {
+        let spouts = self.plan.spouts.iter().zip(&self.tables).enumerate();
+        let reader = |(index, (spout, Published { table, columns, .. })): (usize, (&Spout, &Published))| {
+            let identity = relation.columns.iter().filter(|it| it.is_identity).map(|it| it.name.as_str());
+            let mut positions = Vec::new();
+            for column in columns {
+                let at = relation.columns.iter().position(|it| it.name == column.name);
+                let at = at.ok_or_else(|| missing_column(&table.name, &column.name))?;
+                let sent = &relation.columns[at];
+                if ColumnType::new(sent.type_id, sent.type_modifier) != column.column_type {
+                    return Err(retyped_column(&table.name, &column.name));
+                }
+                positions.push(at);
+            }
+            if !relation.has_full_identity && !spout.has_key(identity) {
+                return Err(format!("the replica identity of {} has changed, and is not `key`; {RELOAD}", table.name));
+            }
+            Ok((index, positions))
+        };
+        spouts.filter(|(_, (_, it))| it.table.id == relation.table).map(reader).collect()
+    }
+
+    /// Returns `true` if the batch must be taken before the next message.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        let batch = &self.rows.batch;
+        let can_end = self.transaction.is_none() && (batch.len() >= ROWS || self.taken.is_none());
+        can_end || batch.len() >= MAX_ROWS || batch.bytes() >= MAX_BYTES + MAX_ROWS * batch.width() * size_of::<Value>()
+    }
+
+    /// Returns `true` if the batch should be taken rather than wait for more messages.
+    pub fn is_ready(&self) -> bool {
+        self.transaction.is_none() && self.taken != Some(self.lsn)
+    }
+
+    /// Returns the batch, and the position after it unless it ends inside a transaction.
+    pub fn take(&mut self) -> (RecordBatch, Option<u64>) {
+        self.taken = self.transaction.is_none().then_some(self.lsn);
+        let next = RecordBatch::with_capacity(self.rows.batch.width(), self.rows.batch.len().min(MAX_ROWS));
+        (std::mem::replace(&mut self.rows.batch, next).transactional(self.taken.is_some()), self.taken)
+    }
+}
+
+/// Adds the rows of a change or a truncation.
+fn decode(
+    message: Message<'_>,
+    spouts: &[Spout],
+    relations: &BTreeMap<u32, Result<Readers, String>>,
+    rows: &mut Rows,
+) -> Result<(), Fault> {
+    let readers = |table: &u32| match relations.get(table) {
+        Some(readers) => readers.as_ref().map_err(|cause| Fault::setup(cause.clone())),
+        None => Err(Error::malformed().into()),
+    };
+    match message {
+        Message::Row { table, old, new } => {
+            let readers = readers(&table)?;
+            let width = old.iter().chain(&new).map(Vec::len).min().unwrap_or(0);
+            if readers.iter().flat_map(|(_, positions)| positions).any(|at| *at >= width) {
+                return Err(Error::malformed().into());
+            }
+            for (index, positions) in readers {
+                rows.push_change((*index, &spouts[*index], positions), old.as_deref(), new.as_deref());
+            }
+        }
+        Message::Truncate(tables) => {
+            for (index, _) in tables.iter().map(readers).collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
+                rows.push(*index, &spouts[*index], std::iter::empty(), Change::Truncate);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use squall::{DataType, Secret};
+
+    use super::super::pgoutput::RelationColumn;
+    use super::super::table::{Column, Table};
+    use super::*;
+
+    /// Returns a decoder for a table of one int without a key, in which a repeated change would be a second row.
+    fn decoder() -> Decoder {
+        let spout =
+            Spout { id: "t".into(), table: "t".into(), fields: vec![("n".into(), DataType::Int)], key: Vec::new() };
+        let (topology, url) = (String::new(), Secret::literal(""));
+        Decoder::new(
+            Arc::new(Plan { topology, url, password: None, slot: None, publication: None, spouts: vec![spout] }),
+            5,
+        )
+    }
+
+    fn connect(decoder: &mut Decoder, type_id: u32) {
+        let column = Column {
+            name: "n".into(),
+            number: 1,
+            column_type: ColumnType::new(23, -1),
+            type_name: "integer".into(),
+            field_type: DataType::Int,
+            is_generated: false,
+            is_required: false,
+        };
+        let (name, columns, keys) = ("t".into(), Vec::new(), Vec::new());
+        let table = Table { id: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys };
+        decoder.connect(vec![Published { table, columns: vec![column], membership: String::new() }]);
+        let columns = vec![RelationColumn { name: "n".into(), is_identity: true, type_id, type_modifier: -1 }];
+        decoder.apply(Message::Begin(10)).unwrap();
+        decoder.apply(Message::Relation(Relation { table: 1, has_full_identity: true, columns })).unwrap();
+    }
+
+    fn insert(n: i64) -> Message<'static> {
+        Message::Row { table: 1, old: None, new: Some(vec![Cell::Text(n.to_string().into_bytes().into())]) }
+    }
+
+    #[test]
+    fn an_interrupted_transaction_is_decoded_once_and_holds_the_position() {
+        let (mut decoder, mut rows) = (decoder(), Vec::new());
+        for received in [3, 1, 5] {
+            connect(&mut decoder, 23);
+            (0..received).for_each(|n| decoder.apply(insert(n)).unwrap());
+            decoder.apply(Message::Keepalive(9)).unwrap();
+            assert!(!decoder.is_ready() && decoder.lsn() == 5);
+            let (batch, lsn) = decoder.take();
+            rows.extend(batch.rows().map(|row| (row[0].as_i64().unwrap(), lsn)));
+        }
+        assert_eq!(rows, Vec::from_iter((0..5).map(|n| (n, None))));
+        decoder.apply(Message::Commit(11)).unwrap();
+        assert!(decoder.is_full(), "a barrier would keep waiting");
+        assert_eq!(decoder.take().1, Some(11));
+        decoder.apply(Message::Keepalive(20)).unwrap();
+        assert!(decoder.is_ready() && decoder.lsn() == 20);
+    }
+
+    #[test]
+    fn a_change_with_another_type_is_an_error() {
+        let mut decoder = decoder();
+        connect(&mut decoder, 20);
+        assert!(decoder.apply(insert(1)).unwrap_err().message.contains("has a new type"));
+    }
+}

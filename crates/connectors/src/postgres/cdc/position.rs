@@ -1,0 +1,148 @@
+//! The position of the source, and the decision whether it can continue from there.
+
+use serde::{Deserialize, Serialize};
+
+use super::plan::Spout;
+use super::publication::Published;
+use super::wire::Error;
+
+/// The next step after any error that leaves the source without some changes.
+pub(super) const RELOAD: &str = "to load the tables again, set `slot` to a new name, and drop the old slot";
+
+/// Parses a log sequence number such as `16/B374D848`.
+pub(super) fn parse_lsn(text: &str) -> Result<u64, Error> {
+    let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
+    text.split_once('/').and_then(|(high, low)| Some(half(high)? << 32 | half(low)?)).ok_or_else(Error::malformed)
+}
+
+pub(super) fn format_lsn(lsn: u64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn as u32)
+}
+
+/// A table whose rows a spout has emitted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Loaded {
+    /// The [fingerprint](Spout::fingerprint) of the spout.
+    spout: String,
+    table: u32,
+    membership: String,
+    /// The number and the type of each field's column, separated by commas.
+    columns: String,
+}
+
+impl Loaded {
+    pub fn of(spouts: &[Spout], tables: &[Published]) -> Vec<Self> {
+        let loaded = |(spout, it): (&Spout, &Published)| {
+            let columns =
+                it.columns.iter().map(|it| format!("{} {} {}", it.number, it.column_type.id, it.column_type.modifier));
+            let (columns, membership) = (Vec::from_iter(columns).join(","), it.membership.clone());
+            Self { spout: spout.fingerprint(), table: it.table.id, membership, columns }
+        };
+        spouts.iter().zip(tables).map(loaded).collect()
+    }
+}
+
+/// A place between two transactions. The default is the place before the snapshot. Checkpoints store this type.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    /// The server's system identifier. Only a standby shares it, and with it the meaning of `lsn`.
+    pub system: String,
+    pub slot: String,
+    /// All transactions that committed before this position have been emitted.
+    pub lsn: u64,
+    pub tables: Vec<Loaded>,
+}
+
+/// The state of a replication slot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Slot {
+    pub confirmed: u64,
+    /// Whether the server has removed log that the slot needs.
+    pub is_lost: bool,
+}
+
+/// The state of the server at the start of a connection.
+pub(super) struct Server<'a> {
+    pub system: &'a str,
+    /// The end of the log.
+    pub lsn: u64,
+    pub slot: Option<Slot>,
+}
+
+impl Position {
+    /// Forgets the tables that none of the spouts reads. Returns `true` if there were any.
+    pub fn retain(&mut self, spouts: &[Spout]) -> bool {
+        let (before, kept) = (self.tables.len(), Vec::from_iter(spouts.iter().map(Spout::fingerprint)));
+        self.tables.retain(|table| kept.contains(&table.spout));
+        self.tables.len() < before
+    }
+
+    /// Fails unless the server can send every change after this position. The server itself would silently start at
+    /// the slot's position.
+    pub fn check_log(&self, server: &Server<'_>) -> Result<(), String> {
+        let (slot, lsn) = (&self.slot, format_lsn(self.lsn));
+        let cause = match server.slot {
+            _ if server.system != self.system => "the checkpoint is from another server".to_owned(),
+            None => format!("the replication slot `{slot}` no longer exists"),
+            Some(Slot { is_lost: true, .. }) => {
+                format!("the replication slot `{slot}` is lost, for example because of max_slot_wal_keep_size")
+            }
+            Some(Slot { confirmed, .. }) if confirmed > self.lsn => format!(
+                "the replication slot `{slot}` is at {}, but the checkpoint or savepoint is older, at {lsn}",
+                format_lsn(confirmed)
+            ),
+            Some(_) if server.lsn < self.lsn => format!("the server's log ends before the checkpoint, at {lsn}"),
+            Some(_) => return Ok(()),
+        };
+        Err(format!("{cause}, so changes would be missing; {RELOAD}"))
+    }
+
+    /// Returns `true` if the rows of all spouts have been emitted, and no change of theirs can have been hidden. Fails
+    /// if a declared column was replaced.
+    pub fn covers(&self, spouts: &[Spout], tables: &[Published]) -> Result<bool, String> {
+        let mut is_covered = true;
+        for (now, published) in Loaded::of(spouts, tables).iter().zip(tables) {
+            let Some(then) = self.tables.iter().find(|it| it.spout == now.spout && it.table == now.table) else {
+                is_covered = false;
+                continue;
+            };
+            if let Some(field) = then.columns.split(',').zip(now.columns.split(',')).position(|(a, b)| a != b) {
+                return Err(retyped_column(&published.table.name, &published.columns[field].name));
+            }
+            is_covered &= then.membership == now.membership;
+        }
+        Ok(is_covered)
+    }
+}
+
+pub(super) fn retyped_column(table: &str, column: &str) -> String {
+    format!("the column `{column}` of {table} was replaced or has a new type, so its values may have changed; {RELOAD}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_of_a_position_is_stable() {
+        let stored =
+            r#"{"system":"7","slot":"s","lsn":5,"tables":[{"spout":"f","table":1,"membership":"m","columns":"c"}]}"#;
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Position>(stored).unwrap()).unwrap(), stored);
+        assert_eq!(format_lsn(parse_lsn("16/B374D848").unwrap()), "16/B374D848");
+    }
+
+    #[test]
+    fn every_gap_in_the_log_is_an_error() {
+        let position = Position { system: "7".into(), slot: "s".into(), lsn: 50, tables: Vec::new() };
+        let check = |system, lsn, slot: Option<(u64, bool)>| {
+            let slot = slot.map(|(confirmed, is_lost)| Slot { confirmed, is_lost });
+            position.check_log(&Server { system, lsn, slot }).err().unwrap_or_default()
+        };
+        assert_eq!([check("7", 50, Some((50, false))), check("7", 90, Some((10, false)))], ["", ""]);
+        assert!(check("8", 90, Some((50, false))).contains("another server"));
+        assert!(check("7", 90, None).contains("no longer exists"));
+        assert!(check("7", 90, Some((50, true))).contains("is lost"));
+        assert!(check("7", 90, Some((51, false))).contains("is older"));
+        assert!(check("7", 49, Some((10, false))).contains("ends before"));
+    }
+}

@@ -1,0 +1,380 @@
+//! Reads the snapshot and the changes of one database, and reconnects after failures.
+//!
+//! The snapshot comes from a temporary slot of its own, so a snapshot can be repeated without replacing the slot that
+//! streams. That one is older, and skips the transactions that the snapshot has.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use squall::metrics::Text;
+use squall::{HealthReporter, Logger, RecordBatch, SpoutWaker};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
+
+use super::decoder::Decoder;
+use super::login::{Mode, connect};
+use super::pgoutput::Message;
+use super::plan::Plan;
+use super::position::{Loaded, Position, Server, format_lsn, parse_lsn};
+use super::publication::{self, Published};
+use super::slot::{self, Gauges, Watcher};
+use super::table::number;
+use super::wire::{Client, Error, NO_PRIVILEGE, literal};
+use crate::backoff::Backoff;
+use crate::io_thread::Stop;
+use crate::outage::{Fault, SLOW, report_if_slow};
+use crate::postgres::names::{quote, quote_all};
+
+/// The interval at which the server is told the confirmed position.
+const STATUS_EVERY: Duration = Duration::from_millis(500);
+/// A stream that is silent for this long is reopened. Even a busy server sends a keepalive every 30 s.
+const MAX_SILENCE: Duration = Duration::from_secs(120);
+/// The time that a closing reader spends on its last status.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The oldest supported release.
+const MIN_VERSION: u32 = 130_000;
+
+/// A batch for the source's task.
+pub(super) struct Chunk {
+    pub batch: RecordBatch,
+    /// The default position if the batch ends inside a transaction, where no checkpoint saves it.
+    pub position: Position,
+    /// The rows of the snapshot that have been read, and their estimated total.
+    pub progress: (u64, u64),
+}
+
+/// The reader's connection to the source's task.
+pub(super) struct Link {
+    /// Whether a later run can resume from a checkpoint. Otherwise the slot is temporary.
+    pub is_durable: bool,
+    /// The position of the newest durable checkpoint, or 0.
+    pub confirmed: AtomicU64,
+    /// The position of the last batch, or 0.
+    pub read: AtomicU64,
+    pub waker: SpoutWaker,
+    pub health: HealthReporter,
+    pub logger: Logger,
+    pub gauges: Gauges,
+    pub left_behind: Text,
+}
+
+impl Link {
+    /// Publishes the name of the slot, if there is one that outlives the topology.
+    pub fn announce(&self, slot: &str) {
+        if self.is_durable && !slot.is_empty() {
+            self.left_behind.set(&format!(
+                "a replication slot, for which PostgreSQL keeps its log until you run: \
+                 SELECT pg_drop_replication_slot('{slot}');"
+            ));
+        }
+    }
+}
+
+/// The objects on the server that one connection uses.
+struct Setup {
+    system: String,
+    slot: String,
+    publication: String,
+    /// The name for the snapshot's slot, if the tables must be loaded.
+    snapshot: Option<String>,
+    tables: Vec<Published>,
+    /// The slot's position, which must not move back.
+    confirmed: u64,
+}
+
+pub(super) struct Reader {
+    plan: Arc<Plan>,
+    link: Arc<Link>,
+    chunks: mpsc::Sender<Chunk>,
+    /// The place that the decoder has reached, except for its `lsn`.
+    position: Position,
+    /// The position of the restored checkpoint, which the previous run may not have confirmed.
+    restored: u64,
+    decoder: Decoder,
+    progress: (u64, u64),
+    backoff: Backoff,
+    /// The slot's position when the current stream began, if one is open.
+    streams_from: Option<u64>,
+}
+
+impl Reader {
+    pub fn new(plan: Arc<Plan>, link: Arc<Link>, chunks: mpsc::Sender<Chunk>, position: Position) -> Self {
+        let decoder = Decoder::new(Arc::clone(&plan), position.lsn);
+        let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+        Self {
+            plan,
+            link,
+            chunks,
+            restored: position.lsn,
+            position,
+            decoder,
+            progress: (0, 0),
+            backoff,
+            streams_from: None,
+        }
+    }
+
+    /// Reads until `stop` resolves, and then confirms the last checkpoint.
+    pub async fn run(mut self, stop: Stop) {
+        let mut client = None;
+        tokio::select! {
+            _ = stop => {}
+            never = Box::pin(self.reconnect(&mut client)) => match never {},
+        }
+        if let Some(client) = &mut client {
+            // The next run confirms the position if this fails.
+            let _ = timeout(CLOSE_TIMEOUT, self.send_status(client)).await;
+        }
+    }
+
+    /// Retries even after an error of the setup, which an operator can correct while a cluster's task runs.
+    async fn reconnect(&mut self, open: &mut Option<Client>) -> Infallible {
+        loop {
+            let fault = match connect(&self.plan.url, self.plan.password.as_ref(), Mode::Replication).await {
+                Ok(client) => {
+                    let client = open.insert(client);
+                    let Err(Fault { message, is_setup }) = self.read(client).await;
+                    let message = format!("cannot read changes from PostgreSQL at {}: {message}", client.address);
+                    Fault { message, is_setup }
+                }
+                Err(fault) => fault,
+            };
+            (*open, self.streams_from) = (None, None);
+            if fault.is_setup {
+                self.link.health.fatal(&fault.message);
+            } else {
+                self.link.health.problem(&fault.message);
+            }
+            sleep(self.backoff.delay()).await;
+        }
+    }
+
+    async fn read(&mut self, client: &mut Client) -> Result<Infallible, Fault> {
+        let (plan, link) = (Arc::clone(&self.plan), Arc::clone(&self.link));
+        let setup = Box::pin(self.set_up(client)).await?;
+        let tables = Loaded::of(&plan.spouts, &setup.tables);
+        let watcher = Watcher {
+            plan: &plan,
+            slot: &setup.slot,
+            publication: &setup.publication,
+            tables: &tables,
+            read: &link.read,
+            gauges: &link.gauges,
+            health: &link.health,
+        };
+        let read = async {
+            self.decoder.connect(setup.tables.clone());
+            if let Some(snapshot) = &setup.snapshot {
+                self.load(client, &setup.tables, snapshot).await?;
+            }
+            let (system, slot) = (setup.system.clone(), setup.slot.clone());
+            self.position = Position { system, slot, lsn: 0, tables: tables.clone() };
+            self.stream(client, &setup).await
+        };
+        tokio::select! {
+            fault = Box::pin(watcher.run()) => Err(fault),
+            result = Box::pin(read) => result,
+        }
+    }
+
+    /// Checks the server, creates the publication and the slot if needed, and decides whether to load the tables.
+    async fn set_up(&self, client: &mut Client) -> Result<Setup, Fault> {
+        let (plan, link) = (&*self.plan, &*self.link);
+        let slow = format!(
+            "PostgreSQL at {} has not answered for {} s; check the server, and the locks on its tables",
+            client.address,
+            SLOW.as_secs()
+        );
+        let inspect = async {
+            let process = check_settings(client).await?;
+            let [system, _, lsn, database] = client.query_one("IDENTIFY_SYSTEM").await?;
+            let publication = plan.publication.clone().unwrap_or_else(|| plan.default_name(&database));
+            let slot = match link.is_durable {
+                true => plan.slot.clone().unwrap_or_else(|| plan.default_name(&database)),
+                false => format!("squall_run_{process}"),
+            };
+            let state = slot::read(client, &slot).await?;
+            let position = Position { lsn: self.decoder.lsn(), ..self.position.clone() };
+            let resumes = link.is_durable && position.slot == slot;
+            if resumes {
+                let server = Server { system: &system, lsn: parse_lsn(&lsn)?, slot: state };
+                position.check_log(&server).map_err(Fault::setup)?;
+            }
+            let tables = publication::ensure(client, plan, &publication).await?;
+            let is_loaded = resumes && position.covers(&plan.spouts, &tables).map_err(Fault::setup)?;
+            if resumes && self.restored == position.lsn {
+                link.confirmed.fetch_max(self.restored, Ordering::Relaxed);
+            }
+            let snapshot = (!is_loaded).then(|| format!("squall_snapshot_{process}"));
+            Ok::<_, Fault>((Setup { system, slot, publication, snapshot, tables, confirmed: 0 }, state))
+        };
+        let (mut setup, state) = report_if_slow(Some(&link.health), || slow.clone(), inspect).await?;
+        let slot = &setup.slot;
+        setup.confirmed = match state {
+            Some(state) if !state.is_lost => state.confirmed,
+            _ => {
+                if state.is_some() {
+                    // No position depends on this slot.
+                    client.execute(&format!("DROP_REPLICATION_SLOT {}", quote(slot))).await?;
+                }
+                let temporary = if link.is_durable { "" } else { "TEMPORARY" };
+                let options = format!("{} {temporary} LOGICAL pgoutput NOEXPORT_SNAPSHOT", quote(slot));
+                slot::create(client, &link.health, &options).await?
+            }
+        };
+        link.announce(slot);
+        Ok(setup)
+    }
+
+    /// Replaces the rows of all tables with a snapshot.
+    async fn load(&mut self, client: &mut Client, tables: &[Published], slot: &str) -> Result<(), Fault> {
+        if !self.position.slot.is_empty() {
+            self.link
+                .logger
+                .warn("loading all tables again, because the slot, the spouts or their tables have changed");
+        }
+        client.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await?;
+        let options = format!("{slot} TEMPORARY LOGICAL pgoutput USE_SNAPSHOT");
+        let lsn = slot::create(client, &self.link.health, &options).await?;
+        let waiting = || "the snapshot waits for a lock on a table; pg_locks lists its holder".to_owned();
+        report_if_slow(Some(&self.link.health), waiting, lock(client, tables)).await?;
+        self.position = Position::default();
+        self.progress = (0, tables.iter().map(|it| it.table.estimated_rows).sum());
+        self.decoder.begin_snapshot();
+        for (index, Published { table, columns, .. }) in tables.iter().enumerate() {
+            let names = quote_all(columns.iter().map(|column| &column.name));
+            client.start_copy(&format!("COPY (SELECT {names} FROM ONLY {}) TO STDOUT", table.name), b'H').await?;
+            self.link.health.clear();
+            self.link.logger.info(&format!("loading about {} rows of {}", table.estimated_rows, table.name));
+            loop {
+                match client.buffered()? {
+                    Some((b'd', line)) => {
+                        self.decoder.snapshot_row(index, line);
+                        self.progress.0 += 1;
+                    }
+                    Some((b'Z', _)) => break,
+                    Some(_) => {}
+                    None => client.fill().await?,
+                }
+                if self.decoder.is_full() {
+                    self.hand_over().await;
+                }
+            }
+        }
+        client.execute("COMMIT").await?;
+        client.execute(&format!("DROP_REPLICATION_SLOT {slot}")).await?;
+        self.decoder.end_snapshot(lsn);
+        self.progress.1 = self.progress.0;
+        Ok(())
+    }
+
+    async fn stream(&mut self, client: &mut Client, setup: &Setup) -> Result<Infallible, Fault> {
+        // The next connection's checks decide whether an error from the server needs an operator.
+        let lost = |error: Error| Fault::outage(error.message);
+        let start = self.decoder.lsn();
+        let command = format!(
+            "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names {})",
+            quote(&setup.slot),
+            format_lsn(start),
+            literal(&quote(&setup.publication))
+        );
+        client.start_copy(&command, b'W').await.map_err(lost)?;
+        self.streams_from = Some(setup.confirmed);
+        let (mut ticks, mut received_at, mut is_healthy) = (interval(STATUS_EVERY), Instant::now(), false);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            while let Some((tag, body)) = client.buffered().map_err(lost)? {
+                let message = match tag {
+                    b'd' => Message::parse(body)?,
+                    b'c' | b'C' => return Err(Fault::outage("the server has ended the stream".to_owned())),
+                    _ => continue,
+                };
+                // Until the stream has passed its start, the cause of the last failure may come again.
+                let has_passed = matches!(message, Message::Keepalive(lsn) | Message::Commit(lsn) if lsn >= start);
+                self.decoder.apply(message)?;
+                if has_passed && !std::mem::replace(&mut is_healthy, true) {
+                    self.link.health.clear();
+                    self.backoff.reset();
+                }
+                if self.decoder.is_full() {
+                    self.hand_over_with_status(client, &mut ticks).await.map_err(lost)?;
+                    received_at = Instant::now();
+                }
+            }
+            if self.decoder.is_ready() {
+                self.hand_over_with_status(client, &mut ticks).await.map_err(lost)?;
+                received_at = Instant::now();
+            }
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => self.send_status(client).await.map_err(lost)?,
+                filled = client.fill() => received_at = filled.map(|()| Instant::now()).map_err(lost)?,
+            }
+            if received_at.elapsed() >= MAX_SILENCE {
+                return Err(Fault::outage(format!("the server has sent nothing for {} s", MAX_SILENCE.as_secs())));
+            }
+        }
+    }
+
+    /// Passes the decoder's batch to the task. This is cancel safe.
+    async fn hand_over(&mut self) {
+        // The task closes the channel only after it has stopped the reader.
+        let Ok(permit) = self.chunks.reserve().await else { return };
+        let (batch, lsn) = self.decoder.take();
+        let position = lsn.map(|lsn| Position { lsn, ..self.position.clone() }).unwrap_or_default();
+        lsn.into_iter().for_each(|lsn| self.link.read.store(lsn, Ordering::Relaxed));
+        permit.send(Chunk { batch, position, progress: (self.progress.0, self.progress.1.max(self.progress.0)) });
+        self.link.waker.wake();
+    }
+
+    /// Keeps sending the status under back-pressure, because the server drops a silent client.
+    async fn hand_over_with_status(&mut self, client: &mut Client, ticks: &mut Interval) -> Result<(), Error> {
+        loop {
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => self.send_status(client).await?,
+                () = self.hand_over() => return Ok(()),
+            }
+        }
+    }
+
+    async fn send_status(&self, client: &mut Client) -> Result<(), Error> {
+        let Some(floor) = self.streams_from else { return Ok(()) };
+        client.send_status(self.decoder.lsn(), self.link.confirmed.load(Ordering::Relaxed).max(floor)).await
+    }
+}
+
+/// Checks the server's version and `wal_level`, and returns the ID of its process for this connection.
+async fn check_settings(client: &mut Client) -> Result<String, Fault> {
+    let query = "SELECT current_setting('server_version_num'), current_setting('wal_level'), pg_backend_pid()";
+    let [version, level, process] = client.query_one(query).await?;
+    if number::<u32>(&version)? < MIN_VERSION {
+        return Err(Fault::setup(format!("the source needs PostgreSQL {} or later", MIN_VERSION / 10_000)));
+    }
+    if level != "logical" {
+        let fix = "run ALTER SYSTEM SET wal_level = logical; and restart the server";
+        return Err(Fault::setup(format!("wal_level is {level}; {fix}")));
+    }
+    Ok(process)
+}
+
+/// Keeps the tables from being rewritten. Fails if one was rewritten since the snapshot, to which it would look empty.
+async fn lock(client: &mut Client, tables: &[Published]) -> Result<(), Fault> {
+    let [role] = client.query_one("SELECT quote_ident(current_user)").await?;
+    for Published { table, .. } in tables {
+        let name = &table.name;
+        match client.execute(&format!("LOCK ONLY {name} IN ACCESS SHARE MODE")).await {
+            Err(Error { code, message }) if code == NO_PRIVILEGE => {
+                return Err(Fault::setup(format!("{message}; run: GRANT SELECT ON {name} TO {role};")));
+            }
+            result => result?,
+        }
+        let query = format!("SELECT relfilenode = pg_relation_filenode(oid) FROM pg_class WHERE oid = {}", table.id);
+        if client.query(&query).await?.pop() != Some(["t".to_owned()]) {
+            return Err(Fault::outage(format!("{name} was rewritten at the start of the snapshot")));
+        }
+    }
+    Ok(())
+}

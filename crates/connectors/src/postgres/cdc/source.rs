@@ -1,0 +1,104 @@
+//! The task of the source, which takes batches from its reader's thread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use squall::{CHANGE, Discovery, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle, SpoutContext};
+use tokio::sync::mpsc::{self, error::TryRecvError};
+
+use super::plan::Plan;
+use super::position::Position;
+use super::reader::{Chunk, Link, Reader};
+use super::slot::Gauges;
+use crate::connector::{EPHEMERAL_SETTING, LEFT_BEHIND};
+use crate::io_thread::IoThread;
+
+/// The batches that may wait for the task.
+const QUEUE: usize = 8;
+
+pub(super) struct CdcSource {
+    plan: Arc<Plan>,
+    /// The names of the rows' fields.
+    fields: Vec<String>,
+    link: Option<Arc<Link>>,
+    /// The thread comes first, so that it stops before its channel closes.
+    reader: Option<(IoThread, SplitHandle, mpsc::Receiver<Chunk>)>,
+}
+
+impl CdcSource {
+    /// Creates a source. `names` are the fields of the first spout.
+    pub fn new(plan: Arc<Plan>, names: &[String]) -> Self {
+        let mut fields = names.to_vec();
+        if plan.spouts.len() > 1 {
+            fields = (1..=plan.columns()).map(|it| format!("column{it}")).chain(["squall.spout".to_owned()]).collect();
+        }
+        fields.push(CHANGE.to_owned());
+        Self { plan, fields, link: None, reader: None }
+    }
+}
+
+impl Source for CdcSource {
+    type Position = Position;
+
+    fn fields(&self) -> Vec<String> {
+        self.fields.clone()
+    }
+
+    fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        let link = Link {
+            is_durable: context.has_checkpoints() && context.setting(EPHEMERAL_SETTING)? != Some(true),
+            confirmed: AtomicU64::new(0),
+            read: AtomicU64::new(0),
+            waker: context.waker(),
+            health: context.health(),
+            logger: context.logger(),
+            gauges: Gauges { retained: context.summed_gauge("retained_bytes"), lag: context.summed_gauge("lag") },
+            left_behind: context.text(LEFT_BEHIND),
+        };
+        self.link = Some(Arc::new(link));
+        Ok(())
+    }
+
+    fn discover(&mut self) -> Result<Discovery<Position>> {
+        Ok(Discovery::complete(vec![Split::new("log", Position::default())]))
+    }
+
+    fn assign(&mut self, split: SplitHandle, _: &str, from: Position) -> Result {
+        let link = self.link.clone().ok_or("the source is not open")?;
+        // A temporary slot has ended with its connection.
+        let mut from = if link.is_durable { from } else { Position::default() };
+        link.announce(&from.slot);
+        let (sender, chunks) = mpsc::channel(QUEUE);
+        if from.retain(&self.plan.spouts) {
+            // A removed spout has lost its rows, so the next checkpoint must not claim them even if nothing is read.
+            let chunk = Chunk { batch: RecordBatch::new(self.fields.len()), position: from.clone(), progress: (0, 0) };
+            sender.try_send(chunk).map_err(|_| "the queue has no room")?;
+        }
+        let reader = Reader::new(Arc::clone(&self.plan), link, sender, from);
+        self.reader = Some((IoThread::spawn("postgres-cdc", |stop| reader.run(stop))?, split, chunks));
+        Ok(())
+    }
+
+    fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next> {
+        let Some((_, split, chunks)) = &mut self.reader else { return Ok(Next::Wait) };
+        while out.has_capacity() {
+            match chunks.try_recv() {
+                Ok(Chunk { batch, position, progress }) => {
+                    out.progress(*split, progress.0, progress.1);
+                    out.batch(*split, position, batch);
+                }
+                Err(TryRecvError::Empty) => return Ok(Next::Wait),
+                Err(TryRecvError::Disconnected) => return Err("the thread that reads from PostgreSQL has ended".into()),
+            }
+        }
+        Ok(Next::More)
+    }
+
+    fn commit(&mut self, _: SplitHandle, upto: &Position) {
+        self.link.iter().for_each(|link| _ = link.confirmed.fetch_max(upto.lsn, Ordering::Relaxed));
+    }
+
+    fn close(&mut self) {
+        self.reader = None;
+    }
+}

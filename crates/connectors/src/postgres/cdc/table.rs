@@ -1,0 +1,195 @@
+//! Reads the definition of a table, and checks that a spout can follow it.
+
+use std::str::FromStr;
+
+use squall::DataType;
+
+use super::plan::Spout;
+use super::wire::{Client, Error, literal};
+use crate::outage::Fault;
+use crate::postgres::names::quote_table;
+
+/// The type `varchar`, whose length limit can change without changing a value.
+const VARCHAR: u32 = 1043;
+
+/// Parses a number from the server.
+pub(super) fn number<T: FromStr>(text: &str) -> Result<T, Error> {
+    text.parse().map_err(|_| Error::malformed())
+}
+
+/// The type of a column. A change of it may change the stored values without any event in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ColumnType {
+    pub id: u32,
+    pub modifier: i32,
+}
+
+impl ColumnType {
+    pub fn new(id: u32, modifier: i32) -> Self {
+        Self { id, modifier: if id == VARCHAR { -1 } else { modifier } }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Column {
+    pub name: String,
+    /// A column that is dropped and added again has another number.
+    pub number: i16,
+    pub column_type: ColumnType,
+    /// The type as SQL writes it.
+    pub type_name: String,
+    /// The type of field that suits the column best.
+    pub field_type: DataType,
+    pub is_generated: bool,
+    pub is_required: bool,
+}
+
+impl Column {
+    /// Returns `true` if a field of this type can read the column.
+    fn fits(&self, field: DataType) -> bool {
+        let kind = |it: DataType| match it {
+            DataType::Int | DataType::Float | DataType::Decimal { .. } => DataType::Numeric,
+            DataType::Date => DataType::Timestamp,
+            other => other,
+        };
+        match (field.item(), self.field_type.item()) {
+            (Some(field), Some(own)) => field == DataType::Text || kind(field) == kind(own),
+            _ => field == DataType::Text || kind(field) == kind(self.field_type),
+        }
+    }
+}
+
+/// Returns a type as `fields` spells it.
+pub(super) fn field_type_name(data_type: DataType) -> String {
+    data_type.item().map_or_else(|| data_type.to_string(), |item| format!("{item}[]"))
+}
+
+/// Returns the field type for a column with this output function, which a domain shares with its base type.
+fn field_type(output: &str, modifier: i32) -> DataType {
+    match output {
+        "boolout" => DataType::Bool,
+        "int2out" | "int4out" | "int8out" | "oidout" => DataType::Int,
+        "float4out" | "float8out" => DataType::Float,
+        "numeric_out" => {
+            let digits = u8::try_from((modifier - 4) >> 16).ok().zip(u8::try_from((modifier - 4) & 0xffff).ok());
+            digits.and_then(|(precision, scale)| DataType::decimal(precision, scale)).unwrap_or(DataType::Numeric)
+        }
+        "byteaout" => DataType::Bytes,
+        "timestamp_out" | "timestamptz_out" => DataType::Timestamp,
+        "date_out" => DataType::Date,
+        "json_out" | "jsonb_out" => DataType::Json,
+        _ => DataType::Text,
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Table {
+    pub id: u32,
+    /// The quoted name, with the schema.
+    pub name: String,
+    pub estimated_rows: u64,
+    pub columns: Vec<Column>,
+    /// Whether changes carry the whole old row.
+    pub has_full_identity: bool,
+    /// The sets of columns that a spout can use as its key, the best first.
+    pub keys: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// Reads the definition of `TABLE` or `SCHEMA.TABLE`.
+    pub async fn read(client: &mut Client, table: &str) -> Result<Self, Fault> {
+        let quoted = quote_table(table);
+        let query = format!(
+            "SELECT c.oid, format('%I.%I', n.nspname, c.relname), c.relkind, c.relreplident, \
+             greatest(c.reltuples, 0)::bigint FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+             WHERE c.oid = to_regclass({})",
+            literal(&quoted)
+        );
+        let Some([id, name, kind, identity, rows]) = client.query(&query).await?.pop() else {
+            return Err(Fault::setup(format!("the table {quoted} does not exist; names are case-sensitive")));
+        };
+        match kind.as_str() {
+            "r" => {}
+            // The log does not show that a partition was attached, detached or dropped.
+            "p" => return Err(Fault::setup(format!("{name} is partitioned; give each partition its own spout"))),
+            _ => return Err(Fault::setup(format!("{name} is not a table; read the tables that it is made from"))),
+        }
+        let (id, columns) = (number(&id)?, read_columns(client, &id).await?);
+        let keys = read_keys(client, id, &identity, &columns).await?;
+        Ok(Self { id, name, estimated_rows: number(&rows)?, columns, has_full_identity: identity == "f", keys })
+    }
+
+    /// Returns the column of each of the spout's fields. Fails if the spout cannot follow the table.
+    ///
+    /// This must precede the table's publication, which would make its updates fail if it has no replica identity.
+    pub fn columns_of(&self, spout: &Spout) -> Result<Vec<Column>, String> {
+        let table = &self.name;
+        let column = |(name, field): &(String, DataType)| match self.columns.iter().find(|it| it.name == *name) {
+            None => Err(missing_column(table, name)),
+            Some(column) if column.is_generated => {
+                Err(format!("the column `{name}` of {table} is generated, so changes omit it; compute it in SQL"))
+            }
+            Some(column) if !column.fits(*field) => Err(format!(
+                "the column `{name}` of {table} has the type {}, which is not {}; declare it as {}",
+                column.type_name,
+                field_type_name(*field),
+                field_type_name(column.field_type)
+            )),
+            Some(column) => Ok(column.clone()),
+        };
+        let columns = spout.fields.iter().map(column).collect::<Result<_, _>>()?;
+        let is_keyed = self.keys.iter().any(|key| spout.has_key(key.iter().map(String::as_str)));
+        match self.keys.first() {
+            _ if is_keyed || spout.key.is_empty() && self.has_full_identity => Ok(columns),
+            Some(key) => Err(format!("`key` does not identify the changed rows of {table}; write key = {key:?}")),
+            None if self.has_full_identity => Err(format!("{table} has no primary key; remove `key`")),
+            None => Err(format!(
+                "{table} has no replica identity; add a primary key, or omit `key` and run: ALTER TABLE {table} \
+                 REPLICA IDENTITY FULL;"
+            )),
+        }
+    }
+}
+
+/// Describes a declared column that its table lacks.
+pub(super) fn missing_column(table: &str, column: &str) -> String {
+    format!("{table} has no column `{column}`; if it was dropped or renamed, correct `fields`")
+}
+
+async fn read_columns(client: &mut Client, table: &str) -> Result<Vec<Column>, Error> {
+    let query = format!(
+        "SELECT a.attname, a.attnum, a.atttypid, a.atttypmod, format_type(a.atttypid, a.atttypmod), t.typoutput, \
+         e.typoutput, a.attgenerated <> '', a.attnotnull FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid \
+         LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typoutput = 'array_out'::regproc AND e.typdelim = ',' \
+         WHERE a.attrelid = {table} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum"
+    );
+    let column = |[name, position, id, modifier, type_name, output, item, generated, required]: [String; 9]| {
+        let modifier = number(&modifier)?;
+        let list = (!item.is_empty()).then(|| DataType::list_of(field_type(&item, modifier))).flatten();
+        Ok(Column {
+            name,
+            number: number(&position)?,
+            column_type: ColumnType::new(number(&id)?, modifier),
+            type_name,
+            field_type: list.unwrap_or_else(|| field_type(&output, modifier)),
+            is_generated: generated == "t",
+            is_required: required == "t",
+        })
+    };
+    client.query(&query).await?.into_iter().map(column).collect()
+}
+
+/// Returns the unique indexes whose columns every change carries. A deferrable one allows duplicates for a while.
+async fn read_keys(client: &mut Client, table: u32, identity: &str, all: &[Column]) -> Result<Vec<Vec<String>>, Error> {
+    let query = format!(
+        "SELECT indkey, indnkeyatts FROM pg_index WHERE indrelid = {table} AND indisunique AND indimmediate \
+         AND indisvalid AND indpred IS NULL AND CASE {} WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident \
+         WHEN 'f' THEN true END ORDER BY indisprimary DESC, indexrelid",
+        literal(identity)
+    );
+    let name = |position: &str| {
+        all.iter().find(|it| it.is_required && position.parse() == Ok(it.number)).map(|it| it.name.clone())
+    };
+    let key = |[positions, count]: [String; 2]| positions.split(' ').take(count.parse().ok()?).map(name).collect();
+    Ok(client.query(&query).await?.into_iter().filter_map(key).collect())
+}
