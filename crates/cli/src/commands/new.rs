@@ -1,5 +1,7 @@
 //! `squall new`: creates a Cargo project with a topology and its tests, or a pipeline for a sample of data.
 
+mod postgres;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -24,9 +26,13 @@ pub struct NewArgs {
     /// Name of the topology, and of the folder or file to create
     #[arg(value_parser = project)]
     project: Project,
-    /// Write the pipeline file PROJECT.toml, with the fields of this file or folder, or of standard input for -
+    /// Write the pipeline file PROJECT.toml, with the fields of this file, folder or postgres:// URL, or of standard
+    /// input for -
     #[arg(long, value_name = "SAMPLE", conflicts_with_all = ["path", "git"])]
     from: Option<PathBuf>,
+    /// The table to follow in the database of --from [default: PROJECT]
+    #[arg(long, value_name = "TABLE", requires = "from")]
+    table: Option<String>,
     /// Use the SDK in this clone of Squall [default: the clone that contains this binary, or a copy in vendor/squall]
     #[arg(long, value_name = "FOLDER", conflicts_with = "git")]
     path: Option<PathBuf>,
@@ -102,14 +108,20 @@ impl View for CreatedFile<'_> {
     }
 }
 
-/// Writes a pipeline that reads `sample`. Fails if the file exists.
-fn create_file(project: &Project, sample: &Path, output: Output) -> Result<ExitCode, CliError> {
+/// Writes a pipeline that reads `sample`, or `table` if that is a database. Fails if the file exists.
+fn create_file(project: &Project, sample: &Path, table: Option<&str>, output: Output) -> Result<ExitCode, CliError> {
     let file = project.folder.with_extension("toml");
     if file.symlink_metadata().is_ok() {
         return Err(CliError::Exists(file));
     }
-    let text = squall_pipeline::scaffold(&project.name, sample);
-    let text = text.map_err(|cause| PipelineError::Sample { sample: sample.to_owned(), cause })?;
+    let text = match sample.to_str().filter(|from| postgres::is_url(from)) {
+        Some(url) => {
+            postgres::scaffold(&project.name, url, table.unwrap_or(&project.name)).map_err(PipelineError::Table)
+        }
+        None if table.is_some() => Err(PipelineError::Table("--from is not a postgres:// URL".to_owned())),
+        None => squall_pipeline::scaffold(&project.name, sample)
+            .map_err(|cause| PipelineError::Sample { sample: sample.to_owned(), cause }),
+    }?;
     write(file.clone(), text.as_bytes())?;
     show(&CreatedFile { file: &file, name: &project.name, content: &text }, output)?;
     Ok(ExitCode::SUCCESS)
@@ -118,7 +130,7 @@ fn create_file(project: &Project, sample: &Path, output: Output) -> Result<ExitC
 /// Creates the project or the file. Fails if it exists.
 pub fn run(args: &NewArgs, output: Output) -> Result<ExitCode, CliError> {
     if let Some(sample) = &args.from {
-        return create_file(&args.project, sample, output);
+        return create_file(&args.project, sample, args.table.as_deref(), output);
     }
     let sdk = Sdk::choose(args)?;
     let Project { folder, name } = &args.project;

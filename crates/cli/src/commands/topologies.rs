@@ -1,5 +1,7 @@
 //! Commands that list, inspect and change submitted topologies.
 
+mod left_behind;
+
 use std::collections::HashMap;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -387,7 +389,9 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
         async move { TopologiesClient::new(link).kill(request).await }
     };
     let discards_output = wait_ms == Some(0) && has_checkpoints(session, &args.name).await?;
+    let left_behind = left_behind::warnings(session, &args.name).await;
     let applied = session.client.change(call).await?;
+    views::warn(&left_behind);
     if discards_output {
         let name = &args.name;
         views::warn(&[format!(

@@ -59,6 +59,9 @@ pub enum PipelineError {
         /// The cause.
         cause: String,
     },
+    /// No pipeline can be made for a table of a database.
+    #[error("cannot read the table's columns: {0}")]
+    Table(String),
     /// The port for the dashboard is not available.
     #[error("cannot serve the dashboard on port {port}")]
     UiPort {
@@ -94,7 +97,7 @@ impl PipelineError {
             Self::NoTests(_) | Self::NotToml(_) | Self::WatchedStdin | Self::UnknownConnector { .. } => {
                 codes::INVALID_FILE
             }
-            Self::Sample { .. } => codes::UNUSABLE_SAMPLE,
+            Self::Sample { .. } | Self::Table(_) => codes::UNUSABLE_SAMPLE,
             Self::UiPort { .. } => squall_types::codes::HTTP_NOT_SERVED,
             Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
         }
@@ -118,6 +121,7 @@ impl PipelineError {
             Self::UnknownConnector { help, .. } => help.clone(),
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
             Self::Sample { .. } => "pass a file or a folder of JSON, CSV, Parquet or lines of text".to_owned(),
+            Self::Table(_) => "pass --from postgres://USER@HOST/DATABASE and --table TABLE".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
             Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml".to_owned(),
         }

@@ -1,5 +1,6 @@
 //! Topology files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
+mod cdc;
 mod finished;
 mod money;
 mod operations;

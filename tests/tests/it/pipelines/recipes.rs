@@ -76,6 +76,26 @@ pub fn latest_value(postgres: &Postgres) {
     assert_eq!(postgres.psql("SELECT device, temp FROM latest ORDER BY device"), results.trim_end());
 }
 
+pub fn live_table(postgres: &Postgres) {
+    let shop = super::cdc::Database::create(postgres, "shop");
+    let page = include_str!("../../../../docs/recipes/live-table.md").replace("postgres://localhost/shop", &shop.url);
+    let [tables, new, query, command, changes, results, cleanup] = blocks(&page);
+    shop.psql(tables);
+    let folder = Folder::with(&[("query", query)]);
+    folder.run(&format!("{new}cat query >> shop.toml"));
+    let (log, mut shell) = (folder.0.path().join("log"), folder.shell(&format!("exec {command}")));
+    shell.env("SQUALL_SECRET_DB", &shop.url).stdout(Stdio::null()).stderr(File::create(&log).unwrap());
+    let run = Running(shell.spawn().unwrap());
+    shop.wait_until("SELECT count(*) = 2 FROM totals", || fs::read_to_string(&log).unwrap());
+    shop.psql(changes);
+    wait_for("the totals", || match shop.psql("SELECT * FROM totals ORDER BY customer") {
+        rows if rows == results.trim_end() => Ok(()),
+        rows => Err(format!("{rows}\n{}", fs::read_to_string(&log).unwrap())),
+    });
+    drop(run);
+    wait_for("the slot to be dropped", || postgres.try_psql_at(&shop.url, cleanup));
+}
+
 pub fn kafka_to_chart(kafka: &Kafka) {
     let page = include_str!("../../../../docs/recipes/kafka-to-chart.md").replace("localhost:9092", &kafka.brokers());
     let [produce, pipeline, command] = blocks(&page);

@@ -1,0 +1,126 @@
+//! The `postgres-cdc` source, in local runs of the real binary. Each case has a database of its own on one server.
+
+pub mod pgbench;
+mod tables;
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use squall_test_servers::{Postgres, wait_for};
+use tempfile::TempDir;
+
+/// A database of a server.
+pub struct Database<'a> {
+    server: &'a Postgres,
+    pub url: String,
+}
+
+impl<'a> Database<'a> {
+    pub fn create(server: &'a Postgres, name: &str) -> Self {
+        server.psql(&format!("CREATE DATABASE {name}"));
+        Self::open(server, name)
+    }
+
+    fn open(server: &'a Postgres, name: &str) -> Self {
+        Self { server, url: format!("postgres://postgres@{}/{name}", server.address()) }
+    }
+
+    #[track_caller]
+    pub fn psql(&self, sql: &str) -> String {
+        self.server.try_psql_at(&self.url, sql).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Waits until a query returns `true`. `context` describes the topology if it never does.
+    #[track_caller]
+    pub fn wait_until(&self, query: &str, context: impl Fn() -> String) {
+        wait_for(query, || if self.psql(query) == "t" { Ok(()) } else { Err(context()) });
+    }
+}
+
+/// `squall run` with a state directory. Dropping it kills the process.
+struct Run {
+    child: Option<Child>,
+    secrets: Vec<(&'static str, String)>,
+    folder: TempDir,
+}
+
+impl Run {
+    fn new(file: &str, secrets: &[(&'static str, &str)]) -> Self {
+        let secrets = secrets.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        let run = Self { child: None, secrets, folder: tempfile::tempdir().unwrap() };
+        fs::write(run.path("p.toml"), format!("{file}\n[checkpoints]\ninterval = \"100ms\"\n")).unwrap();
+        run
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn edit(&self, from: &str, to: &str) {
+        let file = fs::read_to_string(self.path("p.toml")).unwrap();
+        assert!(file.contains(from), "{file}");
+        fs::write(self.path("p.toml"), file.replacen(from, to, 1)).unwrap();
+    }
+
+    /// Kills any running process, and starts a new one with an empty log.
+    fn start(&mut self) {
+        self.start_with(&["--state", "state"]);
+    }
+
+    fn start_with(&mut self, flags: &[&str]) {
+        self.kill();
+        let mut command = Command::new(squall_tests::binary::squall());
+        command.args(["run", "p.toml", "--cores", "2"]).args(flags).envs(self.secrets.clone());
+        command.current_dir(self.folder.path()).stdin(Stdio::null()).stdout(Stdio::null());
+        self.child = Some(command.stderr(File::create(self.path("log")).unwrap()).spawn().unwrap());
+    }
+
+    fn kill(&mut self) {
+        if let Some(mut child) = self.child.take() {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+    }
+
+    fn log(&self) -> String {
+        fs::read_to_string(self.path("log")).unwrap()
+    }
+
+    /// Waits until the process fails, and asserts that its log has `cause`.
+    #[track_caller]
+    fn assert_fails(&mut self, cause: &str) {
+        let (log, child) = (self.path("log"), self.child.as_mut().unwrap());
+        let status = wait_for(cause, || child.try_wait().unwrap().ok_or_else(|| fs::read_to_string(&log).unwrap()));
+        assert!(!status.success() && self.log().contains(cause), "{status}, without {cause:?}:\n{}", self.log());
+        self.child = None;
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+#[test]
+fn tables_are_followed_through_changes_and_failures() {
+    let mut server = Postgres::start();
+    let cases: [fn(&Postgres); 8] = [
+        tables::every_type_and_change_arrives,
+        tables::setup_errors_name_the_statement_that_fixes_them,
+        tables::a_changed_column_stops_the_source,
+        tables::a_gap_in_the_log_is_an_error,
+        tables::a_table_that_may_have_missed_changes_is_loaded_again,
+        tables::a_crash_during_the_snapshot_commits_none_of_it,
+        tables::a_snapshot_that_is_staged_in_parts_is_one_transaction,
+        super::recipes::live_table,
+    ];
+    let shared = &server;
+    std::thread::scope(|scope| {
+        for case in cases {
+            scope.spawn(move || case(shared));
+        }
+    });
+    pgbench::the_example_equals_the_batch_query(&mut server);
+}

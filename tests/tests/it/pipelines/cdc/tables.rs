@@ -1,0 +1,241 @@
+//! Cases that copy the table `t` to the table `copy`.
+
+use std::fs;
+use std::process::Command;
+
+use squall_test_servers::{Postgres, wait_for};
+
+use super::{Database, Run};
+
+const SPOUT: &str = r#"
+name = "copy"
+
+[spout.t]
+type = "postgres-cdc"
+url = { env = "SQUALL_SECRET_DB" }
+table = "t"
+fields = { id = "int", n = "int" }
+key = ["id"]
+"#;
+
+const SINK: &str = r#"
+[sink.copy]
+type = "postgres"
+input = "t"
+url = { env = "SQUALL_SECRET_DB" }
+table = "copy"
+key = ["id"]
+parallelism = 1
+"#;
+
+/// Creates a database in which `t` has three rows, and a run that has not started.
+fn copying<'a>(server: &'a Postgres, name: &str) -> (Database<'a>, Run) {
+    let database = Database::create(server, name);
+    database.psql(
+        "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE copy (LIKE t INCLUDING ALL);
+         INSERT INTO t SELECT id, id FROM generate_series(1, 3) id",
+    );
+    let run = Run::new(&format!("{SPOUT}{SINK}"), &[("SQUALL_SECRET_DB", &database.url)]);
+    (database, run)
+}
+
+/// Waits until `copy` has exactly the rows of a query.
+#[track_caller]
+fn assert_copied(database: &Database<'_>, run: &Run, query: &str) {
+    let rows = |query: &str| database.psql(&format!("SELECT * FROM ({query}) AS rows ORDER BY 1"));
+    let expected = rows(query);
+    wait_for(&format!("the rows\n{expected:.2000}\n"), || match rows("TABLE copy") {
+        found if found == expected => Ok(()),
+        found => Err(format!("found\n{found:.2000}\n{}", run.log())),
+    });
+}
+
+/// Waits until the slot has passed the current end of the log.
+#[track_caller]
+fn await_confirmation(database: &Database<'_>, run: &Run) {
+    let lsn = database.psql("SELECT pg_current_wal_flush_lsn()");
+    let slots = "pg_replication_slots WHERE database = current_database() AND active AND NOT temporary";
+    database.wait_until(&format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM {slots}"), || run.log());
+}
+
+fn drop_slot(database: &Database<'_>, slot: &str) {
+    let drop = format!("SELECT pg_drop_replication_slot('{slot}')");
+    wait_for("the slot to be free", || database.server.try_psql_at(&database.url, &drop));
+}
+
+pub fn every_type_and_change_arrives(server: &Postgres) {
+    let database = Database::create(server, "types");
+    // The large value is stored out of line, so an update of another column omits it.
+    let insert = |ids: &str| {
+        format!(
+            r#"INSERT INTO t SELECT id, id, repeat(md5(id::text), 200), E'a\t"b"\\\n\\Né', true, 1e-7, 12.50,
+               '2026-01-31 12:00:00.000001+02', '2026-01-31 12:00', '2026-01-31', '\x00ff', '{{"a": [1, null]}}',
+               '{{1,NULL}}', ARRAY['NULL', NULL, 'a,"b"\', ''], md5('')::uuid FROM unnest(ARRAY[{ids}]) id;"#
+        )
+    };
+    database.psql(&format!(
+        r#"CREATE TABLE t (id bigint PRIMARY KEY, n numeric(5), large text, "odd name" varchar(20), yes boolean,
+           f float8, d numeric(12,2), at timestamptz, naive timestamp, day date, b bytea, j jsonb, ints int[],
+           texts text[], u uuid);
+           ALTER TABLE t ALTER large SET STORAGE EXTERNAL;
+           CREATE TABLE copy (LIKE t INCLUDING ALL); ALTER TABLE copy RENAME "odd name" TO odd_name;
+           {} INSERT INTO t VALUES (9)"#,
+        insert("1, 2, 3")
+    ));
+    let folder = tempfile::tempdir().unwrap();
+    let mut new = Command::new(squall_tests::binary::squall());
+    let created = new.args(["new", "t", "--from", &database.url]).current_dir(folder.path()).output().unwrap();
+    assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    let file = fs::read_to_string(folder.path().join("t.toml")).unwrap();
+    assert!(file.contains(r#"d = "decimal(12"#) && !file.contains(&server.address()), "{file}");
+    let mut run = Run::new(&(file + SINK), &[("SQUALL_SECRET_DB", &database.url)]);
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+
+    let changes = "UPDATE t SET n = n + 1; UPDATE t SET id = 10 WHERE id = 1; DELETE FROM t WHERE id = 2;";
+    database.psql(&(insert("4, 5") + changes));
+    assert_copied(&database, &run, "TABLE t");
+
+    // A row that its fields cannot hold leaves the result, and returns with its large value.
+    database.psql("UPDATE t SET n = 'NaN' WHERE id = 3");
+    assert_copied(&database, &run, "SELECT * FROM t WHERE id <> 3");
+    run.start();
+    database.psql("UPDATE t SET n = 0 WHERE id = 3; ALTER TABLE t REPLICA IDENTITY FULL; UPDATE t SET id = -id");
+    assert_copied(&database, &run, "TABLE t");
+
+    database.psql(&format!("BEGIN; TRUNCATE t; {} COMMIT", insert("6")));
+    assert_copied(&database, &run, "TABLE t");
+}
+
+pub fn setup_errors_name_the_statement_that_fixes_them(server: &Postgres) {
+    let (database, mut run) = copying(server, "setup");
+    database.psql(
+        "CREATE ROLE reader LOGIN PASSWORD 'secret'; GRANT ALL ON copy TO reader; GRANT ALL ON SCHEMA public TO reader;
+         ALTER TABLE t DROP CONSTRAINT t_pkey",
+    );
+    run.secrets[0].1 = database.url.replace("postgres@", "reader:secret@") + "?channel_binding=require";
+    let mut fix = |statement: &str| {
+        run.start();
+        run.assert_fails(statement);
+        database.psql(statement);
+    };
+    fix(r#"ALTER ROLE "reader" REPLICATION;"#);
+    fix("ALTER TABLE public.t REPLICA IDENTITY FULL;");
+    database.psql("ALTER TABLE t ADD PRIMARY KEY (id)");
+    fix(r#"CREATE PUBLICATION "squall_copy_setup" FOR TABLE ONLY public.t;"#);
+    fix("GRANT SELECT ON public.t TO reader;");
+
+    // Without a state directory, the slot ends with the run.
+    drop_slot(&database, "squall_copy_setup");
+    run.start_with(&[]);
+    assert_copied(&database, &run, "TABLE t");
+    run.kill();
+    database.wait_until("SELECT count(*) = 0 FROM pg_replication_slots WHERE database = 'setup'", || run.log());
+}
+
+pub fn a_changed_column_stops_the_source(server: &Postgres) {
+    let (database, mut run) = copying(server, "columns");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+    database.psql("ALTER TABLE t ADD extra text DEFAULT 'x'; UPDATE t SET n = 7 WHERE id = 1");
+    assert_copied(&database, &run, "SELECT id, n FROM t");
+
+    database.psql("ALTER TABLE t ALTER n TYPE bigint USING n * 2; DELETE FROM t WHERE id = 2");
+    run.assert_fails("the column `n` of public.t was replaced or has a new type");
+    run.start();
+    run.assert_fails("set `slot` to a new name");
+    run.edit("table = \"t\"", "table = \"t\"\nslot = \"second\"");
+    run.start();
+    assert_copied(&database, &run, "SELECT id, n FROM t");
+
+    database.psql("ALTER TABLE t DROP n; DELETE FROM t");
+    run.assert_fails("public.t has no column `n`");
+}
+
+pub fn a_gap_in_the_log_is_an_error(server: &Postgres) {
+    let (database, mut run) = copying(server, "gaps");
+    let copy_state = |run: &Run, from: &str, to: &str| {
+        let _ = fs::remove_dir_all(run.path(to));
+        assert!(Command::new("cp").arg("-a").args([run.path(from), run.path(to)]).status().unwrap().success());
+    };
+    // The sink would refuse an older checkpoint first.
+    run.edit("parallelism = 1", "exactly_once = false");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+    run.kill();
+    copy_state(&run, "state", "old");
+
+    // The slot advances although `t` is idle.
+    database.psql("CREATE TABLE other AS SELECT generate_series(1, 1000)");
+    run.start();
+    await_confirmation(&database, &run);
+    run.kill();
+    copy_state(&run, "old", "state");
+    run.start();
+    run.assert_fails("the checkpoint or savepoint is older");
+
+    drop_slot(&database, "squall_copy_gaps");
+    run.start();
+    run.assert_fails("`squall_copy_gaps` no longer exists");
+}
+
+pub fn a_table_that_may_have_missed_changes_is_loaded_again(server: &Postgres) {
+    let (database, mut run) = copying(server, "reloads");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+    database.psql(
+        "BEGIN; DROP TABLE t; CREATE TABLE t (LIKE copy INCLUDING ALL); INSERT INTO t VALUES (3, 0), (4, 4); COMMIT",
+    );
+    assert_copied(&database, &run, "TABLE t");
+    run.kill();
+    database.psql(
+        "ALTER PUBLICATION squall_copy_reloads DROP TABLE t; DELETE FROM t WHERE id = 3;
+         ALTER PUBLICATION squall_copy_reloads ADD TABLE t",
+    );
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+}
+
+pub fn a_crash_during_the_snapshot_commits_none_of_it(server: &Postgres) {
+    let (database, mut run) = copying(server, "crashes");
+    database.psql("INSERT INTO t SELECT id, id FROM generate_series(4, 3000) id");
+    run.edit("table = \"t\"", "table = \"t\"\nrate = 10");
+    run.start();
+    let streams = "SELECT count(*) > 0 FROM pg_stat_activity WHERE datname = 'crashes' AND query LIKE 'START_REPL%'";
+    database.wait_until(streams, || run.log());
+    database.psql("DELETE FROM t WHERE id % 2 = 0");
+    run.kill();
+    assert_eq!(database.psql("SELECT count(*) FROM copy"), "0");
+    run.edit("rate = 10", "");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+}
+
+pub fn a_snapshot_that_is_staged_in_parts_is_one_transaction(server: &Postgres) {
+    let (database, mut run) = copying(server, "parts");
+    // The rows take 80 MB, and the sink holds 64 MiB. The target refuses one row of each part.
+    database.psql(
+        "ALTER TABLE t ADD text text; ALTER TABLE copy ADD text text CHECK (id NOT IN (4, 803));
+         INSERT INTO t SELECT id, id, repeat('x', 100000) FROM generate_series(4, 803) id",
+    );
+    run.edit("n = \"int\"", "n = \"int\", text = \"text\"");
+    let rejected = "[bolt.ids]\nsql = 'SELECT left(record, 9) AS start FROM copy.rejected'\n\
+                    [sink.bad]\ntype = 'file'\ninput = 'ids'\npath = 'bad.json'\n[checkpoints]";
+    run.edit("[checkpoints]", rejected);
+    // The first run cannot commit, so the second reads the parts from its restored checkpoint.
+    database.psql(
+        "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS
+                   'BEGIN IF NEW.id = 800 THEN RAISE query_canceled; END IF; RETURN NEW; END';
+                   CREATE TRIGGER fail BEFORE INSERT ON copy FOR EACH ROW EXECUTE FUNCTION fail()",
+    );
+    run.start();
+    wait_for("the commit to fail", || if run.log().contains("57014") { Ok(()) } else { Err(run.log()) });
+    run.kill();
+    assert_eq!(database.psql("DROP TRIGGER fail ON copy; SELECT count(*) FROM copy"), "0");
+    run.start();
+    database.wait_until("SELECT count(*) = 801 FROM copy", || run.log());
+    wait_for("the rejected rows", || match fs::read_to_string(run.path("bad.json")).unwrap_or_default() {
+        rows if rows.lines().count() == 2 && rows.contains(":4,") && rows.contains(":803") => Ok(()),
+        rows => Err(format!("{rows}\n{}", run.log())),
+    });
+}
