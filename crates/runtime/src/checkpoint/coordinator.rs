@@ -88,7 +88,12 @@ impl CoordinatorHandle {
     /// Returns the current statistics.
     pub fn stats(&self) -> CheckpointStats {
         let (stats, in_progress) = &*self.status();
-        let late = in_progress.as_ref().filter(|it| it.began.elapsed() >= self.0.late_after).map(|late| {
+        // A kill cannot wait for a snapshot, and ends the topology once it learns that this loses no output.
+        let delays_stop = |it: &InProgress| {
+            self.0.stop.load(Ordering::Acquire) && it.causes.values().any(|it| it.1.starts_with(TRANSACTION_CAUSE))
+        };
+        let is_late = |it: &&InProgress| it.began.elapsed() >= self.0.late_after || delays_stop(it);
+        let late = in_progress.as_ref().filter(is_late).map(|late| {
             let cause =
                 late.causes.values().min_by_key(|(indirect, it)| (*indirect, !it.starts_with(TRANSACTION_CAUSE)));
             let cause = cause.map_or("a slot or the checkpoint store is not responding", |(_, cause)| cause);
@@ -395,7 +400,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_transaction_makes_a_checkpoint_late_only_when_it_stalls() {
+    async fn a_transaction_makes_a_checkpoint_late_only_when_it_stalls_or_delays_a_stop() {
         let shared = Shared { late_after: LATE_AFTER, began_committed: true, ..Shared::default() };
         let handle = CoordinatorHandle(Arc::new(shared));
         handle.status().1 = Some(InProgress { number: 1, began: Instant::now(), causes: BTreeMap::new() });
@@ -406,5 +411,9 @@ mod tests {
             assert_eq!(handle.stats().late.is_some(), is_late, "{records}");
         }
         assert!(handle.stats().late.unwrap().contains(OUTPUT_COMMITTED), "a kill would be refused");
+        handle.explain(1, Some((false, format!("{TRANSACTION_CAUSE}: 5"))));
+        assert_eq!(handle.stats().late, None);
+        handle.stop();
+        assert!(handle.stats().late.unwrap().contains(OUTPUT_COMMITTED), "a kill would wait for the transaction");
     }
 }

@@ -146,6 +146,7 @@ async fn kafka_to_postgres() {
     windows_match_a_batch_query(&site).await;
     output_is_exactly_once_through_kills_and_an_update(&site).await;
     money::balances_always_add_up_to_zero(&site).await;
+    cdc::pgbench::a_kill_ends_a_snapshot_and_names_the_slot(&site.cluster, &site.postgres);
     no_record_is_lost_with_a_slot_or_a_worker(&site).await;
     status_names_a_dead_server(&mut site);
 }

@@ -76,6 +76,9 @@ fn parse_other(text: &str, data_type: DataType) -> Result<Value, String> {
         (DataType::Timestamp | DataType::Date, _) if text.ends_with("infinity") || text.ends_with(" BC") => {
             Err(format!("{text} is outside the years 1 to 9999; declare the field as text"))
         }
+        _ if matches!(text, "NaN" | "Infinity" | "-Infinity") => {
+            Err(format!("{text} does not fit in {data_type}; declare the field as float or text"))
+        }
         _ => squall_formats::parse_text(text, data_type),
     }
 }

@@ -110,3 +110,19 @@ pub fn submit(cluster: &Whole, urls: &[String; 2], edit: impl Fn(&str) -> String
 pub fn status(cluster: &Whole) -> String {
     String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned()
 }
+
+pub fn a_kill_ends_a_snapshot_and_names_the_slot(cluster: &Whole, server: &Postgres) {
+    submit(cluster, &create(server, server), |file| file.replace("key = [\"aid\"]", "key = [\"aid\"]\nrate = 100"));
+    // The metrics that show the snapshot's progress also have the slot's name.
+    wait_for("the snapshot", || {
+        let top = cluster.json(&["top", NAME, "--once"])?.to_string();
+        if top.contains("squall_pgbench_bank") { Ok(()) } else { Err(top) }
+    });
+    let output = cluster.squall(&["kill", NAME, "--after", "1s", "--wait"]);
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && warnings.contains("pg_drop_replication_slot('squall_pgbench_bank')"),
+        "{warnings}"
+    );
+    assert_eq!(Database::open(server, "reports").psql("SELECT count(*) FROM tellers"), "0");
+}
