@@ -5,7 +5,7 @@ use std::path::Path;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use squall::{BoltDeclarer, Column, OnError, SourceSettings, SpoutDeclarer, TopologyBuilder, Value};
-use squall_formats::Pushdown;
+use squall_formats::{FormatError, Pushdown};
 
 /// The text metric in which a source that is a server publishes its URL. `squall describe` shows it.
 pub const LISTEN_URL: &str = "listen_url";
@@ -34,6 +34,18 @@ impl OptionError {
     pub fn new(key: impl Into<String>, message: impl ToString) -> Self {
         Self { key: key.into(), message: message.to_string() }
     }
+}
+
+/// Returns the first of a decoder's errors.
+pub(crate) fn first_error(mut errors: Vec<FormatError>) -> OptionError {
+    let error = errors.swap_remove(0);
+    OptionError::new(error.key, error.message)
+}
+
+/// Returns the fields of a source's rows. With a `key`, they end with the change.
+pub(crate) fn field_names(columns: Vec<Column>, key: &[String]) -> Vec<String> {
+    let change = (!key.is_empty()).then(|| squall::CHANGE.to_owned());
+    columns.into_iter().map(|column| column.name).chain(change).collect()
 }
 
 /// The options of a source. No method does I/O.

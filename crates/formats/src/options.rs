@@ -27,7 +27,7 @@ pub enum Format {
     Avro,
     /// Apache Parquet. Only the file and S3 connectors read and write it.
     Parquet,
-    /// Changes as JSON objects with `before`, `after` and `op`. Only sinks write it.
+    /// Changes as JSON objects with `before`, `after` and `op`.
     #[serde(rename = "debezium-json")]
     DebeziumJson,
     /// Lines of text, whose fields are the named groups of `pattern`.
@@ -190,18 +190,33 @@ impl DecodeOptions {
 pub struct SourceOptions<'a> {
     pub(crate) has_messages: bool,
     pub(crate) registry: Option<&'a SchemaRegistryOptions>,
+    pub(crate) key: Option<&'a [String]>,
+    pub(crate) has_message_keys: bool,
 }
 
 impl<'a> SourceOptions<'a> {
     /// Describes a source that cuts files or streams into records with a [`Reader`](crate::Reader).
     pub fn stream() -> Self {
-        Self { has_messages: false, registry: None }
+        Self { has_messages: false, registry: None, key: None, has_message_keys: false }
     }
 
     /// Describes a source of messages. With a `registry`, it must pass each message to [`Decoder::load_schema`] before
     /// it decodes it.
     pub fn messages(registry: Option<&'a SchemaRegistryOptions>) -> Self {
-        Self { has_messages: true, registry }
+        Self { has_messages: true, registry, ..Self::stream() }
+    }
+
+    /// Sets the option `key` of a source that can follow a table. Unless it is empty, each row ends with a
+    /// [`Change`](squall::Change).
+    #[must_use]
+    pub fn keyed_by(self, key: &'a [String]) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
+    /// Allows a `key` in any format. Unless that is `debezium-json`, the source then calls [`Decoder::upsert`].
+    #[must_use]
+    pub fn with_message_keys(self) -> Self {
+        Self { has_message_keys: true, ..self }
     }
 }
 

@@ -4,23 +4,28 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use squall::{Column, DataType, RecordBatch, Timestamp, Value};
-use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions, SourceOptions};
 
-use crate::connector::OptionError;
+use crate::connector::{OptionError, field_names, first_error};
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {
     pub decode: &'a DecodeOptions,
     pub registry: Option<&'a SchemaRegistryOptions>,
+    pub key: &'a [String],
     /// The option that adds a column for a message's topic, subject or ID, and its value.
     pub name: (&'static str, Option<&'a str>),
     pub timestamp: Option<&'a str>,
 }
 
 impl Columns<'_> {
+    fn source(&self) -> SourceOptions<'_> {
+        SourceOptions::messages(self.registry).keyed_by(self.key)
+    }
+
     /// Returns the source's columns, or else `errors` and those of these options.
     pub(crate) fn check(&self, mut errors: Vec<OptionError>) -> Result<Vec<Column>, Vec<OptionError>> {
-        let mut columns = self.decode.check_with_registry(self.registry).unwrap_or_else(|invalid| {
+        let mut columns = self.decode.check_for(self.source()).unwrap_or_else(|invalid| {
             errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
             Vec::new()
         });
@@ -39,9 +44,8 @@ impl Columns<'_> {
     pub(super) fn layout(&self, pushdown: &Pushdown) -> Result<Layout, OptionError> {
         let columns = self.check(Vec::new()).map_err(|mut errors| errors.swap_remove(0))?;
         Ok(Layout {
-            fields: columns.into_iter().map(|column| column.name).collect(),
-            decoder: Decoder::with_registry(self.decode, self.registry, pushdown)
-                .map_err(|error| OptionError::new(error.key, error.message))?,
+            fields: field_names(columns, self.key),
+            decoder: Decoder::for_source(self.decode, self.source(), pushdown).map_err(first_error)?,
             max_record_size: usize::try_from(self.decode.max_record_size.0).unwrap_or(usize::MAX),
             has_registry: self.registry.is_some(),
             has_name: self.name.1.is_some(),

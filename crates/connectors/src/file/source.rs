@@ -10,7 +10,7 @@ use squall::{
     Column, Discovery, Next, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, SpoutDeclarer,
     TopologyBuilder,
 };
-use squall_formats::{DecodeOptions, Decoder, Pushdown};
+use squall_formats::{DecodeOptions, Decoder, Pushdown, SourceOptions};
 
 use super::feed::Feed;
 use super::identity::{Locator, Position};
@@ -23,7 +23,7 @@ use super::rotation::Watcher;
 use super::tail::Shared;
 use super::{listing, option_error};
 use crate::OnLoss;
-use crate::connector::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector, field_names, first_error};
 
 /// Reads records from local files.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -43,6 +43,9 @@ pub struct FileSourceOptions {
     /// The action when a file is lost before it is read to its end. The default depends on the kind of loss.
     #[serde(default, rename = "on_loss")]
     chosen_on_loss: Option<OnLoss>,
+    /// With `debezium-json`: the columns that identify a row of the table.
+    #[serde(default)]
+    pub key: Vec<String>,
     /// The format of the files.
     #[serde(flatten)]
     pub decode: DecodeOptions,
@@ -59,7 +62,7 @@ impl<'de> Deserialize<'de> for FileSourceOptions {
 impl FileSourceOptions {
     /// Creates options that read `path` once.
     pub fn new(path: impl Into<PathBuf>, decode: DecodeOptions) -> Self {
-        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, chosen_on_loss: None, decode }
+        Self { path: path.into(), follow: false, on_loss: OnLoss::Fail, chosen_on_loss: None, key: Vec::new(), decode }
     }
 
     pub(crate) fn loss_option(&self) -> LossOption {
@@ -76,13 +79,14 @@ impl FileSourceOptions {
 
     fn factory(&self, pushdown: &Pushdown) -> Result<impl Fn() -> FileSource + use<>, OptionError> {
         let columns = self.check().map_err(|mut errors| errors.swap_remove(0))?;
-        let decoder = Decoder::new(&self.decode.for_path(&self.path), pushdown).map_err(option_error)?;
+        let (fields, source) = (field_names(columns, &self.key), SourceOptions::stream().keyed_by(&self.key));
+        let decoder = Decoder::for_source(&self.decode.for_path(&self.path), source, pushdown).map_err(first_error)?;
         let (path, follow, on_loss) = (self.path.to_string_lossy().into_owned(), self.follow, self.loss_option());
         Ok(move || FileSource {
             path: path.clone(),
             follow,
             on_loss,
-            fields: columns.iter().map(|column| column.name.clone()).collect(),
+            fields: fields.clone(),
             decoder: decoder.clone(),
             listing: Listing::default(),
             assigned: Vec::new(),
@@ -95,10 +99,10 @@ impl SourceConnector for FileSourceOptions {
     const TYPE: &'static str = "file";
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
-        let columns = self.decode.for_path(&self.path).check();
+        let columns = self.decode.for_path(&self.path).check_for(SourceOptions::stream().keyed_by(&self.key));
         let columns = columns.map_err(|errors| errors.into_iter().map(option_error).collect::<Vec<_>>());
         #[cfg(feature = "s3")]
-        let columns = if self.is_parquet() { self.check_parquet() } else { columns };
+        let columns = if self.is_parquet() && self.key.is_empty() { self.check_parquet() } else { columns };
         let problem = match self.path.to_str() {
             None => "`path` is not UTF-8; rename the file",
             Some("") => "`path` is empty; name a file, a folder or a pattern",
@@ -116,13 +120,17 @@ impl SourceConnector for FileSourceOptions {
     }
 
     fn is_single_task(&self) -> bool {
-        // One task must see all names of a rotated file.
+        // One task must see all names of a rotated file, or all changes of a key.
         let path = self.path.to_string_lossy();
-        self.follow || !(listing::is_pattern(&path) || path.ends_with('/'))
+        self.follow || !self.key.is_empty() || !(listing::is_pattern(&path) || path.ends_with('/'))
     }
 
     fn local_path(&self) -> Option<&Path> {
         Some(&self.path)
+    }
+
+    fn change_key(&self) -> Option<&[String]> {
+        (!self.key.is_empty()).then_some(&self.key[..])
     }
 
     fn add<'a>(

@@ -39,6 +39,9 @@ pub struct MqttSourceOptions {
     pub decode: DecodeOptions,
     /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
+    /// With `debezium-json`: the columns that identify a row of the table.
+    #[serde(default)]
+    pub key: Vec<String>,
     /// The topic filters, such as `["plant/+/temp"]`.
     pub topics: Vec<String>,
     /// The name of the session that keeps messages while the source is down. No other client may use it.
@@ -69,6 +72,7 @@ impl MqttSourceOptions {
             client,
             decode,
             schema_registry: None,
+            key: Vec::new(),
             topics,
             client_id,
             session_expiry: None,
@@ -83,6 +87,7 @@ impl MqttSourceOptions {
         Columns {
             decode: &self.decode,
             registry: self.schema_registry.as_ref(),
+            key: &self.key,
             name,
             timestamp: self.timestamp_column.as_deref(),
         }
@@ -132,6 +137,10 @@ impl SourceConnector for MqttSourceOptions {
     /// With a session for each task, the session of a removed task would keep its share of the messages.
     fn is_single_task(&self) -> bool {
         true
+    }
+
+    fn change_key(&self) -> Option<&[String]> {
+        (!self.key.is_empty()).then_some(&self.key[..])
     }
 
     fn add<'a>(

@@ -26,6 +26,9 @@ pub struct NatsSourceOptions {
     pub decode: DecodeOptions,
     /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
+    /// With `debezium-json`: the columns that identify a row of the table.
+    #[serde(default)]
+    pub key: Vec<String>,
     /// The JetStream stream. Without it, the source uses core NATS, which loses messages while the source is down.
     pub stream: Option<String>,
     /// The stream's durable pull consumer, which is created if it does not exist. Required with `stream`.
@@ -67,6 +70,7 @@ impl NatsSourceOptions {
             client,
             decode,
             schema_registry: None,
+            key: Vec::new(),
             stream: None,
             consumer: None,
             subject: None,
@@ -84,6 +88,7 @@ impl NatsSourceOptions {
         Columns {
             decode: &self.decode,
             registry: self.schema_registry.as_ref(),
+            key: &self.key,
             name,
             timestamp: self.timestamp_column.as_deref(),
         }
@@ -139,7 +144,12 @@ impl SourceConnector for NatsSourceOptions {
     }
 
     fn is_single_task(&self) -> bool {
-        self.stream.is_none() && self.queue_group.is_none()
+        // Only one task keeps the changes of a key in order.
+        self.stream.is_none() && self.queue_group.is_none() || !self.key.is_empty()
+    }
+
+    fn change_key(&self) -> Option<&[String]> {
+        (!self.key.is_empty()).then_some(&self.key[..])
     }
 
     fn add<'a>(

@@ -25,6 +25,9 @@ pub struct RedisSourceOptions {
     pub decode: DecodeOptions,
     /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
+    /// With `debezium-json`: the columns that identify a row of the table.
+    #[serde(default)]
+    pub key: Vec<String>,
     /// The key of the stream.
     pub stream: String,
     /// The consumer group, which is created if it does not exist. No other source may use it.
@@ -71,6 +74,7 @@ impl RedisSourceOptions {
             client,
             decode,
             schema_registry: None,
+            key: Vec::new(),
             stream: stream.into(),
             group: group.into(),
             start: Start::default(),
@@ -87,6 +91,7 @@ impl RedisSourceOptions {
         Columns {
             decode: &self.decode,
             registry: self.schema_registry.as_ref(),
+            key: &self.key,
             name,
             timestamp: self.timestamp_column.as_deref(),
         }
@@ -124,6 +129,15 @@ impl SourceConnector for RedisSourceOptions {
         true
     }
 
+    /// Only one task keeps the changes of a key in order.
+    fn is_single_task(&self) -> bool {
+        !self.key.is_empty()
+    }
+
+    fn change_key(&self) -> Option<&[String]> {
+        (!self.key.is_empty()).then_some(&self.key[..])
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,
@@ -133,6 +147,6 @@ impl SourceConnector for RedisSourceOptions {
     ) -> Result<SpoutDeclarer<'a>, OptionError> {
         self.check().map_err(|mut errors| errors.swap_remove(0))?;
         let settings = settings.rewind(Rewind::Acked);
-        add_source::<Consumer>(topology, id, settings, self.clone(), &self.columns(), pushdown, false)
+        add_source::<Consumer>(topology, id, settings, self.clone(), &self.columns(), pushdown, self.is_single_task())
     }
 }

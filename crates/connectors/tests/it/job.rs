@@ -235,6 +235,7 @@ impl Visitor for Adder<'_> {
         if let Some(settings) = self.settings.clone().filter(|_| self.options["type"] == T::TYPE) {
             let options: T = serde_json::from_value(without_type(self.options)).unwrap();
             self.columns = options.check().unwrap();
+            self.columns.extend(options.change_key().map(|_| Column::new(squall::CHANGE, squall::DataType::Json)));
             let _ = options.add(self.topology, self.id, settings, &Pushdown::default()).unwrap();
             if options.change_key().is_some() {
                 let names: Vec<_> = self.columns.iter().map(|column| column.name.clone()).collect();

@@ -131,7 +131,6 @@ fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
 }
 
 /// Returns the decimal whose digits are a big-endian two's complement, unless it has more than 38.
-#[cfg(feature = "protobuf")]
 pub(crate) fn from_twos_complement(bytes: &[u8], scale: i64) -> Option<squall::Decimal> {
     let sign: i128 = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
     let digits = bytes.iter().try_fold(sign, |digits, byte| digits.checked_mul(256)?.checked_add((*byte).into()))?;

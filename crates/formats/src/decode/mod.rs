@@ -3,8 +3,10 @@
 //! A record is decoded in two steps. The first locates the declared fields without allocating. The second converts
 //! the fields that the filter needs, runs the filter, and converts the other used fields only if the record passes.
 
+mod changes;
 pub(crate) mod coverage;
 pub(crate) mod csv;
+mod debezium;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod pattern;
@@ -91,6 +93,8 @@ pub struct Decoder {
     shape: Shape,
     splitter: Splitter,
     captures: Captures,
+    /// The schema of the last change event, and the encoding of each field in it.
+    encodings: (String, Vec<debezium::Encoding>),
     all_fields_seen: bool,
     /// The fields of the current chunk, or of the messages that this clone has decoded.
     tally: Tally,
@@ -167,6 +171,7 @@ impl Decoder {
         Self {
             splitter: Splitter::default(),
             captures: Captures::default(),
+            encodings: Default::default(),
             plan,
             row,
             slots,
@@ -177,9 +182,9 @@ impl Decoder {
         }
     }
 
-    /// Returns the number of declared fields.
+    /// Returns the number of declared fields, and one more if rows end with a change.
     pub fn width(&self) -> usize {
-        self.plan.names.len()
+        self.plan.names.len() + usize::from(self.plan.key.is_some())
     }
 
     /// Estimates the memory that the `json` fields of a record take once it is decoded, beyond the record's own size.
@@ -242,7 +247,7 @@ impl Decoder {
 
     /// Decodes one broker message as one record. The values of `extra` are appended to the row.
     ///
-    /// `out` receives exactly one call. `position` is called only if the message is rejected.
+    /// `out` receives one call, or two for a change event that alters a key. `position` is called only if the message is rejected.
     pub fn message(&mut self, bytes: &[u8], extra: &[Value], position: impl Fn() -> String, out: &mut impl Output) {
         if bytes.len() > self.plan.max_record_size {
             return out.rejected(&bytes[..bytes.len().min(KEPT_PREFIX)], position(), self.plan.too_large());
@@ -347,7 +352,8 @@ impl Decoder {
         match self.plan.format {
             #[cfg(feature = "avro")]
             Format::Avro if text.starts_with(crate::schema::BAD_RECORD) => Err(text[1..].to_owned()),
-            Format::Json | Format::DebeziumJson | Format::Avro | Format::Protobuf => self.json(text, out),
+            Format::DebeziumJson => self.debezium(text, out),
+            Format::Json | Format::Avro | Format::Protobuf => self.json(text, out),
             Format::Csv | Format::Parquet => self.csv(text, header, out),
             Format::Regex => self.pattern(text, out),
             Format::Text | Format::Bytes => {

@@ -43,6 +43,9 @@ pub(crate) struct Plan {
     pub(super) schemas: Option<Schemas>,
     /// Set if the format is `regex`.
     pub(super) pattern: Option<Pattern>,
+    pub(super) has_registry: bool,
+    /// The declared fields of the key, if rows end with a change.
+    pub(super) key: Option<Vec<usize>>,
     pub(super) converters: Vec<Converter>,
     /// The column order of CSV messages, which have no header.
     pub(super) message_header: Header,
@@ -82,6 +85,7 @@ impl Plan {
             .ok()
             .flatten();
         let pattern = Pattern::new(options, &fields).map_err(|error| errors.push(error)).ok().flatten();
+        let key = key(source, format, &fields).map_err(|error| errors.push(error)).ok().flatten();
         if !errors.is_empty() {
             return Err(errors);
         }
@@ -116,9 +120,7 @@ impl Plan {
         let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
         let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
         let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
-        let watched =
-            fields.iter().zip(&paths).map(|((name, field), paths)| (name, &paths[..], field.required.is_some()));
-        let presence = Presence::new(watched);
+        let presence = presence(&fields, &paths, source);
         Ok(Self {
             format,
             is_default_format: options.format.is_none(),
@@ -134,6 +136,8 @@ impl Plan {
             local_times,
             has_trees,
             schemas,
+            has_registry: source.registry.is_some(),
+            key,
             pattern,
             converters,
             skipped_text,
@@ -160,6 +164,30 @@ impl Plan {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn presence(fields: &Fields, paths: &[Vec<String>], source: SourceOptions<'_>) -> Presence {
+    // A key's fields are required, or come from the message's key.
+    let is_key = |name: &str| source.key.is_some_and(|key| key.iter().any(|it| it == name));
+    let named = fields.iter().zip(paths);
+    Presence::new(named.map(|((name, field), paths)| (name, &paths[..], field.required.is_some() || is_key(name))))
+}
+
+/// Validates the source's option `key`, and returns its declared fields.
+fn key(source: SourceOptions<'_>, format: Format, fields: &Fields) -> Result<Option<Vec<usize>>, FormatError> {
+    let (option, message) = match (source.key, format == Format::DebeziumJson) {
+        (None | Some([]), false) => return Ok(None),
+        (None, true) => ("format", "this source cannot read debezium-json; use a file or a broker, or read it as JSON"),
+        (Some([]), true) => ("format", "debezium-json needs `key`; list the columns of the table's primary key"),
+        (Some(_), false) if !source.has_message_keys => {
+            ("key", "`key` applies only to change events; remove it, or set `format = \"debezium-json\"`")
+        }
+        (Some(key), _) => {
+            let index = |name: &String| fields.iter().position(|(other, _)| other == name);
+            return Ok(Some(key.iter().filter_map(index).collect()));
+        }
+    };
+    Err(FormatError::new(option, message))
 }
 
 fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pattern: Option<&Pattern>) -> Converter {
@@ -228,7 +256,6 @@ fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<Format
     require(matches!(options.decimal_separator, None | Some('.' | ',')), "decimal_separator", separator);
     let size = "`max_record_size` must be between 1B and 1GiB";
     require((1..=1 << 30).contains(&options.max_record_size.0), "max_record_size", size);
-    require(format != Format::DebeziumJson, "format", "only sinks write debezium-json; read its fields as JSON");
     errors.extend((format == Format::Parquet).then(options::no_parquet));
     if format != Format::Csv && !options.columns.is_empty() {
         errors.push(options::csv_only("columns"));

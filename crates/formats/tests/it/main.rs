@@ -2,6 +2,7 @@
 
 #[cfg(feature = "avro")]
 mod avro;
+mod changes;
 mod encode;
 mod exact;
 mod headers;

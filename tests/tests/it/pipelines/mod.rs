@@ -9,6 +9,7 @@ mod python;
 mod recipes;
 mod sensors;
 mod soak;
+mod upserts;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -143,6 +144,7 @@ async fn kafka_to_postgres() {
     let mut site = Site { kafka: Kafka::start(), postgres: Postgres::start(), cluster: Whole::start(1, 3) };
     recipes::kafka_to_chart(&site.kafka);
     recipes::latest_value(&site.postgres);
+    upserts::a_topic_follows_an_updating_result(&site.kafka);
     windows_match_a_batch_query(&site).await;
     output_is_exactly_once_through_kills_and_an_update(&site).await;
     money::balances_always_add_up_to_zero(&site).await;

@@ -36,6 +36,8 @@ pub(super) struct Layout {
     pub decoder: Decoder,
     pub extras: Vec<Extra>,
     pub keeps_tombstones: bool,
+    /// Whether each message replaces or deletes the row with its key.
+    pub has_upserts: bool,
 }
 
 impl Layout {
@@ -62,6 +64,8 @@ struct Entry {
     has_append_time: bool,
     /// The value's place in the chunk's data, or `None` for a tombstone.
     value: Option<Range<usize>>,
+    /// The key's place in the chunk's data, if the message is an upsert.
+    key: Option<Range<usize>>,
     /// The reason why an extra column could not be read.
     invalid: Option<&'static str>,
 }
@@ -86,8 +90,12 @@ impl Chunk {
             self.data.extend_from_slice(payload);
             self.data.len() - payload.len()..self.data.len()
         });
+        let key = message.key().filter(|_| self.layout.has_upserts).map(|key| {
+            self.data.extend_from_slice(key);
+            self.data.len() - key.len()..self.data.len()
+        });
         let has_append_time = has_append_time(message);
-        self.messages.push(Entry { message: Fingerprint::of(message), has_append_time, value, invalid });
+        self.messages.push(Entry { message: Fingerprint::of(message), has_append_time, value, key, invalid });
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -122,7 +130,7 @@ impl Chunk {
 
     /// Fetches the schemas that [`decode`](Self::decode) needs.
     pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
-        let mut values = self.messages.iter().filter_map(|entry| entry.value.clone());
+        let mut values = self.messages.iter().flat_map(|entry| [entry.key.clone(), entry.value.clone()]).flatten();
         values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
     }
 
@@ -134,7 +142,7 @@ impl Chunk {
 
     /// Returns the records and the message of each. A blank message may have no record.
     pub(super) fn decode(self, mut decoder: Decoder) -> (RecordBatch, Vec<Fingerprint>) {
-        let Layout { topic, extras, keeps_tombstones, .. } = &*self.layout;
+        let Layout { topic, extras, keeps_tombstones, has_upserts, .. } = &*self.layout;
         let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
         let mut messages = Vec::with_capacity(self.messages.len());
         for (index, entry) in self.messages.iter().enumerate() {
@@ -146,6 +154,10 @@ impl Chunk {
             match (entry.value.clone().map(|range| &self.data[range]), entry.invalid) {
                 (None, _) if !keeps_tombstones => batch.skip(None),
                 (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
+                (value, None) if *has_upserts => {
+                    let key = entry.key.clone().map(|range| &self.data[range]);
+                    decoder.upsert((key, value), extras, position, &mut batch);
+                }
                 (None, None) => decoder.null_message(extras, &mut batch),
                 (Some(value), None) => decoder.message(value, extras, position, &mut batch),
             }

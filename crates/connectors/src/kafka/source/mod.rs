@@ -17,12 +17,12 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{Column, DataType, SourceSettings, SpoutDeclarer, TopologyBuilder};
-use squall_formats::{DecodeOptions, Decoder, Pushdown, SchemaRegistryOptions};
+use squall_formats::{DecodeOptions, Decoder, Format, Pushdown, SchemaRegistryOptions, SourceOptions};
 
 use self::chunk::{Extra, Layout};
 use super::ClientOptions;
 use crate::OnLoss;
-use crate::connector::{OptionError, SourceConnector};
+use crate::connector::{OptionError, SourceConnector, field_names, first_error};
 
 /// Reads a Kafka topic. Each message is one record.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -36,6 +36,9 @@ pub struct KafkaSourceOptions {
     pub decode: DecodeOptions,
     /// For `avro` and `protobuf`: the registry's `url`, and optionally `username`, `password`, `ca_file` and `subject`.
     pub schema_registry: Option<SchemaRegistryOptions>,
+    /// The columns that identify a row. With them, the topic is read as a table: as upserts, or as `debezium-json`.
+    #[serde(default)]
+    pub key: Vec<String>,
     /// The first message to read if there is no saved position and no committed offset.
     #[serde(default)]
     pub start: Start,
@@ -95,6 +98,7 @@ impl KafkaSourceOptions {
             client,
             decode,
             schema_registry: None,
+            key: Vec::new(),
             start: Start::default(),
             group: None,
             bounded: false,
@@ -107,6 +111,10 @@ impl KafkaSourceOptions {
             offset_column: None,
             tombstone_column: None,
         }
+    }
+
+    fn source<'a>(&'a self, registry: Option<&'a SchemaRegistryOptions>) -> SourceOptions<'a> {
+        SourceOptions::messages(registry).keyed_by(&self.key).with_message_keys()
     }
 
     /// Returns the option, content and declaration of each column that follows the decoded fields.
@@ -133,7 +141,7 @@ impl SourceConnector for KafkaSourceOptions {
 
     fn check(&self) -> Result<Vec<Column>, Vec<OptionError>> {
         let mut errors = self.client.check();
-        let mut columns = self.decode.check_with_registry(self.schema_registry.as_ref()).unwrap_or_else(|invalid| {
+        let mut columns = self.decode.check_for(self.source(self.schema_registry.as_ref())).unwrap_or_else(|invalid| {
             errors.extend(invalid.into_iter().map(|error| OptionError::new(error.key, error.message)));
             Vec::new()
         });
@@ -142,6 +150,12 @@ impl SourceConnector for KafkaSourceOptions {
                 errors.push(OptionError::new(option, "choose a name that no other column of the source has"));
             }
             columns.push(column);
+        }
+        if !self.key.is_empty() && self.tombstone_column.is_some() {
+            errors.push(OptionError::new(
+                "tombstone_column",
+                "with `key`, a tombstone is never a row; remove this option",
+            ));
         }
         if self.group.as_ref().is_some_and(String::is_empty) {
             errors.push(OptionError::new("group", "the group's name is empty; set a name, or remove the option"));
@@ -157,6 +171,10 @@ impl SourceConnector for KafkaSourceOptions {
         true
     }
 
+    fn change_key(&self) -> Option<&[String]> {
+        (!self.key.is_empty()).then_some(&self.key[..])
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,
@@ -169,19 +187,21 @@ impl SourceConnector for KafkaSourceOptions {
         if let Some(registry) = &mut registry {
             registry.subject.get_or_insert_with(|| format!("{}-value", self.client.topic));
         }
-        let decoder = Decoder::with_registry(&self.decode, registry.as_ref(), pushdown)
-            .map_err(|error| OptionError::new(error.key, error.message))?;
+        let decoder =
+            Decoder::for_source(&self.decode, self.source(registry.as_ref()), pushdown).map_err(first_error)?;
         let is_used = |column: usize| {
             pushdown.used.as_ref().is_none_or(|used| used.contains(&column))
                 || pushdown.filter.as_ref().is_some_and(|(columns, _)| columns.contains(&column))
                 || pushdown.event_time == Some(column)
         };
-        let extras = self.extras().zip(decoder.width()..);
+        let extras = self.extras().zip(columns.len() - self.extras().count()..);
         let extras =
             extras.map(|((_, extra, _), column)| if is_used(column) { extra } else { Extra::Unused }).collect();
         let topic = self.client.topic.clone();
-        let layout = Arc::new(Layout { topic, decoder, extras, keeps_tombstones: self.tombstone_column.is_some() });
-        let fields: Vec<_> = columns.into_iter().map(|column| column.name).collect();
+        let has_upserts = !self.key.is_empty() && self.decode.format != Some(Format::DebeziumJson);
+        let keeps_tombstones = has_upserts || self.tombstone_column.is_some();
+        let layout = Arc::new(Layout { topic, decoder, extras, keeps_tombstones, has_upserts });
+        let fields = field_names(columns, &self.key);
         let options = Arc::new(self.clone());
         Ok(topology
             .source(id, settings, move || task::KafkaSource::new(options.clone(), layout.clone(), fields.clone())))

@@ -389,6 +389,10 @@ impl Source for KafkaSource {
         let partition = running.partitions.get(running.numbers.get(&split.index())?)?;
         let (_, messages) = partition.batches.iter().rfind(|(position, _)| position == end)?;
         let last = *messages.get(records.checked_sub(1)?)?;
+        if messages.get(records) == Some(&last) {
+            // A change event has given two rows. Repeating the first has no effect.
+            return Some(Position { offset: last.offset, last: None, ..end.clone() });
+        }
         Some(Position { offset: last.offset + 1, last: Some(last), ..end.clone() })
     }
 

@@ -36,6 +36,7 @@ fn source_and_sink() {
     run_cases!(&kafka;
         source::reads_keys_headers_timestamps_and_positions,
         source::a_header_name_that_is_not_text_rejects_only_its_message,
+        source::a_keyed_topic_is_read_as_changes,
         source::tombstones_differ_from_empty_values,
         source::commits_only_acked_offsets_and_resumes_from_the_group,
         source::reads_across_the_gaps_of_compaction,

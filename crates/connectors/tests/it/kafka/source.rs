@@ -318,3 +318,19 @@ pub fn a_group_with_members_is_reported(kafka: &Kafka) {
     produce(kafka, "contested", 0, 0..3);
     wait_for_ids(&job, 0..3);
 }
+
+pub fn a_keyed_topic_is_read_as_changes(kafka: &Kafka) {
+    let events = "1={\"op\":\"c\",\"after\":{\"id\":1}}\n1={\"op\":\"d\",\"before\":{\"id\":1}}\n1=\n";
+    for (format, messages) in [("json", "1={}\n1=\n"), ("debezium-json", events)] {
+        let topic = format!("changes-{format}");
+        kafka.create_topic(&topic, 1);
+        kafka.kcat(&["-P", "-Z", "-K", "=", "-t", &topic], messages);
+        let options = json!({ "format": format, "key": ["id"], "bounded": true, "offset_column": "at" });
+        let mut job = reader(kafka, &topic, options);
+        (job.spec.checkpoints, job.spec.durable) = (true, true);
+        job.run().unwrap();
+        let rows =
+            [json!({ "id": 1, "at": 0, "squall.change": null }), json!({ "id": 1, "at": 1, "squall.change": 1 })];
+        assert_eq!(job.rows(), rows, "{format}");
+    }
+}
