@@ -162,8 +162,9 @@ impl<S: FileSet> Pool<S> {
             let risks_late_rows = self.is_sharing && self.settings.has_event_time && !self.settings.follow;
             if let Some(logger) = self.logger.as_ref().filter(|_| risks_late_rows) {
                 logger.warn(
-                    "there are too many files to save a position for each, so new files are read in order of arrival, and \
-                     rows are late unless `max_delay` covers the disorder between them; enable checkpoints to avoid this",
+                    "there are too many files to save a position for each, so new files are read in order of arrival; \
+                     rows are late unless `max_delay` covers the disorder between files; enable checkpoints to avoid \
+                     this",
                 );
             }
             for file in new.into_iter().filter(|_| !self.is_sharing) {

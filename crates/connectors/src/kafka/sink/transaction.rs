@@ -132,10 +132,10 @@ impl Transactor {
             self.find_refused_again(&mut batch, done)?;
         }
         if let Some(receipt) = receipt {
-            done = self.settle(&batch, receipt, false).map_err(|error| self.client.failure(&error))?;
+            done = self.settle(&batch, receipt, false).map_err(|error| self.error(&error))?;
         }
         while done < rows.len() {
-            match self.write(&mut batch, marker, done).map_err(|error| self.client.failure(&error))? {
+            match self.write(&mut batch, marker, done).map_err(|error| self.error(&error))? {
                 Attempt::Committed(end) => done = end,
                 Attempt::Refused(part, code) => self.find_cause(&mut batch, part, code)?,
             }
@@ -156,8 +156,8 @@ impl Transactor {
         let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(MARKER_LIFETIME);
         if outcome::has_messages_before(&self.client.markers, batch.partitions, since.as_millis() as i64)? {
             let cause = format!(
-                "Kafka has no marker, so it is unknown whether the commit never began or its marker has expired; its {} \
-                 rows are written, and may be repeated",
+                "Kafka has no marker, so it is unknown whether the commit never began or its marker has expired; \
+                 its {} rows are written, and may be repeated",
                 batch.rows.len()
             );
             let next_step = "if the topology was stopped for longer than the brokers' `offsets.retention.minutes`, remove \
@@ -273,17 +273,19 @@ impl Transactor {
             let again = Batch { layout, rows: batch.rows, refused, placed, seed: batch.seed, partitions, pinned };
             Some(Batch { pinned: again.locate(rows.clone(), receipt, lost)?, ..again })
         });
-        let Some(mut again) = located else {
+        let give_up = |obstacle: &str| {
             let cause = format!(
-                "Kafka has lost the commit in the partitions {lost:?}, and it is unknown which rows they had; all {} rows \
-                 are written again, so those of the other partitions are repeated",
+                "Kafka has lost the commit in the partitions {lost:?}, and {obstacle}; all {} rows are written again, \
+                 so those of the other partitions are repeated",
                 rows.len()
             );
             self.doubt(marker.checkpoint, &cause, "remove the repeated rows downstream");
-            return Ok(false);
+            false
         };
+        let Some(mut again) = located else { return Ok(give_up("it is unknown which rows they had")) };
         tracing::warn!(
-            "Kafka has lost the commit of checkpoint {} from `{}` in the partitions {lost:?} of `{}`; writing their rows again",
+            "Kafka has lost the commit of checkpoint {} from `{}` in the partitions {lost:?} of `{}`; writing their \
+             rows again",
             marker.checkpoint,
             client.writer,
             client.topic,
@@ -293,14 +295,24 @@ impl Transactor {
             again.placed.clear();
             client.deliver(&mut again, numbers.iter().copied())
         })?;
-        if let Some(code) = refusal {
-            return Err(KafkaError::MessageProduction(code));
+        match refusal {
+            Some(code) if is_too_large(code) && !self.has_small_batches => Err(KafkaError::MessageProduction(code)),
+            None if again.refused.len() == batch.refused.len() => {
+                receipt.spans.extend(spans(&again.placed));
+                self.end_transaction(receipt).map(|()| true)
+            }
+            _ => client.abort().map(|()| give_up("now refuses some of their rows")),
         }
-        if again.refused.len() > batch.refused.len() {
-            return Err(KafkaError::MessageProduction(RDKafkaErrorCode::InvalidRecord));
+    }
+
+    /// Returns the error of a commit. A repair that exceeds the topic's size limit is repeated with smaller batches.
+    fn error(&self, error: &KafkaError) -> CommitError {
+        match error {
+            KafkaError::MessageProduction(code) if is_too_large(*code) && !self.has_small_batches => {
+                CommitError::BatchTooLarge
+            }
+            _ => self.client.failure(error).into(),
         }
-        receipt.spans.extend(spans(&again.placed));
-        self.end_transaction(receipt).map(|()| true)
     }
 
     /// Finds the rows for which the brokers have refused `part`.
