@@ -71,28 +71,20 @@ impl Plan {
     ) -> Result<Self, Vec<FormatError>> {
         let (format, fields) = (options.format.unwrap_or_default(), options.effective_fields());
         let mut errors = check(options, format, &fields);
-        let delimiter =
-            options::delimiter(options.delimiter, format).map_err(|error| errors.push(error)).ok().flatten();
-        let quoting = Quoting::new(options).map_err(|error| errors.push(error)).unwrap_or_default();
-        let records =
-            records(options.records.as_deref(), format).map_err(|error| errors.push(error)).unwrap_or_default();
+        let delimiter = valid(options::delimiter(options.delimiter, format), &mut errors).flatten();
+        let quoting = valid(Quoting::new(options), &mut errors).unwrap_or_default();
+        let records = valid(records(options.records.as_deref(), format), &mut errors).unwrap_or_default();
         let zone = options.timezone.as_deref().map(time::zone).transpose();
-        let zone = zone.map_err(|reason| errors.push(FormatError::new("timezone", reason))).ok().flatten();
-        let encoding = options.encoding.as_deref().map(encoding).transpose();
-        let encoding = encoding.map_err(|error| errors.push(error)).ok().flatten();
-        let schemas = schema::open(options, source.registry, source.has_messages)
-            .map_err(|error| errors.push(error))
-            .ok()
-            .flatten();
-        let pattern = Pattern::new(options, &fields).map_err(|error| errors.push(error)).ok().flatten();
-        let key = key(source, format, &fields).map_err(|error| errors.push(error)).ok().flatten();
+        let zone = valid(zone.map_err(|reason| FormatError::new("timezone", reason)), &mut errors).flatten();
+        let encoding = valid(options.encoding.as_deref().map(encoding).transpose(), &mut errors).flatten();
+        let schemas = valid(schema::open(options, source.registry, source.has_messages), &mut errors).flatten();
+        let pattern = valid(Pattern::new(options, &fields), &mut errors).flatten();
+        let key = valid(key(source, format, &fields), &mut errors).flatten();
         if !errors.is_empty() {
             return Err(errors);
         }
 
         let (tree, slots, slot_count) = paths_tree(&fields);
-        let alternatives =
-            |(name, field): (&str, &Field)| if field.path.is_empty() { vec![name.into()] } else { field.path.clone() };
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
         let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
         let order = if options.columns.is_empty() { &declared } else { &options.columns };
@@ -120,7 +112,6 @@ impl Plan {
         let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
         let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
         let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
-        let presence = presence(&fields, &paths, source);
         Ok(Self {
             format,
             is_default_format: options.format.is_none(),
@@ -131,7 +122,7 @@ impl Plan {
             max_record_size: options.max_record_size.0 as usize,
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
-            presence,
+            presence: presence(&fields, &paths, source),
             messages: Coverage::of_messages(),
             local_times,
             has_trees,
@@ -164,6 +155,15 @@ impl Plan {
         let quotes = if self.format == Format::Csv { "check for an unclosed quote, or " } else { "" };
         format!("the record is larger than {}; {quotes}raise `max_record_size`", Size(self.max_record_size as u64))
     }
+}
+
+fn alternatives((name, field): (&str, &Field)) -> Vec<String> {
+    if field.path.is_empty() { vec![name.into()] } else { field.path.clone() }
+}
+
+/// Returns the value of a valid option, or adds the error to `errors`.
+fn valid<T>(result: Result<T, FormatError>, errors: &mut Vec<FormatError>) -> Option<T> {
+    result.map_err(|error| errors.push(error)).ok()
 }
 
 fn presence(fields: &Fields, paths: &[Vec<String>], source: SourceOptions<'_>) -> Presence {
