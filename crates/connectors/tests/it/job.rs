@@ -36,6 +36,8 @@ pub struct Spec {
     pub checkpoints: bool,
     /// Whether a bolt before the sink fails every row until [`Job::open_gate`].
     pub gated: bool,
+    /// Whether the sink gets the changes of a source that follows a table, instead of only its upserts.
+    pub shows_changes: bool,
 }
 
 /// A job and its directory. Dropping it kills the process.
@@ -235,7 +237,6 @@ impl Visitor for Adder<'_> {
         if let Some(settings) = self.settings.clone().filter(|_| self.options["type"] == T::TYPE) {
             let options: T = serde_json::from_value(without_type(self.options)).unwrap();
             self.columns = options.check().unwrap();
-            self.columns.extend(options.change_key().map(|_| Column::new(squall::CHANGE, squall::DataType::Json)));
             let _ = options.add(self.topology, self.id, settings, &Pushdown::default()).unwrap();
             if options.change_key().is_some() {
                 let names: Vec<_> = self.columns.iter().map(|column| column.name.clone()).collect();
@@ -324,10 +325,11 @@ fn build(spec: &Spec) -> TopologyBuilder {
         registry::visit(&mut adder);
         adder.columns
     };
-    let columns = add(&mut topology, "source", &spec.source, Some(settings), Vec::new(), &[]);
+    let mut columns = add(&mut topology, "source", &spec.source, Some(settings), Vec::new(), &[]);
     topology.set_tasks("source", spec.tasks.unwrap_or(1)).unwrap();
     let has_upserts = topology.topology().components.iter().any(|it| it.id.as_str() == UPSERTS);
-    let source = if has_upserts { UPSERTS } else { "source" };
+    columns.extend(spec.shows_changes.then(|| Column::new(squall::CHANGE, squall::DataType::Json)));
+    let source = if has_upserts && !spec.shows_changes { UPSERTS } else { "source" };
     if spec.gated {
         let names: Vec<_> = columns.iter().map(|column| column.name.clone()).collect();
         topology.bolt("gate", move || Gate(names.clone())).global(source);

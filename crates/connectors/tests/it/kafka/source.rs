@@ -327,7 +327,7 @@ pub fn a_keyed_topic_is_read_as_changes(kafka: &Kafka) {
         kafka.kcat(&["-P", "-Z", "-K", "=", "-t", &topic], messages);
         let options = json!({ "format": format, "key": ["id"], "bounded": true, "offset_column": "at" });
         let mut job = reader(kafka, &topic, options);
-        (job.spec.checkpoints, job.spec.durable) = (true, true);
+        (job.spec.checkpoints, job.spec.durable, job.spec.shows_changes) = (true, true, true);
         job.run().unwrap();
         let rows =
             [json!({ "id": 1, "at": 0, "squall.change": null }), json!({ "id": 1, "at": 1, "squall.change": 1 })];
