@@ -22,7 +22,7 @@ impl StoredError {
         self.code
     }
 
-    fn new(code: Code, message: impl Display) -> Self {
+    pub(crate) fn new(code: Code, message: impl Display) -> Self {
         Self { code, message: message.to_string().into() }
     }
 

@@ -17,8 +17,11 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use squall_types::{Decimal, Timestamp, Value};
 
-/// A stored key. One with a UUID needs no allocation.
-pub(crate) type Key = SmallVec<[u8; 62]>;
+/// A key up to this size, such as one with a UUID, needs no allocation.
+pub(crate) const INLINE_KEY_BYTES: usize = 62;
+
+/// A stored key.
+pub(crate) type Key = SmallVec<[u8; INLINE_KEY_BYTES]>;
 
 /// The length of the key group and the table.
 pub(crate) const HEADER: usize = 6;

@@ -3,13 +3,14 @@
 //! Each task has a [`Store`], which bolts use through [`ValueState`], [`MapState`] and [`StoredTimers`]. It has three
 //! levels:
 //!
-//! 1. A cache of decoded values, for each [`ValueState`].
-//! 2. A sorted write buffer of encoded entries.
+//! 1. A hash table of values, for each [`ValueState`]. Frequent values are decoded, and the others encoded.
+//! 2. A sorted write buffer of map entries and timers.
 //! 3. Immutable sorted [`Run`]s, which background threads write and merge. A run consists of [`Segment`]s, each of which
 //!    is in memory or in a file, depending on the budget of the process's [`Pool`].
 //!
 //! A checkpoint [seals](Store::seal) the first two levels into a new run, and copies the segments that are new.
 
+mod budget;
 mod cache;
 mod error;
 mod inspect;
@@ -25,6 +26,7 @@ mod tests;
 mod timers;
 mod tree;
 mod value;
+mod workers;
 
 pub use error::StoredError;
 pub use inspect::Item;
@@ -32,7 +34,7 @@ pub use key::{SortKey, SortKeyReader};
 pub use map::MapState;
 pub use pool::{Pool, PoolOptions};
 pub use run::Run;
-pub use segment::{Segment, SegmentInfo, SegmentLoader};
+pub use segment::{Download, Segment, SegmentInfo, SegmentLoader};
 pub use store::{Horizons, Scope, StateStats, Store};
 pub use task::{StoredTimers, TaskState};
 pub use tree::Sealed;

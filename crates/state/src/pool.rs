@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::StoredError;
+use crate::workers::Workers;
 
 /// A segment up to this size always stays in memory, because a file would cost more.
 pub(crate) const SMALL_BYTES: usize = 8 << 10;
@@ -14,7 +15,15 @@ pub(crate) const SMALL_BYTES: usize = 8 << 10;
 const MAX_BUFFER_BYTES: usize = 32 << 20;
 /// If files are kept, a larger segment always has one, so that a restart need not download it.
 const KEPT_BYTES: usize = 1 << 20;
+/// The changed values that all stores together may hold back from checkpoints, and the least that one store may. They
+/// bound the pause at a barrier.
+const DIRTY_BYTES: usize = 32 << 20;
+const MIN_DIRTY_BYTES: usize = 4 << 20;
+/// A record's position in a cache has 32 bits.
+const MAX_CACHE_BYTES: usize = 3 << 30;
 const EXTENSION: &str = "run";
+/// This file exists in the folder once a download has found a checkpoint damaged.
+const DAMAGE_MARKER: &str = "damaged-checkpoint";
 
 /// The settings of a [`Pool`].
 #[derive(Clone, Debug)]
@@ -36,7 +45,8 @@ impl Default for PoolOptions {
     }
 }
 
-/// Divides a memory budget between stores: a quarter for caches, a quarter for write buffers, and half for segments.
+/// Divides a memory budget between stores. A quarter is for write buffers. Caches and segments share the rest, of which
+/// segments take at most two thirds, and a store's caches may always use its share of a quarter of the budget.
 #[derive(Debug)]
 pub struct Pool {
     options: PoolOptions,
@@ -44,13 +54,20 @@ pub struct Pool {
     pub(crate) stores: AtomicUsize,
     /// The memory that segments take or have reserved.
     used: AtomicUsize,
+    /// The memory that caches take.
+    cached: AtomicUsize,
     files: AtomicU64,
+    /// A checkpoint waits for buffers and a task for small merges, so neither may queue behind a large merge.
+    pub(crate) flushes: Workers,
+    pub(crate) small_merges: Workers,
+    pub(crate) large_merges: Workers,
 }
 
 impl Pool {
     /// Creates a pool. It touches no file yet.
     pub fn new(options: PoolOptions) -> Arc<Self> {
-        Arc::new(Self { options, stores: 0.into(), used: 0.into(), files: 0.into() })
+        let (stores, used, cached, files, flushes, small_merges, large_merges) = Default::default();
+        Arc::new(Self { options, stores, used, cached, files, flushes, small_merges, large_merges })
     }
 
     /// Deletes the kept files whose names `is_needed` refuses. Stores that have them open can still read them.
@@ -69,10 +86,47 @@ impl Pool {
         self.options.threads
     }
 
-    /// Returns the budget of one store's caches.
-    #[inline]
+    /// Returns `true` if tasks may start while their segments are [downloaded](crate::Segment::download).
+    pub fn allows_downloads(&self) -> bool {
+        self.options.threads && self.keeps_files() && !self.options.folder.join(DAMAGE_MARKER).exists()
+    }
+
+    pub(crate) fn forbid_downloads(&self) {
+        // Without the marker, the next generation fails in the same way and tries again.
+        let _ = File::create(self.options.folder.join(DAMAGE_MARKER));
+    }
+
+    /// Returns `true` if the stores are known to take checkpoints.
+    pub(crate) fn keeps_files(&self) -> bool {
+        self.options.keep_as.is_some()
+    }
+
+    fn share(&self, bytes: usize) -> usize {
+        bytes / self.stores.load(Ordering::Relaxed).max(1)
+    }
+
+    /// Returns the memory that one store's caches may use whatever the others do.
     pub(crate) fn cache_bytes(&self) -> usize {
-        self.options.memory / 4 / self.stores.load(Ordering::Relaxed).max(1)
+        self.share(self.options.memory / 4)
+    }
+
+    /// Returns the size of the batches in which caches write their changes to the tree.
+    pub(crate) fn batch_bytes(&self) -> usize {
+        self.buffer_bytes().min(self.share(DIRTY_BYTES).max(MIN_DIRTY_BYTES))
+    }
+
+    /// Records that one store's caches have changed their size.
+    pub(crate) fn resize_cache(&self, before: usize, after: usize) {
+        self.cached.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Returns `true` if a store whose caches have this size must evict values.
+    pub(crate) fn must_evict(&self, bytes: usize) -> bool {
+        bytes > MAX_CACHE_BYTES || bytes > self.cache_bytes() && self.is_full()
+    }
+
+    fn is_full(&self) -> bool {
+        self.cached.load(Ordering::Relaxed) + self.used.load(Ordering::Relaxed) > self.options.memory / 4 * 3
     }
 
     /// Returns the size at which a write buffer is full. A store has two while it writes a run.
@@ -82,11 +136,12 @@ impl Pool {
 
     /// Reserves memory for a segment's data, or returns `None` if the segment must go to a file.
     pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        if self.options.keep_as.is_some() && bytes > KEPT_BYTES {
+        if self.keeps_files() && bytes > KEPT_BYTES {
             return None;
         }
         let reservation = self.charge(bytes);
-        (bytes <= SMALL_BYTES || self.used.load(Ordering::Relaxed) <= self.options.memory / 2).then_some(reservation)
+        let fits = self.used.load(Ordering::Relaxed) <= self.options.memory / 2 && !self.is_full();
+        (bytes <= SMALL_BYTES || fits).then_some(reservation)
     }
 
     /// Counts memory that is needed whatever the budget.

@@ -8,6 +8,9 @@ use crate::error::{Result, StoredError};
 use crate::key::{Key, group_of, read_length, read_slice};
 use crate::segment::Segment;
 
+/// A merge reads about this much of each run at once.
+const BULK_BYTES: usize = 64 << 10;
+
 /// An immutable sequence of entries, in ascending order of their keys. It hides the same keys in older runs.
 #[derive(Clone)]
 pub struct Run {
@@ -24,20 +27,46 @@ impl Run {
         self.segments.iter().map(|segment| segment.info().bytes).sum()
     }
 
-    /// Returns the only segment that can hold `key`.
-    fn find(&self, key: &[u8]) -> usize {
-        self.segments.partition_point(|segment| segment.start() <= key).saturating_sub(1)
+    /// Returns `false` if the run has no entry of a table.
+    pub(crate) fn may_have(&self, table: u32) -> bool {
+        self.segments.iter().any(|segment| segment.info().may_have(table))
+    }
+
+    /// Returns the only segment that can hold `key`. It reads only the indexes of those that begin in the key's group.
+    fn find(&self, key: &[u8]) -> Result<usize> {
+        let (group, mut low, mut high) = (group_of(key), 0, self.segments.len());
+        while high - low > 1 {
+            let middle = low.midpoint(high);
+            let (segment, first) = (&self.segments[middle], self.segments[middle].info().groups.0);
+            if first < group || first == group && segment.index()?.separator(0) <= key {
+                low = middle;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
     }
 
     /// Returns `false` if the run has no entry with this key, which has the filter hash `hash`.
-    pub(crate) fn may_contain(&self, key: &[u8], hash: u64) -> bool {
-        self.groups.contains(&group_of(key)) && self.segments.get(self.find(key)).is_some_and(|it| it.may_contain(hash))
+    pub(crate) fn may_contain(&self, key: &[u8], hash: u64) -> Result<bool> {
+        if !self.groups.contains(&group_of(key)) {
+            return Ok(false);
+        }
+        self.segments.get(self.find(key)?).map_or(Ok(false), |segment| Ok(segment.index()?.may_contain(hash)))
     }
 
     /// Returns `false` if no key of the run consists of `partition` and a sort key.
-    pub(crate) fn may_extend(&self, partition: &[u8], hash: u64) -> bool {
-        let next = || self.segments.get(self.find(partition) + 1);
-        self.may_contain(partition, hash) || next().is_some_and(|segment| segment.start().starts_with(partition))
+    pub(crate) fn may_extend(&self, partition: &[u8], hash: u64) -> Result<bool> {
+        if self.may_contain(partition, hash)? {
+            return Ok(true);
+        }
+        let next = self.segments.get(self.find(partition)? + 1).filter(|it| it.info().groups.0 == group_of(partition));
+        next.map_or(Ok(false), |segment| Ok(segment.index()?.separator(0).starts_with(partition)))
+    }
+
+    /// Starts to fetch the block that can hold `key`.
+    pub(crate) fn prefetch(&self, key: &[u8]) -> Result {
+        self.segments.get(self.find(key)?).map_or(Ok(()), |segment| segment.prefetch(key))
     }
 }
 
@@ -47,6 +76,8 @@ pub(crate) struct Cursor<'a> {
     /// The next block to load.
     segment: usize,
     block: usize,
+    /// The size of a read. It has at least one block.
+    read_bytes: usize,
     data: Cow<'a, [u8]>,
     /// The position of the next entry in `data`.
     next: usize,
@@ -59,12 +90,22 @@ pub(crate) struct Cursor<'a> {
 impl<'a> Cursor<'a> {
     /// Returns a cursor at the first entry whose key is at least `from`.
     pub fn seek(run: &'a Run, from: &[u8]) -> Result<Self> {
+        Self::new(run, from, 0)
+    }
+
+    /// Returns a cursor for reading all entries.
+    pub fn bulk(run: &'a Run) -> Result<Self> {
+        Self::new(run, &[], BULK_BYTES)
+    }
+
+    fn new(run: &'a Run, from: &[u8], read_bytes: usize) -> Result<Self> {
         let first = run.groups.start.to_be_bytes();
         let from = from.max(&first[..]);
-        let segment = run.find(from);
-        let block = run.segments.get(segment).map_or(0, |segment| segment.find(from));
-        let (data, key, value) = Default::default();
-        let mut cursor = Self { run, segment, block, data, next: 0, key, value, is_valid: true, has_read_disk: false };
+        let segment = run.find(from)?;
+        let block = run.segments.get(segment).map_or(Ok(0), |segment| segment.index().map(|index| index.find(from)))?;
+        let (data, key, value, has_read_disk) = Default::default();
+        let mut cursor =
+            Self { run, segment, block, read_bytes, data, next: 0, key, value, is_valid: true, has_read_disk };
         cursor.advance()?;
         while cursor.is_valid && cursor.key.as_slice() < from {
             cursor.advance()?;
@@ -91,10 +132,10 @@ impl<'a> Cursor<'a> {
                 self.is_valid = false;
                 return Ok(());
             };
-            (self.data, self.next) = (segment.block(self.block)?, 0);
+            (self.data, self.block) = segment.blocks(self.block, self.read_bytes)?;
+            self.next = 0;
             self.has_read_disk |= segment.is_on_disk();
-            self.block += 1;
-            if self.block == segment.blocks() {
+            if self.block == segment.index()?.len() {
                 (self.segment, self.block) = (self.segment + 1, 0);
             }
         }

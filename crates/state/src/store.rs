@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use squall_types::{KeyGroup, Timestamp};
+use squall_types::{KeyGroup, Timestamp, Value};
 
-use crate::cache::{AnyCache, MAX_SLOTS};
+use crate::budget::Usage;
+use crate::cache::AnyCache;
 use crate::error::{Result, StoredError};
-use crate::key::{Key, group_of, read_slice, write_slice};
+use crate::key::{Key, group_of, read_slice, write_key, write_slice};
 use crate::pool::Pool;
 use crate::run::Run;
 use crate::timers::Queue;
@@ -47,6 +48,8 @@ pub struct StateStats {
     pub memory_bytes: u64,
     /// The size of the local files.
     pub disk_bytes: u64,
+    /// The size of the restored data that has not been downloaded yet.
+    pub download_bytes: u64,
     /// The number of lookups and scans so far.
     pub reads: u64,
     /// The number of those that read a file.
@@ -71,7 +74,7 @@ pub struct Store {
     /// Buffers for the current key and value.
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
-    pub(crate) cache_hits: u64,
+    pub(crate) usage: Usage,
     /// Set once timers could not be read. Some may then have been missed, so the store can no longer be saved.
     pub(crate) failure: Option<StoredError>,
 }
@@ -79,8 +82,8 @@ pub struct Store {
 impl Store {
     /// Creates an empty store. `seed` seeds the hashers of its caches.
     pub fn new(pool: Arc<Pool>, seed: u64) -> Self {
-        let (tables, queues, key, value) = Default::default();
-        Self { tree: Tree::new(pool), tables, queues, seed, key, value, cache_hits: 0, failure: None }
+        let (tables, queues, key, value, usage) = Default::default();
+        Self { tree: Tree::new(pool), tables, queues, seed, key, value, usage, failure: None }
     }
 
     /// Returns `true` if a table has been opened.
@@ -144,34 +147,21 @@ impl Store {
         self.tree.now_ms.max(table.horizon_ms.saturating_add(1))
     }
 
-    /// Makes room for one more value in a table's cache.
-    pub(crate) fn make_room(&mut self, table: usize) -> Result {
-        if let Some(cache) = self.tables[table].cache.as_mut().filter(|cache| cache.size().0 >= MAX_SLOTS) {
-            cache.evict(&mut self.tree)?;
-        }
-        // Two evictions for each load shrink the caches without a long pause.
-        for _ in 0..2 {
-            if self.cache_bytes() > self.tree.pool.cache_bytes() {
-                let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
-                caches.max_by_key(|cache| cache.size().1).map_or(Ok(()), |cache| cache.evict(&mut self.tree))?;
+    /// Returns `true` if reads have lately waited for the disk or a download. Call it once for each batch of rows.
+    #[inline]
+    pub fn should_prefetch(&mut self) -> bool {
+        self.tree.should_prefetch()
+    }
+
+    /// Starts to fetch a key's entries in all tables, so that the reads of a batch wait for them together.
+    pub fn prefetch(&mut self, group: KeyGroup, key: &[Value]) {
+        for table in self.tables.iter().filter(|table| group.is_some() && !Kind::Timers.is_of(table.id)) {
+            write_key(&mut self.key, group.get(), table.id, key);
+            let records = table.cache.as_ref().map(|cache| cache.records());
+            if records.is_none_or(|records| !records.is_complete && !records.contains(&self.key)) {
+                self.tree.prefetch(&self.key);
             }
         }
-        Ok(())
-    }
-
-    fn caches(&self) -> impl Iterator<Item = &dyn AnyCache> {
-        self.tables.iter().filter_map(|table| table.cache.as_deref())
-    }
-
-    fn cache_bytes(&self) -> usize {
-        self.caches().map(|cache| cache.size().1).sum()
-    }
-
-    /// Writes all cached changes to the tree.
-    pub(crate) fn write_back(&mut self) -> Result {
-        self.failure.clone().map_or(Ok(()), Err)?;
-        let mut caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
-        caches.try_for_each(|cache| cache.write_back(&mut self.tree))
     }
 
     /// Returns the runs that hold the current state. The time that this takes depends only on the cached changes.
@@ -179,12 +169,16 @@ impl Store {
     /// # Errors
     /// Fails if a value cannot be encoded, or the store has failed to read or write a file.
     pub fn seal(&mut self) -> Result<Sealed> {
+        self.tree.is_saved = true;
         self.write_back()?;
         self.tree.seal()
     }
 
     /// Restores the runs of a checkpoint, newest first, into a store that has not been read or written yet.
     pub fn adopt(&mut self, runs: Vec<Run>, horizons: Horizons) {
+        if !runs.is_empty() {
+            self.expect_uncached_keys();
+        }
         self.tree.adopt(runs);
         for (table, restored) in horizons {
             let horizon = self.tree.horizons.entry(table).or_default();
@@ -194,14 +188,20 @@ impl Store {
         self.queues.iter_mut().for_each(Queue::reset);
     }
 
+    fn expect_uncached_keys(&mut self) {
+        let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
+        caches.for_each(|cache| cache.records_mut().is_complete = false);
+    }
+
     /// Returns the current statistics.
     pub fn stats(&self) -> StateStats {
         let (keys, memory, disk) = self.tree.size();
         StateStats {
-            keys: (keys + self.caches().map(AnyCache::added_keys).sum::<i64>()).max(0).unsigned_abs(),
+            keys: (keys + self.caches().map(|cache| cache.records().added_keys).sum::<i64>()).max(0).unsigned_abs(),
             memory_bytes: (memory + self.cache_bytes()) as u64,
             disk_bytes: disk as u64,
-            reads: self.cache_hits + self.tree.reads.get(),
+            download_bytes: self.tree.download_bytes() as u64,
+            reads: self.tree.reads.get(),
             disk_reads: self.tree.disk_reads.get(),
         }
     }
@@ -250,8 +250,10 @@ impl Store {
 
     /// Replaces the entries of a key group with the result of [`export`](Self::export).
     pub(crate) fn import(&mut self, group: u16, mut bytes: &[u8]) -> Result {
-        self.write_back()?;
-        self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).for_each(|cache| cache.clear());
+        self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).try_for_each(|cache| cache.clear(group))?;
+        if !bytes.is_empty() {
+            self.expect_uncached_keys();
+        }
         self.queues.iter_mut().for_each(|queue| queue.reset_group(group));
         let mut keys = Vec::new();
         self.scan_group(group, |key, _| keys.push(Key::from_slice(key)))?;
@@ -267,6 +269,7 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
+        self.tree.pool.resize_cache(self.usage.reported, 0);
         self.tree.pool.stores.fetch_sub(usize::from(self.is_used()), Ordering::Relaxed);
     }
 }

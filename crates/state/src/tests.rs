@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use squall_engine::state::TimeDomain;
@@ -76,25 +78,26 @@ impl Task {
         Self { state, groups, values, maps, timers }
     }
 
-    /// Returns the runs, and the number of bytes that no earlier call has copied.
+    /// Returns the runs, and the number of their bytes that no earlier call has copied.
     fn save(&mut self) -> (Vec<SavedRun>, usize) {
-        let mut copied = 0;
-        let mut save = |segment: &Arc<Segment>| {
+        let copied = std::cell::Cell::new(0);
+        let save = |segment: &Arc<Segment>| {
             if segment.saved::<Arc<Vec<u8>>>().is_none() {
                 let mut bytes = Vec::new();
                 while bytes.len() < segment.info().bytes {
                     bytes.extend(segment.piece(bytes.len(), 5_000).unwrap());
                 }
-                copied += bytes.len();
+                copied.update(|copied| copied + bytes.len());
                 segment.set_saved(Arc::new(bytes));
             }
             (segment.info().clone(), segment.saved::<Arc<Vec<u8>>>().unwrap())
         };
         let sealed = self.state.stored.seal().unwrap();
         sealed.merged.iter().filter(|segment| !segment.is_saved()).take(2).for_each(|segment| drop(save(segment)));
+        copied.set(0);
         let runs = sealed.wait().unwrap();
-        let runs = runs.iter().map(|run| (run.groups.clone(), run.keys, run.segments.iter().map(&mut save).collect()));
-        (runs.collect(), copied)
+        let runs = runs.iter().map(|run| (run.groups.clone(), run.keys, run.segments.iter().map(save).collect()));
+        (runs.collect(), copied.get())
     }
 
     fn insert(&mut self, key: i64, value: String) {
@@ -225,6 +228,131 @@ fn a_checkpoint_copies_only_changes_and_memory_stays_within_the_budget() {
     (0..200).for_each(|key| task.insert(key * 100, "w".repeat(200)));
     assert!(task.save().1 < full / 33);
     assert_eq!(task.state.stored.stats().keys, 20_000);
+}
+
+#[test]
+fn values_that_fit_the_budget_stay_in_memory_in_little_space() {
+    let (folder, mut random) = (tempfile::tempdir().unwrap(), Random(1, 0));
+    let options = PoolOptions { memory: 4 << 20, folder: folder.path().to_owned(), ..PoolOptions::default() };
+    let mut task = Task::new(&Pool::new(options), 0..GROUPS, &[]);
+    let keys = (0..30_000).map(|key| key * 3);
+    keys.clone().for_each(|key| task.insert(key, key.to_string()));
+    for key in (0..30_000).map(|_| random.below(30_000) * 3) {
+        assert_eq!(task.get(key).unwrap(), Some(key.to_string()));
+    }
+    let stats = task.state.stored.stats();
+    assert!(stats.keys == 30_000 && stats.memory_bytes < 30_000 * 70, "{stats:?}");
+    assert!(task.state.stored.tree.is_blank());
+}
+
+#[test]
+fn frequent_keys_stay_cached_while_others_pass_through() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut task = Task::new(&pool(400_000, folder.path(), false), 0..GROUPS, &[]);
+    let mut misses = 0;
+    for key in 0..30_000 {
+        task.insert(1_000 + key, "rare".to_owned());
+        let before = task.state.stored.stats().disk_reads;
+        task.insert(key % 100, key.to_string());
+        misses += task.state.stored.stats().disk_reads - before;
+    }
+    let stats = task.state.stored.stats();
+    assert!(misses < 200 && stats.keys == 30_100 && stats.memory_bytes < 500_000, "{misses} {stats:?}");
+    assert!(stats.disk_bytes > 1 << 20, "{stats:?}");
+}
+
+const PIECE_BYTES: usize = 1_000;
+
+/// A download, and the bytes that it awaits.
+type Source = (Arc<Download>, Arc<Vec<u8>>);
+
+/// Restores a task without any of its data.
+fn downloading(pool: &Arc<Pool>, saved: &[SavedRun], wake: &Sender<()>) -> (Task, Vec<Source>) {
+    let (mut task, mut sources) = (Task::new(pool, 0..GROUPS, &[]), Vec::new());
+    let mut start = |(info, bytes): &(SegmentInfo, Arc<Vec<u8>>)| {
+        let ends = (1..=info.bytes.div_ceil(PIECE_BYTES)).map(|piece| info.bytes.min(piece * PIECE_BYTES));
+        let wake = wake.clone();
+        let (segment, download) = Segment::download(pool, info, ends.collect(), move || _ = wake.send(())).unwrap();
+        segment.set_saved(bytes.clone());
+        sources.push((download, bytes.clone()));
+        Arc::new(segment)
+    };
+    let runs = saved.iter().map(|(groups, keys, segments)| Run {
+        segments: segments.iter().map(&mut start).collect(),
+        groups: groups.clone(),
+        keys: *keys,
+    });
+    task.state.stored.adopt(runs.collect(), Horizons::new());
+    (task, sources)
+}
+
+/// Writes the pieces that readers need, or all others.
+fn deliver(sources: &[Source], is_wanted: bool) {
+    for (download, bytes) in sources {
+        while let Some(piece) = download.claim(is_wanted) {
+            download.write(piece, bytes.chunks(PIECE_BYTES).nth(piece).unwrap()).unwrap();
+        }
+    }
+}
+
+/// Returns a checkpoint of 5,000 keys.
+fn checkpoint(folder: &Path) -> Vec<SavedRun> {
+    let mut task = Task::new(&pool(1 << 30, folder, false), 0..GROUPS, &[]);
+    (0..5_000).for_each(|key| task.insert(key, key.to_string()));
+    task.save().0
+}
+
+#[test]
+fn a_task_reads_and_saves_before_its_download_ends() {
+    let (folder, (wake, woken)) = (tempfile::tempdir().unwrap(), channel());
+    let (saved, pool) = (checkpoint(folder.path()), pool(1 << 30, folder.path(), true));
+    let (mut task, sources) = downloading(&pool, &saved, &wake);
+    let total = task.state.stored.stats().download_bytes;
+    assert_eq!(task.state.next_timer(TimeDomain::Event), None, "no segment has timers, so this reads nothing");
+    let (runs, copied) = task.save();
+    assert!(copied == 0 && runs.iter().flat_map(|run| &run.2).all(|(info, _)| Segment::open(&pool, info).is_none()));
+
+    let (shared, is_done) = (&sources, &AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let needs_more = || !is_done.load(Ordering::Acquire);
+            woken.iter().take_while(|()| needs_more()).for_each(|()| deliver(shared, true));
+        });
+        let values = [7, 4_000, 5_000].map(|key| task.get(key).ok());
+        is_done.store(true, Ordering::Release);
+        let _ = wake.send(());
+        assert_eq!(values.map(Option::unwrap), [Some("7".into()), Some("4000".into()), None]);
+    });
+    assert!(task.state.stored.stats().download_bytes > total / 2);
+    [true, false].into_iter().for_each(|is_wanted| deliver(&sources, is_wanted));
+    assert!((0..5_000).all(|key| task.get(key).unwrap() == Some(key.to_string())));
+    drop((task, sources));
+    assert!(runs.iter().flat_map(|run| &run.2).all(|(info, _)| Segment::open(&pool, info).is_some()));
+}
+
+#[test]
+fn a_prefetch_requests_all_keys_before_any_read_and_a_failed_download_is_an_error() {
+    let (folder, (wake, _woken)) = (tempfile::tempdir().unwrap(), channel());
+    let (saved, pool) = (checkpoint(folder.path()), pool(1 << 30, folder.path(), true));
+    let (mut task, sources) = downloading(&pool, &saved, &wake);
+    for (download, bytes) in &sources {
+        // The index is in the last two pieces.
+        download.request(bytes.len().saturating_sub(PIECE_BYTES)..bytes.len());
+    }
+    deliver(&sources, true);
+    assert!(task.state.stored.should_prefetch());
+    let keys = (0..10).map(|key| key * 499);
+    keys.clone().for_each(|key| task.state.stored.prefetch(group_of(key), &key_of(key)));
+    deliver(&sources, true);
+    sources.iter().for_each(|(download, _)| download.fail(squall_types::Code::new(2941), "a file is missing"));
+    assert!(keys.clone().all(|key| task.get(key).unwrap() == Some(key.to_string())));
+    let errors: Vec<_> =
+        (0..5_000).filter_map(|key| task.get(key).map(|it| assert_eq!(it, Some(key.to_string()))).err()).collect();
+    assert!(!errors.is_empty() && errors.iter().all(|error| error.code().number() == 2941));
+
+    assert!(pool.allows_downloads());
+    sources[0].0.report_damage();
+    assert!(!pool.allows_downloads());
 }
 
 #[test]

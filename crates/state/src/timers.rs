@@ -80,7 +80,10 @@ impl Queue {
 
     /// Finds the groups that have timers.
     fn load(&mut self, tree: &Tree) -> Result {
-        let mut next = Some(0).filter(|_| !self.is_loaded && !tree.is_blank());
+        let mut next = Some(0).filter(|_| !self.is_loaded && tree.may_have(self.table));
+        if next.is_some() {
+            tree.prefetch_table(self.table);
+        }
         while let Some(group) = next.take() {
             write_key(&mut self.key, group, self.table, &[]);
             let mut found = None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_engine::state::{StateError, StateValue, is_primitive};
 use squall_types::{KeyGroup, Value};
 
-use crate::cache::{Cache, decode};
+use crate::cache::{Cache, Records, decode};
 use crate::error::{Result, StoredError};
 use crate::key::{group_of, header, key_of, table_of, write_key};
 use crate::store::{Scope, Store, Table, keyed};
@@ -48,7 +48,8 @@ impl<V: StateValue> ValueState<V> {
     #[doc(hidden)]
     pub fn open(store: &mut Store, name: &str, ttl: Option<Duration>) -> Result<Self> {
         let (table, seed) = (store.open(name, Kind::Value, ttl)?, store.seed);
-        store.tables[table].cache.get_or_insert_with(|| Box::new(Cache::<V>::new(name, seed)));
+        let records = Records::new(store.tables[table].id, seed, store.tree.is_blank());
+        store.tables[table].cache.get_or_insert_with(|| Box::new(Cache::<V>::new(name, records)));
         cache::<V>(&mut store.tables[table]).ok_or_else(|| StateError::TypesDiffer { table: name.to_owned() })?;
         Ok(Self { table, compact: is_primitive::<V>(), value: PhantomData })
     }
@@ -60,41 +61,39 @@ impl<V: StateValue> ValueState<V> {
         Self { compact: true, ..self }
     }
 
-    /// Caches a key. Returns its cache, its bucket and the time of a write.
+    /// Caches a key. Returns its cache, its slot and the time of a write.
     #[inline]
     fn find<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<(&'a mut Cache<V>, usize, u64)> {
         let (store, group) = keyed(out)?;
-        let table = &mut store.tables[self.table];
-        write_key(&mut store.key, group, table.id, key);
-        let found = cache::<V>(table).expect(FOREIGN).find(&store.key);
-        if found.is_some() {
-            store.cache_hits += 1;
-        } else {
-            store.make_room(self.table)?;
+        if store.usage.credit == 0 {
+            store.check_budget()?;
         }
         let (now_ms, table) = (store.write_time(self.table), &mut store.tables[self.table]);
+        write_key(&mut store.key, group, table.id, key);
         let (horizon_ms, cache) = (table.horizon_ms, cache::<V>(table).expect(FOREIGN));
         cache.compact = self.compact;
-        let bucket = found.map_or_else(|| cache.load(&store.tree, &store.key), Ok)?;
-        let slot = cache.slot(bucket);
-        if slot.written_ms <= horizon_ms && slot.value.is_some() {
-            cache.replace(bucket, now_ms, None);
+        let (slot, loaded) = cache.find(&store.tree, &store.key, store.usage.has_room)?;
+        // A hit costs one byte, so that values that grow in place are noticed too.
+        store.usage.credit = store.usage.credit.saturating_sub(loaded + 1);
+        let found = cache.slot(slot);
+        if found.written_ms <= horizon_ms && found.value.is_some() {
+            cache.replace(slot, now_ms, None);
         }
-        Ok((cache, bucket, now_ms))
+        Ok((cache, slot, now_ms))
     }
 
     /// Returns a key's value.
     #[inline]
     pub fn get<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<Option<&'a V>> {
-        let (cache, bucket, _) = self.find(out, key)?;
-        Ok(cache.slot(bucket).value.as_ref())
+        let (cache, slot, _) = self.find(out, key)?;
+        Ok(cache.slot(slot).value.as_ref())
     }
 
     /// Returns a key's value for a change. This counts as a write.
     #[inline]
     pub fn get_mut<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<Option<&'a mut V>> {
-        let (cache, bucket, now_ms) = self.find(out, key)?;
-        Ok(if cache.slot(bucket).value.is_some() { cache.change(bucket, now_ms).as_mut() } else { None })
+        let (cache, slot, now_ms) = self.find(out, key)?;
+        Ok(if cache.slot(slot).value.is_some() { cache.change(slot, now_ms).as_mut() } else { None })
     }
 
     /// Returns a key's value for a change, after inserting `value()` if it has none. This counts as a write.
@@ -105,30 +104,34 @@ impl<V: StateValue> ValueState<V> {
         key: &[Value],
         value: impl FnOnce() -> V,
     ) -> Result<&'a mut V> {
-        let (cache, bucket, now_ms) = self.find(out, key)?;
-        if cache.slot(bucket).value.is_none() {
-            cache.replace(bucket, now_ms, Some(value()));
+        let (cache, slot, now_ms) = self.find(out, key)?;
+        if cache.slot(slot).value.is_none() {
+            cache.replace(slot, now_ms, Some(value()));
         }
-        Ok(cache.change(bucket, now_ms).as_mut().expect("the value exists or has just been inserted"))
+        Ok(cache.change(slot, now_ms).as_mut().expect("the value exists or has just been inserted"))
     }
 
     /// Sets a key's value.
     pub fn insert(&self, out: &mut impl Scope, key: &[Value], value: V) -> Result {
-        let (cache, bucket, now_ms) = self.find(out, key)?;
-        cache.replace(bucket, now_ms, Some(value));
+        let (cache, slot, now_ms) = self.find(out, key)?;
+        cache.replace(slot, now_ms, Some(value));
         Ok(())
     }
 
     /// Removes a key, and returns its value.
     pub fn remove(&self, out: &mut impl Scope, key: &[Value]) -> Result<Option<V>> {
-        let (cache, bucket, now_ms) = self.find(out, key)?;
-        Ok(if cache.slot(bucket).is_stored { cache.replace(bucket, now_ms, None) } else { cache.discard(bucket) })
+        let (cache, slot, now_ms) = self.find(out, key)?;
+        cache.remove(slot, now_ms)
     }
 
     /// Visits all of the task's values, in no particular order. It needs no current key group. The task takes no rows
     /// meanwhile, so avoid it on a large table.
     pub fn for_each(&self, out: &mut impl Scope, mut visit: impl FnMut(KeyGroup, &[Value], &V)) -> Result {
-        let ((store, _), mut next) = (out.scope(), Some(0));
+        let (store, _) = out.scope();
+        self.write_back(store)?;
+        let id = store.tables[self.table].id;
+        let mut next = Some(0).filter(|_| store.tree.may_have(id));
+        next.iter().for_each(|_| store.tree.prefetch_table(id));
         while let Some(group) = next {
             next = self.scan(store, group, &mut |key, value| visit(KeyGroup::new(group), key, value))?;
         }
@@ -138,12 +141,17 @@ impl<V: StateValue> ValueState<V> {
     /// Visits the values of the current key group, in no particular order.
     pub fn for_each_in_group(&self, out: &mut impl Scope, mut visit: impl FnMut(&[Value], &V)) -> Result {
         let (store, group) = keyed(out)?;
+        self.write_back(store)?;
         self.scan(store, group, &mut visit).map(drop)
     }
 
+    /// Makes the table's changes visible to a scan.
+    fn write_back(&self, store: &mut Store) -> Result {
+        if cache::<V>(&mut store.tables[self.table]).expect(FOREIGN).is_dirty() { store.write_back() } else { Ok(()) }
+    }
+
     /// Visits one key group. Returns the next group that may have values.
-    fn scan(&self, store: &mut Store, group: u16, visit: &mut dyn FnMut(&[Value], &V)) -> Result<Option<u16>> {
-        store.write_back()?;
+    fn scan(&self, store: &Store, group: u16, visit: &mut dyn FnMut(&[Value], &V)) -> Result<Option<u16>> {
         let (table, mut next) = (&store.tables[self.table], None);
         let prefix = header(group, table.id);
         store.tree.scan(&prefix, None, &mut |key, value| {

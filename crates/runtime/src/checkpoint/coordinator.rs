@@ -61,8 +61,8 @@ struct InProgress {
 struct Shared {
     status: Mutex<(CheckpointStats, Option<InProgress>)>,
     late_after: Duration,
-    /// Whether the generation began without output that its sinks must commit again.
-    began_committed: bool,
+    /// Whether the sinks have committed the output of the checkpoint that the generation restored.
+    has_committed_restored: AtomicBool,
     stop: AtomicBool,
     request: AtomicBool,
     changed: Notify,
@@ -98,8 +98,8 @@ impl CoordinatorHandle {
                 late.causes.values().min_by_key(|(indirect, it)| (*indirect, !it.starts_with(TRANSACTION_CAUSE)));
             let cause = cause.map_or("a slot or the checkpoint store is not responding", |(_, cause)| cause);
             // After a generation's first checkpoint, the next begins only once the sinks have committed.
-            let awaits_sources = [PAUSED_CAUSE, TRANSACTION_CAUSE].iter().any(|it| cause.starts_with(it));
-            let is_safe = awaits_sources && (stats.completed > 0 || self.0.began_committed);
+            let is_committed = stats.completed > 0 || self.0.has_committed_restored.load(Ordering::Acquire);
+            let is_safe = is_committed && [PAUSED_CAUSE, TRANSACTION_CAUSE].iter().any(|it| cause.starts_with(it));
             format!("checkpoint {} is late{}: {cause}", late.number, if is_safe { OUTPUT_COMMITTED } else { "" })
         });
         CheckpointStats { late, ..stats.clone() }
@@ -140,6 +140,8 @@ pub struct Coordinator {
     /// The participants that cannot upload because the store is full, and whether the sources were told to wait.
     full: BTreeSet<usize>,
     is_paused: bool,
+    /// The participants whose lanes have all passed a barrier.
+    passed: BTreeSet<usize>,
     /// At most one deletion of old files.
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
 }
@@ -163,6 +165,7 @@ impl Coordinator {
             (stats.bytes, stats.duration) = (restored.bytes, Duration::from_millis(restored.duration_ms));
             (stats.warning, stats.kept) = (claim.size_warning(), claim.kept_warning());
         }
+        let is_committed = (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty();
         let late_after = LATE_AFTER.max(interval.saturating_mul(3));
         Self {
             protocol: protocol::Coordinator::new(commands.len(), latest, nanos(interval)),
@@ -170,7 +173,7 @@ impl Coordinator {
             handle: CoordinatorHandle(Arc::new(Shared {
                 status: Mutex::new((stats, None)),
                 late_after,
-                began_committed: (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty(),
+                has_committed_restored: is_committed.into(),
                 ..Shared::default()
             })),
             claim,
@@ -185,6 +188,7 @@ impl Coordinator {
             began_ns: 0,
             full: BTreeSet::new(),
             is_paused: false,
+            passed: BTreeSet::new(),
             deletion: FuturesUnordered::new(),
         }
     }
@@ -254,6 +258,13 @@ impl Coordinator {
     }
 
     fn receive(&mut self, participant: usize, report: Report) -> Result<(), CheckpointError> {
+        // A sink repeats the commits of the restored checkpoint before it passes its first barrier.
+        if matches!(report, Report::Saved { .. } | Report::Passed)
+            && self.passed.insert(participant)
+            && self.passed.len() == self.commands.len()
+        {
+            self.handle.0.has_committed_restored.store(true, Ordering::Release);
+        }
         let event = match report {
             Report::Failed { cause } => return Err(CheckpointError::Failed(cause)),
             Report::Waiting { cause, indirect } => {
@@ -273,6 +284,7 @@ impl Coordinator {
                 self.full.extend(is_full.then_some(participant));
                 return Ok(());
             }
+            Report::Passed => return Ok(()),
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
             Report::Request => Event::Request,
@@ -401,7 +413,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_transaction_makes_a_checkpoint_late_only_when_it_stalls_or_delays_a_stop() {
-        let shared = Shared { late_after: LATE_AFTER, began_committed: true, ..Shared::default() };
+        let shared = Shared { late_after: LATE_AFTER, has_committed_restored: true.into(), ..Shared::default() };
         let handle = CoordinatorHandle(Arc::new(shared));
         handle.status().1 = Some(InProgress { number: 1, began: Instant::now(), causes: BTreeMap::new() });
         handle.explain(0, Some((false, "another task has not reached the barrier".to_owned())));

@@ -109,6 +109,8 @@ pub enum Report {
     },
     /// The slot's uploads have found the store full, or have succeeded since.
     Full(bool),
+    /// All lanes of the slot have passed the barrier, but its uploads wait for room in the store.
+    Passed,
     /// A row or a state change may be lost, so the generation must end.
     Failed {
         /// The first failure.

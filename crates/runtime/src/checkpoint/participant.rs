@@ -9,7 +9,7 @@ use squall_types::{Batch, ComponentId, TaskId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::format::{CheckpointId, Part, TaskEntry};
+use super::format::{CheckpointId, Downloads, Part, TaskEntry};
 use super::{Command, Generation, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
 use crate::metrics::Counter;
@@ -105,6 +105,7 @@ struct Shared {
     reports: mpsc::UnboundedSender<LaneReport>,
     failure: OnceLock<(Option<ComponentId>, String)>,
     members: Mutex<Members>,
+    downloads: Downloads,
 }
 
 /// One slot's part in one generation. Attach it with [`Program::with_participant`](crate::Program::with_participant),
@@ -117,8 +118,8 @@ impl Participant {
     pub fn new(store: Arc<dyn Store>, generation: Generation) -> Self {
         let (reports, receiver) = mpsc::unbounded_channel();
         let members = Mutex::new(Members { reports: Some(receiver), ..Members::default() });
-        let (progress, failure) = Default::default();
-        Self(Arc::new(Shared { store, generation, progress, reports, failure, members }))
+        let (progress, failure, downloads) = Default::default();
+        Self(Arc::new(Shared { store, generation, progress, reports, failure, members, downloads }))
     }
 
     /// Ends the generation because a row or a state change may be lost. The slot saves no further checkpoint.
@@ -152,6 +153,11 @@ impl Participant {
 
     pub(crate) fn store(&self) -> &Arc<dyn Store> {
         &self.0.store
+    }
+
+    /// Returns the downloads of restored state, which [`serve`](Self::serve) runs.
+    pub(crate) fn downloads(&self) -> &Downloads {
+        &self.0.downloads
     }
 
     pub(crate) fn generation(&self) -> &Generation {

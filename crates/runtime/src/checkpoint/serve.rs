@@ -1,4 +1,4 @@
-//! Runs a participant: passes commands to the lanes, uploads their files and combines their reports.
+//! Runs a participant: passes commands to the lanes, transfers their files and combines their reports.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -29,6 +29,8 @@ struct Saving {
     runs: Vec<TaskEntry>,
     pause_ns: u64,
     unassigned: bool,
+    /// Whether [`Report::Passed`] has been sent.
+    has_passed: bool,
 }
 
 /// Data of the checkpoint in progress. One checkpoint at a time bounds the queue, and runs wait in it without a copy.
@@ -72,8 +74,26 @@ impl Participant {
     /// Executes the coordinator's commands, and sends it reports. Returns when either channel closes.
     ///
     /// The first command must not arrive before the slot has started. Only the first call has an effect.
-    pub async fn serve(&self, mut commands: mpsc::Receiver<Command>, reports: mpsc::Sender<Report>) {
-        let Some(mut lanes) = self.members().reports.take() else { return };
+    pub async fn serve(&self, commands: mpsc::Receiver<Command>, reports: mpsc::Sender<Report>) {
+        let Some(lanes) = self.members().reports.take() else { return };
+        let download = async {
+            let error = self.downloads().run(&**self.store()).await;
+            self.fail(format!("{}: cannot restore the checkpoint: {error}", error.code()));
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = download => {}
+            () = self.relay(commands, lanes, reports) => {}
+        }
+    }
+
+    async fn relay(
+        &self,
+        mut commands: mpsc::Receiver<Command>,
+        mut lanes: mpsc::UnboundedReceiver<LaneReport>,
+        reports: mpsc::Sender<Report>,
+    ) {
         let trouble = Mutex::default();
         let (mut server, mut uploads) = (Server::default(), FuturesUnordered::new());
         let mut explain_at = Instant::now();
@@ -204,6 +224,9 @@ impl Server {
                     entries.iter_mut().find(is_own).expect("a lane reports an entry for each task").runs = saved.runs;
                 }
                 Report::Saved { checkpoint, entries, pause_ns, all_assigned: !unassigned }
+            }
+            Command::Barrier { .. } if self.is_full && self.saving.lanes == members.lanes.len() => {
+                return (!std::mem::replace(&mut self.saving.has_passed, true)).then_some(Report::Passed);
             }
             Command::Commit(checkpoint) if all_sinks => Report::Committed(checkpoint),
             Command::Close { .. } if all_sinks => Report::Closed,

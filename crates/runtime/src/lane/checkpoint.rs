@@ -132,8 +132,9 @@ impl<H: Head> Lane<H> {
                 let saved = manifest.predecessors(topology, component, index).map(|task| &task.runs).collect();
                 let groups = manifest.inherited_groups(topology, component, index);
                 let pool = cell.state.stored.pool().clone();
+                let downloads = pool.allows_downloads().then(|| participant.downloads());
                 let (runs, horizons) =
-                    load_runs(participant.store(), &pool, saved, groups).await.map_err(unreadable)?;
+                    load_runs(participant.store(), &pool, saved, groups, downloads).await.map_err(unreadable)?;
                 cell.state.stored.adopt(runs, horizons);
             }
         }

@@ -13,6 +13,7 @@ mod input;
 mod mailbox;
 mod marks;
 mod node;
+mod prefetch;
 mod room;
 mod sink;
 mod sink_barrier;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use squall_engine::backoff::RestartPolicy;
 use squall_state::{StoredError, TaskState};
+use squall_types::topology::Input;
 use squall_types::{ComponentId, EdgeId, Tuple};
 
 use crate::api::reject::{Rejecter, row_json};
@@ -122,6 +123,8 @@ pub struct Node {
     pub(super) emits_on_event_timers: bool,
     /// Set if the topology takes checkpoints.
     pub(super) participant: Option<Participant>,
+    /// The bolt's inputs if it has keyed state, and otherwise none.
+    pub inputs: Vec<Input>,
 }
 
 impl Node {
@@ -152,6 +155,7 @@ impl Node {
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
             participant: None,
+            inputs: Vec::new(),
         }
     }
 
@@ -214,6 +218,9 @@ impl Node {
             return Stretch::Restarting(until);
         }
         self.tick_emitted = false;
+        if self.cursor == 0 && !self.inputs.is_empty() {
+            self.prefetch(rows);
+        }
         let end = rows.rows.min(self.cursor + self.stretch_rows());
         (run.node, run.has_input) = (self.index, true);
         run.more.clear();

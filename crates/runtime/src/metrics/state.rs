@@ -9,6 +9,7 @@ pub(crate) struct StateMetrics {
     keys: Gauge,
     memory: Gauge,
     disk: Gauge,
+    download: Gauge,
     reads: Counter,
     disk_reads: Counter,
     published: StateStats,
@@ -20,6 +21,7 @@ impl StateMetrics {
             keys: metrics.summed_gauge("state_keys", task),
             memory: metrics.summed_gauge("state_memory_bytes", task),
             disk: metrics.summed_gauge("state_disk_bytes", task),
+            download: metrics.summed_gauge("state_download_bytes", task),
             reads: metrics.counter("state_reads"),
             disk_reads: metrics.counter("state_disk_reads"),
             published: StateStats::default(),
@@ -32,6 +34,7 @@ impl StateMetrics {
             self.keys.set(stats.keys as i64);
             self.memory.set(stats.memory_bytes as i64);
             self.disk.set(stats.disk_bytes as i64);
+            self.download.set(stats.download_bytes as i64);
             self.reads.add(stats.reads - before.reads);
             self.disk_reads.add(stats.disk_reads - before.disk_reads);
         }

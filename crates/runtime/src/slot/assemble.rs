@@ -258,6 +258,10 @@ impl Assembler {
         let number = u16::try_from(at).expect("a lane has fewer nodes than the topology components");
         let id = self.program.topology.component(part.component).id.clone();
         let mut node = Node::new((id, number), cells.collect(), outputs, factory.clone(), (metrics.clone(), user));
+        let declared = self.program.topology.component(part.component);
+        if !declared.keeps.is_empty() {
+            node.inputs.clone_from(&declared.inputs);
+        }
         if self.program.topology.component(part.component).execution == Execution::Blocking {
             node.set_blocking();
         }

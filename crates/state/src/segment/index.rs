@@ -1,4 +1,4 @@
-//! The part of a segment that is always in memory: the positions of its blocks, and a Bloom filter of its keys.
+//! The part of a segment that stays in memory: the positions of its blocks, and a Bloom filter of its keys.
 
 use std::ops::Range;
 
@@ -30,7 +30,7 @@ struct Block {
 }
 
 #[derive(Default)]
-pub(super) struct Index {
+pub(crate) struct Index {
     blocks: Vec<Block>,
     /// A block's separator is at most its first key, and above all keys before it.
     separators: Vec<u8>,

@@ -12,20 +12,23 @@
 //!
 //! Files are not compressed, so the operating system's page cache serves as the block cache.
 
+mod download;
 mod index;
 mod write;
 
 use std::any::Any;
 use std::borrow::Cow;
 use std::fs::File;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::download::Download;
 use self::index::Index;
 pub(crate) use self::index::filter_hash;
 pub use self::write::SegmentLoader;
@@ -48,12 +51,19 @@ pub struct SegmentInfo {
     /// The name of its file on the machine that wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
+    /// The IDs of its tables. If there are none, they are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<u32>,
 }
 
 impl SegmentInfo {
     /// Returns `true` if the segment may hold one of these key groups.
     pub fn overlaps(&self, groups: &Range<u16>) -> bool {
         self.groups.0 < groups.end && self.groups.1 >= groups.start
+    }
+
+    pub(crate) fn may_have(&self, table: u32) -> bool {
+        self.tables.is_empty() || self.tables.contains(&table)
     }
 }
 
@@ -63,6 +73,30 @@ struct Local {
     file: File,
     name: Option<String>,
     is_kept: AtomicBool,
+}
+
+impl Local {
+    fn create(pool: &Arc<Pool>) -> Result<Self> {
+        let (file, name) = pool.create().map_err(|error| pool.io_error("create", &error))?;
+        Ok(Self { pool: pool.clone(), file, name, is_kept: false.into() })
+    }
+
+    fn read(&self, range: Range<usize>) -> Result<Vec<u8>> {
+        let mut bytes = vec![0; range.len()];
+        self.file.read_exact_at(&mut bytes, range.start as u64).map_err(|error| {
+            self.pool.sweep(|_| false);
+            self.pool.io_error("read", &error)
+        })?;
+        Ok(bytes)
+    }
+
+    /// Asks the operating system to read a range into its page cache.
+    fn prefetch(&self, range: &Range<usize>) {
+        let (start, length) = (range.start as u64, NonZeroU64::new(range.len() as u64));
+        // The advice is optional.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&self.file, start, length, rustix::fs::Advice::WillNeed);
+    }
 }
 
 impl Drop for Local {
@@ -77,22 +111,25 @@ impl Drop for Local {
 enum Data {
     Memory(Vec<u8>),
     File(Local),
+    Download(Arc<Download>),
 }
 
 impl Data {
     fn read(&self, range: Range<usize>) -> Result<Cow<'_, [u8]>> {
         match self {
             Self::Memory(bytes) => bytes.get(range).map(Cow::Borrowed).ok_or_else(StoredError::damaged),
-            Self::File(Local { pool, file, .. }) => {
-                let mut bytes = vec![0; range.len()];
-                match file.read_exact_at(&mut bytes, range.start as u64) {
-                    Ok(()) => Ok(Cow::Owned(bytes)),
-                    Err(error) => {
-                        pool.sweep(|_| false);
-                        Err(pool.io_error("read", &error))
-                    }
-                }
+            Self::File(local) => local.read(range).map(Cow::Owned),
+            Self::Download(download) => {
+                download.wait(range.clone()).and_then(|()| download.local.read(range)).map(Cow::Owned)
             }
+        }
+    }
+
+    fn local(&self) -> Option<&Local> {
+        match self {
+            Self::Memory(_) => None,
+            Self::File(local) => Some(local),
+            Self::Download(download) => Some(&download.local),
         }
     }
 
@@ -110,9 +147,10 @@ impl Data {
 /// A range of a run's entries.
 pub struct Segment {
     info: SegmentInfo,
-    index: Index,
+    pool: Arc<Pool>,
+    /// The index, and the segment's memory. A segment that is downloaded reads it on first use.
+    index: OnceLock<(Index, Reservation)>,
     data: Data,
-    memory: Reservation,
     saved: Mutex<Option<Box<dyn Any + Send>>>,
 }
 
@@ -125,20 +163,53 @@ impl Segment {
         Self::verified(pool, info, Data::File(local)).ok()
     }
 
+    /// Creates a segment of a checkpoint whose bytes the caller writes to the returned download. `ends` has the end of
+    /// each piece, and `wake` is called when a reader needs a piece that has not been claimed.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be created, or the pieces do not have the segment's size.
+    pub fn download(
+        pool: &Arc<Pool>,
+        info: &SegmentInfo,
+        ends: Vec<usize>,
+        wake: impl Fn() + Send + Sync + 'static,
+    ) -> Result<(Self, Arc<Download>)> {
+        if ends.last() != Some(&info.bytes) {
+            return Err(StoredError::damaged());
+        }
+        let download = Arc::new(Download::new(Local::create(pool)?, ends, Box::new(wake))?);
+        let (info, data) =
+            (SegmentInfo { file: download.local.name.clone(), ..info.clone() }, Data::Download(download.clone()));
+        Ok((Self { info, pool: pool.clone(), index: OnceLock::new(), data, saved: Mutex::default() }, download))
+    }
+
     fn verified(pool: &Arc<Pool>, info: &SegmentInfo, data: Data) -> Result<Self> {
-        let segment = Self::new(pool, data, info.bytes, info.groups.1)?;
+        let segment = Self::new(pool, data, info.bytes, info.groups.1, info.tables.clone())?;
         if segment.info.checksum == info.checksum { Ok(segment) } else { Err(StoredError::damaged()) }
     }
 
-    fn new(pool: &Arc<Pool>, data: Data, bytes: usize, last_group: u16) -> Result<Self> {
+    fn new(pool: &Arc<Pool>, data: Data, bytes: usize, last_group: u16, tables: Vec<u32>) -> Result<Self> {
         let (index, checksum) = data.read_index(bytes)?;
-        let (resident, file) = match &data {
-            Data::Memory(_) => (bytes, None),
-            Data::File(local) => (0, local.name.clone()),
-        };
-        let info = SegmentInfo { bytes, checksum, groups: (group_of(index.separator(0)), last_group), file };
+        let (resident, file) = data.local().map_or((bytes, None), |local| (0, local.name.clone()));
+        let info = SegmentInfo { bytes, checksum, groups: (group_of(index.separator(0)), last_group), file, tables };
         let memory = pool.charge(resident + index.memory_bytes());
-        Ok(Self { info, index, data, memory, saved: Mutex::default() })
+        Ok(Self { info, pool: pool.clone(), index: (index, memory).into(), data, saved: Mutex::default() })
+    }
+
+    /// Returns the index. Blocks if it has not been downloaded yet.
+    #[inline]
+    pub(crate) fn index(&self) -> Result<&Index> {
+        self.index.get().map_or_else(|| self.load_index(), |(index, _)| Ok(index))
+    }
+
+    #[cold]
+    fn load_index(&self) -> Result<&Index> {
+        let (index, checksum) = self.data.read_index(self.info.bytes)?;
+        if checksum != self.info.checksum {
+            return Err(self.damaged());
+        }
+        let memory = self.pool.charge(index.memory_bytes());
+        Ok(&self.index.get_or_init(|| (index, memory)).0)
     }
 
     /// Returns the segment's description.
@@ -152,15 +223,13 @@ impl Segment {
     /// # Errors
     /// Fails if the file cannot be read or is damaged.
     pub fn piece(&self, start: usize, bytes: usize) -> Result<Vec<u8>> {
-        let blocks = (0..self.index.len()).map(|number| self.index.block(number));
-        let blocks: Vec<_> = blocks.filter(|(range, _)| (start..start + bytes).contains(&range.start)).collect();
-        let end = blocks.last().map_or(start, |(range, _)| range.end);
-        let mut piece = self.data.read(start..end)?.into_owned();
-        for (range, checksum) in blocks {
-            self.verify(&piece[range.start - start..range.end - start], checksum)?;
-        }
-        if end == self.index.data_bytes() {
-            let index = self.index.encode();
+        let index = self.index()?;
+        let first = (0..index.len()).find(|number| index.block(*number).0.start == start);
+        let (piece, next) = self.blocks(first.ok_or_else(StoredError::damaged)?, bytes)?;
+        let mut piece = piece.into_owned();
+        if next == index.len() {
+            let index = index.encode();
+            piece.reserve_exact(index.len() + TRAILER_BYTES);
             piece.extend(index.iter().chain(&(index.len() as u64).to_le_bytes()));
         }
         Ok(piece)
@@ -186,53 +255,56 @@ impl Segment {
 
     /// Returns `true` if the data is in a file.
     pub fn is_on_disk(&self) -> bool {
-        matches!(self.data, Data::File(_))
+        self.data.local().is_some()
+    }
+
+    /// Returns the size of the data that has not been downloaded yet.
+    pub(crate) fn download_bytes(&self) -> usize {
+        if let Data::Download(download) = &self.data { download.missing_bytes() } else { 0 }
     }
 
     /// Leaves the file for the next process, if a checkpoint refers to it.
     pub(crate) fn keep(&self) {
-        if let Data::File(local) = &self.data {
-            local.is_kept.store(self.is_saved(), Ordering::Relaxed);
+        if let Some(local) = self.data.local() {
+            local.is_kept.store(self.is_saved() && self.download_bytes() == 0, Ordering::Relaxed);
         }
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.memory.bytes
+        self.index.get().map_or(0, |(_, memory)| memory.bytes)
     }
 
-    /// Returns a key that is at most the first one, and above those of the run's earlier segments.
-    pub(crate) fn start(&self) -> &[u8] {
-        self.index.separator(0)
-    }
-
-    pub(crate) fn blocks(&self) -> usize {
-        self.index.len()
-    }
-
-    pub(crate) fn find(&self, key: &[u8]) -> usize {
-        self.index.find(key)
-    }
-
-    #[inline]
-    pub(crate) fn may_contain(&self, hash: u64) -> bool {
-        self.index.may_contain(hash)
-    }
-
-    pub(crate) fn block(&self, number: usize) -> Result<Cow<'_, [u8]>> {
-        let (range, checksum) = self.index.block(number);
-        let block = self.data.read(range)?;
-        if self.is_on_disk() {
-            self.verify(&block, checksum)?;
+    /// Starts to fetch the block that can hold `key`.
+    pub(crate) fn prefetch(&self, key: &[u8]) -> Result {
+        let index = self.index()?;
+        let (range, _) = index.block(index.find(key));
+        match &self.data {
+            Data::Download(download) if download.missing_bytes() > 0 => download.request(range),
+            data => data.local().into_iter().for_each(|local| local.prefetch(&range)),
         }
-        Ok(block)
+        Ok(())
     }
 
-    fn verify(&self, block: &[u8], checksum: u32) -> Result {
-        if index::checksum(block) == checksum {
-            return Ok(());
+    /// Reads the blocks that begin within `bytes` of block `first`, and at least that one. Returns them with the number
+    /// of the next block.
+    pub(crate) fn blocks(&self, first: usize, bytes: usize) -> Result<(Cow<'_, [u8]>, usize)> {
+        let index = self.index()?;
+        let start = index.block(first).0.start;
+        let next = (first + 1..index.len()).find(|next| index.block(*next).0.start >= start + bytes);
+        let next = next.unwrap_or(index.len());
+        let data = self.data.read(start..index.block(next - 1).0.end)?;
+        let is_intact = |(range, checksum): (Range<usize>, u32)| {
+            index::checksum(&data[range.start - start..range.end - start]) == checksum
+        };
+        if self.is_on_disk() && !(first..next).map(|number| index.block(number)).all(is_intact) {
+            return Err(self.damaged());
         }
+        Ok((data, next))
+    }
+
+    fn damaged(&self) -> StoredError {
         // Local files are not synced, so a power cut may have damaged several. The next restore downloads them all.
-        self.memory.pool.sweep(|_| false);
-        Err(StoredError::damaged())
+        self.pool.sweep(|_| false);
+        StoredError::damaged()
     }
 }

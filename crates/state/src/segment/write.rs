@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::index::{Index, checksum, filter_hash};
 use super::{Data, Local, Segment, SegmentInfo};
 use crate::error::{Result, StoredError};
-use crate::key::{group_of, partition_of, write_length, write_slice};
+use crate::key::{HEADER, group_of, partition_of, table_of, write_length, write_slice};
 use crate::pool::{Pool, Reservation};
 
 /// A lookup scans one block, so blocks are small.
@@ -36,8 +36,7 @@ impl Output {
             self.reserved = None;
             self.reserved = self.pool.reserve(self.bytes + self.bytes / 8);
             if self.reserved.is_none() {
-                let (file, name) = self.pool.create().map_err(|error| self.pool.io_error("create", &error))?;
-                self.file = Some(Local { pool: self.pool.clone(), file, name, is_kept: false.into() });
+                self.file = Some(Local::create(&self.pool)?);
             }
         }
         self.buffer.extend_from_slice(bytes);
@@ -64,6 +63,7 @@ pub(crate) struct SegmentWriter {
     output: Output,
     index: Index,
     hashes: Vec<u64>,
+    tables: Vec<u32>,
     block: Vec<u8>,
     separator: Vec<u8>,
     previous: Vec<u8>,
@@ -72,8 +72,8 @@ pub(crate) struct SegmentWriter {
 
 impl SegmentWriter {
     pub fn new(pool: &Arc<Pool>) -> Self {
-        let (index, hashes, block, separator, previous, finished) = Default::default();
-        Self { output: Output::new(pool), index, hashes, block, separator, previous, finished }
+        let (index, hashes, tables, block, separator, previous, finished) = Default::default();
+        Self { output: Output::new(pool), index, hashes, tables, block, separator, previous, finished }
     }
 
     /// Appends an entry, or a tombstone if `value` is `None`.
@@ -84,6 +84,9 @@ impl SegmentWriter {
             // The separator includes the key group, which describes the segment.
             key[..key.len().min(common.max(1) + 1)].clone_into(&mut self.separator);
             shared = 0;
+        }
+        if (common < HEADER || self.tables.is_empty()) && !self.tables.contains(&table_of(key)) {
+            self.tables.push(table_of(key));
         }
         // The filter also has each key without its sort key, so that a scan can skip the segment.
         let partition = partition_of(key);
@@ -128,7 +131,8 @@ impl SegmentWriter {
         self.output.write(&index)?;
         let output = std::mem::replace(&mut self.output, Output::new(&pool));
         let bytes = output.bytes;
-        self.finished.push(Arc::new(Segment::new(&pool, output.finish()?, bytes, group_of(&self.previous))?));
+        let (last_group, tables) = (group_of(&self.previous), std::mem::take(&mut self.tables));
+        self.finished.push(Arc::new(Segment::new(&pool, output.finish()?, bytes, last_group, tables)?));
         Ok(())
     }
 }

@@ -24,6 +24,13 @@ pub(crate) enum Kind {
     Timers = 2,
 }
 
+impl Kind {
+    /// Returns `true` if the table with this ID has this kind.
+    pub fn is_of(self, table: u32) -> bool {
+        table & 3 == self as u32
+    }
+}
+
 /// Returns a table's ID. It depends only on the declaration, so all tasks and versions agree on it.
 pub(crate) fn table_id(name: &str, kind: Kind) -> u32 {
     xxh3_64(name.as_bytes()) as u32 & !3 | kind as u32
@@ -31,7 +38,7 @@ pub(crate) fn table_id(name: &str, kind: Kind) -> u32 {
 
 /// Returns `true` if an entry counts as a key in statistics.
 pub(crate) fn is_counted(key: &[u8]) -> bool {
-    table_of(key) & 3 != Kind::Timers as u32
+    !Kind::Timers.is_of(table_of(key))
 }
 
 /// Returns the time at which a value was written.

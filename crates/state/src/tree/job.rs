@@ -2,8 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::merge::Inputs;
 use crate::error::{Result, StoredError};
@@ -12,41 +11,57 @@ use crate::run::Run;
 /// Less input than this is merged at once, because a thread would cost more.
 const INLINE_BYTES: usize = 256 << 10;
 
+/// A merge of more input than this is a large one.
+const LARGE_BYTES: usize = 256 << 20;
+
 /// A run that may not be written yet.
 pub(super) type Pending = Arc<OnceLock<Result<Arc<Run>>>>;
 
-/// A merge. Dropping it stops its thread.
+struct Shared {
+    /// Locked while the job runs, and `None` afterwards.
+    inputs: Mutex<Option<Inputs>>,
+    result: Pending,
+    cancelled: AtomicBool,
+}
+
+impl Shared {
+    /// Runs the job, or waits for the thread that does.
+    fn run(&self) {
+        let mut inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(inputs) = inputs.take() {
+            let written = catch_unwind(AssertUnwindSafe(move || inputs.write(&self.cancelled)));
+            let _ = self.result.set(written.unwrap_or_else(|_| Err(StoredError::io("merging state files panicked"))));
+        }
+    }
+}
+
+/// A merge. Dropping it cancels the merge, and waits until that has taken effect.
 pub(super) struct Job {
     pub result: Pending,
-    cancelled: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    shared: Arc<Shared>,
 }
 
 impl Job {
     pub fn start(inputs: Inputs) -> Self {
-        let mut job = Self { result: Pending::default(), cancelled: Arc::default(), thread: None };
-        let is_inline = !inputs.pool.has_threads() || inputs.bytes() < INLINE_BYTES;
-        let (result, cancelled) = (job.result.clone(), job.cancelled.clone());
-        let work = move || {
-            let written = catch_unwind(AssertUnwindSafe(|| inputs.write(&cancelled)));
-            let _ = result.set(written.unwrap_or_else(|_| Err(StoredError::io("merging state files panicked"))));
+        let (pool, bytes, result) = (inputs.pool.clone(), inputs.bytes(), Pending::default());
+        let workers = match &inputs.buffer {
+            Some(_) => &pool.flushes,
+            None if bytes > LARGE_BYTES => &pool.large_merges,
+            None => &pool.small_merges,
         };
-        if is_inline {
-            work();
-        } else {
-            match std::thread::Builder::new().name("squall-state".to_owned()).spawn(work) {
-                Ok(thread) => job.thread = Some(thread),
-                Err(error) => _ = job.result.set(Err(StoredError::io(format_args!("cannot start a thread: {error}")))),
-            }
+        let shared = Arc::new(Shared { inputs: Some(inputs).into(), result: result.clone(), cancelled: false.into() });
+        let queued = shared.clone();
+        // If no thread can be started, the task does the work.
+        if !pool.has_threads() || bytes < INLINE_BYTES || workers.run(move || queued.run()).is_err() {
+            shared.run();
         }
-        job
+        Self { result, shared }
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
-        self.cancelled.store(true, Ordering::Relaxed);
-        // The thread catches its own panics.
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.shared.cancelled.store(true, Ordering::Relaxed);
+        self.shared.run();
     }
 }

@@ -7,24 +7,53 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use smallvec::SmallVec;
 
-use super::expiry::{Horizons, is_counted, is_expired};
+use super::batch::{Batch, Entries};
+use super::expiry::{Horizons, Kind, is_counted, is_expired};
 use crate::error::{Result, StoredError};
-use crate::key::{Key, group_of};
+use crate::key::{Key, group_of, table_of};
 use crate::pool::Pool;
 use crate::run::{Cursor, Run};
 use crate::segment::SegmentWriter;
 
+/// A value up to this size needs no allocation.
+pub(super) const INLINE_VALUE_BYTES: usize = 22;
+
 /// An encoded value, or `None` for a tombstone.
-pub(super) type Encoded = Option<SmallVec<[u8; 22]>>;
+pub(super) type Encoded = Option<SmallVec<[u8; INLINE_VALUE_BYTES]>>;
 
 /// The entries that are not in a run yet.
 #[derive(Default)]
 pub(super) struct Buffer {
     pub entries: BTreeMap<Key, Encoded>,
+    /// Newer than `entries`. A buffer is frozen as soon as it has a batch.
+    pub batch: Batch,
     /// An estimate of the memory that the entries take.
     pub bytes: usize,
     /// The number of keys that the entries add.
     pub keys: i64,
+}
+
+impl Buffer {
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty() && self.batch.is_empty()
+    }
+
+    /// Returns a key's value, or `Some(None)` for a tombstone.
+    pub fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        let may_be_batched = !self.batch.is_empty() && Kind::Value.is_of(table_of(key));
+        let batched = may_be_batched.then(|| self.batch.entries(key).next()).flatten().filter(|(own, _)| *own == key);
+        batched.map(|(_, value)| value).or_else(|| self.entries.get(key).map(Option::as_deref))
+    }
+
+    /// Returns the inputs for a merge from a key on, newest first.
+    pub fn sources(&self, from: &[u8]) -> impl Iterator<Item = Source<'_>> + use<'_> {
+        let batch = (!self.batch.is_empty()).then(|| {
+            let mut rest = self.batch.entries(from);
+            Source::Batch(rest.next(), rest)
+        });
+        let mut rest = self.entries.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+        batch.into_iter().chain(rest.next().map(|first| Source::Buffer(Some(first), rest)))
+    }
 }
 
 /// Receives a key and its value, or `None` for a tombstone. Returns `false` to stop.
@@ -33,18 +62,15 @@ pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<bo
 /// One input of a merge.
 pub(super) enum Source<'a> {
     Buffer(Option<(&'a Key, &'a Encoded)>, btree_map::Range<'a, Key, Encoded>),
+    Batch(Option<(&'a [u8], Option<&'a [u8]>)>, Entries<'a>),
     Run(Cursor<'a>),
 }
 
-impl<'a> Source<'a> {
-    pub fn buffer(buffer: &'a Buffer, from: &[u8]) -> Self {
-        let mut rest = buffer.entries.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
-        Self::Buffer(rest.next(), rest)
-    }
-
+impl Source<'_> {
     fn key(&self) -> Option<&[u8]> {
         match self {
             Self::Buffer(entry, _) => entry.map(|(key, _)| key.as_slice()),
+            Self::Batch(entry, _) => entry.map(|(key, _)| key),
             Self::Run(cursor) => cursor.key(),
         }
     }
@@ -52,6 +78,7 @@ impl<'a> Source<'a> {
     fn value(&self) -> Option<&[u8]> {
         match self {
             Self::Buffer(entry, _) => entry.and_then(|(_, value)| value.as_deref()),
+            Self::Batch(entry, _) => entry.and_then(|(_, value)| value),
             Self::Run(cursor) => cursor.value(),
         }
     }
@@ -59,6 +86,7 @@ impl<'a> Source<'a> {
     fn advance(&mut self) -> Result {
         match self {
             Self::Buffer(entry, rest) => *entry = rest.next(),
+            Self::Batch(entry, rest) => *entry = rest.next(),
             Self::Run(cursor) => cursor.advance()?,
         }
         Ok(())
@@ -105,14 +133,15 @@ impl Inputs {
 
     /// Writes the run. Fails early once `cancelled` is set.
     pub fn write(&self, cancelled: &AtomicBool) -> Result<Arc<Run>> {
-        let buffer = self.buffer.iter().map(|buffer| Ok(Source::buffer(buffer, &[])));
-        let runs = self.runs.iter().map(|run| Cursor::seek(run, &[]).map(Source::Run));
+        let check =
+            || if cancelled.load(Ordering::Relaxed) { Err(StoredError::io("the task has stopped")) } else { Ok(()) };
+        check()?;
+        let buffer = self.buffer.iter().flat_map(|buffer| buffer.sources(&[])).map(Ok);
+        let runs = self.runs.iter().map(|run| Cursor::bulk(run).map(Source::Run));
         let mut sources = buffer.chain(runs).collect::<Result<Vec<_>>>()?;
         let (mut writer, mut first, mut end, mut live) = (SegmentWriter::new(&self.pool), None, 0, 0);
         merge(&mut sources, &mut |key, value| {
-            if cancelled.load(Ordering::Relaxed) {
-                return Err(StoredError::io("the task has stopped"));
-            }
+            check()?;
             let value = value.filter(|value| !is_expired(&self.horizons, key, value));
             if value.is_some() || !self.is_oldest {
                 writer.push(key, value)?;

@@ -1,25 +1,30 @@
 //! A log-structured merge tree of encoded entries: a write buffer, the buffers that are being written, and runs.
 
+mod batch;
 pub(crate) mod expiry;
 mod job;
 mod merge;
 mod policy;
+mod prefetch;
 
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Instant;
 
+pub(crate) use self::batch::Batch;
 use self::expiry::Horizons;
 use self::job::{Job, Pending};
-use self::merge::{Buffer, Inputs, Source, Visit, merge};
+use self::merge::{Buffer, INLINE_VALUE_BYTES, Inputs, Source, Visit, merge};
+use self::prefetch::Waits;
 use crate::error::Result;
-use crate::key::Key;
+use crate::key::{INLINE_KEY_BYTES, Key};
 use crate::pool::{Pool, SMALL_BYTES};
 use crate::run::{Cursor, Run};
 use crate::segment::{Segment, filter_hash};
 
-/// The memory of an entry in a buffer, apart from long keys and values.
-const ENTRY_BYTES: usize = 128;
+/// The memory of an entry in a buffer, apart from long keys and values. The nodes of a B-tree are about 60% full.
+const ENTRY_BYTES: usize = 176;
 /// With more new runs than this, writes wait for a merge.
 const MAX_RUNS: usize = 48;
 /// A larger merged run replaces its inputs only once checkpoints have copied it, so that it delays none of them.
@@ -28,6 +33,12 @@ const HELD_BYTES: usize = if cfg!(test) { 30 << 10 } else { 32 << 20 };
 const COLLECT_EVERY: u32 = 1_024;
 /// The shortest time between two merges that only drop expired entries.
 const SWEEP_EVERY_MS: u64 = 60_000;
+
+/// Returns the memory of an entry in a buffer.
+fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
+    let spilled = |length: usize, inline: usize| if length > inline { length } else { 0 };
+    ENTRY_BYTES + spilled(key.len(), INLINE_KEY_BYTES) + spilled(value.map_or(0, <[u8]>::len), INLINE_VALUE_BYTES)
+}
 
 /// A buffer that is being written as a run.
 struct Frozen {
@@ -84,7 +95,8 @@ pub(crate) struct Tree {
     swept_ms: Option<u64>,
     writes: u32,
     /// Whether checkpoints copy the runs.
-    is_saved: bool,
+    pub is_saved: bool,
+    waits: Waits,
     /// The number of lookups and scans, and of those that read a file.
     pub reads: Cell<u64>,
     pub disk_reads: Cell<u64>,
@@ -94,6 +106,8 @@ impl Tree {
     pub fn new(pool: Arc<Pool>) -> Self {
         let (buffer, frozen, runs, compactions, horizons, reads, disk_reads) = Default::default();
         Self {
+            is_saved: pool.keeps_files(),
+            waits: Waits::default(),
             pool,
             buffer,
             frozen,
@@ -103,7 +117,6 @@ impl Tree {
             now_ms: 0,
             swept_ms: None,
             writes: 0,
-            is_saved: false,
             reads,
             disk_reads,
         }
@@ -112,6 +125,7 @@ impl Tree {
     /// Adds runs, newest first, whose key groups have no entries yet.
     pub fn adopt(&mut self, runs: Vec<Run>) {
         self.runs.splice(..0, runs.into_iter().map(Arc::new));
+        self.waits.may_download = true;
     }
 
     fn buffers(&self) -> impl Iterator<Item = &Buffer> {
@@ -121,12 +135,15 @@ impl Tree {
     /// Calls `found` with a key's value, if it has one. The value may have expired.
     pub fn get(&self, key: &[u8], found: &mut dyn FnMut(&[u8]) -> Result) -> Result {
         self.reads.update(|reads| reads + 1);
-        if let Some(value) = self.buffers().find_map(|buffer| buffer.entries.get(key)) {
-            return value.as_deref().map_or(Ok(()), found);
+        if let Some(value) = self.buffers().find_map(|buffer| buffer.get(key)) {
+            return value.map_or(Ok(()), found);
         }
         let (hash, mut has_read_disk) = (filter_hash(key), false);
-        for run in self.runs.iter().filter(|run| run.may_contain(key, hash)) {
-            let cursor = Cursor::seek(run, key)?;
+        for run in &self.runs {
+            if !run.may_contain(key, hash)? {
+                continue;
+            }
+            let cursor = self.seek(run, key)?;
             if cursor.has_read_disk && !std::mem::replace(&mut has_read_disk, true) {
                 self.disk_reads.update(|reads| reads + 1);
             }
@@ -137,13 +154,23 @@ impl Tree {
         Ok(())
     }
 
+    /// Returns a cursor at the first entry from a key on, and records how long reading a file took.
+    fn seek<'a>(&self, run: &'a Run, from: &[u8]) -> Result<Cursor<'a>> {
+        let began = run.segments.first().filter(|segment| segment.is_on_disk()).map(|_| Instant::now());
+        let cursor = Cursor::seek(run, from)?;
+        began.into_iter().for_each(|began| self.waits.record(began.elapsed()));
+        Ok(cursor)
+    }
+
     /// Visits the entries and tombstones from `from` on, until `visit` returns `false`. If `partition` is given, only
     /// the keys that extend it are reliable.
     pub fn scan(&self, from: &[u8], partition: Option<&[u8]>, visit: Visit<'_>) -> Result {
         let partition = partition.map(|partition| (partition, filter_hash(partition)));
-        let mut sources: Vec<_> = self.buffers().map(|buffer| Source::buffer(buffer, from)).collect();
-        for run in self.runs.iter().filter(|run| partition.is_none_or(|(key, hash)| run.may_extend(key, hash))) {
-            sources.push(Source::Run(Cursor::seek(run, from)?));
+        let mut sources: Vec<_> = self.buffers().flat_map(|buffer| buffer.sources(from)).collect();
+        for run in &self.runs {
+            if partition.map_or(Ok(true), |(key, hash)| run.may_extend(key, hash))? {
+                sources.push(Source::Run(self.seek(run, from)?));
+            }
         }
         merge(&mut sources, visit)?;
         let has_read_disk = sources.iter().any(|source| matches!(source, Source::Run(it) if it.has_read_disk));
@@ -157,14 +184,13 @@ impl Tree {
     /// Nothing has changed if this fails.
     pub fn put(&mut self, key: &[u8], value: Option<&[u8]>, added: i64) -> Result {
         self.make_room()?;
-        let weight = |value: Option<&[u8]>| ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
         let previous = if value.is_some() || self.may_be_older(key) {
-            self.buffer.bytes += weight(value);
+            self.buffer.bytes += entry_bytes(key, value);
             self.buffer.entries.insert(Key::from_slice(key), value.map(smallvec::SmallVec::from_slice))
         } else {
             self.buffer.entries.remove(key)
         };
-        self.buffer.bytes -= previous.map_or(0, |previous| weight(previous.as_deref()));
+        self.buffer.bytes -= previous.map_or(0, |previous| entry_bytes(key, previous.as_deref()));
         self.buffer.keys += added;
         Ok(())
     }
@@ -172,20 +198,36 @@ impl Tree {
     /// Returns `false` if only the write buffer can have the key, so that removing it needs no tombstone.
     fn may_be_older(&self, key: &[u8]) -> bool {
         let hash = filter_hash(key);
-        self.runs.iter().any(|run| run.may_contain(key, hash))
-            || self.frozen.iter().any(|frozen| frozen.buffer.entries.contains_key(key))
+        self.runs.iter().any(|run| run.may_contain(key, hash).unwrap_or(true))
+            || self.frozen.iter().any(|frozen| frozen.buffer.get(key).is_some())
     }
 
-    /// Starts a new buffer if the current one is full. Blocks while the background threads are too far behind.
+    /// Writes a batch of values as a new run, together with the write buffer.
+    pub fn add(&mut self, batch: Batch) {
+        if !batch.is_empty() {
+            self.buffer.bytes += batch.bytes();
+            self.buffer.keys += batch.keys();
+            self.buffer.batch = batch;
+            self.freeze();
+        }
+    }
+
+    /// Blocks while the background threads are too far behind for another buffer to be frozen.
+    pub fn wait_for_room(&mut self) -> Result {
+        self.frozen.iter().for_each(|frozen| _ = frozen.job.result.wait());
+        self.maintain()?;
+        while let Some(compaction) = self.compactions.front().filter(|_| self.is_behind()) {
+            compaction.job.result.wait();
+            self.maintain()?;
+        }
+        Ok(())
+    }
+
+    /// Starts a new buffer if the current one is full.
     fn make_room(&mut self) -> Result {
         self.writes += 1;
         if self.buffer.bytes > self.pool.buffer_bytes() {
-            self.frozen.iter().for_each(|frozen| _ = frozen.job.result.wait());
-            self.maintain()?;
-            while let Some(compaction) = self.compactions.front().filter(|_| self.is_behind()) {
-                compaction.job.result.wait();
-                self.maintain()?;
-            }
+            self.wait_for_room()?;
             self.freeze();
             self.maintain()
         } else if self.writes >= COLLECT_EVERY {
@@ -203,8 +245,6 @@ impl Tree {
 
     /// Turns the write buffer into a run, and returns all runs. Does not block.
     pub fn seal(&mut self) -> Result<Sealed> {
-        self.is_saved = true;
-        self.maintain()?;
         self.freeze();
         self.maintain()?;
         let replaced = self.frozen.back().map_or(0, |frozen| frozen.replaces);
@@ -218,7 +258,7 @@ impl Tree {
     }
 
     fn freeze(&mut self) {
-        if self.buffer.entries.is_empty() {
+        if self.buffer.is_empty() {
             return;
         }
         // A small run is rewritten, so that small state remains one run that fits in the checkpoint's manifest.
@@ -248,7 +288,7 @@ impl Tree {
     }
 
     /// Installs the results of finished jobs, and starts the merge that is due. A failed job is tried again later.
-    fn maintain(&mut self) -> Result {
+    pub fn maintain(&mut self) -> Result {
         self.writes = 0;
         while let Some(result) = self.frozen.back().and_then(|frozen| frozen.job.result.get().cloned()) {
             let Some(Frozen { buffer, replaces, .. }) = self.frozen.pop_back() else { break };
@@ -296,7 +336,12 @@ impl Tree {
 
     /// Returns `true` if there is neither an entry nor a tombstone.
     pub fn is_blank(&self) -> bool {
-        self.runs.is_empty() && self.buffers().all(|buffer| buffer.entries.is_empty())
+        self.runs.is_empty() && self.buffers().all(Buffer::is_empty)
+    }
+
+    /// Returns `false` if a table has neither an entry nor a tombstone.
+    pub fn may_have(&self, table: u32) -> bool {
+        !self.buffers().all(Buffer::is_empty) || self.runs.iter().any(|run| run.may_have(table))
     }
 
     /// Returns the number of keys, and the bytes in memory and on disk.

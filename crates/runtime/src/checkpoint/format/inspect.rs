@@ -52,7 +52,7 @@ impl Manifest {
         let group = KeyGroups::new(self.key_groups, 1).group_of(key_hash(key, &positions));
         let (pool, tasks) =
             (Pool::new(PoolOptions::default()), self.tasks_of(bolt).iter().map(|task| &task.runs).collect());
-        let (runs, horizons) = load_runs(store, &pool, tasks, group.get()..group.get() + 1).await?;
+        let (runs, horizons) = load_runs(store, &pool, tasks, group.get()..group.get() + 1, None).await?;
         let (mut state, mut found) = (squall_state::Store::new(pool, 0), Vec::new());
         state.adopt(runs, horizons);
         for (table, entry) in &component.tables {

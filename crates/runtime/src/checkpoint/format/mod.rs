@@ -8,7 +8,7 @@
 //! head       envelope "SQCH", body: JSON
 //! part       envelope "SQCP", body: one LZ4 block of at most 1 MiB
 //! record     key group u16 | length u64 | bytes; records continue across parts
-//! segment    a section whose records are consecutive pieces of one segment of the state store
+//! segment    a section with one record: a segment of the state store
 //! manifest   a section with one record: JSON
 //! savepoint  envelope "SQSP", body: length u32 | manifest JSON; then, for each part: length u32 | part
 //! ```
@@ -19,6 +19,7 @@
 //! Readers ignore unknown JSON keys, so optional data needs no new format number. A manifest that lists [`Runs`] has
 //! format 2, and so has its savepoint. Everything else has format 1.
 
+mod download;
 mod envelope;
 mod fit;
 mod head;
@@ -31,6 +32,7 @@ mod section;
 #[cfg(test)]
 pub(super) mod tests;
 
+pub(crate) use download::Downloads;
 pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
 pub use inspect::{Item, KeyState};

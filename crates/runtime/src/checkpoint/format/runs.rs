@@ -7,16 +7,21 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, FuturesUnordered};
 use serde::{Deserialize, Serialize};
 use squall_state::{Horizons, Pool, Run, Sealed, Segment, SegmentInfo, SegmentLoader, StoredError};
 use squall_types::{KeyGroup, TaskId};
 
 use super::id::RUN_SECTION;
 use super::section::{CONCURRENT_PARTS, INLINE_BYTES, PART_BYTES};
-use super::{CheckpointId, Part, Section, SectionReader, SectionWriter};
+use super::{CheckpointId, Downloads, Part, Section, SectionWriter};
 use crate::checkpoint::retry;
 use crate::store::{Store, StoreError};
+
+/// A task downloads segments of up to this total size before it starts. That takes less time than waiting for their
+/// parts one by one.
+const EAGER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 8 << 20 };
 
 /// Lists a task's runs. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,37 +125,39 @@ impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> 
         }
         self.segments += 1;
         let mut writer = SectionWriter::named(self.id, format!("{RUN_SECTION}{}n{}", self.task.get(), self.segments));
-        let (mut start, bytes) = (0, segment.info().bytes);
+        let (mut start, bytes, mut uploads) = (0, segment.info().bytes, FuturesUnordered::new());
+        writer.begin(KeyGroup::NONE, bytes);
         while start < bytes {
             let source = segment.clone();
-            let piece = run(segment.is_on_disk(), move || source.piece(start, CONCURRENT_PARTS * PART_BYTES)).await?;
+            let piece = run(segment.is_on_disk(), move || source.piece(start, PART_BYTES)).await?;
             start += piece.len();
-            writer.push(KeyGroup::NONE, &piece);
-            self.upload_all(writer.take_parts()).await?;
+            writer.append(&piece);
+            uploads.extend(writer.take_parts().into_iter().map(&self.upload));
+            while uploads.len() >= CONCURRENT_PARTS {
+                uploads.next().await.transpose()?;
+            }
         }
         let (section, parts) = if bytes <= INLINE_BYTES { writer.finish() } else { writer.finish_in_files() };
-        self.upload_all(parts).await?;
+        uploads.extend(parts.into_iter().map(&self.upload));
+        while uploads.next().await.transpose()?.is_some() {}
         self.uploaded += bytes;
         segment.set_saved(section.clone());
         Ok(section)
-    }
-
-    async fn upload_all(&self, parts: Vec<Part>) -> Result<(), StoreError> {
-        let uploads: Vec<_> = parts.into_iter().map(&self.upload).collect();
-        try_join_all(uploads).await.map(drop)
     }
 }
 
 /// Loads the parts of other tasks' runs that hold `groups`, newest first. Retries while the store is unavailable.
 ///
-/// A segment whose file is still on this machine is not downloaded.
+/// A segment whose file is still on this machine is not downloaded. With `downloads`, most others are only added to
+/// those, so the time that this takes does not depend on their size.
 pub(crate) async fn load_runs(
     store: &Arc<dyn Store>,
     pool: &Arc<Pool>,
     tasks: Vec<&Runs>,
     groups: Range<u16>,
+    downloads: Option<&Downloads>,
 ) -> Result<(Vec<Run>, Horizons), StoreError> {
-    let (mut runs, mut horizons) = (Vec::new(), Horizons::new());
+    let (mut runs, mut horizons, mut eager_bytes) = (Vec::new(), Horizons::new(), EAGER_BYTES);
     for task in tasks {
         for (table, time) in &task.horizons {
             horizons.insert(*table, horizons.get(table).map_or(*time, |known| *time.max(known)));
@@ -160,7 +167,18 @@ pub(crate) async fn load_runs(
             let mut segments = Vec::new();
             for (info, section) in &entry.segments {
                 if !own.is_empty() && info.overlaps(&own) {
-                    segments.push(Arc::new(load_segment(store, pool, info, section).await?));
+                    let segment = match (Segment::open(pool, info), downloads) {
+                        (Some(segment), _) => segment,
+                        (None, Some(downloads)) if info.bytes > eager_bytes && !section.parts.is_empty() => {
+                            downloads.add(pool, info, section)?
+                        }
+                        (None, _) => {
+                            eager_bytes = eager_bytes.saturating_sub(info.bytes);
+                            load_segment(&**store, pool, info, section).await?
+                        }
+                    };
+                    segment.set_saved(section.clone());
+                    segments.push(Arc::new(segment));
                 }
             }
             if !segments.is_empty() {
@@ -175,21 +193,16 @@ pub(crate) async fn load_runs(
 }
 
 async fn load_segment(
-    store: &Arc<dyn Store>,
+    store: &dyn Store,
     pool: &Arc<Pool>,
     info: &SegmentInfo,
     section: &Section,
 ) -> Result<Segment, StoreError> {
-    let segment = match Segment::open(pool, info) {
-        Some(segment) => segment,
-        None => {
-            let (mut reader, mut loader) = (SectionReader::new(store.clone(), section), SegmentLoader::new(pool));
-            while let Some((_, piece)) = retry!(reader.next())? {
-                loader.write(&piece).map_err(local_error)?;
-            }
-            loader.finish(info).map_err(local_error)?
-        }
-    };
-    segment.set_saved(section.clone());
-    Ok(segment)
+    let read = |piece| async move { retry!(section.read_piece(store, piece)) };
+    let reads: Vec<_> = (0..section.piece_ends().len()).map(read).collect();
+    let (mut pieces, mut loader) = (stream::iter(reads).buffered(CONCURRENT_PARTS), SegmentLoader::new(pool));
+    while let Some(piece) = pieces.next().await {
+        loader.write(&piece?).map_err(local_error)?;
+    }
+    loader.finish(info).map_err(local_error)
 }

@@ -74,6 +74,23 @@ impl Section {
     pub(super) fn overlaps(&self, groups: &Range<u16>) -> bool {
         self.groups.is_some_and(|(first, last)| first < groups.end && last >= groups.start)
     }
+
+    /// For a section with one record, returns the position in the record at which each part and the inline bytes end.
+    pub(super) fn piece_ends(&self) -> Vec<usize> {
+        let parts = self.parts.iter().scan(0, |end, part| {
+            *end += part.bytes as usize;
+            Some(*end)
+        });
+        let inline = (!self.inline.is_empty()).then_some(self.bytes as usize);
+        parts.chain(inline).map(|end| end.saturating_sub(RECORD_HEADER_BYTES)).collect()
+    }
+
+    /// Returns the verified bytes of one of the pieces that [`piece_ends`](Self::piece_ends) describes.
+    pub(super) async fn read_piece(&self, store: &dyn Store, number: usize) -> Result<Bytes, StoreError> {
+        let piece = self.parts.get(number).cloned().map_or_else(|| Piece::Inline(self.inline.clone()), Piece::File);
+        let bytes = load(store, &piece).await?;
+        Ok(bytes.slice(if number == 0 { RECORD_HEADER_BYTES.min(bytes.len()) } else { 0 }..))
+    }
 }
 
 impl PartRef {
@@ -143,6 +160,12 @@ impl SectionWriter {
 
     /// Appends a record of any size.
     pub fn push(&mut self, group: KeyGroup, record: &[u8]) {
+        self.begin(group, record.len());
+        self.append(record);
+    }
+
+    /// Begins a record, whose bytes must follow in calls of [`append`](Self::append).
+    pub(super) fn begin(&mut self, group: KeyGroup, bytes: usize) {
         let number = group.get();
         if group.is_some() {
             let (first, last) = self.section.groups.unwrap_or((number, number));
@@ -151,8 +174,7 @@ impl SectionWriter {
             self.section.ungrouped = true;
         }
         self.append(&number.to_le_bytes());
-        self.append(&(record.len() as u64).to_le_bytes());
-        self.append(record);
+        self.append(&(bytes as u64).to_le_bytes());
     }
 
     /// Removes and returns the parts that are full, so that they can be uploaded while more are written.
@@ -176,7 +198,7 @@ impl SectionWriter {
         (self.section, self.full)
     }
 
-    fn append(&mut self, mut bytes: &[u8]) {
+    pub(super) fn append(&mut self, mut bytes: &[u8]) {
         self.section.bytes += bytes.len() as u64;
         while !bytes.is_empty() {
             if self.buffer.is_empty() && !self.section.parts.is_empty() {

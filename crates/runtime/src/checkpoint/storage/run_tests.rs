@@ -8,7 +8,9 @@ use squall_types::{KeyGroup, TaskId, Value, codes};
 
 use super::*;
 use crate::checkpoint::format::tests::{memory, topology};
-use crate::checkpoint::format::{CheckpointId, Head, Manifest, Part, RunWriter, TaskEntry, load_runs, write_savepoint};
+use crate::checkpoint::format::{
+    CheckpointId, Downloads, Head, Manifest, Part, RunWriter, TaskEntry, load_runs, write_savepoint,
+};
 
 const KEYS: i64 = 2_000;
 
@@ -40,7 +42,7 @@ async fn start(storage: &Storage, count: u16) -> Result<(Claim, Vec<Task>), Stor
         let (mut state, groups) = (squall_state::Store::new(pool.clone(), 1), groups_dealt(8, count, index));
         let saved = claim.restored().into_iter().flat_map(|manifest| manifest.predecessors(&topology, 1, index));
         let (runs, horizons) =
-            load_runs(storage.store(), &pool, saved.map(|it| &it.runs).collect(), groups.clone()).await?;
+            load_runs(storage.store(), &pool, saved.map(|it| &it.runs).collect(), groups.clone(), None).await?;
         state.adopt(runs, horizons);
         let keys = (0..KEYS).filter(|key| groups.contains(&group(*key).get())).collect();
         tasks.push(Task { table: ValueState::open(&mut state, "t", None).unwrap(), state, keys });
@@ -143,6 +145,51 @@ async fn a_held_checkpoint_becomes_a_savepoint_that_needs_no_other_file() {
     imported.store().delete_files(std::slice::from_ref(&run)).await.unwrap();
     let error = start(&imported, 2).await.err().unwrap();
     assert!(error.code() == codes::CHECKPOINT_DAMAGED && error.to_string().contains(&run), "{error}");
+}
+
+/// Restores one task without waiting for its runs, and reads its values on another thread.
+async fn read_while_downloading(storage: &Storage, pool: &Arc<Pool>) -> Result<Vec<i64>, StoreError> {
+    let (claim, downloads) = (storage.claim(&topology(1, |_| {}), 0).await.unwrap(), Downloads::default());
+    let saved = claim.restored().unwrap().tasks_of("count").iter().map(|task| &task.runs).collect();
+    let (runs, horizons) = load_runs(storage.store(), pool, saved, 0..8, Some(&downloads)).await?;
+    let mut state = squall_state::Store::new(pool.clone(), 1);
+    state.adopt(runs, horizons);
+    assert!(state.stats().download_bytes > 3 << 20);
+    let table = ValueState::<(i64, String)>::open(&mut state, "t", None).unwrap();
+    let mut reading = tokio::task::spawn_blocking(move || {
+        let read = |key| Some(table.get(&mut (&mut state, group(key)), &[Value::Int(key)]).ok()?.unwrap().0);
+        (0..KEYS).map(read).collect::<Option<Vec<_>>>()
+    });
+    tokio::select! {
+        biased;
+        error = downloads.run(&**storage.store()) => {
+            assert_eq!(reading.await.unwrap(), None);
+            Err(error)
+        }
+        values = &mut reading => Ok(values.unwrap().unwrap()),
+    }
+}
+
+#[tokio::test]
+async fn a_task_starts_before_its_download_and_a_missing_part_ends_it() {
+    let (storage, folder) = (Storage::new(memory()), tempfile::tempdir().unwrap());
+    let (mut claim, mut tasks) = start(&storage, 2).await.unwrap();
+    for Task { state, table, keys } in &mut tasks {
+        for key in keys.iter().copied() {
+            table.insert(&mut (&mut *state, group(key)), &[Value::Int(key)], (key, "x".repeat(2_000))).unwrap();
+        }
+    }
+    commit(&storage, &mut claim, &mut tasks).await;
+    let options = PoolOptions { folder: folder.path().to_owned(), keep_as: Some(1), threads: true, memory: 1 << 20 };
+    let pool = Pool::new(options);
+    assert_eq!(read_while_downloading(&storage, &pool).await.unwrap(), Vec::from_iter(0..KEYS));
+
+    let names = storage.store().list_files().await.unwrap();
+    let part = names.into_iter().filter(|name| CheckpointId::may_share(name)).min().unwrap();
+    storage.store().delete_files(std::slice::from_ref(&part)).await.unwrap();
+    let error = read_while_downloading(&storage, &pool).await.unwrap_err();
+    assert!(error.code() == codes::CHECKPOINT_DAMAGED && error.to_string().contains(&part), "{error}");
+    assert!(!pool.allows_downloads(), "the next restore must fail before a task starts");
 }
 
 #[test]

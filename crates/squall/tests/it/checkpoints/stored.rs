@@ -139,6 +139,26 @@ fn a_full_store_pauses_the_sources_until_it_has_room() {
 }
 
 #[test]
+fn a_generation_that_begins_with_a_full_store_reports_that_its_output_is_committed() {
+    let (topic, target, store) = (Topic::live([0..9_000, 0..0]), Target::default(), Arc::new(SlowStore::default()));
+    let program = program(&topic, Some(4_000.0), &target, 1, "1GiB").with_store(store.clone());
+    simulate(|| async {
+        let mut run = start(&program).await;
+        assert!(timeout(Duration::from_secs(1), &mut run.ended).await.is_err());
+        assert!(run.coordinator.stats().checkpoint > 0);
+        run.slot.kill().await;
+        store.is_full.store(true, Relaxed);
+        let mut run = start(&program).await;
+        assert!(timeout(MINUTE, &mut run.ended).await.is_err());
+        let stats = run.coordinator.stats();
+        assert!(
+            stats.completed == 0 && stats.issues()[0].cause.contains("all earlier output is committed"),
+            "{stats:?}"
+        );
+    });
+}
+
+#[test]
 fn runs_that_the_store_has_lost_are_uploaded_again() {
     let (topic, target, store) = (Topic::live([0..300, 0..300]), Target::default(), Arc::new(SlowStore::default()));
     let program = program(&topic, None, &target, 2, "1GiB").with_store(store.clone());

@@ -1,0 +1,113 @@
+//! Downloads the segments of restored runs while their tasks are running.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use squall_state::{Download, Pool, Segment, SegmentInfo};
+use squall_types::codes;
+use tokio::sync::Notify;
+
+use super::runs::local_error;
+use super::section::{CONCURRENT_PARTS, Section};
+use crate::checkpoint::retry;
+use crate::store::{Store, StoreError};
+
+/// The number of parts that are fetched at once while tasks wait for them.
+const WANTED_PARTS: usize = 4 * CONCURRENT_PARTS;
+
+/// The unfinished downloads of one slot.
+#[derive(Default)]
+pub(crate) struct Downloads {
+    segments: Mutex<Segments>,
+    changed: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Segments {
+    unfinished: Vec<(Weak<Download>, Arc<Section>)>,
+    is_stopped: bool,
+}
+
+/// Releases the tasks that wait for a download, because nothing will finish it.
+struct StopOnDrop<'a>(&'a Downloads);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        let segments = &mut *self.0.segments();
+        segments.is_stopped = true;
+        for download in segments.unfinished.drain(..).filter_map(|(download, _)| download.upgrade()) {
+            download.fail(codes::CHECKPOINT_STORE_FAILED, STOPPED);
+        }
+    }
+}
+
+const STOPPED: &str = "the generation ended before its state was downloaded";
+
+impl Downloads {
+    fn segments(&self) -> MutexGuard<'_, Segments> {
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a segment whose reads wait for [`run`](Self::run).
+    pub fn add(&self, pool: &Arc<Pool>, info: &SegmentInfo, section: &Section) -> Result<Segment, StoreError> {
+        let changed = self.changed.clone();
+        let (segment, download) =
+            Segment::download(pool, info, section.piece_ends(), move || changed.notify_one()).map_err(local_error)?;
+        let mut segments = self.segments();
+        if segments.is_stopped {
+            return Err(StoreError::permanent(STOPPED));
+        }
+        segments.unfinished.push((Arc::downgrade(&download), Arc::new(section.clone())));
+        self.changed.notify_one();
+        Ok(segment)
+    }
+
+    /// Returns a piece that a task waits for, or else any missing one.
+    fn claim(&self, is_wanted: bool) -> Option<(Arc<Download>, Arc<Section>, usize)> {
+        let unfinished = &mut self.segments().unfinished;
+        unfinished.retain(|(download, _)| download.upgrade().is_some_and(|download| download.missing_bytes() > 0));
+        unfinished.iter().find_map(|(download, section)| {
+            let download = download.upgrade()?;
+            download.claim(is_wanted).map(|piece| (download, section.clone(), piece))
+        })
+    }
+
+    /// Downloads all segments, including those that are added meanwhile. Retries while the store is unavailable.
+    ///
+    /// Returns only with a permanent error. Reads of missing data fail once the future has returned or been dropped.
+    pub async fn run(&self, store: &dyn Store) -> StoreError {
+        let (_stop, mut running) = (StopOnDrop(self), FuturesUnordered::new());
+        loop {
+            for (is_wanted, limit) in [(true, WANTED_PARTS), (false, CONCURRENT_PARTS)] {
+                while running.len() < limit
+                    && let Some((download, section, piece)) = self.claim(is_wanted)
+                {
+                    running.push(fetch(store, download, section, piece));
+                }
+            }
+            tokio::select! {
+                biased;
+                Some(fetched) = running.next() => {
+                    if let Err(error) = fetched {
+                        return error;
+                    }
+                }
+                () = self.changed.notified() => {}
+            }
+        }
+    }
+}
+
+async fn fetch(
+    store: &dyn Store,
+    download: Arc<Download>,
+    section: Arc<Section>,
+    piece: usize,
+) -> Result<(), StoreError> {
+    let written = match retry!(section.read_piece(store, piece)) {
+        Ok(bytes) => download.write(piece, &bytes).map_err(local_error),
+        Err(error) => Err(error).inspect_err(|_| download.report_damage()),
+    };
+    written.inspect_err(|error| download.fail(error.code(), &error.to_string()))
+}

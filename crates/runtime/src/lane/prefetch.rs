@@ -1,0 +1,30 @@
+//! Prefetches the stored state of a batch's keys, because a task that waits for each read stalls its whole core.
+
+use squall_types::topology::{Grouping, Input};
+
+use super::node::Node;
+use crate::api::work::Rows;
+
+impl Node {
+    /// Starts to fetch the state of all rows whose task has had slow reads. A row's key is assumed to consist of the
+    /// fields by which it was grouped. With any other key, the reads are merely not prefetched.
+    pub(super) fn prefetch(&mut self, rows: &Rows<'_>) {
+        let is_sender =
+            |input: &&Input| input.from == *rows.schema.component() && input.stream == *rows.schema.stream();
+        let (mut key, fields) = (Vec::new(), rows.schema.fields());
+        for (task, cell) in self.tasks.iter_mut().enumerate() {
+            if cell.state.stored.should_prefetch()
+                && let Some(Input { grouping: Grouping::Fields(names), .. }) = self.inputs.iter().find(is_sender)
+            {
+                let columns: Vec<_> = names.iter().filter_map(|name| fields.iter().position(|it| it == name)).collect();
+                for (row, at) in (0..rows.rows).map(|row| (row, rows.places.at(row))) {
+                    if usize::from(at.task) == task {
+                        key.clear();
+                        key.extend(columns.iter().map(|column| rows.values[row * fields.len() + column].clone()));
+                        cell.state.stored.prefetch(at.group, &key);
+                    }
+                }
+            }
+        }
+    }
+}
