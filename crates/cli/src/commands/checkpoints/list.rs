@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
-use squall_proto::v1;
-use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_runtime::checkpoint::format::{Checkpoint, Head};
 use squall_types::cluster::UnixMillis;
 
 use super::SourceArgs;
+use super::source::stalled_at;
 use crate::client::{Session, now};
 use crate::error::CliError;
 use crate::output::{Table, View, ago, size, utc};
@@ -17,26 +16,15 @@ use crate::output::{Table, View, ago, size, utc};
 pub async fn run(args: &SourceArgs, session: &mut Session) -> Result<ExitCode, CliError> {
     let source = args.open(session).await?;
     let head = source.head().await?;
-    let pause_ms = match &args.name {
-        Some(name) if head.is_some() => pause_ms(name, session).await?,
-        Some(_) | None => None,
-    };
-    session.show(&Listing { head, pause_ms, store: source.location, now: now() })
-}
-
-/// Returns the pause of the newest checkpoint that the coordinator has reported.
-async fn pause_ms(name: &str, session: &mut Session) -> Result<Option<u64>, CliError> {
-    let call = |link| {
-        let request = v1::StatsRequest { topology: name.to_owned() };
-        async move { TopologiesClient::new(link).max_decoding_message_size(usize::MAX).stats(request).await }
-    };
-    let reported = session.client.ask(call).await?.slots.into_iter().filter_map(|slot| slot.checkpoints);
-    Ok(reported.filter(|stats| stats.number > 0).max_by_key(|stats| stats.generation).map(|stats| stats.pause_ms))
+    let stats = if head.is_some() { args.stats(session).await? } else { None };
+    let (pause_ms, stalled_at) = (stats.as_ref().map(|stats| stats.pause_ms), stats.as_ref().and_then(stalled_at));
+    session.show(&Listing { head, pause_ms, stalled_at, store: source.location, now: now() })
 }
 
 struct Listing {
     head: Option<Head>,
     pause_ms: Option<u64>,
+    stalled_at: Option<u64>,
     store: String,
     now: UnixMillis,
 }
@@ -50,7 +38,8 @@ impl Listing {
             it if it == head.pinned.as_ref() => "pre-upgrade",
             _ => "previous",
         };
-        head.retained().map(|checkpoint| (checkpoint, reason(checkpoint), head.is_complete(checkpoint))).collect()
+        let is_complete = |it: &Checkpoint| head.is_complete(it) || self.stalled_at == Some(it.id.number);
+        head.retained().map(|checkpoint| (checkpoint, reason(checkpoint), is_complete(checkpoint))).collect()
     }
 }
 

@@ -11,16 +11,18 @@ use squall_runtime::checkpoint::storage::Hold;
 use squall_types::cluster::TopologyName;
 use tokio::time::{Instant, sleep};
 
-use super::source::Source;
+use super::source::{Source, stalled_at};
 use super::{SourceArgs, no_checkpoint};
-use crate::client::Session;
+use crate::client::{Session, now};
 use crate::error::CliError;
 use crate::file::PartialFile;
 use crate::output::{View, size, utc, write_stderr};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL: Duration = Duration::from_millis(200);
 /// The time to wait for a checkpoint, in addition to the intervals.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// A topology with a newer checkpoint than this is not yet reported as stalled.
+const STALLED_AFTER_MS: u64 = 3_000;
 /// A topology extends its interval to at most this many times a checkpoint's duration.
 const MAX_STRETCH: u64 = 20;
 
@@ -42,7 +44,7 @@ pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode
     let source = args.source.open(session).await?;
     // An unusable path is reported before any wait.
     args.to.as_deref().map(create).transpose()?;
-    let (checkpoint, hold) = hold(&source, args.checkpoint).await?;
+    let (checkpoint, hold) = hold(&source, args, session).await?;
     let copied = copy(&source, &checkpoint, args.to.as_deref()).await;
     if let Err(error) = hold.release().await {
         write_stderr(&format!(
@@ -54,7 +56,7 @@ pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode
 }
 
 /// Selects a checkpoint and protects it from deletion.
-async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold), CliError> {
+async fn hold(source: &Source, args: &SavepointArgs, session: &mut Session) -> Result<(Checkpoint, Hold), CliError> {
     let mut head = source.head().await?;
     let newest = head.as_ref().and_then(|head| head.latest.as_ref()).map_or(0, |latest| latest.id.number);
     // After a deactivation, the savepoint must cover all input. The next checkpoint may have begun too early for that.
@@ -62,7 +64,14 @@ async fn hold(source: &Source, wanted: Option<u64>) -> Result<(Checkpoint, Hold)
     let oldest = if is_inactive { newest + 2 } else { 0 };
     let (start, mut has_told) = (Instant::now(), false);
     loop {
-        if let Some(checkpoint) = head.as_ref().map(|head| select(head, wanted, oldest)).transpose()?.flatten()
+        // Asking needs a quorum, which a topology that checkpoints to S3 does not.
+        let is_old = |latest: &Checkpoint| now().get().abs_diff(latest.taken_at_ms) > STALLED_AFTER_MS;
+        let latest = head.as_ref().filter(|head| !head.at_rest).and_then(|head| head.latest.as_ref());
+        let may_be_stalled = source.running.is_some() && latest.is_some_and(is_old);
+        let stats = if may_be_stalled { args.source.stats(session).await? } else { None };
+        let stalled_at = stats.as_ref().and_then(stalled_at);
+        let selected = head.as_ref().map(|head| select(head, args.checkpoint, oldest, stalled_at)).transpose()?;
+        if let Some(checkpoint) = selected.flatten()
             && let Some(hold) = Hold::take(source.store.clone(), checkpoint).await.map_err(|it| source.explain(it))?
         {
             return Ok((checkpoint.clone(), hold));
@@ -93,15 +102,24 @@ fn patience(interval: Duration, head: Option<&Head>) -> Duration {
 }
 
 /// Returns checkpoint `wanted`, or else the newest from number `oldest` on. Returns `None` until its output is committed.
-fn select(head: &Head, wanted: Option<u64>, oldest: u64) -> Result<Option<&Checkpoint>, CliError> {
+///
+/// `stalled_at` is the checkpoint at which a full store holds the topology.
+fn select(
+    head: &Head,
+    wanted: Option<u64>,
+    oldest: u64,
+    stalled_at: Option<u64>,
+) -> Result<Option<&Checkpoint>, CliError> {
+    let is_stalled = |it: &Checkpoint| stalled_at == Some(it.id.number) && head.latest.as_ref() == Some(it);
     let Some(number) = wanted else {
         // No checkpoint follows the last one of a generation that has stopped.
         let is_last = |it: &Checkpoint| head.at_rest && it.id.generation == head.generation;
-        return Ok(head.retained().find(|it| head.is_complete(it) && (it.id.number >= oldest || is_last(it))));
+        let is_usable = |it: &Checkpoint| head.is_complete(it) && (it.id.number >= oldest || is_last(it));
+        return Ok(head.retained().find(|it| is_stalled(it) || is_usable(it)));
     };
     let checkpoint = head.retained().find(|checkpoint| checkpoint.id.number == number);
     let checkpoint = checkpoint.ok_or_else(|| no_checkpoint(format!("checkpoint {number} is not retained")))?;
-    Ok(head.is_complete(checkpoint).then_some(checkpoint))
+    Ok((head.is_complete(checkpoint) || is_stalled(checkpoint)).then_some(checkpoint))
 }
 
 async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Result<Saved, CliError> {
@@ -198,7 +216,7 @@ mod tests {
     }
 
     fn selected(head: &Head, wanted: Option<u64>, oldest: u64) -> Option<u64> {
-        select(head, wanted, oldest).unwrap().map(|checkpoint| checkpoint.id.number)
+        select(head, wanted, oldest, None).unwrap().map(|checkpoint| checkpoint.id.number)
     }
 
     #[test]
@@ -207,7 +225,15 @@ mod tests {
         assert_eq!(selected(&head(1, true), None, 0), Some(9));
         assert_eq!(selected(&head(1, false), Some(9), 0), None);
         assert_eq!(selected(&head(1, false), Some(3), 11), Some(3));
-        assert!(select(&head(1, false), Some(7), 0).unwrap_err().to_string().contains("not retained"));
+        assert!(select(&head(1, false), Some(7), 0, None).unwrap_err().to_string().contains("not retained"));
+    }
+
+    #[test]
+    fn the_latest_checkpoint_is_copied_if_a_full_store_holds_the_topology_there() {
+        let head = head(2, false);
+        let stalled = |wanted, oldest, at| select(&head, wanted, oldest, Some(at)).unwrap().map(|it| it.id.number);
+        assert_eq!([stalled(None, 0, 9), stalled(None, 11, 9), stalled(Some(9), 0, 9)], [Some(9); 3]);
+        assert_eq!([stalled(None, 11, 8), stalled(Some(9), 0, 8)], [None; 2], "the report is outdated");
     }
 
     #[test]

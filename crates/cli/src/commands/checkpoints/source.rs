@@ -10,6 +10,7 @@ use squall::{S3Store, Secret};
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_runtime::checkpoint::format::Head;
+use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
 use squall_types::topology::{CheckpointStore, Topology};
 
 use super::masters::MastersStore;
@@ -70,6 +71,17 @@ impl SourceArgs {
         Ok(Source { store: masters.clone(), location: "masters".to_owned(), running, masters: Some(masters) })
     }
 
+    /// Returns the latest report of the topology's coordinator, or `None` for a local run.
+    pub(super) async fn stats(&self, session: &mut Session) -> Result<Option<v1::CheckpointStats>, CliError> {
+        let Some(name) = &self.name else { return Ok(None) };
+        let call = |link| {
+            let request = v1::StatsRequest { topology: name.clone() };
+            async move { TopologiesClient::new(link).max_decoding_message_size(usize::MAX).stats(request).await }
+        };
+        let reported = session.client.ask(call).await?.slots.into_iter().filter_map(|slot| slot.checkpoints);
+        Ok(reported.filter(|stats| stats.number > 0).max_by_key(|stats| stats.generation))
+    }
+
     /// Combines the topology's bucket with the caller's credentials.
     ///
     /// The description's references are never resolved here, or its author could read this machine's files.
@@ -93,6 +105,13 @@ impl SourceArgs {
         };
         Ok(variable("AWS_SESSION_TOKEN").into_iter().fold(store.access_key(id, secret), S3Store::session_token))
     }
+}
+
+/// Returns the number of the checkpoint at which a full store holds the topology, if sinks have committed its output.
+///
+/// The head learns of a commit only with the next checkpoint, which cannot be written.
+pub(super) fn stalled_at(stats: &v1::CheckpointStats) -> Option<u64> {
+    stats.late.contains(OUTPUT_COMMITTED).then_some(stats.number)
 }
 
 fn directory(path: &Path) -> Result<Source, CliError> {
