@@ -7,7 +7,7 @@ use squall_api::rates::{Component, Edge, Queue, Topology};
 use squall_proto::v1;
 use squall_types::{Mark, Spread};
 
-use crate::output::{Grouped, Micros, Table, View, health, slot};
+use crate::output::{Grouped, Micros, Table, View, health, size, slot};
 
 /// The metrics shown in one refresh.
 pub struct Metrics {
@@ -77,6 +77,7 @@ fn one(topology: &Topology, wide: bool) -> String {
     );
     text += &components(&topology.components, wide).text("no components");
     text += &progress(&topology.components);
+    text += &state(&topology.components);
     text += &edges(&topology.edges).text("no edges");
     for (it, problem) in topology.components.iter().filter_map(|it| Some((it, it.problem.as_ref()?))) {
         let cause: String = problem.cause.chars().filter(|letter| !letter.is_control()).take(200).collect();
@@ -141,6 +142,32 @@ fn progress(components: &[Component]) -> String {
     if is_empty { String::new() } else { table.text("") }
 }
 
+/// Renders the stored state of the bolts that have any.
+fn state(components: &[Component]) -> String {
+    let mut table = Table::new(["COMPONENT", "KEYS", "MEMORY", "DISK", "CACHE HITS", "UPLOADED", "TO DOWNLOAD"]);
+    let mut stateful = components.iter().filter(|it| it.gauges.contains_key("state_keys")).peekable();
+    if stateful.peek().is_none() {
+        return String::new();
+    }
+    for it in stateful {
+        let gauge = |name: &str| it.gauges.get(name).map_or(0, |value| u64::try_from(*value).unwrap_or(0));
+        let counter = |name: &str| it.counters.get(name).copied().unwrap_or(0);
+        let (reads, misses) = (counter("state_reads"), counter("state_disk_reads"));
+        let hits = (reads > 0).then(|| format!("{:.1}%", reads.saturating_sub(misses) as f64 / reads as f64 * 100.0));
+        let download = Some(gauge("state_download_bytes")).filter(|bytes| *bytes > 0).map(size);
+        table.row([
+            it.id.clone(),
+            Grouped(gauge("state_keys")).to_string(),
+            size(gauge("state_memory_bytes")),
+            size(gauge("state_disk_bytes")),
+            hits.unwrap_or_default(),
+            size(counter("state_uploaded_bytes")),
+            download.unwrap_or_default(),
+        ]);
+    }
+    table.text("")
+}
+
 fn is_idle(component: &Component) -> bool {
     matches!(component.mark(), Some(Mark::Idle(_)))
 }
@@ -153,4 +180,23 @@ fn edges(edges: &[Edge]) -> Table {
         table.row([name, rounded(it.rows), fill(&it.queue), format!("{:.1}", it.queue.waiting)]);
     }
     table
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_bolts_with_stored_state_have_a_row_with_their_hit_rate() {
+        let stateful = Component {
+            id: "totals".to_owned(),
+            gauges: [("state_keys".to_owned(), 1_200)].into(),
+            counters: [("state_reads".to_owned(), 400), ("state_disk_reads".to_owned(), 10)].into(),
+            ..Component::default()
+        };
+        assert_eq!(state(&[Component::default()]), "");
+        let text = state(&[Component::default(), stateful]);
+        let rows: Vec<Vec<_>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
+        assert_eq!(rows[1..], [["totals", "1,200", "0", "B", "0", "B", "97.5%", "0", "B"]]);
+    }
 }

@@ -149,6 +149,12 @@ impl Topologies {
                 measured.map(|(labels, it)| (labels, Sample::Histogram(&it.latencies[index], NANOS, &LATENCY_BUCKETS)));
             family(out, &format!("component_{name}"), help, samples)?;
         }
+        let hit_ratios = self.labelled().filter_map(|(labels, it)| {
+            let reads = *it.user_counters.get("state_reads").filter(|reads| **reads > 0)?;
+            let hits = reads.saturating_sub(*it.user_counters.get("state_disk_reads")?);
+            Some((labels, Sample::Gauge(hits as f64 / reads as f64)))
+        });
+        family(out, "component_state_cache_hit_ratio", "The share of state reads that needed no file.", hit_ratios)?;
         let watermarks = self
             .labelled()
             .filter_map(|(labels, it)| Some((labels, Sample::Gauge(it.current.watermark? as f64 / 1e6))));
