@@ -52,6 +52,15 @@ pub(crate) fn take<V: Serialize + DeserializeOwned + Send + 'static>(
     Ok(old.take_unregistered(table, out.scope().1)?)
 }
 
+/// Removes and returns the current key group's value of an old table that has one for each group.
+pub(crate) fn take_single<V: Serialize + DeserializeOwned + Send + 'static>(
+    old: &mut StateStore,
+    out: &mut impl Scope,
+    table: &str,
+) -> Result<Option<V>> {
+    Ok(old.take_unregistered::<u8, V>(table, out.scope().1)?.pop().map(|(_, value)| value))
+}
+
 /// Moves the current key group of an old table whose values have kept their type. Returns the sum of `count` over them.
 pub(crate) fn move_values<V: Serialize + DeserializeOwned + Send + 'static>(
     old: &mut StateStore,

@@ -284,17 +284,18 @@ impl<L: Logic> OrderedBolt<L> {
 
     /// Processes the rows before the watermark in the queue of the current key group.
     fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) -> Stored {
-        let (times, rows) = self.handles().queues.pop_before(out, watermark);
-        for (time, row) in times.into_iter().zip(rows.chunks_exact(self.plan.input.len())) {
-            self.select_key(row);
-            self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task))?;
+        while let Some((times, rows)) = self.handles().queues.pop_before(out, watermark)? {
+            for (time, row) in times.into_iter().zip(rows.chunks_exact(self.plan.input.len())) {
+                self.select_key(row);
+                self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task))?;
+            }
         }
         Ok(())
     }
 
     /// Returns the newest event time of any key.
     fn newest_time(&self, out: &mut Collector<'_>) -> Stored<Option<i64>> {
-        let mut newest = self.handles().queues.newest_time(out);
+        let mut newest = self.handles().queues.newest_time(out)?;
         self.handles().state.for_each(out, |_, _, it| newest = newest.max(it.times.last().copied().or(it.last)))?;
         Ok(newest)
     }
@@ -388,7 +389,7 @@ impl<L: Logic> OrderedBolt<L> {
         let has_key = |other: &[Value]| columns.iter().map(|column| &other[*column]).eq(key);
         let is_late = is_late
             || !matches!(self.history.find(out, key, (time, time + 1), |()| true), Found::Nothing)
-            || is_behind && self.handles().queues.has_newer(out, time, has_key);
+            || is_behind && self.handles().queues.has_newer(out, time, has_key)?;
         if let Some(late) = self.late.as_mut().filter(|_| is_late) {
             late.drop_row(out, (&self.plan.input, row), Timestamp::from_micros(time), NEWER_ROW);
         }
@@ -445,8 +446,11 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
             ([context.stored_timers("due")?, context.stored_timers("wall")?], Counts::open(context)?);
         let (state, fixed) =
             (context.value_state("values")?.compact(), context.value_state("fixed_deadlines")?.compact());
-        self.handles = Some(Handles { state, counts, timers, queues: Queues::open(context)?, fixed });
+        let queues = Queues::open(context)?;
+        let queued = queues.tables;
+        self.handles = Some(Handles { state, counts, timers, queues, fixed });
         context.on_restore(move |old, out| {
+            queued.convert(old, out)?;
             legacy::move_timers(old, out, "order", timers[EVENT])?;
             legacy::move_timers(old, out, "clock", timers[WALL])?;
             legacy::move_values(old, out, ("fixed", fixed), |_| 0)?;
@@ -469,7 +473,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let now = *self.task.now.get_or_insert_with(|| out.now().micros());
         match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
             Ok(time) if self.drop_if_late(row, time, out)? => {}
-            Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row),
+            Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row)?,
             Ok(time) => {
                 self.select_key(row);
                 self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task))?;

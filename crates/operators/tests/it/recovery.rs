@@ -44,6 +44,23 @@ fn crashes_change_no_result() {
 }
 
 #[test]
+fn a_long_queue_of_disordered_rows_is_processed_in_order_after_a_crash() {
+    // Any row that is not exactly the next one fires the alert, and only the last one is.
+    let alert = options::<AlertOptions>(json!({ "key": ["k"], "when": "n <> previous.n + 1" }));
+    let mut builder = Pipeline::new(1, 1).operator("a", &alert, true).builder;
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+    // Three rows share each time, so their order of arrival must be kept too.
+    let rows_at = |at: i64| (at * 3..at * 3 + 3).map(move |n| event("x", n, at));
+    let input = (0..200).flat_map(|index| rows_at(index * 37 % 200)).fold(Mock::new(), Mock::row);
+    let input =
+        [20, 21, 90].into_iter().fold(input, |mock, at| mock.wait(Duration::from_secs(2)).watermark(second(at)));
+    let settings = CompleteOptions::new().mock("a", input.row(event("x", 0, 200))).mock("b", Mock::new());
+    let done = complete_topology(builder, settings.crash_at(Duration::from_millis(5_500))).expect("it runs");
+    assert_eq!(done.rollbacks(), 1);
+    assert_eq!(Vec::from_iter(rows(&done, "q").iter().map(|row| row[4].clone())), [second(200).into()]);
+}
+
+#[test]
 fn live_silence_that_fired_after_the_last_checkpoint_fires_again_and_resolves() {
     let run = |interval: u64, crash: Option<u64>| {
         let alert = options::<AlertOptions>(json!({ "key": ["k"], "no_data": "30s" }));
