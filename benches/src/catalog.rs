@@ -6,6 +6,7 @@ use squall::Delivery::{self, AtLeastOnce, AtMostOnce};
 use crate::error::Error;
 use crate::harness::Figures;
 use crate::plans::{self, Size};
+use crate::state::{self, Job};
 use crate::{
     allocations, awaiting, carriage, checkpoints, cluster, connectors, derive, frames, idle, latency, line, masters,
     memory, null, rare, remote, words,
@@ -69,6 +70,7 @@ pub fn benches() -> Vec<Bench> {
     benches.extend(word_counts());
     benches.extend([("tap-open", true), ("tap-closed", false)].map(tap));
     benches.extend(checkpoints());
+    benches.extend(stored_state());
     benches.extend(nulls());
     benches.push(derive());
     benches.extend([10.0, 100.0, 10_000.0, 100_000.0].map(latency));
@@ -149,24 +151,44 @@ fn tap((name, open): (&str, bool)) -> Bench {
     bench.higher("mwords_s", "M words/s", json!({ "ratio_min": 0.97 }), Value::Null)
 }
 
-fn checkpoints() -> [Bench; 5] {
+fn stored_state() -> [Bench; 7] {
+    let size = |name, job, most: f64| {
+        Bench::new(name, 0.0, move |_| state::run_size(job))
+            .lower("bytes_per_key", "bytes", json!({ "max": most }), Value::Null)
+            .told("cpu_s_per_m", "CPU-s/M rows")
+    };
+    let beyond_memory = |name, has_checkpoints| {
+        Bench::new(name, 0.0, move |_| state::run_beyond_memory(has_checkpoints))
+            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.5 }), Value::Null)
+            .lower("peak_over_limit", "times", json!({ "max": 1.0 }), Value::Null)
+            .told("peak_mb", "MB")
+    };
+    [
+        size("state-size-group-by", Job::Group, 112.0),
+        size("state-size-dedupe", Job::Dedupe, 173.0),
+        size("state-size-join", Job::Join, 287.0),
+        Bench::new("state-group-by-2m", 0.0, state::run_checkpoints)
+            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.8 }), Value::Null)
+            .higher("checkpoints_s", "checkpoints/s", json!({ "min": 0.9 }), Value::Null)
+            .told("cpu_s_per_m", "CPU-s/M rows"),
+        Bench::new("state-many-keys", 0.0, state::run_changes)
+            .lower("uploaded_percent", "%", json!({ "max": 3.0 }), Value::Null)
+            .lower("idle_bytes", "bytes", json!({ "max": 0.0 }), Value::Null)
+            .told("pause_ms", "ms")
+            .told("restart_ms", "ms")
+            .told("moved_ms", "ms"),
+        beyond_memory("state-beyond-memory", false),
+        beyond_memory("state-beyond-memory-checkpoints", true),
+    ]
+}
+
+fn checkpoints() -> [Bench; 2] {
     let scales = |bench: Bench, metric| bench.lower(metric, "ms", json!({ "ratio_max": 12.0 }), Value::Null);
     let state = Bench::new("checkpoint-10m-keys", 0.0, checkpoints::run);
     [
         Bench::new("word-count-checkpoints", 10.0, words::run_checkpoints)
             .higher("mwords_s", "M words/s", json!({ "ratio_min": 1.0 }), Value::Null)
             .told("cpu_s_per_m", "CPU-s/M words"),
-        Bench::new("state-group-by-2m", 0.0, crate::state::run_checkpoints)
-            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.8 }), Value::Null)
-            .higher("checkpoints_s", "checkpoints/s", json!({ "min": 0.9 }), Value::Null)
-            .told("bytes_per_key", "bytes")
-            .told("peak_mb", "MB"),
-        Bench::new("state-10m-keys", 0.0, crate::state::run_changes)
-            .lower("uploaded_percent", "%", json!({ "max": 3.0 }), Value::Null)
-            .told("restart_ms", "ms"),
-        Bench::new("state-beyond-memory", 0.0, crate::state::run_beyond_memory)
-            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.5 }), Value::Null)
-            .lower("peak_mb", "MB", json!({ "max": 200.0 }), Value::Null),
         scales(scales(state, "checkpoint_ms"), "restore_ms").told("state_mb", "MB").lower(
             "peak_over_state",
             "times",

@@ -1,25 +1,44 @@
-//! The state store under a SQL `GROUP BY` with UUID keys.
+//! The state store under built-in bolts with UUID keys.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use squall::store::DirectoryStore;
 use squall::{
-    Checkpoints, Column, DataType, Discovery, Next, RecordBatch, Result, Runner, STATE_MEMORY_SETTING, Source,
-    SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, TopologyBuilder, Value,
+    Checkpoints, Column, DataType, Discovery, EventTime, Next, Options, Program, RecordBatch, Result, Runner,
+    STATE_MEMORY_SETTING, Source, SourceCollector, SourceSettings, Split, SplitHandle, SpoutContext, Timestamp,
+    TopologyBuilder, Value,
 };
-use squall_operators::{QueryOptions, add_query};
+use squall_operators::{DedupeOptions, OperatorInput, OperatorOptions as _, QueryOptions, add_operator, add_query};
+use squall_runtime::checkpoint::LocalRun;
+use squall_runtime::metrics::Snapshot;
 use squall_sql::{Catalog, StreamSchema};
 
 use crate::checkpoints::succeed;
 use crate::error::Error;
-use crate::harness::{Figures, figures};
-use crate::meter::rss_mb;
+use crate::harness::{Figures, block_on, figures};
+use crate::meter::{cpu_seconds, rss_mb};
 use crate::words::compared;
 
 const BATCH: u64 = 1_024;
-const QUERY: &str = "SELECT id, count(*) AS n, sum(amount) AS total FROM events GROUP BY id";
+const SAMPLE_EVERY: Duration = Duration::from_millis(20);
+const GROUP: &str = "SELECT id, count(*) AS n, sum(amount) AS total FROM events GROUP BY id";
+const JOIN: &str = "SELECT e.id, e.amount, o.amount AS other FROM events e JOIN others o \
+                    ON e.id = o.id AND o.at BETWEEN e.at AND e.at + INTERVAL '1h'";
+/// The environment variable with the number of keys of the large runs.
+const KEYS_VARIABLE: &str = "SQUALL_BENCH_KEYS";
+
+/// A stateful bolt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Job {
+    /// A count and a sum for each key.
+    Group,
+    /// A `dedupe` that forgets no key during the run.
+    Dedupe,
+    /// An interval join whose rows all wait for a match.
+    Join,
+}
 
 /// The input of a run. It has each key once, and then random keys.
 #[derive(Clone, Copy)]
@@ -28,7 +47,8 @@ struct Load {
     rows: u64,
     /// Whether 90% of the random rows have one of 5% of the keys.
     is_skewed: bool,
-    memory: &'static str,
+    /// The budget in bytes.
+    memory: u64,
 }
 
 fn mix(number: u64) -> u64 {
@@ -39,7 +59,7 @@ fn mix(number: u64) -> u64 {
 
 impl Load {
     fn uniform(keys: u64, rows: u64) -> Self {
-        Self { keys, rows, is_skewed: false, memory: "4GiB" }
+        Self { keys, rows, is_skewed: false, memory: 16 << 30 }
     }
 
     fn key(self, row: u64) -> Value {
@@ -57,14 +77,13 @@ impl Load {
 struct Events {
     load: Load,
     split: Option<(SplitHandle, u64)>,
-    commits: Arc<AtomicU64>,
 }
 
 impl Source for Events {
     type Position = u64;
 
     fn fields(&self) -> Vec<String> {
-        vec!["id".to_owned(), "amount".to_owned()]
+        ["id", "amount", "at"].map(str::to_owned).into()
     }
 
     fn open(&mut self, _: &mut SpoutContext<'_>) -> Result {
@@ -86,64 +105,138 @@ impl Source for Events {
             return Ok(Next::Done);
         }
         let (mut batch, end) = (RecordBatch::new(2), self.load.rows.min(*next + BATCH));
-        (*next..end).for_each(|row| batch.push([self.load.key(row), Value::Int(row as i64 % 1_000)]));
+        let at = |row: u64| Value::Timestamp(Timestamp::from_micros(1_700_000_000_000_000 + row as i64));
+        (*next..end).for_each(|row| batch.push([self.load.key(row), Value::Int(row as i64 % 1_000), at(row)]));
         *next = end;
         out.batch(*split, end, batch);
         Ok(Next::More)
     }
+}
 
-    fn commit(&mut self, _: SplitHandle, _: &u64) {
-        self.commits.fetch_add(1, Relaxed);
+fn failed(error: impl ToString) -> Error {
+    Error::Connector(error.to_string())
+}
+
+fn program(job: Job, load: Load, has_checkpoints: bool) -> Result<Program, Error> {
+    let columns = [("id", DataType::Text), ("amount", DataType::Int), ("at", DataType::Timestamp)];
+    let mut schema = StreamSchema::new(columns.map(|(name, data_type)| Column::new(name, data_type)).into());
+    let (mut topology, mut settings) = (TopologyBuilder::new("state"), SourceSettings::default());
+    topology.config(STATE_MEMORY_SETTING, format!("{}B", load.memory));
+    if job == Job::Join {
+        (schema, settings) =
+            (schema.with_event_time(2), settings.event_time(EventTime::new("at", Duration::from_secs(1))));
+        topology.source("others", settings.clone(), move || Events { load: Load { rows: 1, ..load }, split: None });
     }
+    topology.source("events", settings, move || Events { load, split: None });
+    let (mut catalog, mut options) = (Catalog::default(), QueryOptions::default());
+    catalog.streams.extend(["events", "others"].map(|name| (name.to_owned(), schema.clone())));
+    options.parallelism = Some(2);
+    if job == Job::Dedupe {
+        let dedupe = DedupeOptions::new(["id"], Duration::from_secs(3_600));
+        let operator = dedupe.plan(&OperatorInput::live(&schema, &catalog.env)).map_err(failed)?;
+        add_operator(&mut topology, "bolt", "events", &operator, &options).map_err(failed)?;
+    } else {
+        let query = squall_sql::plan(if job == Job::Join { JOIN } else { GROUP }, &catalog);
+        add_query(&mut topology, "bolt", &query.map_err(|_| Error::Shape("the query is invalid"))?, options);
+    }
+    if has_checkpoints {
+        topology.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+    }
+    Ok(topology.build()?)
 }
 
 /// The measurements of one run.
+#[derive(Default)]
 struct Run {
     seconds: f64,
-    checkpoints: f64,
-    uploaded_bytes: f64,
-    state_bytes: f64,
+    cpu_seconds: f64,
     peak_mb: f64,
+    checkpoints: f64,
+    longest_pause: Duration,
+    uploaded_bytes: f64,
+    disk_bytes: f64,
 }
 
-/// Runs the query to the end of its input. With a folder, it resumes from there and takes a checkpoint each second.
-fn run(load: Load, folder: Option<&Path>) -> Result<Run, Error> {
-    let columns = vec![Column::new("id", DataType::Text), Column::new("amount", DataType::Int)];
-    let mut catalog = Catalog::default();
-    catalog.streams.insert("events".into(), StreamSchema::new(columns));
-    let query = squall_sql::plan(QUERY, &catalog).map_err(|_| Error::Shape("the query is invalid"))?;
-    let (mut topology, commits) = (TopologyBuilder::new("state"), Arc::<AtomicU64>::default());
-    let counter = commits.clone();
-    topology.config(STATE_MEMORY_SETTING, load.memory);
-    topology.source("events", SourceSettings::default(), move || Events {
-        load,
-        split: None,
-        commits: counter.clone(),
-    });
-    let mut options = QueryOptions::default();
-    options.parallelism = Some(2);
-    add_query(&mut topology, "totals", &query, options);
-    folder.iter().for_each(|_| _ = topology.checkpoints(Checkpoints::new(Duration::from_secs(1))));
-    let (began, mut peak_mb) = (Instant::now(), 0.0_f64);
-    let runner = folder.into_iter().fold(Runner::new(topology.build()?), Runner::state_dir);
-    let outcome = succeed(runner.every(Duration::from_millis(20), |_| peak_mb = peak_mb.max(rss_mb().unwrap_or(0.0))))?;
-    let metrics = &outcome.last.component("totals").ok_or(Error::Shape("the query has no metrics"))?.user;
-    let gauge = |name: &str| metrics.gauges.get(name).map_or(0.0, |value| *value as f64);
-    // The count includes one entry for each key group.
-    if !(0.0..=1_024.0).contains(&(gauge("state_keys") - load.keys as f64)) {
+impl Run {
+    fn sample(&mut self) {
+        self.peak_mb = self.peak_mb.max(rss_mb().unwrap_or(0.0));
+        self.cpu_seconds = self.cpu_seconds.max(cpu_seconds().unwrap_or(0.0));
+    }
+
+    /// Runs a program with checkpoints. Returns its last metrics, and the time at which its last checkpoint committed.
+    async fn with_checkpoints(&mut self, program: Program, folder: &Path) -> Result<(Snapshot, Instant), Error> {
+        let program = program.with_store(Arc::new(DirectoryStore::open(folder).map_err(failed)?));
+        let (mut run, mut has_ended) = (LocalRun::start(&program, &Options::default(), Duration::ZERO).await?, false);
+        while !has_ended {
+            has_ended =
+                tokio::time::timeout(SAMPLE_EVERY, &mut run.ended).await.ok().transpose().map_err(failed)?.is_some();
+            let stats = run.coordinator.stats();
+            (self.checkpoints, self.longest_pause) = (stats.completed as f64, self.longest_pause.max(stats.pause));
+            self.sample();
+        }
+        let committed_at = run.coordinator.stats().committed_at.map_or_else(Instant::now, Into::into);
+        let last = run.slot.monitor().snapshot();
+        run.slot.kill().await;
+        Ok((last, committed_at))
+    }
+
+    fn rates(&self, load: Load) -> Figures {
+        let millions = load.rows as f64 / 1e6;
+        figures([
+            ("mrows_s", millions / self.seconds),
+            ("cpu_s_per_m", self.cpu_seconds / millions),
+            ("checkpoints_s", self.checkpoints / self.seconds),
+            ("pause_ms", self.longest_pause.as_secs_f64() * 1e3),
+            ("peak_mb", self.peak_mb),
+        ])
+    }
+}
+
+/// Runs a job to the end of its input. With a folder, it resumes from there and takes a checkpoint each second.
+fn run(job: Job, load: Load, folder: Option<&Path>) -> Result<Run, Error> {
+    let (program, mut run) = (program(job, load, folder.is_some())?, Run::default());
+    let (began, cpu_before) = (Instant::now(), cpu_seconds()?);
+    let (last, ended) = match folder {
+        Some(folder) => block_on(run.with_checkpoints(program, folder))?,
+        None => (succeed(Runner::new(program).every(SAMPLE_EVERY, |_| run.sample()))?.last, Instant::now()),
+    };
+    let bolt = last.component("bolt").ok_or(Error::Shape("the bolt has no metrics"))?;
+    let gauge = |name: &str| bolt.user.gauges.get(name).map_or(0.0, |value| *value as f64);
+    // The count includes up to one entry for each key group. The end of the input empties a join.
+    let has_all_keys = (0.0..=1_024.0).contains(&(gauge("state_keys") - load.keys as f64));
+    if !(has_all_keys || job == Job::Join && bolt.total.executed > load.rows) {
         return Err(Error::Shape("the state does not have every key once"));
     }
     Ok(Run {
-        seconds: began.elapsed().as_secs_f64(),
-        checkpoints: commits.load(Relaxed) as f64,
-        uploaded_bytes: metrics.counters.get("state_uploaded_bytes").map_or(0.0, |value| *value as f64),
-        state_bytes: gauge("state_memory_bytes") + gauge("state_disk_bytes"),
-        peak_mb,
+        seconds: (ended - began).as_secs_f64(),
+        cpu_seconds: run.cpu_seconds - cpu_before,
+        uploaded_bytes: bolt.user.counters.get("state_uploaded_bytes").map_or(0.0, |value| *value as f64),
+        disk_bytes: gauge("state_disk_bytes"),
+        ..run
     })
 }
 
 fn folder() -> Result<tempfile::TempDir, Error> {
     tempfile::tempdir().map_err(|error| Error::System("a folder", error))
+}
+
+/// Returns the number of keys of the large runs.
+fn many_keys() -> Result<u64, Error> {
+    let keys = std::env::var(KEYS_VARIABLE).map_or(Ok(10_000_000), |keys| keys.parse());
+    keys.ok().filter(|keys| *keys >= 1_000_000).ok_or(Error::Shape("SQUALL_BENCH_KEYS must be at least 1000000"))
+}
+
+/// Measures the growth of the process's peak memory from 1,024 keys to 4 million, without checkpoints.
+///
+/// # Errors
+/// Fails if a run fails or loses a key.
+pub fn run_size(job: Job) -> Result<Figures, Error> {
+    let load = Load::uniform(4_000_000, 4_000_000);
+    let empty = run(job, Load::uniform(BATCH, BATCH), None)?.peak_mb.max(rss_mb()?);
+    let full = run(job, load, None)?;
+    let mut report = full.rates(load);
+    report.extend(figures([("bytes_per_key", (full.peak_mb - empty) * 1e6 / load.keys as f64)]));
+    Ok(report)
 }
 
 /// Compares 2 million keys with and without checkpoints.
@@ -152,42 +245,47 @@ fn folder() -> Result<tempfile::TempDir, Error> {
 /// Fails if a run fails or loses a key.
 pub fn run_checkpoints(_: f64) -> Result<Figures, Error> {
     let load = Load::uniform(2_000_000, 12_000_000);
-    let report = |run: Run| {
-        figures([
-            ("mrows_s", load.rows as f64 / run.seconds / 1e6),
-            ("checkpoints_s", run.checkpoints / run.seconds),
-            ("bytes_per_key", run.state_bytes / load.keys as f64),
-            ("peak_mb", run.peak_mb),
-        ])
-    };
-    let base = report(run(load, None)?);
-    Ok(compared(report(run(load, Some(folder()?.path()))?), base))
+    let base = run(Job::Group, load, None)?.rates(load);
+    Ok(compared(run(Job::Group, load, Some(folder()?.path()))?.rates(load), base))
 }
 
-/// Compares 10 million keys with 1 million: a restart that processes one batch, and a change of 1% of the keys.
+/// Compares many keys with 1 million: the pause while they are added, the bytes that a change of 1% of them uploads,
+/// and the time until a restart has processed and committed one batch, with and without its local files.
 ///
 /// # Errors
 /// Fails if a run fails or loses a key.
 pub fn run_changes(_: f64) -> Result<Figures, Error> {
     let measure = |keys: u64| {
         let folder = folder()?;
-        let resume = |rows| run(Load::uniform(keys, keys + rows), Some(folder.path()));
-        let (_, restarted, changed) = (resume(0)?, resume(BATCH)?, resume(BATCH + keys / 100)?);
-        let percent = changed.uploaded_bytes / changed.state_bytes * 100.0;
-        Ok::<_, Error>(figures([("restart_ms", restarted.seconds * 1e3), ("uploaded_percent", percent)]))
+        let resume = |rows| run(Job::Group, Load::uniform(keys, keys + rows), Some(folder.path()));
+        let (first, idle, restarted, changed) = (resume(0)?, resume(0)?, resume(BATCH)?, resume(BATCH + keys / 100)?);
+        std::fs::remove_dir_all(folder.path().join("runs")).map_err(|error| Error::System("a folder", error))?;
+        let moved = resume(2 * BATCH + keys / 100)?;
+        Ok::<_, Error>(figures([
+            ("pause_ms", first.longest_pause.as_secs_f64() * 1e3),
+            ("idle_bytes", idle.uploaded_bytes),
+            ("uploaded_percent", changed.uploaded_bytes / changed.disk_bytes * 100.0),
+            ("restart_ms", restarted.seconds * 1e3),
+            ("moved_ms", moved.seconds * 1e3),
+        ]))
     };
     let base = measure(1_000_000)?;
-    Ok(compared(measure(10_000_000)?, base))
+    Ok(compared(measure(many_keys()?)?, base))
 }
 
 /// Compares state of about ten times its budget with the same state in memory.
 ///
 /// # Errors
 /// Fails if a run fails or loses a key.
-pub fn run_beyond_memory(_: f64) -> Result<Figures, Error> {
-    let load = Load { is_skewed: true, ..Load::uniform(10_000_000, 25_000_000) };
-    let report = |run: Run| figures([("mrows_s", load.rows as f64 / run.seconds / 1e6), ("peak_mb", run.peak_mb)]);
+pub fn run_beyond_memory(has_checkpoints: bool) -> Result<Figures, Error> {
+    let keys = many_keys()?;
+    let load = Load { is_skewed: true, ..Load::uniform(keys, keys * 5 / 2) };
+    // A key takes about 60 bytes in a file.
+    let small = Load { memory: keys * 6, ..load };
+    let measure = |load| run(Job::Group, load, has_checkpoints.then(folder).transpose()?.as_ref().map(AsRef::as_ref));
     // The allocator keeps freed memory for a while, so the small budget comes first.
-    let small = report(run(Load { memory: "64MiB", ..load }, None)?);
-    Ok(compared(small, report(run(load, None)?)))
+    let limited = measure(small)?;
+    let mut report = compared(limited.rates(load), measure(load)?.rates(load));
+    report.extend(figures([("peak_over_limit", limited.peak_mb / (small.memory as f64 * 1.5 / 1e6 + 100.0))]));
+    Ok(report)
 }
