@@ -70,7 +70,7 @@ impl ClosedPartitions {
             partition.is_reopened = true;
             return Ok(true);
         }
-        Ok(matches!(self.history.find(out, key, (end - 1, end), |()| true), Found::Nothing))
+        Ok(matches!(self.history.find(out, key, (end - 1, end), |()| true)?, Found::Nothing))
     }
 
     /// Removes and returns the rows from which a partition's current results were computed.
@@ -92,7 +92,7 @@ impl ClosedPartitions {
         rows: impl FnOnce() -> Vec<Vec<Value>>,
         out: &mut Collector<'_>,
     ) -> Result {
-        self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true);
+        self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true)?;
         if self.needs_rows(end, out) {
             let ((partitions, checks), check_at) = (self.state(), out.now() + CHECK_AFTER);
             partitions.insert(out, key, Partition { end, rows: rows(), is_reopened: false })?;
@@ -122,7 +122,7 @@ impl ClosedPartitions {
     }
 
     /// Call this for each watermark.
-    pub fn sweep(&mut self, out: &mut Collector<'_>) {
-        self.history.sweep(out);
+    pub fn sweep(&mut self, out: &mut Collector<'_>) -> Result {
+        Ok(self.history.sweep(out)?)
     }
 }

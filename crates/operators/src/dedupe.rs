@@ -156,7 +156,7 @@ impl Bolt for DedupeBolt {
         if let Some(late) = self.late.as_mut().filter(|_| out.watermark_floor().is_some() || out.is_behind()) {
             let (is_behind, span) = (time < late.admit(out), (time.micros(), time.micros() + 1));
             let found = if was_passed(out, span.0) {
-                self.history.find(out, &self.key, span, |()| true)
+                self.history.find(out, &self.key, span, |()| true)?
             } else {
                 Found::Nothing
             };
@@ -193,7 +193,7 @@ impl Bolt for DedupeBolt {
         }
         if let Some(at) = expired.filter(|_| self.plan.time.is_some()) {
             let (start, end) = (at.saturating_sub(self.plan.reach() - 1), at.saturating_add(self.plan.reach()));
-            self.history.record(out, key, Span { start, end, value: () }, |()| true);
+            self.history.record(out, key, Span { start, end, value: () }, |()| true)?;
         }
         Ok(())
     }
@@ -205,7 +205,6 @@ impl Bolt for DedupeBolt {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.history.sweep(out);
-        Ok(())
+        Ok(self.history.sweep(out)?)
     }
 }

@@ -109,16 +109,17 @@ impl JoinBolt {
     }
 
     /// Returns the reason why a row is late, if it is.
-    fn lateness(&mut self, key: &[Value], is_left: bool, time: i64, out: &mut Collector<'_>) -> Option<String> {
-        if time < self.late.as_mut()?.admit(out).micros() {
-            return Some(format!("the watermark has passed its event time {}", Timestamp::from_micros(time)));
+    fn lateness(&mut self, key: &[Value], is_left: bool, time: i64, out: &mut Collector<'_>) -> Stored<Option<String>> {
+        let Some(late) = &mut self.late else { return Ok(None) };
+        if time < late.admit(out).micros() {
+            return Ok(Some(format!("the watermark has passed its event time {}", Timestamp::from_micros(time))));
         }
         let may_have_missed = was_passed(out, time)
             && !matches!(
-                self.history.find(out, key, (time, time + 1), |was_left| *was_left != is_left),
+                self.history.find(out, key, (time, time + 1), |was_left| *was_left != is_left)?,
                 Found::Nothing
             );
-        may_have_missed.then(|| "a row that it could have matched expired while its input was idle".to_owned())
+        Ok(may_have_missed.then(|| "a row that it could have matched expired while its input was idle".to_owned()))
     }
 
     /// Joins a row with the other side and keeps it. An error in a condition rejects only that pair.
@@ -187,7 +188,8 @@ impl JoinBolt {
                 rows.remove(out, key, &sort)?;
                 let value = side == LEFT;
                 if last >= floor {
-                    self.history.record(out, key, Span { start, end: last + 1, value }, |was_left| *was_left == value);
+                    self.history
+                        .record(out, key, Span { start, end: last + 1, value }, |was_left| *was_left == value)?;
                 }
                 if value && join.outer && !kept.matched {
                     self.joined.extend(kept.row.into_iter().chain(repeat_n(Value::Null, join.right_width)));
@@ -233,7 +235,7 @@ impl Bolt for JoinBolt {
         self.joined.clear();
         let (time, first) = (event_time(&rest[1]), if is_left { 0 } else { self.join.left_width });
         if let Ok(time) = time
-            && let Some(reason) = self.lateness(key, is_left, time, out)
+            && let Some(reason) = self.lateness(key, is_left, time, out)?
             && let Some(late) = &mut self.late
         {
             late.drop_row(out, (&self.transformer.input()[first..], row), Timestamp::from_micros(time), &reason);
@@ -271,8 +273,7 @@ impl Bolt for JoinBolt {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.history.sweep(out);
-        Ok(())
+        Ok(self.history.sweep(out)?)
     }
 
     /// A result carries the time of a kept row, which can be this far behind the watermark.

@@ -178,7 +178,7 @@ impl Bolt for TopNBolt {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.closed.sweep(out);
+        self.closed.sweep(out)?;
         self.flush(out)
     }
 }

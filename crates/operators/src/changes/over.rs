@@ -309,7 +309,6 @@ impl Bolt for OverBolt {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.closed.iter_mut().for_each(|closed| closed.sweep(out));
-        Ok(())
+        self.closed.iter_mut().try_for_each(|closed| closed.sweep(out))
     }
 }

@@ -336,7 +336,7 @@ impl<L: Logic> OrderedBolt<L> {
             handles.counts.add(out, added)?;
         }
         if let Some(end) = removed.filter(|_| L::MATCHES_ROWS) {
-            self.history.record(out, key, Span { start: i64::MIN, end, value: () }, |()| true);
+            self.history.record(out, key, Span { start: i64::MIN, end, value: () }, |()| true)?;
         }
         if let Some(fixed) = fixed {
             handles.fixed.insert(out, key, fixed)?;
@@ -388,7 +388,7 @@ impl<L: Logic> OrderedBolt<L> {
         };
         let has_key = |other: &[Value]| columns.iter().map(|column| &other[*column]).eq(key);
         let is_late = is_late
-            || !matches!(self.history.find(out, key, (time, time + 1), |()| true), Found::Nothing)
+            || !matches!(self.history.find(out, key, (time, time + 1), |()| true)?, Found::Nothing)
             || is_behind && self.handles().queues.has_newer(out, time, has_key)?;
         if let Some(late) = self.late.as_mut().filter(|_| is_late) {
             late.drop_row(out, (&self.plan.input, row), Timestamp::from_micros(time), NEWER_ROW);
@@ -513,7 +513,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.history.sweep(out);
+        self.history.sweep(out)?;
         self.flush(out)
     }
 

@@ -89,21 +89,21 @@ impl<W: Windows> WindowBolt<W> {
     }
 
     /// Returns `true` if a result was emitted for `span` and cannot be corrected.
-    fn is_final(&self, key: &[Value], span: (i64, i64), out: &mut Collector<'_>) -> bool {
+    fn is_final(&self, key: &[Value], span: (i64, i64), out: &mut Collector<'_>) -> Stored<bool> {
         let (corrections, calls) = (self.plan.corrections, self.plan.aggregation.aggregates.len());
         let is_final = |it: &Emitted| {
             let is_complete = it.accumulators.as_ref().is_some_and(|kept| kept.len() == calls);
             !it.is_reopened && (corrections == Corrections::None || !is_complete)
         };
-        corrections != Corrections::Additive
+        Ok(corrections != Corrections::Additive
             && was_passed(out, span.0)
-            && !matches!(self.history.find(out, key, span, is_final), Found::Nothing)
+            && !matches!(self.history.find(out, key, span, is_final)?, Found::Nothing))
     }
 
     /// Retracts the emitted sessions that overlap `span`, and makes them open again.
     fn reopen_sessions(&mut self, key: &[Value], span: (i64, i64), gap: i64, out: &mut Collector<'_>) -> Result {
         let is_closed = |it: &Emitted| !it.is_reopened && it.accumulators.is_some();
-        while let Found::Span(emitted) = self.history.find(out, key, span, is_closed) {
+        while let Found::Span(emitted) = self.history.find(out, key, span, is_closed)? {
             emitted.is_reopened = true;
             let (start, end) = (emitted.start, emitted.end);
             let session = Closed { start, accumulators: emitted.accumulators.take().unwrap_or_default() };
@@ -114,8 +114,8 @@ impl<W: Windows> WindowBolt<W> {
     }
 
     /// Returns `true` if the fixed window that ends at `end` can take a row that has this watermark.
-    fn takes(&self, key: &[Value], end: i64, watermark: i64, out: &mut Collector<'_>) -> bool {
-        end > watermark && !self.is_final(key, (end - 1, end), out)
+    fn takes(&self, key: &[Value], end: i64, watermark: i64, out: &mut Collector<'_>) -> Stored<bool> {
+        Ok(end > watermark && !self.is_final(key, (end - 1, end), out)?)
     }
 
     /// Adds a group to all its windows. Returns `false` if the key's open windows cannot hold it.
@@ -185,7 +185,7 @@ impl<W: Windows> WindowBolt<W> {
     }
 
     /// Emits the result for the rows that a window has received since it last closed, and remembers that it has.
-    fn close(&mut self, key: &[Value], mut closed: Closed, end: i64, out: &mut Collector<'_>) -> Merged<()> {
+    fn close(&mut self, key: &[Value], mut closed: Closed, end: i64, out: &mut Collector<'_>) -> Result {
         let corrections = self.plan.corrections;
         if corrections != Corrections::Complete {
             self.emit(StreamHandle::DEFAULT, key, &closed, end, out);
@@ -195,12 +195,12 @@ impl<W: Windows> WindowBolt<W> {
         let span =
             |accumulators| Span { start: first, end, value: Emitted { start, end, accumulators, is_reopened: false } };
         match corrections {
-            Corrections::Additive => self.history.skip(out, end),
+            Corrections::Additive => self.history.skip(out, end)?,
             Corrections::None => {
-                self.history.record(out, key, span(None), |it| it.accumulators.is_none() && !it.is_reopened);
+                self.history.record(out, key, span(None), |it| it.accumulators.is_none() && !it.is_reopened)?;
             }
             Corrections::Complete | Corrections::Both => {
-                if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |it| !it.is_reopened)
+                if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |it| !it.is_reopened)?
                     && let Some(accumulators) = earlier.accumulators.clone()
                 {
                     merge(&mut closed.accumulators, &accumulators)?;
@@ -208,7 +208,7 @@ impl<W: Windows> WindowBolt<W> {
                 }
                 let stream = self.handles().complete;
                 self.emit(stream, key, &closed, end, out);
-                self.history.record(out, key, span(Some(closed.accumulators)), |_| false);
+                self.history.record(out, key, span(Some(closed.accumulators)), |_| false)?;
             }
         }
         Ok(())
@@ -300,8 +300,9 @@ impl<W: Windows> Bolt for WindowBolt<W> {
         let watermark = if takes_all { i64::MIN } else { watermark };
         let is_whole = match self.plan.window {
             _ if times.0 >= watermark && !was_passed(out, times.0) => true,
-            Window::Fixed(window) => ends(window, times.0).all(|end| self.takes(key, end, watermark, out)),
-            Window::Session { gap } => times.0 >= watermark && !self.is_final(key, (times.0, times.1 + gap), out),
+            Window::Fixed(window) => ends(window, times.0)
+                .try_fold(true, |all, end| if all { self.takes(key, end, watermark, out) } else { Ok(false) })?,
+            Window::Session { gap } => times.0 >= watermark && !self.is_final(key, (times.0, times.1 + gap), out)?,
         };
         if let Window::Session { gap } = self.plan.window
             && is_whole
@@ -314,7 +315,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
             && let Window::Fixed(window) = self.plan.window
         {
             for end in ends(window, times.0) {
-                if self.takes(key, end, watermark, out) {
+                if self.takes(key, end, watermark, out)? {
                     self.add_extra(key, end, states, out)?;
                 }
             }
@@ -344,7 +345,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
             (None, Some(accumulators)) => closed = Some(Closed { start: end - self.plan.reach(), accumulators }),
             (_, None) => {}
         }
-        Ok(closed.map_or(Ok(()), |closed| self.close(key, closed, end, out))?)
+        closed.map_or(Ok(()), |closed| self.close(key, closed, end, out))
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
@@ -354,7 +355,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
-        self.history.sweep(out);
+        self.history.sweep(out)?;
         self.flush(out)
     }
 }
