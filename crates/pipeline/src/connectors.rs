@@ -207,6 +207,7 @@ impl Registry {
         let mut registry = Self::default();
         registry::visit(&mut registry);
         registry.source::<squall_subprocess::PythonSourceOptions>();
+        registry.source::<squall_subprocess::ShellSourceOptions>();
         registry
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use squall::{Column, TopologyBuilder};
 use squall_operators::{OnnxOptions, OperatorOptions};
-use squall_subprocess::PythonOptions;
+use squall_subprocess::{PythonOptions, ShellOptions, is_shipped_argument};
 use squall_types::topology::Config;
 
 use crate::build::Target;
@@ -21,6 +21,7 @@ use crate::document::{Entry, Item, Node};
 use crate::model::{Component, Kind, Pipeline, Table, owner};
 use crate::outline::ComponentOutline;
 use crate::problem::{InvalidFile, Problems, Span};
+use crate::scripts::{self, file_name};
 use crate::secrets::{is_secret_name, likely_secrets};
 
 /// The key of the [`Portable`] file in the topology's configuration. The dashboard reads its `file` and `tables`.
@@ -110,7 +111,7 @@ impl Pipeline {
     pub fn deploy(&self, workers: &[Worker], folder: &Path, salt: u64) -> Result<Deployment, InvalidFile> {
         let mut problems = Problems::default();
         self.components.iter().for_each(|component| self.check_placement(component, workers, &mut problems));
-        let scripts = self.script_files(folder, &mut problems);
+        let scripts = scripts::find(&self.root, folder, &mut problems);
         if folder.to_str().is_none() {
             problems.general("the path of the current folder is not UTF-8").help("submit from another folder");
         }
@@ -183,28 +184,6 @@ impl Pipeline {
         components.collect()
     }
 
-    /// Returns the files of all Python components by name. They keep their names, so that scripts find them.
-    fn script_files(&self, folder: &Path, problems: &mut Problems) -> BTreeMap<String, PathBuf> {
-        let mut found = BTreeMap::<String, PathBuf>::new();
-        for component in self.components.iter().filter(|it| it.type_name == PythonOptions::TYPE) {
-            let Some(node) = self.root.get(component.section()).and_then(|it| it.get(&component.id)) else { continue };
-            let script = node.get("script").and_then(|it| it.item.to_text()).unwrap_or_default();
-            let files = match node.get("files").map(|it| &it.item) {
-                Some(Item::Array(names)) => names.iter().filter_map(|name| name.item.to_text()).collect(),
-                _ => Vec::new(),
-            };
-            for path in squall_subprocess::script_files(&folder.join(script), &files) {
-                let first = found.entry(file_name(&path)).or_insert_with(|| path.clone());
-                if first.canonicalize().ok() != path.canonicalize().ok() {
-                    let message = format!("{} and {} have the same name", first.display(), path.display());
-                    let problem = problems.at(&node.span_of(["script"]), message).code(codes::NOT_FOR_CLUSTER);
-                    problem.help("rename one of them; a cluster puts the files of all scripts in one folder");
-                }
-            }
-        }
-        found
-    }
-
     fn check_placement(&self, component: &Component, workers: &[Worker], problems: &mut Problems) {
         let place = |key| self.root.span_of([component.section(), &component.id, key]);
         if component.type_name == "stdin" {
@@ -235,10 +214,6 @@ impl Pipeline {
 /// Returns `true` if a table's file is shipped with the topology. A copy could not be refreshed.
 fn is_attached(table: &Table) -> bool {
     table.connector.local_path().is_some() && !table.keys.shared && table.keys.refresh.is_none()
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 /// Returns the attachment name of a table's file. The extensions can select the format, so they are kept.
@@ -290,6 +265,18 @@ impl Writer<'_> {
                 }
             }
         }
+        for function in root.section("function") {
+            file += &format!("[function.{}]\n", key(&function.key));
+            for option in function.node.entries() {
+                let mut node = option.node.clone();
+                if option.key == "script" {
+                    self.attach_script(&mut node)
+                } else {
+                    self.rewrite(None, &mut node)
+                }
+                file += &format!("{} = {}\n", key(&option.key), inline(&node.item));
+            }
+        }
         file += "[params]\n";
         let added = self.secrets.keys().chain(self.tables.iter().map(|(param, ..)| param));
         file.extend(added.map(|param| format!("{param} = \"\"\n")));
@@ -325,8 +312,20 @@ impl Writer<'_> {
                 node.item = self.attach(format!("model-{id}.onnx"), Path::new(&path));
             }
             ("script", _) if component.is_some_and(|it| it.type_name == PythonOptions::TYPE) => {
-                let path = PathBuf::from(node.item.to_text().unwrap_or_default());
-                node.item = self.attach(file_name(&path), &path);
+                self.attach_script(&mut node)
+            }
+            (key @ ("command" | "files"), _) if component.is_some_and(|it| it.type_name == ShellOptions::TYPE) => {
+                let Item::Array(items) = &mut node.item else { return node };
+                for (index, item) in items.iter_mut().enumerate() {
+                    let text = item.item.to_text().unwrap_or_default();
+                    if key == "files" || is_shipped_argument(self.folder, index, &text) {
+                        self.attach_script(item);
+                    } else if index == 0 && text.contains('/') {
+                        item.item = Item::Text(escape_placeholders(&self.absolute(Path::new(&text), false)));
+                    } else {
+                        self.rewrite(None, item);
+                    }
+                }
             }
             ("path", Some(path)) => {
                 let is_source = matches!(component.map(|it| &it.kind), Some(Kind::Source { .. }));
@@ -368,6 +367,12 @@ impl Writer<'_> {
             }
             Item::Bool(_) | Item::Int(_) | Item::Float(_) | Item::Datetime(_) => {}
         }
+    }
+
+    /// Attaches the file whose path is in `node` under its own name, and replaces the path.
+    fn attach_script(&mut self, node: &mut Node) {
+        let path = PathBuf::from(node.item.to_text().unwrap_or_default());
+        node.item = self.attach(file_name(&path), &path);
     }
 
     /// Attaches a file as `name`, and returns the placeholder for its path in the slot.

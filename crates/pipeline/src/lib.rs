@@ -26,6 +26,7 @@ mod problem;
 mod retractions;
 mod scaffold;
 mod schema;
+mod scripts;
 mod secrets;
 mod source_text;
 

@@ -26,6 +26,7 @@ pub struct Pipeline {
     /// The components, each after those that it reads.
     pub(crate) components: Vec<Component>,
     pub(crate) tables: Vec<Table>,
+    pub(crate) functions: Vec<squall_operators::BatchFunction>,
     /// The schemas of all streams: `x`, `x.rejected` and `x.late`.
     pub(crate) streams: BTreeMap<String, StreamSchema>,
     pub(crate) fixtures: Vec<Fixture>,

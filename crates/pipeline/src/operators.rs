@@ -5,7 +5,7 @@ use squall_operators::{
     AlertOptions, AnomalyOptions, DedupeOptions, LearnOptions, OnnxOptions, Operator, OperatorError, OperatorInput,
     OperatorOptions, PatternOptions,
 };
-use squall_subprocess::PythonOptions;
+use squall_subprocess::{PythonOptions, ShellOptions};
 
 use crate::document::Node;
 use crate::options::{Reader, schema_of};
@@ -32,7 +32,7 @@ const fn operator<T: OperatorOptions + 'static>() -> OperatorType {
     }
 }
 
-pub(crate) const OPERATORS: [OperatorType; 7] = [
+pub(crate) const OPERATORS: [OperatorType; 8] = [
     operator::<AlertOptions>(),
     operator::<AnomalyOptions>(),
     operator::<DedupeOptions>(),
@@ -40,4 +40,5 @@ pub(crate) const OPERATORS: [OperatorType; 7] = [
     operator::<OnnxOptions>(),
     operator::<PatternOptions>(),
     operator::<PythonOptions>(),
+    operator::<ShellOptions>(),
 ];

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use squall_subprocess::PythonFunctionOptions;
 
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{
@@ -65,6 +66,10 @@ pub fn schema() -> Value {
     properties["sink"] = named("Sinks.", sections(&registry.sinks, &[schema_of::<SinkKeys>(), common()]));
     properties["view"] = named("Live views in the dashboard.", vec![view]);
     properties["table"] = named("Lookup tables.", sections(&registry.tables, &[schema_of::<TableKeys>()]));
+    let mut function = schema_of::<PythonFunctionOptions>();
+    accept_placeholders(&mut function);
+    function["additionalProperties"] = json!(false);
+    properties["function"] = named("Python functions that queries can call.", vec![function]);
     properties["test"] = named("Fixtures for `squall test`.", vec![test]);
     root
 }
@@ -86,6 +91,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys sink", schema_of::<SinkKeys>()),
         ("keys view", schema_of::<ViewKeys>()),
         ("keys table", schema_of::<TableKeys>()),
+        ("keys function", schema_of::<PythonFunctionOptions>()),
         ("keys step", schema_of::<squall_operators::PatternStep>()),
     ];
     let mut own = own.map(|(name, schema)| (name.to_owned(), schema)).to_vec();

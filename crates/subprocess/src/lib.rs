@@ -9,5 +9,5 @@ mod process;
 mod python;
 mod shell;
 
-pub use python::{PythonOptions, PythonSourceOptions, script_files};
+pub use python::{PythonFunctionOptions, PythonOptions, PythonSourceOptions, script_files};
 pub use shell::{Shell, ShellOptions, ShellSourceOptions, is_shipped_argument};

@@ -3,17 +3,21 @@
 use std::path::Path;
 use std::process::Command;
 
-use squall_test_servers::with_uv;
+use squall_test_servers::{python_with_pystorm, with_uv};
 
 use crate::pipeline::Folder;
 
 const PAGE: &str = include_str!("../../../../docs/python.md");
 
+/// Returns a page's first code block in a language.
+fn block(page: &'static str, language: &str) -> &'static str {
+    page.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap()
+}
+
 /// Returns a folder with the files of the tutorial. `header` goes at the top of the script.
 fn tutorial(header: &str) -> Folder {
-    let block = |language: &str| PAGE.split(&format!("```{language}\n")).nth(1).unwrap().split("```").next().unwrap();
-    let script = format!("{header}{}", block("python"));
-    Folder::with(&[("visits.py", &script), ("visits.toml", block("toml")), ("signal.py", "not Python")])
+    let script = format!("{header}{}", block(PAGE, "python"));
+    Folder::with(&[("visits.py", &script), ("visits.toml", block(PAGE, "toml")), ("signal.py", "not Python")])
 }
 
 /// Runs a command, and returns its output if it fails.
@@ -56,4 +60,50 @@ fn the_examples_pass_their_tests() {
     {
         assert_eq!(failure(with_uv(Command::new(line[0]).args(&line[1..]).current_dir(&folder))), None);
     }
+}
+
+#[test]
+fn the_multilang_page_works() {
+    const PAGE: &str = include_str!("../../../../docs/multilang.md");
+    let command = python_with_pystorm().iter().map(|word| format!("{word:?}")).collect::<Vec<_>>().join(", ");
+    let pipeline = block(PAGE, "toml").replace("\"python3\"", &command);
+    let folder = Folder::with(&[("split.py", block(PAGE, "python")), ("words.toml", &pipeline)]);
+    assert_eq!(failure(folder.command("check words.toml").env("PATH", "/nowhere")), None);
+    assert_eq!(failure(folder.command("test words.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
+}
+
+#[test]
+fn queries_call_python_functions_and_an_exception_rejects_only_its_row() {
+    let script = "
+import ipaddress, os
+
+def kind(ip):
+    if ip == 'crash':
+        os._exit(1)
+    return 'private' if ipaddress.ip_address(ip).is_private else 'public'
+
+class Scale:
+    def __call__(self, amounts, factors):
+        return [amount * factor for amount, factor in zip(amounts, factors)]
+";
+    let pipeline = r#"
+name = "functions"
+spout.clicks = { type = "stdin", fields = { ip = "text", amount = "decimal(9, 2)" } }
+function.kind = { script = "geo.py", args = ["text"], returns = "text" }
+function.scale = { script = "geo.py", function = "Scale", batch = true, args = ["decimal(9, 2)", "int"], returns = "decimal(12, 2)" }
+bolt.kinds.sql = "SELECT kind(ip) AS kind, scale(amount, 3) AS amount FROM clicks"
+bolt.bad.sql = "SELECT reason LIKE '%ValueError%' AS raised FROM kinds.rejected"
+sink.out = { type = "stdout", input = "kinds" }
+sink.errors = { type = "stdout", input = "bad" }
+
+[test.calls]
+input.clicks = [{ ip = "10.0.0.1", amount = 0.1 }, { ip = "x" }, { ip = "crash" }, { ip = "8.8.8.8" }, { amount = 2 }]
+expect.out = [{ kind = "private", amount = 0.3 }, { kind = "public" }, { amount = 6 }]
+expect.errors = [{ raised = true }, { raised = false }]
+"#;
+    let folder =
+        Folder::with(&[("geo.py", script), ("f.toml", pipeline), ("g.toml", &pipeline.replace("(ip)", "(1, 2)"))]);
+    assert_eq!(failure(folder.command("check f.toml").env("PATH", "/nowhere")), None);
+    assert!(failure(&mut folder.command("check g.toml")).unwrap().contains("argument"));
+    assert_eq!(failure(folder.command("test f.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
 }

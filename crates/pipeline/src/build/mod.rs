@@ -279,6 +279,7 @@ impl Builder<'_> {
 
     fn query_options(&self, component: &Component) -> QueryOptions {
         let mut options = QueryOptions::default();
+        options.functions.clone_from(&self.pipeline.functions);
         // Without a count, a stateless query takes that of its input and is chained to it, which keeps the order.
         if component.is_stateful() || component.common.parallelism.or(component.common.tasks).is_some() {
             let (parallelism, tasks) = self.counts(component);

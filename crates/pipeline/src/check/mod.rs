@@ -7,6 +7,7 @@ mod changes;
 mod checkpoints;
 mod components;
 mod event_time;
+mod functions;
 mod graph;
 mod paths;
 pub(crate) mod templates;
@@ -35,7 +36,8 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 9] = ["params", "checkpoints", "state", "spout", "bolt", "sink", "view", "table", "test"];
+const SECTIONS: [&str; 10] =
+    ["params", "checkpoints", "state", "spout", "bolt", "sink", "view", "table", "function", "test"];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -72,6 +74,7 @@ impl Pipeline {
         let mut checker = Checker { text, registry: Registry::new(), reader, catalog, need_arrival, bolts };
         let top = checker.top_level(&root);
         let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
+        let functions = checker.functions(&root);
         let (components, tables, declared) = checker.components(&root);
         let Checker { mut reader, catalog, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
@@ -93,6 +96,7 @@ impl Pipeline {
                     state_memory,
                     components,
                     tables,
+                    functions,
                     streams,
                     fixtures,
                     root,

@@ -1,4 +1,4 @@
-//! Python functions as bolts and sources.
+//! Python functions as bolts, sources and SQL functions.
 //!
 //! Each child process runs `python/host.py`, which loads the user's script. A bolt's children keep nothing between
 //! batches: the state of a batch's keys travels with it. Any child can therefore take any batch, and a batch can be sent
@@ -7,11 +7,13 @@
 mod batch;
 mod bolt;
 mod child;
+mod function;
 mod interpreter;
 mod marshal;
 mod options;
 mod pool;
 mod source;
 
+pub use function::PythonFunctionOptions;
 pub use interpreter::script_files;
 pub use options::{PythonOptions, PythonSourceOptions};

@@ -100,7 +100,7 @@ impl PythonSourceOptions {
 }
 
 /// Checks the options that bolts and sources share. It runs no Python.
-fn spec(
+pub(super) fn spec(
     script: &Path,
     function: &str,
     fields: &Fields,

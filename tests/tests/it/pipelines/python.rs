@@ -1,4 +1,4 @@
-//! A stateful Python bolt on three workers, whose child processes and slots are killed.
+//! A stateful Python bolt, a SQL function and a shell bolt on three workers, whose child processes and slots are killed.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -32,9 +32,25 @@ files = ["shipped.py", "limit.txt"]
 key = ["k"]
 fields = { n = "int", sum = "int" }
 
+[function.same]
+script = "FOLDER/sums.py"
+files = ["shipped.py", "limit.txt"]
+args = ["int"]
+returns = "int"
+
+[bolt.called]
+sql = "SELECT same(n) AS n, sum FROM sums"
+
+[bolt.relayed]
+type = "shell"
+input = "called"
+command = ["python3", "relay.py", "FOLDER"]
+files = ["FOLDER/relay.py"]
+fields = { n = "int", sum = "int" }
+
 [sink.out]
 type = "file"
-input = "sums"
+input = "relayed"
 path = "FOLDER/out.jsonl"
 "#;
 
@@ -57,12 +73,32 @@ def numbers(position):
 def add(row, state):
     state["sum"] = state.get("sum", 0) + row["n"]
     return {"n": row["n"], "sum": state["sum"]}
+
+def same(n):
+    return n
+"#;
+
+/// A multilang bolt that emits its input.
+const RELAY: &str = r#"
+import json, os, sys
+
+def send(**message):
+    print(json.dumps(message), "end", sep="\n")
+
+for message in (json.loads(line) for line in sys.stdin if line != "end\n"):
+    if "pidDir" in message:
+        send(pid=os.getpid())
+    elif message["stream"] == "__heartbeat":
+        send(command="sync")
+    else:
+        send(command="emit", tuple=message["tuple"], anchors=[message["id"]], need_task_ids=False)
+        send(command="ack", id=message["id"])
 "#;
 
 /// Returns the IDs of the Python processes that run a script below `folder`.
 fn children(folder: &str) -> Vec<i32> {
     let pids = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let is_child = |line: String| line.contains(folder) && line.contains("/sums.py\0");
+    let is_child = |line: String| line.contains(folder) && (line.contains("/sums.py\0") || line.contains("relay.py\0"));
     pids.filter(|pid| fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(is_child)).collect()
 }
 
@@ -73,12 +109,13 @@ fn output_is_exact_although_python_processes_and_slots_are_killed() {
     let write = |name: &str, text: &str| fs::write(cluster.folder().join(name), text).unwrap();
     write("sums.toml", &PIPELINE.replace("FOLDER", folder));
     write("sums.py", SCRIPT);
+    write("relay.py", RELAY);
     write("shipped.py", &format!("KEYS = {KEYS}"));
     write("limit.txt", &format!("{folder}/limit"));
     write("limit", "0");
     cluster.json(&["submit", &format!("{folder}/sums.toml"), "--wait"]).unwrap();
     // The workers must use the shipped copies.
-    ["sums.py", "shipped.py", "limit.txt"]
+    ["sums.py", "relay.py", "shipped.py", "limit.txt"]
         .iter()
         .for_each(|name| fs::remove_file(cluster.folder().join(name)).unwrap());
 

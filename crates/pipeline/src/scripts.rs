@@ -1,0 +1,53 @@
+//! Finds the files that Python and shell components need on a cluster.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use squall_operators::OperatorOptions as _;
+use squall_subprocess::{PythonOptions, ShellOptions, is_shipped_argument, script_files};
+
+use crate::codes;
+use crate::document::Node;
+use crate::problem::Problems;
+
+fn texts(section: &Node, key: &str) -> Vec<String> {
+    section.get(key).map_or(&[][..], Node::one_or_many).iter().filter_map(|node| node.item.to_text()).collect()
+}
+
+fn python_files(section: &Node, folder: &Path) -> Vec<PathBuf> {
+    script_files(&folder.join(texts(section, "script").concat()), &texts(section, "files"))
+}
+
+fn shell_files(section: &Node, folder: &Path) -> Vec<PathBuf> {
+    let command = texts(section, "command").into_iter().enumerate();
+    let shipped = command.filter(|(index, argument)| is_shipped_argument(folder, *index, argument));
+    shipped.map(|(_, argument)| argument).chain(texts(section, "files")).map(|path| folder.join(path)).collect()
+}
+
+pub(crate) fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Returns the files of all scripts by name. They keep their names, so that the scripts find them.
+pub(crate) fn find(root: &Node, folder: &Path, problems: &mut Problems) -> BTreeMap<String, PathBuf> {
+    let mut found = BTreeMap::<String, PathBuf>::new();
+    for section in ["spout", "bolt", "function"] {
+        for node in root.section(section).iter().map(|entry| &entry.node) {
+            let (option, paths) = match node.get("type").and_then(Node::as_text) {
+                Some(ShellOptions::TYPE) => ("command", shell_files(node, folder)),
+                Some(PythonOptions::TYPE) => ("script", python_files(node, folder)),
+                _ if section == "function" => ("script", python_files(node, folder)),
+                _ => continue,
+            };
+            for path in paths {
+                let first = found.entry(file_name(&path)).or_insert_with(|| path.clone());
+                if first.canonicalize().ok() != path.canonicalize().ok() {
+                    let message = format!("{} and {} have the same name", first.display(), path.display());
+                    let problem = problems.at(&node.span_of([option]), message).code(codes::NOT_FOR_CLUSTER);
+                    problem.help("rename one of them; a cluster puts the files of all scripts in one folder");
+                }
+            }
+        }
+    }
+    found
+}
