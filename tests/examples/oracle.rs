@@ -25,7 +25,7 @@ use squall::{
     StateHandle, Token, TopologyBuilder, Tuple,
 };
 
-/// Numbers of one life of one spout.
+/// The size of the range of message numbers that one incarnation of a spout uses.
 const LIFE: i64 = 1_000_000_000;
 
 /// The `dir` setting. It is global because serialisation has no context to read it from.
@@ -48,7 +48,7 @@ fn wait_while_held(point: &str) {
 struct Numbers {
     next: i64,
     rate: u64,
-    /// When the life began, and how many it has emitted.
+    /// The time when this incarnation started to emit.
     began: Option<squall::Timestamp>,
     emitted: u64,
     again: Vec<i64>,
@@ -67,7 +67,7 @@ impl Spout for Numbers {
         let dir: PathBuf = context.required_setting("dir")?;
         self.rate = context.required_setting("rate")?;
         let task = context.task();
-        // A life's numbers are its own, so that a message is emitted in one life and acked in the same.
+        // Each incarnation has its own range of numbers, so a message is emitted and acked in the same incarnation.
         let lives = dir.join(format!("lives-{task}"));
         let life = std::fs::read_to_string(&lives).ok().and_then(|text| text.parse::<i64>().ok()).unwrap_or(0) + 1;
         std::fs::write(&lives, life.to_string())?;
@@ -114,7 +114,7 @@ impl Spout for Numbers {
     }
 }
 
-/// Passes on what it gets, between two shuffles, so that each message crosses slots twice.
+/// Forwards its input between two shuffles, so that each message crosses slots twice.
 #[derive(Default)]
 struct Pass {
     fails: bool,
@@ -140,7 +140,7 @@ impl Bolt for Pass {
     }
 }
 
-/// Writes down what it gets, and acks once it is written.
+/// Records each message, and acks it after the write.
 #[derive(Default)]
 struct Sink {
     seen: Option<File>,
@@ -173,7 +173,8 @@ impl Bolt for Sink {
     }
 }
 
-/// How often a key has come. An enum, since what one holds isn't declared with a table: that it can't be read is found out by reading it.
+/// The count for one key. It is an enum because a table's declaration omits the contents of variants, so a type
+/// mismatch only shows when the state is read.
 #[derive(Serialize, Deserialize)]
 enum Count {
     Of(#[serde(serialize_with = "serialize_when_released")] i64),
@@ -190,13 +191,13 @@ impl Default for Count {
     }
 }
 
-/// What a version that misreads takes a count for.
+/// The incompatible type that replaces `Count` under the `misreads` setting.
 #[derive(Serialize, Deserialize)]
 enum Misread {
     As(String),
 }
 
-/// Counts what it gets by key, and writes down how many that are.
+/// Counts messages by key, and records the total.
 #[derive(Default)]
 struct Counter {
     counts: Option<StateHandle<i64, Count>>,
@@ -240,9 +241,9 @@ impl Bolt for Counter {
     fn tick(&mut self, out: &mut Collector<'_>) -> Result {
         let counts = self.counts.as_ref().expect("prepare has set it");
         let sum = out.state_groups(counts).flat_map(|group| group.iter()).map(|(_, Count::Of(count))| *count).sum();
-        // A task that has been handed nothing yet says nothing over what was written where it was before.
+        // A task that has not received its state yet must not overwrite the total from before the migration.
         if std::mem::replace(&mut self.written, sum) != sum {
-            // Nobody reads a file of this name: whoever lists the folder would find it gone, or count it twice.
+            // Readers skip this name. Otherwise they could list the file and then find it gone, or count it twice.
             let fresh = self.sum.with_file_name(format!("fresh-{}-{}", self.task, std::process::id()));
             std::fs::write(&fresh, format!("{sum}\n"))?;
             std::fs::rename(&fresh, &self.sum)?;
@@ -251,7 +252,7 @@ impl Bolt for Counter {
     }
 }
 
-/// Writes a line at once, so that whoever is killed leaves no half of one before the next life's first.
+/// Appends a line in a single write, so that a killed process leaves no partial line for the next one to extend.
 fn note(book: &mut File, number: i64) -> std::io::Result<()> {
     book.write_all(format!("{number}\n").as_bytes())
 }
@@ -262,7 +263,7 @@ fn append(dir: &Path, name: &str) -> std::io::Result<File> {
 
 fn main() -> ExitCode {
     let mut topology = TopologyBuilder::new("oracle");
-    // Nothing may wait for the timeout: what is lost fails at once.
+    // Lost messages must fail immediately, so the timeout is too long to hide one that does not.
     topology.max_spout_pending(20_000).message_timeout(Duration::from_secs(600));
     topology.spout("numbers", Numbers::default).parallelism(2);
     topology.bolt("pass", Pass::default).parallelism(4).shuffle("numbers").unchained();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall::{Bolt, Collector, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder, Tuple};
 
-/// How long a call of the sink takes, as if it wrote to something slow.
+/// The duration of each call to the sink, which simulates a slow destination.
 const CALL: Duration = Duration::from_millis(20);
 
 #[derive(Default)]

@@ -10,16 +10,16 @@ use crate::hold::{Hold, Point};
 use crate::whole::{SOON, Whole};
 use crate::{program, until};
 
-/// Below this many messages a second before a fault a run shows nothing.
+/// The lowest rate, in messages per second, at which a fault test is meaningful.
 pub const RATE: usize = 1_000;
 
-/// How many messages a second each of the oracle's two spouts is to emit, unless a test says otherwise.
+/// The default rate of each of the oracle's two spouts, in messages per second.
 const OFFERED: u64 = 1_000;
 
-/// How many bytes a message's number takes in a book: 13 digits, while a spout has had fewer than 8,000 lives, and the end of the line.
+/// The bytes in one record: 13 digits and a newline, as long as a spout has had fewer than 8,000 incarnations.
 const LINE: u64 = 14;
 
-/// How far apart the numbers of two lives of a spout begin. Each life numbers its messages from 1 on.
+/// The size of each spout incarnation's range of message numbers. Each counts from 1 within its range.
 const LIFE: i64 = 1_000_000_000;
 
 /// The oracle topology, running in a cluster.
@@ -28,23 +28,23 @@ pub struct Oracle {
     program: PathBuf,
     dir: PathBuf,
     offered: u64,
-    /// The folder, if it goes with this.
+    /// Owns the records' folder, if it is a temporary one.
     _memory: Option<Arc<TempDir>>,
 }
 
-/// What the books say at the end.
+/// The message totals at the end of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Balance {
-    /// How many messages were acked.
+    /// The number of distinct messages acked.
     pub acked: usize,
-    /// How many the sink has seen.
+    /// The number of distinct messages that the sink received.
     pub seen: usize,
-    /// How often it saw one that it had seen before.
+    /// The number of duplicates that the sink received.
     pub again: usize,
 }
 
 impl Oracle {
-    /// Submits it, spread over as many slots as there are workers.
+    /// Submits the oracle with one slot per worker.
     ///
     /// # Panics
     /// If the cluster doesn't take it.
@@ -62,13 +62,13 @@ impl Oracle {
         Self::submit_in(program, cluster, OFFERED, cluster.folder().join("books"), &[])
     }
 
-    /// The same topology with today's program, for its next version.
+    /// Returns a handle that submits later versions of this topology with the current build.
     #[must_use]
     pub fn of_today(&self) -> Self {
         Self { program: program("oracle"), ..self.clone() }
     }
 
-    /// The same in a single slot.
+    /// Submits the oracle in a single slot.
     ///
     /// # Panics
     /// If the cluster doesn't take it.
@@ -76,8 +76,8 @@ impl Oracle {
         Self::submit_in(program("oracle"), cluster, OFFERED, cluster.folder().join("books"), &["--max-slots", "1"])
     }
 
-    /// The same with so many messages a second from each of its two spouts, and the books in memory where there is a place for that: how
-    /// many arrive in a second isn't to hang on what else is written to the disk.
+    /// Submits the oracle with `rate` messages per second for each spout. The records go to `/dev/shm` if it exists, so
+    /// that other disk traffic does not affect throughput.
     ///
     /// # Panics
     /// If the cluster doesn't take it.
@@ -97,7 +97,7 @@ impl Oracle {
         oracle
     }
 
-    /// Submits a version of it, with these arguments more. What the verb said.
+    /// Submits a version of the oracle with extra arguments, and returns the command's output.
     ///
     /// # Panics
     /// If it can't be run.
@@ -107,12 +107,12 @@ impl Oracle {
         cluster.squall(&[&["submit", &program, "--set", &dir, "--set", &rate], more].concat())
     }
 
-    /// How many messages a second its spouts emit together.
+    /// Returns the combined rate of the spouts, in messages per second.
     pub const fn offered(&self) -> u64 {
         self.offered
     }
 
-    /// The distinct numbers of the books of a kind, ascending.
+    /// Returns the distinct message numbers in the record files of one kind, in ascending order.
     fn numbers(&self, kind: &str) -> Vec<i64> {
         let mut numbers: Vec<_> = self.lines(kind).collect();
         numbers.sort_unstable();
@@ -120,7 +120,7 @@ impl Oracle {
         numbers
     }
 
-    /// The books of a kind.
+    /// Returns the record files whose names start with `kind`.
     fn books(&self, kind: &str) -> Vec<PathBuf> {
         let of_kind = |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(kind));
         let files = std::fs::read_dir(&self.dir).expect("it is there").flatten().map(|file| file.path());
@@ -131,18 +131,18 @@ impl Oracle {
         self.books(kind).into_iter().flat_map(|book| entries(&read(&book)).collect::<Vec<_>>())
     }
 
-    /// How many the sink has seen so far, by the length of its books.
+    /// Returns the number of messages that the sink has received, computed from the sizes of its files.
     pub fn seen_by_length(&self) -> u64 {
-        // A book that is begun right now has nothing in it.
+        // A file that is still being created counts as empty.
         self.books("seen").iter().filter_map(|path| std::fs::metadata(path).ok()).map(|it| it.len()).sum::<u64>() / LINE
     }
 
-    /// How many were acked so far.
+    /// Returns the number of acks so far.
     pub fn acked(&self) -> usize {
         self.lines("acked").count()
     }
 
-    /// Waits until so many more are acked.
+    /// Waits for `more` further acks.
     ///
     /// # Panics
     /// If they aren't.
@@ -176,7 +176,7 @@ impl Oracle {
         Hold::new(&self.dir, point)
     }
 
-    /// Waits until nothing is under way any more, and holds what was counted to what the sink has seen: each message once.
+    /// Waits until no message is in flight, and checks that each was received, counted and acked exactly once.
     ///
     /// # Panics
     /// If they don't come to agree, or a message was emitted twice.
@@ -194,8 +194,8 @@ impl Oracle {
         assert_eq!(self.lines("seen").count(), self.numbers("seen").len(), "nothing was emitted twice");
     }
 
-    /// Waits until each spout that lives has had all acked that it emitted before what was acked last. The timeout is ten minutes away, so what
-    /// was lost has to be failed at once, and emitted again.
+    /// Waits until each running spout has no pending message older than its latest ack. The message timeout is ten
+    /// minutes, so this passes only if lost messages fail immediately and are replayed.
     ///
     /// # Panics
     /// If a message stays pending.
@@ -212,13 +212,13 @@ impl Oracle {
         }
     }
 
-    /// Nothing stays pending, and nothing that was acked is missing.
+    /// Checks that no message stays pending and that the sink received every acked message.
     ///
     /// # Panics
     /// If it isn't so.
     pub async fn is_whole(&self) -> Balance {
         self.leaves_none_behind().await;
-        // What is acked was seen before: read in this order while both grow.
+        // The sink records a message before its ack. Both files are still growing, so read the acks first.
         let acked = self.numbers("acked");
         let lines = self.lines("seen").collect::<Vec<_>>();
         let (written, mut seen) = (lines.len(), lines);
@@ -235,19 +235,20 @@ fn read(book: &Path) -> String {
 }
 
 fn entries(book: &str) -> impl DoubleEndedIterator<Item = i64> {
-    // The last line may be half of one: its writer was killed.
+    // The last line may be incomplete if its writer was killed.
     let whole = book.rfind('\n').map_or("", |end| &book[..end]);
     whole.lines().map(|line| line.parse().expect("a number a line"))
 }
 
-/// How many messages of a life, up to this one, a spout's book of acks lacks. None, once another life writes in it: they have gone with the first.
+/// Counts the unacked messages up to `last` in its incarnation. Returns 0 once a later incarnation has written to the
+/// file, because pending messages die with their spout.
 fn pending_before(last: i64, acked: &str) -> usize {
     let is_of_life = |number: &i64| number / LIFE == last / LIFE;
     if !entries(acked).next_back().is_some_and(|number| is_of_life(&number)) {
         return 0;
     }
     let emitted = usize::try_from(last % LIFE).expect("numbers are positive");
-    // From the end, and no further than need be: books get long.
+    // The file can be long, so read from the end and stop early.
     emitted - entries(acked).rev().filter(|number| is_of_life(number) && *number <= last).take(emitted).count()
 }
 
@@ -256,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_pending_until_it_is_acked_or_its_spout_lives_another_life() {
+    fn a_message_is_pending_until_it_is_acked_or_its_spout_restarts() {
         let pending = |more| pending_before(2_000_000_003, &format!("1000000002\n2000000001\n2000000003\n{more}"));
         assert_eq!(["", "2000000004\n", "2000000002"].map(pending), [1; 3]);
         assert_eq!(["2000000002\n", "3000000001\n"].map(pending), [0; 2]);

@@ -17,28 +17,28 @@ use tonic::{Code, Status};
 use crate::Rng;
 use crate::linear::{Answer, Request, Seen};
 
-/// How long one attempt may take.
+/// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_millis(1_000);
-/// How long it waits before it asks the next master.
+/// The delay before trying the next master.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// What a client comes to know of a request.
+/// The outcome of a request, as the client sees it.
 #[derive(Debug)]
 pub enum Asked {
-    /// The answer.
+    /// A master answered.
     Answered(Answer),
-    /// Nothing: no master answered in time.
+    /// No master answered in time.
     Unknown,
-    /// An answer that no such request should get.
+    /// A master returned an unexpected error.
     Refused(Box<Refused>),
 }
 
 /// An error of the API, in full.
 #[derive(Debug)]
 pub struct Refused {
-    /// The status.
+    /// The gRPC status.
     pub status: Status,
-    /// What a master says of it, if a master made it.
+    /// The error's details, if it came from a master.
     pub failure: Option<Failure>,
 }
 
@@ -58,7 +58,7 @@ impl From<Status> for Refused {
     }
 }
 
-/// A client.
+/// A client that retries each request across the masters.
 pub struct Client {
     masters: Vec<Channel>,
     preferred: usize,
@@ -68,7 +68,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of these masters, that gives a request up after `patience`. `now` tells the wall time.
+    /// Creates a client that abandons a request after `patience`. `now` returns the wall-clock time.
     pub fn new(
         masters: Vec<Channel>,
         mut rng: Rng,
@@ -79,13 +79,13 @@ impl Client {
         Self { masters, preferred, rng, now: Box::new(now), patience }
     }
 
-    /// The id of a new request.
+    /// Returns a new request id.
     pub fn request_id(&mut self) -> RequestId {
         let random = u128::from(self.rng.draw()) << 64 | u128::from(self.rng.draw());
         RequestId::new((self.now)(), random)
     }
 
-    /// Asks until there is an answer or its patience is over.
+    /// Retries a request until a master answers or `patience` runs out.
     pub async fn ask(&mut self, topology: &str, request: &Request) -> Asked {
         let id = self.request_id();
         let deadline = tokio::time::Instant::now() + self.patience;
@@ -110,13 +110,13 @@ impl Client {
     }
 }
 
-/// What an error says of the request, unless it may be asked again.
+/// Converts an error to the request's final outcome. Returns `None` if the request can be retried.
 fn finally(status: Status) -> Option<Asked> {
     let refused = Refused::from(status);
     let code = refused.failure.as_ref().map(|failure| failure.code);
     match (refused.status.code(), code) {
         (_, Some(codes::NOT_AS_EXPECTED)) => Some(Asked::Answered(Answer::Conflict)),
-        // Not now: the change before is still being carried out.
+        // The previous change is still in progress.
         (_, Some(codes::EXECUTORS_MOVING)) => None,
         (Code::NotFound, _) => Some(Asked::Answered(Answer::Missing)),
         (Code::AlreadyExists, _) => Some(Asked::Answered(Answer::Taken)),
@@ -161,7 +161,7 @@ async fn attempt(channel: Channel, topology: &str, request: &Request, id: Reques
         }
         Request::Get => {
             let topology = client.get(GetTopologyRequest { name }).await?.into_inner();
-            // It says itself that it may not be the latest: no answer to who wants that.
+            // A stale read is not linearizable, so retry.
             if topology.stale { Err(Status::unavailable("stale")) } else { Ok(seen(&topology)) }
         }
     }
@@ -176,7 +176,7 @@ fn seen(topology: &Topology) -> Answer {
     })
 }
 
-/// A small topology: words that are counted by two tasks.
+/// Returns the submission of a small word count topology with two counting tasks.
 pub fn submission(topology: &str, slots: u32, mutation: Option<Mutation>) -> SubmitHeader {
     SubmitHeader {
         mutation,
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_submitted_is_a_valid_topology() {
+    fn the_submitted_topology_is_valid() {
         use squall_types::topology::Topology;
         let topology: Topology = serde_json::from_str(&description("words")).unwrap();
         assert_eq!(topology.validate().err(), None);

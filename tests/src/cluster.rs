@@ -18,9 +18,9 @@ use tonic::transport::{Channel, Endpoint};
 use crate::client::{Client, Refused};
 use crate::{Daemon, Network, Rng, binary, sockets, until};
 
-/// How long anything may take that a cluster does by itself.
+/// The deadline for conditions that a cluster should reach unaided.
 pub const SOON: Duration = Duration::from_secs(30);
-/// How much of each master's log is shown when a test fails.
+/// The number of lines of each master's log to print when a test fails.
 const SHOWN: usize = 40;
 
 /// Masters, and the network between them. All are killed when it is dropped.
@@ -28,16 +28,16 @@ const SHOWN: usize = 40;
 pub struct Cluster {
     network: Network,
     running: Vec<Option<Daemon>>,
-    /// Those of the list that each is given; later ones are added.
+    /// The number of masters in the initial member list. Later masters join the cluster.
     founders: usize,
-    /// The feature level that masters which are started from now on take part in at most.
+    /// The highest feature level of masters that start from now on.
     held: Option<u64>,
     dir: TempDir,
     binary: PathBuf,
 }
 
 impl Cluster {
-    /// So many masters that have formed a cluster, behind proxies.
+    /// Starts masters behind proxies, and waits until they form a cluster.
     ///
     /// # Panics
     /// If they don't.
@@ -45,7 +45,7 @@ impl Cluster {
         Self::start_with(binary::squall(), masters).await
     }
 
-    /// The same of this program.
+    /// Like `start`, but runs `binary`.
     ///
     /// # Panics
     /// If they don't form a cluster.
@@ -55,7 +55,7 @@ impl Cluster {
         Self::form(binary, network, dir, masters).await
     }
 
-    /// The same of this program, with nothing between them and their data in this folder: to be measured.
+    /// Starts a cluster for benchmarks: it runs `binary` without proxies, and keeps its data in `dir`.
     ///
     /// # Panics
     /// If they don't form a cluster.
@@ -64,7 +64,8 @@ impl Cluster {
         Self::form(binary, network, dir, masters).await
     }
 
-    /// The same of masters of this feature level: those of a build of before, if one is given ([`binary::of_before`]); else ours, held there.
+    /// Starts a cluster at a feature level. It runs the released build if there is one ([`binary::of_before`]), or else
+    /// the current build limited to that level.
     ///
     /// # Panics
     /// If they don't form a cluster.
@@ -74,7 +75,7 @@ impl Cluster {
         Self::form_at(Some(level), binary::squall(), network, dir, masters).await
     }
 
-    /// Masters that are started from now on are of this feature level, in the same way; none: they are ours.
+    /// Sets the feature level of masters that start from now on, as in `start_at_level`. `None` removes the limit.
     pub const fn hold(&mut self, level: Option<u64>) {
         self.held = level;
     }
@@ -96,7 +97,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts one more master, on an empty disk, and returns its number. It is in nobody's list but its own.
+    /// Starts another master on an empty disk, and returns its number. The other masters' lists do not include it.
     ///
     /// # Panics
     /// If it doesn't listen.
@@ -107,27 +108,27 @@ impl Cluster {
         master
     }
 
-    /// The network between them.
+    /// Returns the network between the masters.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// How many masters there are.
+    /// Returns the number of masters.
     pub fn size(&self) -> usize {
         self.running.len()
     }
 
-    /// What a master is called.
+    /// Returns a master's name.
     pub fn name(master: usize) -> String {
         format!("m-{master}")
     }
 
-    /// Where a master keeps its data.
+    /// Returns a master's data directory.
     pub fn data_dir(&self, master: usize) -> PathBuf {
         self.dir.path().join(Self::name(master))
     }
 
-    /// A channel to a master; it connects again by itself.
+    /// Returns a channel to a master, which reconnects automatically.
     pub fn channel(&self, master: usize) -> Channel {
         channel(self.network.address(master))
     }
@@ -137,12 +138,12 @@ impl Cluster {
         (0..self.size()).map(|master| self.channel(master)).collect()
     }
 
-    /// A client of all masters, that gives up after `patience`.
+    /// Returns a client of all masters that abandons a request after `patience`.
     pub fn client(&self, seed: u64, patience: Duration) -> Client {
         Client::new(self.channels(), Rng::new(seed), patience, now)
     }
 
-    /// A master's process.
+    /// Returns a master's process id.
     ///
     /// # Panics
     /// If it doesn't run.
@@ -181,7 +182,7 @@ impl Cluster {
         daemon.kill().expect("a child can be waited for");
     }
 
-    /// Stops a master's process where it is (SIGSTOP).
+    /// Pauses a master's process (SIGSTOP).
     ///
     /// # Panics
     /// If it doesn't run.
@@ -189,7 +190,7 @@ impl Cluster {
         self.daemon(master).signal(Signal::STOP).expect("it runs");
     }
 
-    /// Lets a paused master go on (SIGCONT).
+    /// Resumes a paused master (SIGCONT).
     ///
     /// # Panics
     /// If it doesn't run.
@@ -205,7 +206,7 @@ impl Cluster {
         self.daemon(master).signal(Signal::TERM).expect("it runs");
     }
 
-    /// Waits until a master has ended by itself, and says how.
+    /// Waits for a master to exit, and returns its exit status.
     ///
     /// # Panics
     /// If it doesn't end.
@@ -221,7 +222,7 @@ impl Cluster {
         status
     }
 
-    /// Takes a master's disk away. It must not run.
+    /// Deletes the data of a master, which must not be running.
     ///
     /// # Panics
     /// If it runs or the disk can't be emptied.
@@ -230,17 +231,17 @@ impl Cluster {
         fs::remove_dir_all(self.data_dir(master)).expect("it has data");
     }
 
-    /// The end of what a master has said, over all its lives.
+    /// Returns the end of a master's log, which spans restarts.
     pub fn said(&self, master: usize) -> String {
         crate::daemon::tail(&self.log(master), 400)
     }
 
-    /// How often a master has said that it is up, over all its lives.
+    /// Counts the times that a master has logged that it is up.
     pub fn times_up(&self, master: usize) -> usize {
         crate::daemon::tail(&self.log(master), usize::MAX).matches(" is up at ").count()
     }
 
-    /// Who the masters are, as one of them answers.
+    /// Lists the masters, as reported by the master `asked`.
     ///
     /// # Errors
     /// If it doesn't.
@@ -249,7 +250,7 @@ impl Cluster {
         Ok(answer.into_inner())
     }
 
-    /// Waits until one of these leads, as all of them say, and returns it.
+    /// Waits until the given masters agree that one of them is the leader, and returns it.
     ///
     /// # Panics
     /// If they come to no agreement.
@@ -275,7 +276,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all masters run in one cluster and have applied the same.
+    /// Waits until all masters are in one cluster and have applied the same log entries.
     ///
     /// # Panics
     /// If they don't.
@@ -284,7 +285,7 @@ impl Cluster {
         self.formed_of(&all).await;
     }
 
-    /// Waits until these masters and no others are the cluster, all with a vote, and have applied the same.
+    /// Waits until exactly these masters are members, all of them vote, and all have applied the same log entries.
     ///
     /// # Panics
     /// If they don't.
@@ -335,7 +336,7 @@ impl Cluster {
         command
     }
 
-    /// Waits until a master listens, and tells the network where.
+    /// Waits until a master listens, and points its proxy at that port.
     ///
     /// # Panics
     /// If it doesn't.
@@ -360,13 +361,13 @@ impl Drop for Cluster {
     }
 }
 
-/// A channel to this address that connects when it is needed, again and again.
+/// Returns a channel that connects lazily and reconnects automatically.
 pub fn channel(address: SocketAddr) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address is a URI's authority");
     endpoint.connect_timeout(Duration::from_secs(1)).connect_lazy()
 }
 
-/// The wall time.
+/// Returns the wall-clock time.
 pub fn now() -> UnixMillis {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     UnixMillis::new(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))

@@ -4,26 +4,26 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// How often is counted.
+/// The sampling interval.
 const STEP: Duration = Duration::from_millis(20);
-/// What a rate has to hold for, to be back.
+/// The time for which a rate must hold to count as recovered.
 const SECOND: Duration = Duration::from_secs(1);
-/// No part of that second of this length may be under half of the rate: what has been held up and comes at once is no rate.
+/// Each part of that second must reach half the rate, so that a burst of delayed messages does not count as recovery.
 const PART: Duration = Duration::from_millis(200);
 /// The share of the offered rate that has to arrive.
 pub const SHARE: f64 = 0.95;
 
-/// Counts, each with its moment, both ascending.
+/// Samples of a cumulative count, in time order.
 #[derive(Clone, Debug, Default)]
 pub struct Curve(Vec<(Duration, u64)>);
 
 impl Curve {
-    /// From moments and how many had arrived by then.
+    /// Creates a curve from pairs of a time and the count at that time.
     pub fn new(samples: Vec<(Duration, u64)>) -> Self {
         Self(samples)
     }
 
-    /// How many had arrived by a moment, in between two counts by a straight line.
+    /// Returns the count at `moment`, interpolated linearly between samples.
     fn at(&self, moment: Duration) -> f64 {
         let after = self.0.partition_point(|(time, _)| *time <= moment);
         match (after.checked_sub(1).map(|it| self.0[it]), self.0.get(after)) {
@@ -45,13 +45,13 @@ impl Curve {
         self.arrived(from, SECOND) >= SHARE * rate && parts.into_iter().all(|it| it >= rate * PART.as_secs_f64() / 2.0)
     }
 
-    /// When the first second at nearly the whole rate began after the first that wasn't one; the moment itself, if all are.
+    /// Returns the time when the rate recovered from its first dip after `since`, or `since` if there was no dip.
     pub fn back(&self, since: Duration, rate: f64) -> Option<Duration> {
         self.dip(since, rate).map(|dip| dip.map_or(since, |(_, back)| back))
     }
 
-    /// From when to when seconds began that were short of the rate, the first such stretch at or after a moment; `Some(None)`: no second that
-    /// is over was short, `None`: it isn't over.
+    /// Returns the first range of start times, at or after `since`, whose one-second windows fall short of `rate`.
+    /// Returns `Some(None)` if there is no dip, and `None` if it is too early to tell where it ends.
     pub fn dip(&self, since: Duration, rate: f64) -> Option<Option<(Duration, Duration)>> {
         let last = self.0.last()?.0;
         let starts = std::iter::once(since).chain(self.0.iter().map(|(time, _)| *time).filter(|time| *time > since));
@@ -63,14 +63,14 @@ impl Curve {
         }
     }
 
-    /// The fewest that arrived in a second between these moments, wherever it begins.
+    /// Returns the lowest count in any one-second window between `from` and `to`.
     pub fn worst_second(&self, from: Duration, to: Duration) -> f64 {
         let starts = self.0.iter().map(|(time, _)| *time).filter(|it| *it >= from && *it + SECOND <= to);
         starts.map(|start| self.arrived(start, SECOND)).fold(f64::INFINITY, f64::min)
     }
 }
 
-/// Counts by itself, all the time, until it is dropped.
+/// Samples a count on a background thread until it is dropped.
 #[derive(Debug)]
 pub struct Watch {
     began: Instant,
@@ -85,7 +85,7 @@ struct Shared {
 }
 
 impl Watch {
-    /// Of what this says has arrived.
+    /// Starts sampling `count`.
     pub fn new(count: impl Fn() -> u64 + Send + 'static) -> Self {
         let began = Instant::now();
         let shared = Arc::new(Mutex::new(Shared::default()));
@@ -105,15 +105,15 @@ impl Watch {
         Self { began, shared, counting: Some(counting) }
     }
 
-    /// The moment, on the curve's clock.
+    /// Returns the current time on the curve's clock.
     pub fn now(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// What has been counted since a moment.
+    /// Returns the curve from `moment` on.
     pub fn since(&self, moment: Duration) -> Curve {
         let shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
-        // With the count before, so that the moment itself lies on it.
+        // Include the preceding sample, so that the curve covers `moment` itself.
         let first = shared.samples.partition_point(|(time, _)| *time <= moment).saturating_sub(1);
         Curve::new(shared.samples[first..].to_vec())
     }
@@ -123,7 +123,7 @@ impl Drop for Watch {
     fn drop(&mut self) {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner).over = true;
         if let Some(counting) = self.counting.take() {
-            // If it panicked, that was shown.
+            // A panic in the thread has already been printed.
             let _ = counting.join();
         }
     }
@@ -137,7 +137,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// So many a second, step by step; 0 in these stretches.
+    /// Builds a curve that grows by `rate` per second, except during the ranges in `still`.
     fn curve(rate: u64, seconds: u64, still: &[(u64, u64)]) -> Curve {
         let mut count = 0;
         let moves = |at: u64| !still.iter().any(|(from, to)| (*from..*to).contains(&at));
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn a_rate_is_back_when_its_first_whole_second_begins() {
         let curve = curve(1_000, 10, &[(3_000, 5_000)]);
-        // A second may be short of a twentieth.
+        // A second may fall 5% short.
         assert_eq!(curve.back(ms(3_000), 1_000.0), Some(ms(4_960)));
         assert_eq!(curve.back(ms(0), 1_000.0), Some(ms(4_960)), "it was well for a while before it was disturbed");
         assert_eq!(curve.dip(ms(0), 1_000.0), Some(Some((ms(2_060), ms(4_960)))));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_held_up_and_comes_at_once_is_no_rate() {
+    fn a_burst_of_delayed_messages_does_not_count_as_recovery() {
         let mut samples = curve(1_000, 4, &[(1_000, 1_400)]).0;
         samples.iter_mut().filter(|(time, _)| *time >= ms(1_400)).for_each(|(_, count)| *count += 400);
         let curve = Curve::new(samples);

@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// A running program in a process group of its own, which is killed and waited for when this is dropped. What it says goes to a file.
+/// A program that runs in its own process group, with its output in a file. Dropping it kills the group and waits for
+/// the program.
 #[derive(Debug)]
 pub struct Daemon {
     child: Child,
@@ -16,7 +17,7 @@ pub struct Daemon {
 }
 
 impl Daemon {
-    /// Starts the program; what it prints is added to the file `log`.
+    /// Starts the program, and appends its output to the file `log`.
     ///
     /// # Errors
     /// If the file can't be opened or the program can't be started.
@@ -27,12 +28,12 @@ impl Daemon {
         Ok(Self { child, log: log.to_owned() })
     }
 
-    /// Its process.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, if the program has exited.
     ///
     /// # Errors
     /// If the system can't say.
@@ -56,7 +57,7 @@ impl Daemon {
         self.end()
     }
 
-    /// The end of what it has said.
+    /// Returns the last lines of the program's output.
     pub fn said(&self, lines: usize) -> String {
         tail(&self.log, lines)
     }
@@ -66,7 +67,7 @@ impl Daemon {
     }
 
     fn end(&mut self) -> io::Result<()> {
-        // A group that is gone already has ended by itself.
+        // The group may have exited already.
         let _ = kill_process_group(self.group(), Signal::KILL);
         self.child.wait().map(drop)
     }
@@ -74,7 +75,7 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // Nothing can be done about a failure here, and the test has its own.
+        // Ignore errors, so as not to hide the test's own failure.
         let _ = self.end();
     }
 }
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_it_says_is_kept_and_how_it_ended_is_seen() {
+    async fn captures_output_and_exit_status() {
         let dir = tempfile::tempdir().unwrap();
         let mut daemon = Daemon::start(&mut shell("echo one; echo two >&2; exit 3"), &dir.path().join("log")).unwrap();
         let status = until("the end", Duration::from_secs(30), || {

@@ -16,30 +16,30 @@ use tokio::task::JoinSet;
 
 use crate::sockets::{self, Ports};
 
-/// How the line from one master to another is.
+/// The state of the link from one master to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Line {
-    /// Whole.
+    /// The link is healthy.
     #[default]
     Open,
-    /// Everything takes so much longer, each way.
+    /// Data is delayed by this long in each direction.
     Slow(Duration),
-    /// Nothing comes through, either way, and nobody is told; what was sent arrives when the line is whole again.
+    /// Data is silently held back in both directions, and arrives when the link heals.
     Cut,
-    /// What the caller sends doesn't arrive; what it is sent does.
+    /// Only data from the caller is held back.
     CutForth,
-    /// What the caller is sent doesn't arrive; what it sends does.
+    /// Only data to the caller is held back.
     CutBack,
     /// The called side sees the end of the connection, the caller doesn't.
     HalfOpen,
-    /// Connections end, new ones too, at both sides.
+    /// Existing and new connections are closed at both ends.
     Refused,
 }
 
-/// All that proxies go by.
+/// The state that all proxies share.
 #[derive(Clone, Debug, Default)]
 struct Rules {
-    /// By caller and called. What isn't here is open.
+    /// Link states by caller and callee. Links that are not listed are open.
     lines: BTreeMap<(usize, usize), Line>,
     /// The masters that are running.
     masters: BTreeMap<usize, Running>,
@@ -58,14 +58,14 @@ impl Rules {
     }
 }
 
-/// Who calls whom; a client isn't known.
+/// The caller and callee of a connection. `from` is `None` for a client.
 #[derive(Clone, Copy, Debug)]
 struct Way {
     from: Option<usize>,
     to: usize,
 }
 
-/// The proxies. They end when it is dropped.
+/// The proxies in front of the masters. Dropping the network stops them.
 #[derive(Debug)]
 pub struct Network {
     rules: watch::Sender<Rules>,
@@ -75,7 +75,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// A proxy for each of so many masters, at ports from the kernel.
+    /// Starts a proxy for each master, on an ephemeral port.
     ///
     /// # Errors
     /// If a port can't be had.
@@ -87,7 +87,7 @@ impl Network {
         Ok(network)
     }
 
-    /// One more proxy, for one more master; returns its number.
+    /// Starts a proxy for another master, and returns that master's number.
     ///
     /// # Errors
     /// If a port can't be had.
@@ -104,7 +104,7 @@ impl Network {
         Self { rules, addresses, callers, proxies: JoinSet::new() }
     }
 
-    /// Addresses for so many masters to listen at themselves: nothing can be broken, and nothing is in the way.
+    /// Picks addresses for the masters to listen on directly. There are no proxies, so no faults and no overhead.
     ///
     /// # Errors
     /// If a port can't be had.
@@ -113,17 +113,17 @@ impl Network {
         for _ in 0..masters {
             listeners.push(TcpListener::bind("127.0.0.1:0").await?);
         }
-        // All at once, so that no two are the same; they are free again when this returns.
+        // Hold all the listeners at once so that the ports differ. They are released when this returns.
         let addresses = listeners.iter().map(TcpListener::local_addr).collect::<io::Result<_>>()?;
         Ok(Self::without_proxies(addresses))
     }
 
-    /// Whether masters listen at their addresses themselves.
+    /// Returns `true` if there are no proxies.
     pub fn is_direct(&self) -> bool {
         self.proxies.is_empty()
     }
 
-    /// Where a master is reached.
+    /// Returns the address at which peers and clients reach a master.
     pub fn address(&self, master: usize) -> SocketAddr {
         self.addresses[master]
     }
@@ -137,21 +137,21 @@ impl Network {
         });
     }
 
-    /// A master has ended.
+    /// Records that a master has exited.
     pub fn ended(&self, master: usize) {
         self.rules.send_modify(|rules| {
             rules.masters.remove(&master);
         });
     }
 
-    /// From now on the line from one master to another is like this.
+    /// Sets the state of the link from one master to another.
     pub fn set(&self, from: usize, to: usize, line: Line) {
         self.rules.send_modify(|rules| {
             rules.lines.insert((from, to), line);
         });
     }
 
-    /// From now on all lines between these masters and the others are like this, whoever calls.
+    /// Sets the state of all links between these masters and the others, in both directions.
     pub fn between(&self, some: &[usize], line: Line) {
         let others = || (0..self.addresses.len()).filter(|it| !some.contains(it));
         for (one, other) in some.iter().flat_map(|one| others().map(move |other| (*one, other))) {
@@ -160,7 +160,7 @@ impl Network {
         }
     }
 
-    /// Every line is whole.
+    /// Opens every link.
     pub fn heal(&self) {
         self.rules.send_modify(|rules| rules.lines.clear());
     }
@@ -179,14 +179,15 @@ async fn accept(listener: TcpListener, to: usize, rules: watch::Receiver<Rules>,
     }
 }
 
-/// Finds out who connects. The kernel's tables are long, so they are read once for all that wait, and never twice at the same time.
+/// Identifies the process behind each connection. The kernel's socket tables are long, so one read serves all waiting
+/// lookups, and reads never overlap.
 #[derive(Clone, Debug)]
 struct Callers(mpsc::UnboundedSender<(Ports, oneshot::Sender<Option<usize>>)>);
 
 impl Callers {
     fn of(rules: watch::Receiver<Rules>) -> Self {
         let (asked, mut waiting) = mpsc::unbounded_channel::<(Ports, oneshot::Sender<Option<usize>>)>();
-        // Ends with the last proxy.
+        // The task exits when the last proxy does.
         tokio::spawn(async move {
             let mut batch = Vec::new();
             while waiting.recv_many(&mut batch, usize::MAX).await > 0 {
@@ -196,7 +197,7 @@ impl Callers {
                 for (peer, answer) in batch.drain(..) {
                     let owner = owners.get(&peer);
                     let master = owner.and_then(|pid| masters.iter().find(|(_, it)| it.pid == *pid));
-                    // Whose connection has ended meanwhile doesn't matter.
+                    // The connection may have closed already.
                     let _ = answer.send(master.map(|(master, _)| *master));
                 }
             }
@@ -204,7 +205,7 @@ impl Callers {
         Self(asked)
     }
 
-    /// The master that connects from there; none, if it is a client.
+    /// Returns the master that owns the socket, or `None` for a client.
     async fn who(&self, peer: Ports) -> Option<usize> {
         let (answer, answered) = oneshot::channel();
         self.0.send((peer, answer)).ok()?;
@@ -212,10 +213,10 @@ impl Callers {
     }
 }
 
-/// Carries one connection until either side ends it or the line does.
+/// Proxies one connection until either side closes it or the link refuses it.
 async fn serve(caller: TcpStream, way: Way, mut rules: watch::Receiver<Rules>) {
     let Some(called) = reach(way, &mut rules).await else { return };
-    // Small messages are not to wait for more.
+    // Do not delay small messages.
     let _ = (caller.set_nodelay(true), called.set_nodelay(true));
     let ((from_caller, to_caller), (from_called, to_called)) = (caller.into_split(), called.into_split());
     let forth = pump(from_caller, to_called, way, Direction::Forth, rules.clone());
@@ -227,7 +228,7 @@ async fn serve(caller: TcpStream, way: Way, mut rules: watch::Receiver<Rules>) {
     }
 }
 
-/// Connects to the called side once the line lets it. `None`: it can't be reached.
+/// Connects to the callee once the link allows it. Returns `None` if the callee is unreachable.
 async fn reach(way: Way, rules: &mut watch::Receiver<Rules>) -> Option<TcpStream> {
     let seen =
         rules.wait_for(|rules| !matches!(rules.line(way), Line::Cut | Line::CutForth | Line::CutBack | Line::HalfOpen));
@@ -254,7 +255,7 @@ enum Direction {
 }
 
 impl Direction {
-    /// Whether a line lets bytes through this way.
+    /// Returns `true` if `line` lets data through in this direction.
     fn passes(self, line: Line) -> bool {
         match line {
             Line::Open | Line::Slow(_) | Line::Refused => true,
@@ -265,7 +266,7 @@ impl Direction {
     }
 }
 
-/// Carries bytes one way until there are no more.
+/// Copies bytes in one direction until the stream ends.
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -278,14 +279,14 @@ async fn pump(
         let taken = tokio::select! {
             taken = from.read(&mut buffer) => taken.ok()?,
             () = halved(way, direction, &mut rules) => {
-                // The called side's halves go with this; the caller hears nothing until the line is another.
+                // Close the callee's side. The caller notices nothing until the link's state changes.
                 drop(to);
                 let _ = rules.wait_for(|rules| rules.line(way) != Line::HalfOpen).await;
                 return None;
             }
         };
         if taken == 0 {
-            // Nor does the caller hear of the called side's end while the line is half open.
+            // Hide the callee's close from the caller while the link is half open.
             let _ = rules.wait_for(|rules| rules.line(way) != Line::HalfOpen).await;
             return None;
         }
@@ -297,7 +298,7 @@ async fn pump(
     }
 }
 
-/// Returns once the line is half open; only the way that ends at the called side looks.
+/// Returns once the link is half open. Never returns for the direction towards the caller.
 async fn halved(way: Way, direction: Direction, rules: &mut watch::Receiver<Rules>) {
     if direction == Direction::Back || rules.wait_for(|rules| rules.line(way) == Line::HalfOpen).await.is_err() {
         std::future::pending::<()>().await;
@@ -368,7 +369,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_line_takes_its_time() {
+    async fn a_slow_line_delays_data() {
         let mut pair = pair().await;
         pair.network.set(0, 1, Line::Slow(Duration::from_millis(200)));
         let start = std::time::Instant::now();
@@ -395,7 +396,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_are_not_masters_and_their_lines_stay_whole() {
+    async fn client_connections_are_never_cut() {
         let pair = pair().await;
         pair.network.ended(0);
         pair.network.between(&[0], Line::Cut);

@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
-/// Numbers that look random and are the same for the same seed (splitmix64).
+/// A deterministic pseudorandom number generator (splitmix64).
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// From this seed.
+    /// Creates a generator from `seed`.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Another that doesn't depend on how much is drawn from this one; `purpose` tells several apart.
+    /// Derives an independent generator without advancing this one. Each `purpose` gives a different sequence.
     pub fn fork(&self, purpose: u64) -> Self {
         let mut other = Self(self.0 ^ purpose.wrapping_mul(0xd6e8_feb8_6659_fd93));
         Self(other.draw())
@@ -27,29 +27,29 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// One of `0..bound`; `bound` is at least 1.
+    /// Returns a number in `0..bound`. `bound` must be at least 1.
     pub fn below(&mut self, bound: usize) -> usize {
         let bound = u64::try_from(bound).expect("a usize fits");
         usize::try_from(self.draw() % bound).expect("less than a usize")
     }
 
-    /// Whether something of this many in a hundred happens.
+    /// Returns `true` with a probability of `chance` percent.
     pub fn percent(&mut self, chance: usize) -> bool {
         self.below(100) < chance
     }
 
-    /// A time between these, to the millisecond.
+    /// Returns a duration in `least..=most`, in steps of a millisecond.
     pub fn between(&mut self, least: Duration, most: Duration) -> Duration {
         let span = usize::try_from((most - least).as_millis()).expect("minutes at most");
         least + Duration::from_millis(self.below(span + 1) as u64)
     }
 
-    /// One of these.
+    /// Returns a random element.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len())]
     }
 
-    /// So many bytes into here.
+    /// Fills `bytes` with random data.
     pub fn fill(&mut self, bytes: &mut [u8]) {
         for chunk in bytes.chunks_mut(8) {
             let drawn = self.draw().to_le_bytes();

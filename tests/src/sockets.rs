@@ -43,7 +43,7 @@ fn table() -> Vec<Socket> {
     text.lines().skip(1).filter_map(socket).collect()
 }
 
-/// A line as `0: 0100007F:1CE8 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 30123 1 …`.
+/// Parses a line such as `0: 0100007F:1CE8 00000000:0000 0A 00000000:00000000 00:00000000 00000000 0 0 30123 1 …`.
 fn socket(line: &str) -> Option<Socket> {
     let fields: Vec<_> = line.split_whitespace().collect();
     let port = |index: usize| u16::from_str_radix(fields.get(index)?.rsplit(':').next()?, 16).ok();
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_found_by_what_it_listens_on_and_by_its_connections() {
+    fn finds_the_listening_ports_and_connections_of_a_process() {
         let own = std::process::id();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();

@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// How often a condition is looked at.
+/// The shortest interval between polls.
 const PAUSE: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// Asks again and again until there is an answer, and returns it.
+/// Polls `look` until it succeeds, and returns its value.
 ///
 /// # Panics
 /// If there is none within `limit`; shows what was awaited and why the last look failed.
@@ -21,7 +21,7 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     poll(|waited| (waited / 10).clamp(PAUSE, MAX_BACKOFF), what, limit, look).await
 }
 
-/// The same of what costs more to look at, with so long a pause between two looks.
+/// Like `until`, but with a fixed interval between polls, for checks that are expensive.
 ///
 /// # Panics
 /// If there is none within `limit`; shows what was awaited and why the last look failed.
@@ -72,13 +72,13 @@ mod tests {
 
     #[tokio::test]
     #[should_panic(expected = "not within 50ms: a pig that flies; at last: it walks")]
-    async fn what_never_comes_is_named() {
+    async fn a_timeout_names_the_condition_and_the_last_error() {
         until("a pig that flies", Duration::from_millis(50), || async { Err::<(), _>("it walks") }).await;
     }
 
     #[tokio::test]
     #[should_panic(expected = "not within 50ms")]
-    async fn a_look_that_hangs_does_not_hang_the_test() {
+    async fn a_check_that_hangs_times_out() {
         until("an end", Duration::from_millis(50), std::future::pending::<Result<(), String>>).await;
     }
 }

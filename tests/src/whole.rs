@@ -22,7 +22,7 @@ use on_hosts::Hosted;
 use processes::ends;
 pub use processes::{Started, kill, signal};
 
-/// How long anything may take that a cluster does by itself.
+/// The deadline for conditions that a cluster should reach unaided.
 pub const SOON: Duration = Duration::from_secs(60);
 
 /// A daemon of the cluster.
@@ -32,13 +32,13 @@ pub struct Member {
     pub role: String,
     /// Its name.
     pub name: String,
-    /// Its process.
+    /// The process id.
     pub pid: i32,
-    /// Where it listens.
+    /// The gRPC address.
     pub address: String,
     /// The address of its metrics.
     pub http: String,
-    /// Where its data is.
+    /// The data directory.
     pub data_dir: PathBuf,
 }
 
@@ -47,25 +47,25 @@ pub struct Member {
 pub struct SlotProcess {
     /// The worker that it is on.
     pub worker: String,
-    /// The slot's number there.
+    /// The slot's number on its worker.
     pub number: u64,
-    /// Its process.
+    /// The process id.
     pub pid: i32,
-    /// Which of the slot's lives.
+    /// The slot's incarnation, which changes with each restart.
     pub incarnation: u64,
-    /// What it does.
+    /// The slot's state, such as `running`.
     pub state: String,
 }
 
-/// Masters and workers as real processes. All of them, and all slots, are gone once it is dropped.
+/// Masters and workers as real processes. Dropping the cluster kills them and all slots.
 #[derive(Debug)]
 pub struct Whole {
     up: Vec<Child>,
     dir: TempDir,
     members: Vec<Member>,
-    /// What verbs show of who calls.
+    /// The credential flags to pass to CLI commands.
     shown: Vec<String>,
-    /// Where each runs, if each host is one of its own.
+    /// The virtual hosts, if the daemons run on them.
     on: Option<Hosted>,
 }
 
@@ -93,17 +93,17 @@ impl Whole {
         self.members.iter().find(|it| it.name == name).expect("it is one of the cluster")
     }
 
-    /// Kills a daemon (SIGKILL), and nothing that it has started.
+    /// Kills a daemon (SIGKILL), and leaves its slots running.
     pub fn kill(&self, name: &str) {
         kill(self.pid(name));
     }
 
-    /// The process of a daemon; 0 if it has none now.
+    /// Returns a daemon's pid, or 0 if it has no process.
     pub fn pid(&self, name: &str) -> i32 {
         self.on.as_ref().map_or_else(|| self.member(name).pid, |on| on.pid(name))
     }
 
-    /// Stops a daemon where it is (SIGSTOP), until it is let go on.
+    /// Pauses a daemon (SIGSTOP).
     ///
     /// # Panics
     /// If it doesn't run.
@@ -111,7 +111,7 @@ impl Whole {
         self.signal(name, Signal::STOP);
     }
 
-    /// The processes that run in a worker's slots now, whether masters know of them or not.
+    /// Returns the pids of a worker's running slots, including any that the masters do not know about.
     ///
     /// # Panics
     /// If it is none of this cluster's.
@@ -127,7 +127,7 @@ impl Whole {
         self.signal(name, Signal::TERM);
     }
 
-    /// Lets a daemon go on that was stopped (SIGCONT).
+    /// Resumes a paused daemon (SIGCONT).
     ///
     /// # Panics
     /// If it doesn't run.
@@ -143,7 +143,7 @@ impl Whole {
         }
     }
 
-    /// The master that leads.
+    /// Waits until there is a leader, and returns its name.
     ///
     /// # Panics
     /// If none comes to lead.
@@ -162,13 +162,13 @@ impl Whole {
         slots.iter().filter(|slot| slot.worker == name).for_each(|slot| kill(slot.pid));
     }
 
-    /// Starts a daemon again as it was, beside `squall up`; it belongs to the caller.
+    /// Restarts a daemon with the same address and data, outside `squall up`. The caller owns the process.
     ///
     /// # Panics
     /// If it can't be started.
     pub fn start_again(&self, name: &str) -> Child {
         let Member { role, address, data_dir, pid, .. } = self.member(name);
-        // Until it is gone it has its port and its data.
+        // The old process holds the port and the data directory until it exits.
         ends(*pid);
         let masters: Vec<_> =
             self.members.iter().filter(|it| it.role == "master").map(|it| it.address.clone()).collect();
@@ -182,7 +182,7 @@ impl Whole {
         command.spawn().expect("squall can be started")
     }
 
-    /// The same for several, which end with what is returned.
+    /// Restarts several daemons. Dropping the result kills them.
     ///
     /// # Panics
     /// If they can't be started.
@@ -190,7 +190,7 @@ impl Whole {
         Started(names.iter().map(|name| self.start_again(name)).collect())
     }
 
-    /// What a verb says.
+    /// Runs a CLI command against the cluster, and returns its output.
     ///
     /// # Panics
     /// If it can't be run.
@@ -207,7 +207,7 @@ impl Whole {
         command
     }
 
-    /// Runs a verb beside the test, which ends with what is returned. What it says is in a file.
+    /// Starts a CLI command in the background, with its output in the file `said`. Dropping the result kills it.
     ///
     /// # Panics
     /// If it can't be run.
@@ -216,7 +216,7 @@ impl Whole {
         Started(vec![self.verb(line).stdout(said).spawn().expect("squall can be run")])
     }
 
-    /// What a verb says, as JSON.
+    /// Runs a CLI command, and parses its output as JSON.
     ///
     /// # Errors
     /// What it said instead.
@@ -228,7 +228,8 @@ impl Whole {
         serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())
     }
 
-    /// How often the processes of a topology have lost each other, or what one has sent to another, since they were started. All have to be heard.
+    /// Counts the times that a topology's slots have lost a peer or data sent to one, since they started. Every slot
+    /// must be reporting.
     ///
     /// # Errors
     /// Why it isn't known.
@@ -241,7 +242,7 @@ impl Whole {
         of["slots_lost"].as_u64().ok_or_else(|| said.to_string())
     }
 
-    /// The last step of a move of executors, as an event, if one is under way.
+    /// Returns the latest event of the migration in progress, if there is one.
     pub fn moving(&self) -> Option<String> {
         moving(&String::from_utf8_lossy(&self.squall(&["events"]).stdout)).map(str::to_owned)
     }
@@ -271,7 +272,7 @@ impl Whole {
         self.slots_that("all slots run", topology, |slots| slots.iter().all(|slot| slot.state == "running")).await
     }
 
-    /// Waits until the slots of a topology are as wanted, and returns them.
+    /// Waits until the slots of a topology satisfy `wanted`, and returns them.
     ///
     /// # Panics
     /// If they aren't.
@@ -295,10 +296,10 @@ impl Drop for Whole {
             eprintln!("---- the cluster has said\n{}", shown(self.dir.path()));
         }
         if self.on.take().is_some() {
-            // Their hosts are gone, and all that ran there.
+            // Dropping the hosts killed all their processes.
             return;
         }
-        // Slots are in groups of their own, and run on without their daemons.
+        // Slots have their own process groups and outlive their daemons, so kill them separately.
         for up in &mut self.up {
             let _ = rustix::process::kill_process(Pid::from_child(up), Signal::KILL);
             let _ = up.wait();
@@ -308,14 +309,14 @@ impl Drop for Whole {
     }
 }
 
-/// The processes that have held a worker's slots last.
+/// Returns the pids in the lock files of a worker's slots.
 fn holders(worker: &Member) -> impl Iterator<Item = i32> + use<> {
     let slots = std::fs::read_dir(worker.data_dir.join("slots")).into_iter().flatten().flatten();
     let holders = slots.filter_map(|slot| std::fs::read_to_string(slot.path().join("lock")).ok());
     holders.filter_map(|pid| pid.trim().parse().ok())
 }
 
-/// The program, and nothing of what this process was told.
+/// Returns a `squall` command without this process's `SQUALL_` variables.
 fn squall() -> Command {
     cleared(Command::new(binary::squall()))
 }
@@ -341,7 +342,7 @@ fn pid(said: &Value) -> i32 {
     said.as_i64().and_then(|pid| i32::try_from(pid).ok()).unwrap_or_default()
 }
 
-/// The last step of a move that isn't over, of these events.
+/// Returns the last migration event in `events`, unless that migration has ended.
 fn moving(events: &str) -> Option<&str> {
     let last = events.lines().rfind(|line| line.contains("move-"))?;
     let over = ["move-finished", "move-undone"].iter().any(|kind| last.contains(kind));

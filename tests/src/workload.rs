@@ -8,7 +8,7 @@ use crate::Rng;
 use crate::client::{Asked, Client, Refused};
 use crate::linear::{Answer, Recorder, Request};
 
-/// One client's part: requests about a few topologies, drawn at random.
+/// A client that sends random requests about a few topologies.
 pub struct Worker {
     client: Client,
     number: u32,
@@ -20,7 +20,7 @@ pub struct Worker {
     seen: BTreeMap<String, u64>,
 }
 
-/// Numbers that no two writes share. Its clones count on together.
+/// A counter that gives each write a unique value. Clones share the counter.
 #[derive(Clone, Debug, Default)]
 pub struct Values(Arc<AtomicU32>);
 
@@ -31,7 +31,7 @@ impl Values {
 }
 
 impl Worker {
-    /// A client with a number of its own, that shares topologies, values and the record with others.
+    /// Creates a worker. `number` identifies it in the history, and it shares the last three arguments with the others.
     pub fn new(
         client: Client,
         number: u32,
@@ -43,7 +43,7 @@ impl Worker {
         Self { client, number, rng, topologies, values, recorder, seen: BTreeMap::new() }
     }
 
-    /// Asks one thing; returns the revision of the change if one was acknowledged.
+    /// Sends one random request. Returns the revision if a change was acknowledged.
     ///
     /// # Errors
     /// If the API refused what it has no reason to refuse.
@@ -88,7 +88,7 @@ impl Worker {
         }
     }
 
-    /// Keeps what the answer shows for compare-and-set; the revision of a change.
+    /// Remembers the answer's revision for later compare-and-set writes, and returns it if the answer is for a change.
     fn learn(&mut self, topology: &str, answer: &Answer) -> Option<u64> {
         match answer {
             Answer::Applied { revision } => {

@@ -7,21 +7,21 @@ use std::time::Duration;
 use super::schedule::Kind;
 use crate::books::Balance;
 
-/// Faults that were made good, how long each took, and what the books say.
+/// The recovery time of each fault, and the final message totals.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     recoveries: BTreeMap<(bool, Kind), Vec<Duration>>,
-    /// At the end.
+    /// The message totals, once the run has ended.
     pub balance: Option<Balance>,
 }
 
 impl Report {
-    /// A fault was made good in this time; `paired`: with another.
+    /// Records the recovery time of a fault. `paired` means that it overlapped with another fault.
     pub fn note(&mut self, kind: Kind, paired: bool, took: Duration) {
         self.recoveries.entry((paired, kind)).or_default().push(took);
     }
 
-    /// How many were made good.
+    /// Returns the number of faults that the cluster recovered from.
     pub fn faults(&self) -> usize {
         self.recoveries.values().map(Vec::len).sum()
     }
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_of_each_kind_how_often_and_how_long() {
+    fn reports_the_count_and_recovery_times_of_each_kind() {
         let mut report = Report::default();
         for seconds in [3, 1, 2] {
             report.note(Kind::Node, false, Duration::from_secs(seconds));

@@ -14,31 +14,31 @@ use crate::hosts::Spoilt;
 use crate::until_at;
 use crate::whole::{SlotProcess, Whole};
 
-/// The disk of the last worker, in MiB: room for packages, and not much to fill.
+/// The disk size of the last worker, in MiB: large enough for packages, and quick to fill.
 const DISK: u32 = 1_536;
 
-/// Between two looks by means of the command line, which takes part of the machine.
+/// The interval between polls. Each poll runs the CLI, which competes with the cluster for CPU.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How long executors that are to be spread have before it is asked for again.
+/// The interval between requests to spread the executors evenly.
 const SPREAD: Duration = Duration::from_secs(1);
 
-/// What to run.
+/// The settings of a chaos run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// The schedule's.
+    /// The seed of the schedule.
     pub seed: u64,
     /// No fault begins after this time.
     pub time: Duration,
-    /// How many messages a second each of two spouts emits.
+    /// The rate of each of the two spouts, in messages per second.
     pub rate: u64,
-    /// How long all may take to be well again after a turn, before the run has failed.
+    /// The run fails if recovery from a turn takes longer than this.
     pub patience: Duration,
     /// Whether recovery means the full offered rate, which a slow machine may not reach. Otherwise it means progress.
     pub full_rate: bool,
 }
 
-/// Runs it, prints each turn, and closes the books.
+/// Runs the schedule, prints each turn, and checks that no acked message is missing.
 ///
 /// # Panics
 /// If something acked is missing, all isn't well again in time after a turn, or there can be no hosts here.
@@ -61,12 +61,12 @@ struct Chaos {
     patience: Duration,
     full_rate: bool,
     report: Report,
-    /// As they were when all was well.
+    /// The leader when the cluster was last healthy. `slots` dates from the same moment.
     leader: String,
     slots: Vec<SlotProcess>,
-    /// What the turn has stopped, to let it go on.
+    /// The daemons that this turn has paused and must resume.
     stopped: Vec<String>,
-    /// What it has drained, to give it work again.
+    /// The workers that this turn has drained and must undrain.
     drained: Vec<u8>,
 }
 
@@ -104,7 +104,7 @@ impl Chaos {
         self.oracle.offered() as f64
     }
 
-    /// A turn, until all is well again.
+    /// Injects the faults of one turn and waits for recovery.
     async fn turn(&mut self, number: u32, turn: &Turn) {
         let (began, from) = (Instant::now(), self.watch.now());
         println!("{:>6.1} s  turn {number}: {}", from.as_secs_f64(), told(turn));
@@ -169,15 +169,15 @@ impl Chaos {
             Fault::CutFromMasters(it) => self.cluster.hosts().reunite(&[host(it)], &masters()),
             Fault::CutBetween { from, to, .. } => self.cluster.hosts().reunite(&[host(from)], &[host(to)]),
             Fault::Spoilt { host, .. } => self.cluster.hosts().mend(host),
-            // There may be no master to say it to yet.
+            // Undrain later, because no master may be available yet.
             Fault::Drained(it) => self.drained.push(it),
-            // What is left of a node that has lost its power meanwhile keeps its disk.
+            // The disk outlives a power cut, so this works even if the host is off.
             Fault::DiskFull => drop(std::fs::remove_file(self.ballast())),
             Fault::SlotKilled(_) | Fault::SlotStopped(_) | Fault::Rebalanced(_) => {}
         }
     }
 
-    /// Both faults of a turn may be of the same host.
+    /// Powers a host on unless it is on already, since both faults of a turn may hit the same host.
     fn power_on(&mut self, host: u8) {
         if !self.cluster.hosts().has_power(host) {
             self.cluster.power_on(host);
@@ -195,7 +195,7 @@ impl Chaos {
         }
     }
 
-    /// Starts what was killed, and not what lost its power: that comes with it.
+    /// Restarts killed daemons. Those on a host without power restart when the host does.
     fn revive(&mut self) {
         let names: Vec<_> = self.cluster.members().iter().map(|it| it.name.clone()).collect();
         for name in names {
@@ -205,7 +205,7 @@ impl Chaos {
         }
     }
 
-    /// It may be refused, as while executors move or nobody leads.
+    /// Requests a rebalance. It may be refused, for example during a migration or an election.
     fn rebalance(&self, count: u8) {
         let (sink, counter) = (format!("sink={count}"), format!("count={count}"));
         let said = self.cluster.squall(&["rebalance", "oracle", "--parallelism", &sink, "--parallelism", &counter]);
@@ -228,11 +228,12 @@ impl Chaos {
         let mut file = std::fs::File::create(self.ballast()).expect("a file can be made");
         let block = vec![0; 1 << 20];
         while file.write_all(&block).is_ok() {}
-        // To the last page.
+        // Fill the remaining pages.
         while file.write_all(&block[..4_096]).is_ok() {}
     }
 
-    /// Waits until everybody is there, has work and the rate is back, and says how long after that moment it was back first.
+    /// Waits until every daemon is up, every worker has a slot, and the rate has recovered. Returns the time from
+    /// `since` until the rate first recovered.
     async fn is_well(&mut self, what: &str, since: Duration) -> Duration {
         for worker in std::mem::take(&mut self.drained) {
             self.undrain(worker).await;
@@ -240,14 +241,14 @@ impl Chaos {
         let back = self.goes_on(what, since).await;
         self.oracle.leaves_none_behind().await;
         if self.idle() {
-            // Who comes back has no work, and the next fault might be its.
+            // A worker that rejoins has no slots, so the next fault on it would test nothing.
             let spread = || async {
                 let slots = self.cluster.slots("oracle")?;
                 if workers_of(&slots) == usize::from(WORKERS) && self.cluster.moving().is_none() {
                     return Ok(());
                 }
                 if self.cluster.moving().is_none() {
-                    // Who has come back too often is in quarantine, each time for longer.
+                    // A worker that rejoins too often is quarantined, for longer each time. Undraining lifts that.
                     for idle in (0..WORKERS).map(worker).filter(|it| slots.iter().all(|slot| slot.worker != *it)) {
                         drop(self.cluster.squall(&["undrain", &idle]));
                     }
@@ -288,11 +289,11 @@ impl Chaos {
         back - since
     }
 
-    /// The leader and the slots, if nothing and nobody is missing.
+    /// Returns the leader and the slots, or an error if any daemon or slot is unhealthy.
     fn everybody(&self) -> Result<(String, BTreeSet<SlotProcess>), String> {
         let missing = self.cluster.members().iter().find(|it| !self.cluster.runs(&it.name));
         if let Some(missing) = missing {
-            // Nothing ends by itself.
+            // Daemons never exit unless a fault kills them.
             return Err(format!("{} doesn't run", missing.name));
         }
         let status = self.cluster.json(&["status"])?;
@@ -313,7 +314,7 @@ impl Chaos {
         Ok((leader.to_owned(), slots))
     }
 
-    /// Closes the books.
+    /// Waits for recovery, checks the oracle's records, and returns the report.
     async fn end(mut self) -> Report {
         let now = self.watch.now();
         self.is_well("the end", now).await;
@@ -334,7 +335,7 @@ fn worker(number: u8) -> String {
     format!("worker-{}", number + 1)
 }
 
-/// The host of a worker.
+/// Returns the host number of a worker.
 const fn host(worker: u8) -> u8 {
     1 + MASTERS + worker
 }

@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use crate::Rng;
 
-/// How many masters and workers there are, each on a host of its own: masters first.
+/// The number of masters. Each daemon has its own host, and the masters' hosts come first.
 pub const MASTERS: u8 = 3;
-/// How many workers.
+/// The number of workers.
 pub const WORKERS: u8 = 3;
 
-/// Of so many turns one has two faults that overlap, so that a fifth of all faults are in pairs.
+/// One turn in this many has two overlapping faults, so that a fifth of all faults are in pairs.
 const TURNS_A_PAIR: u32 = 9;
 
-/// One kind of fault, as they are counted.
+/// A category of fault in the report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// The leader is killed, and started again.
     Leader,
-    /// A worker's host loses its power.
+    /// A worker's host loses power.
     Node,
     /// A slot's process is killed.
     Slot,
-    /// Something is stopped (SIGSTOP).
+    /// A slot or a daemon is paused (SIGSTOP).
     Stop,
-    /// A cable is pulled, cut or spoilt.
+    /// A network link is disconnected, cut or degraded.
     Partition,
     /// A worker's daemon is killed, and started again.
     Daemon,
@@ -37,7 +37,7 @@ pub enum Kind {
     Disk,
 }
 
-/// How many of each are dealt before any is dealt once more.
+/// The number of faults of each kind in the deck, which is reshuffled when it runs out.
 const DECK: [(Kind, usize); 10] = [
     (Kind::Leader, 10),
     (Kind::Node, 10),
@@ -51,46 +51,46 @@ const DECK: [(Kind, usize); 10] = [
     (Kind::Disk, 2),
 ];
 
-/// A fault. Workers, and slots among all that run, are numbered from 0.
+/// A fault. Workers and running slots are numbered from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The leader is killed; started again at the end.
+    /// The leader is killed, and restarted when the fault ends.
     LeaderKilled,
-    /// All masters are.
+    /// All masters are killed, and restarted when the fault ends.
     MastersKilled,
-    /// The worker's host loses its power; it has it again at the end.
+    /// The worker's host has no power until the fault ends.
     NodeKilled(u8),
-    /// The worker's daemon is killed; started again at the end.
+    /// The worker's daemon is killed, and restarted when the fault ends.
     DaemonKilled(u8),
     /// A slot is killed.
     SlotKilled(u8),
-    /// A slot is stopped, and nobody lets it go on.
+    /// A slot is paused and never resumed.
     SlotStopped(u8),
-    /// The leader is stopped; it goes on at the end.
+    /// The leader is paused until the fault ends.
     LeaderStopped,
-    /// The worker's daemon is.
+    /// The worker's daemon is paused until the fault ends.
     DaemonStopped(u8),
-    /// A host's cable is pulled until the end, of all hosts from 1 on.
+    /// A host is disconnected until the fault ends. Hosts are numbered from 1.
     Unplugged(u8),
-    /// Nothing passes between the masters and a worker.
+    /// A worker is partitioned from the masters.
     CutFromMasters(u8),
-    /// Nothing passes from one worker to another, or also back.
+    /// Traffic between two workers is dropped, in one direction or both.
     CutBetween {
-        /// From this one.
+        /// The sending worker.
         from: u8,
-        /// To this one.
+        /// The receiving worker.
         to: u8,
-        /// Also back.
+        /// Whether traffic in the other direction is dropped too.
         both: bool,
     },
-    /// A host's cable loses packets and is slow.
+    /// A host's link is slow and loses packets.
     Spoilt {
         /// The host.
         host: u8,
-        /// Of 16 packets so many are lost.
+        /// The number of packets lost out of every 16.
         lost_of_16: u8,
     },
-    /// The sinks and counters have so many executors.
+    /// The sink and the counter are rebalanced to this many executors each.
     Rebalanced(u8),
     /// A worker is drained, and undrained at the end.
     Drained(u8),
@@ -99,7 +99,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// What it counts as.
+    /// Returns the fault's category.
     pub const fn kind(self) -> Kind {
         match self {
             Self::LeaderKilled => Kind::Leader,
@@ -118,14 +118,14 @@ impl Fault {
     }
 }
 
-/// A fault, when it begins and when it ends, both after the beginning of its turn.
+/// A fault with its start and end, both measured from the start of its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Strike {
-    /// What.
+    /// The fault to inject.
     pub fault: Fault,
-    /// From here.
+    /// The time when the fault is injected.
     pub begins: Duration,
-    /// To here.
+    /// The time when the fault is removed.
     pub ends: Duration,
 }
 
@@ -133,18 +133,18 @@ pub struct Strike {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turn(pub Vec<Strike>);
 
-/// Turns without end.
+/// An endless iterator of turns.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     rng: Rng,
     deck: Vec<Kind>,
     turns: u32,
-    /// Which of the next turns is a pair.
+    /// The index of the turn with two faults in the current group of turns.
     pair: u32,
 }
 
 impl Schedule {
-    /// The one of this seed.
+    /// Creates the schedule for `seed`.
     pub const fn new(seed: u64) -> Self {
         Self { rng: Rng::new(seed), deck: Vec::new(), turns: 0, pair: 0 }
     }
@@ -216,7 +216,7 @@ impl Iterator for Schedule {
         }
         let mut strikes = vec![self.strike(Duration::ZERO)];
         if self.turns == self.pair {
-            // While the first lasts or is being made good.
+            // Start while the first fault is active, or while the cluster recovers from it.
             let millis = Duration::from_millis;
             let begins = self.rng.between(millis(0), millis(2_500));
             strikes.push(self.strike(begins));
@@ -239,14 +239,14 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_says_it_all() {
+    fn the_seed_determines_the_schedule() {
         let of = |seed| Schedule::new(seed).take(200).collect::<Vec<_>>();
         assert_eq!(of(7), of(7));
         assert_ne!(of(7), of(8));
     }
 
     #[test]
-    fn ten_decks_have_what_is_asked_for_and_a_fifth_in_pairs() {
+    fn ten_decks_cover_the_main_kinds_with_a_fifth_of_faults_in_pairs() {
         for seed in 0..20 {
             let all: usize = 10 * DECK.iter().map(|(_, count)| count).sum::<usize>();
             let mut turns = Vec::new();
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_of_something_that_there_is_and_ends() {
+    fn every_fault_has_a_valid_target_and_ends() {
         for turn in (0..20).flat_map(|seed| Schedule::new(seed).take(500)) {
             for strike in &turn.0 {
                 assert!(strike.begins <= strike.ends && strike.ends < Duration::from_secs(12), "{strike:?}");
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_overlap_or_the_second_comes_while_the_first_is_made_good() {
+    fn the_second_fault_of_a_pair_starts_soon_after_the_first() {
         let pairs = Schedule::new(3).take(900).filter(|turn| turn.0.len() == 2);
         assert_eq!(pairs.filter(|turn| turn.0[1].begins <= Duration::from_millis(2_500)).count(), 100);
     }

@@ -6,20 +6,20 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// What the first process on it does: it says that it is there, collects the orphans that end, and ends itself with whoever started it.
+/// The script of the host's init process. It reports readiness, reaps orphans, and exits when its parent does.
 const INIT: &str = "ip link set lo up && echo up && cat; exit";
 
-/// Namespaces of processes, mounts and network. All that runs in it is gone, at once, when it is dropped or its owner ends.
+/// A set of process, mount and network namespaces. Its processes are killed when it is dropped or its owner exits.
 #[derive(Debug)]
 pub struct Machine {
-    /// `unshare`; its stdin is held, and closes with this process.
+    /// The `unshare` process. Its stdin stays open until this process exits.
     shell: Child,
     init: i32,
     on: bool,
 }
 
 impl Machine {
-    /// An empty one, without a cable.
+    /// Starts an empty machine with no network link.
     ///
     /// # Errors
     /// Why there can be none here.
@@ -27,7 +27,7 @@ impl Machine {
         Self::of(Command::new("unshare"))
     }
 
-    /// Another, with this one's mounts.
+    /// Starts another machine with this one's mounts.
     ///
     /// # Errors
     /// Why there can be none here.
@@ -54,36 +54,36 @@ impl Machine {
         Ok(Self { shell, init, on: true })
     }
 
-    /// Whether anything can run on it.
+    /// Returns `true` if the machine has power.
     pub const fn is_on(&self) -> bool {
         self.on
     }
 
-    /// Its first process, as this machine knows it.
+    /// Returns the pid of the init process, as seen from outside the machine.
     pub const fn init(&self) -> i32 {
         self.init
     }
 
-    /// The beginning of a command on its network alone.
+    /// Returns a command prefix that enters only the machine's network namespace.
     pub fn on_network(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.arg("--target").arg(self.init.to_string()).args(["--net", "--"]);
         command
     }
 
-    /// The beginning of a command that runs on it.
+    /// Returns a command prefix that enters all of the machine's namespaces.
     pub fn inside(&self) -> Command {
         let mut command = Command::new("nsenter");
         command.arg("--target").arg(self.init.to_string()).args(["--net", "--pid", "--mount", "--"]);
         command
     }
 
-    /// Where this machine finds what that one has at a path, with what is mounted there.
+    /// Translates a path in the machine's mount namespace to one that works from outside.
     pub fn path(&self, path: &Path) -> PathBuf {
         Path::new("/proc").join(self.init.to_string()).join("root").join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// A process by its number there, as this machine knows it; 0 if there is none.
+    /// Translates a pid inside the machine to the pid outside. Returns 0 if there is no such process.
     pub fn outer(&self, inner: i32) -> i32 {
         let namespace = |pid: &str| std::fs::read_link(Path::new("/proc").join(pid).join("ns/pid")).ok();
         let own = namespace(&self.init.to_string());
@@ -93,10 +93,10 @@ impl Machine {
         of_here.filter(|it| inner_of(it) == Some(inner)).find_map(|it| it.parse().ok()).unwrap_or(0)
     }
 
-    /// Ends all that runs on it in one moment, as a power cut does, and waits until it is gone.
+    /// Kills all of the machine's processes at once, like a power cut, and waits for the machine to exit.
     pub fn cut_power(&mut self) {
         if let Some(init) = Pid::from_raw(self.init).filter(|_| self.on) {
-            // It may have gone before.
+            // The process may have exited already.
             let _ = kill_process(init, Signal::KILL);
         }
         let _ = self.shell.wait();
@@ -104,7 +104,7 @@ impl Machine {
     }
 }
 
-/// The number of a process where it was started.
+/// Returns a process's pid in its innermost namespace.
 fn inner_of(pid: &str) -> Option<i32> {
     let status = std::fs::read_to_string(Path::new("/proc").join(pid).join("status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;

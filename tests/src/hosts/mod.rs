@@ -16,21 +16,21 @@ use std::process::Command;
 
 pub use machine::Machine;
 
-/// The switch.
+/// The host number of the switch.
 const SWITCH: u8 = 254;
-/// How fast a whole cable is.
+/// The bandwidth of a healthy link.
 const WHOLE: &str = "10gbit";
 
-/// What is wrong with a cable, in both directions.
+/// The degradation of a link, in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spoilt {
-    /// Of 16 packets so many are lost.
+    /// The number of packets lost out of every 16.
     pub lost_of_16: u8,
-    /// The most that goes through, in kilobits a second.
+    /// The bandwidth limit, in kilobits per second.
     pub kbit: Option<u32>,
 }
 
-/// Hosts, by their numbers from 1 on.
+/// A set of connected hosts, numbered from 1.
 #[derive(Debug)]
 pub struct Hosts {
     switch: Machine,
@@ -38,8 +38,8 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// So many, all joined. Each of these folders is a disk of its own, of so many MiB, which keeps what it has when its host loses its
-    /// power.
+    /// Starts `count` connected hosts. Each entry of `disks` mounts a folder as a separate disk of that many MiB, which
+    /// survives power cuts.
     ///
     /// # Errors
     /// Why this can't be here.
@@ -63,22 +63,22 @@ impl Hosts {
         Ok(hosts)
     }
 
-    /// Lays a new cable to a machine.
+    /// Links a machine to the switch.
     fn wire(&self, number: u8, machine: &Machine) -> Result<(), String> {
         let init = machine.init();
         on(&self.switch, &format!("ip link add v{number} type veth peer name eth0 netns {init}"))?;
         on(&self.switch, &format!("ip link set v{number} master br0 up"))?;
         on(machine, &format!("ip addr add {}/24 dev eth0", address(number)))?;
-        // The same again after a power cut, or others would look for the one before.
+        // Keep the hardware address across power cuts, because other hosts have cached it.
         on(machine, &format!("ip link set eth0 address {} up", hardware(number)))
     }
 
-    /// How many there are.
+    /// Returns the number of hosts.
     pub fn count(&self) -> u8 {
         u8::try_from(self.machines.len()).expect("a few")
     }
 
-    /// Where everybody can be reached from.
+    /// Returns the switch, from which every host is reachable.
     pub const fn switch(&self) -> &Machine {
         &self.switch
     }
@@ -99,16 +99,16 @@ impl Hosts {
         self.machine(number).is_on()
     }
 
-    /// Cuts a host's power: all that runs there is gone, at once, and nobody is told.
+    /// Cuts a host's power. Its processes die at once, and their peers are not notified.
     pub fn power_off(&mut self, number: u8) {
-        // The kernel, which lives on, would close the connections of what it ends.
+        // Disconnect first, or the shared kernel would close the connections of the killed processes.
         self.unplug(number);
         self.machines[usize::from(number) - 1].cut_power();
-        // The kernel takes its time to clear away the other end.
+        // The kernel is slow to remove the switch's end of the link.
         let _ = on(&self.switch, &format!("ip link del v{number}"));
     }
 
-    /// Gives it power again. Nothing runs on it.
+    /// Powers a host on, with no daemons running.
     ///
     /// # Panics
     /// If it has power, or the system doesn't do again what it did before.
@@ -119,50 +119,50 @@ impl Hosts {
         self.machines[usize::from(number) - 1] = machine;
     }
 
-    /// Pulls a host's cable. Nobody is told; what is under way is lost.
+    /// Disconnects a host without notifying its peers. Packets in flight are lost.
     pub fn unplug(&self, number: u8) {
         self.must_at_switch(number, &format!("ip link set v{number} down"));
     }
 
-    /// Plugs it in again.
+    /// Reconnects a host.
     pub fn plug(&self, number: u8) {
         self.must_at_switch(number, &format!("ip link set v{number} up"));
     }
 
-    /// Changes the switch's end of a host's cable. It has none while the host has no power.
+    /// Changes the switch's end of a host's link. Does nothing if the host is off, because it then has no link.
     fn must_at_switch(&self, number: u8, line: &str) {
         if self.has_power(number) {
             must(&self.switch, line);
         }
     }
 
-    /// Nothing that `from` sends arrives at `to` any more; what `to` sends still does.
+    /// Drops all packets from `from` to `to`. The other direction still works.
     pub fn cut(&self, from: u8, to: u8) {
         let nobody = "02:00:00:00:de:ad";
         must(self.machine(from), &format!("ip neigh replace {} lladdr {nobody} dev eth0 nud permanent", address(to)));
     }
 
-    /// Mends that.
+    /// Undoes `cut`.
     pub fn join(&self, from: u8, to: u8) {
-        // A host that has lost its power meanwhile remembers nothing of it.
+        // This fails if a power cut has already reset the host.
         let _ = on(self.machine(from), &format!("ip neigh del {} dev eth0", address(to)));
     }
 
-    /// Nothing passes between these and those, either way.
+    /// Partitions two sets of hosts from each other, in both directions.
     pub fn part(&self, these: &[u8], those: &[u8]) {
         for (from, to) in pairs(these, those) {
             self.cut(from, to);
         }
     }
 
-    /// Mends that.
+    /// Undoes `part`.
     pub fn reunite(&self, these: &[u8], those: &[u8]) {
         for (from, to) in pairs(these, those) {
             self.join(from, to);
         }
     }
 
-    /// Makes a host's cable worse.
+    /// Degrades a host's link.
     pub fn spoil(&self, number: u8, how: Spoilt) {
         if !self.has_power(number) {
             return;
@@ -174,16 +174,16 @@ impl Hosts {
             must(machine, &format!("tc class add dev {device} parent 1: classid 1:2 htb rate {WHOLE} quantum 60000"));
             must(machine, &format!("tc qdisc add dev {device} parent 1:2 handle 2: bfifo limit 1"));
             for pattern in 1..=how.lost_of_16 {
-                // Not 0: that is the number of what a host sends without counting, always.
+                // Skip 0, which is the IP id of all packets that a host does not number.
                 let lost = format!("u32 match u16 {pattern} 0x000f at 4 flowid 1:2");
                 must(machine, &format!("tc filter add dev {device} parent 1: protocol ip {lost}"));
             }
         }
     }
 
-    /// Mends that.
+    /// Undoes `spoil`.
     pub fn mend(&self, number: u8) {
-        // A host that has lost its power has a new cable.
+        // This fails if a power cut has already replaced the link.
         let _ = on(&self.switch, &format!("tc qdisc del dev v{number} root"));
         let _ = on(self.machine(number), "tc qdisc del dev eth0 root");
     }
@@ -214,7 +214,7 @@ fn run(command: &mut Command, line: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("`{line}` fails: {}", said.trim())) }
 }
 
-/// The same of what could be done before. A machine without power has no cable.
+/// Like `on`, but panics on failure. Does nothing if the machine is off, because it then has no link.
 fn must(machine: &Machine, line: &str) {
     if machine.is_on() {
         on(machine, line).expect("hosts were made, so their cables can be changed");

@@ -6,44 +6,44 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::register::{Answer, Request};
 
-/// The asking half of an operation.
+/// The invocation of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Who asked.
+    /// The client that sent the request.
     pub client: u32,
-    /// What about.
+    /// The topology that the request is about.
     pub topology: String,
-    /// What for.
+    /// The request.
     pub request: Request,
-    /// Its place among all calls and returns.
+    /// The logical time of the call.
     pub at: u64,
 }
 
-/// One request and what came of it.
+/// A request and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// What was asked.
+    /// The invocation.
     pub call: Call,
-    /// What came of it.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// What the caller knows of an operation.
+/// The outcome of an operation, as the caller sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was answered.
+    /// The caller got an answer.
     Returned {
-        /// Its place among all calls and returns.
+        /// The logical time of the return.
         at: u64,
         /// The answer.
         answer: Answer,
     },
-    /// It was not: it may have happened, may yet happen, or never.
+    /// The caller got no answer. The operation may take effect at any time after the call, or never.
     Unknown,
 }
 
 impl Operation {
-    /// What was answered, if anything was.
+    /// Returns the answer, if there was one.
     pub const fn answer(&self) -> Option<&Answer> {
         match &self.outcome {
             Outcome::Returned { answer, .. } => Some(answer),
@@ -51,7 +51,7 @@ impl Operation {
         }
     }
 
-    /// When it was answered.
+    /// Returns the logical time of the answer, if there was one.
     pub const fn returned_at(&self) -> Option<u64> {
         match self.outcome {
             Outcome::Returned { at, .. } => Some(at),
@@ -72,24 +72,24 @@ impl fmt::Display for Operation {
     }
 }
 
-/// A finished record.
+/// The operations of a finished run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     operations: Vec<Operation>,
 }
 
 impl History {
-    /// The record with these operations.
+    /// Creates a history from its operations.
     pub const fn new(operations: Vec<Operation>) -> Self {
         Self { operations }
     }
 
-    /// All operations, by when they were called.
+    /// Returns all operations in call order.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// Each topology's own. Reads that nobody saw an answer of say nothing and are left out.
+    /// Groups the operations by topology. Unanswered reads constrain nothing, and are omitted.
     pub fn by_topology(&self) -> BTreeMap<String, Vec<Operation>> {
         let mut parts = BTreeMap::<_, Vec<_>>::new();
         let tells = |it: &&Operation| it.call.request != Request::Get || it.answer().is_some();
@@ -99,13 +99,13 @@ impl History {
         parts
     }
 
-    /// How many were answered.
+    /// Returns the number of answered operations.
     pub fn answered(&self) -> usize {
         self.operations.iter().filter(|it| it.outcome != Outcome::Unknown).count()
     }
 }
 
-/// Records what many clients do at once. Its clones write to the same record.
+/// Records the operations of concurrent clients. Clones share one history.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder(Arc<Mutex<Tape>>);
 
@@ -115,7 +115,7 @@ struct Tape {
     operations: Vec<Operation>,
 }
 
-/// A call that has not returned. Dropped without an answer it stays one that nobody knows the outcome of.
+/// A call that has not returned. If it is dropped without an answer, its outcome stays unknown.
 #[derive(Debug)]
 pub struct InFlight {
     recorder: Recorder,
@@ -123,7 +123,7 @@ pub struct InFlight {
 }
 
 impl Recorder {
-    /// A client is about to ask.
+    /// Records a call. Use it just before sending the request.
     pub fn call(&self, client: u32, topology: &str, request: Request) -> InFlight {
         let place = self.with(|tape| {
             let call = Call { client, topology: topology.to_owned(), request, at: tape.tick() };
@@ -133,12 +133,12 @@ impl Recorder {
         InFlight { recorder: self.clone(), place }
     }
 
-    /// How many calls there have been.
+    /// Returns the number of calls so far.
     pub fn calls(&self) -> usize {
         self.with(|tape| tape.operations.len())
     }
 
-    /// What was recorded so far. What is still in flight has no known outcome.
+    /// Returns the history so far. Calls in flight have an unknown outcome.
     pub fn history(&self) -> History {
         History::new(self.with(|tape| tape.operations.clone()))
     }
@@ -156,7 +156,7 @@ impl Tape {
 }
 
 impl InFlight {
-    /// The answer has come.
+    /// Records the answer.
     pub fn returned(self, answer: Answer) {
         self.recorder.with(|tape| {
             let at = tape.tick();

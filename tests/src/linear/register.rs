@@ -2,60 +2,60 @@
 
 use super::search::Model;
 
-/// What is asked of a topology.
+/// A request about a topology.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Request {
-    /// Make it, with so many slots at most.
+    /// Creates the topology.
     Submit {
-        /// The most slots; each submit and write of a history has a number of its own, so a reader can tell whose it sees.
+        /// The slot limit. It is unique to each submit and write, so a read shows which of them it saw.
         slots: u32,
     },
-    /// Change how many slots it may have.
+    /// Changes the slot limit.
     Write {
-        /// The most slots.
+        /// The new slot limit.
         slots: u32,
-        /// Refused unless it was last changed here.
+        /// If set, the write is refused unless this is the topology's current revision.
         expected: Option<u64>,
     },
-    /// Let its spouts emit, or stop them.
+    /// Activates or deactivates the spouts.
     Activate(bool),
-    /// Read it.
+    /// Reads the topology.
     Get,
 }
 
-/// What was answered.
+/// The response to a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Answer {
-    /// It was done, at this revision.
+    /// The change was applied.
     Applied {
-        /// Where the change stands in the log.
+        /// The position of the change in the log.
         revision: u64,
     },
-    /// What there is.
+    /// The result of a read.
     Found(Seen),
     /// There is no such topology.
     Missing,
-    /// There is one already.
+    /// The topology already exists.
     Taken,
-    /// It was last changed at another revision.
+    /// The topology's revision is not the expected one.
     Conflict,
 }
 
 /// A topology as a reader sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Seen {
-    /// Where it was changed last.
+    /// The revision of the last change.
     pub revision: u64,
     /// Whether its spouts emit.
     pub active: bool,
-    /// The most slots.
+    /// The slot limit.
     pub slots: u32,
 }
 
-/// One topology.
+/// The model of one topology.
 pub enum Register {}
 
-/// A topology as the model has it.
+/// The model's state for a topology that exists.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Held {
     active: bool,
@@ -63,11 +63,11 @@ pub struct Held {
     changed: Changed,
 }
 
-/// What is known of the revision of the last change.
+/// The revision of the last change, as far as clients know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Changed {
     At(u64),
-    /// Nobody was told; later than this.
+    /// No client saw the revision, but it is greater than this.
     After(u64),
 }
 
@@ -89,7 +89,7 @@ impl Changed {
         !matches!(self, Self::At(known) if known == revision)
     }
 
-    /// The next change, at the revision that the answer names, if it names one.
+    /// Returns the revision after another change, or `None` if `answer` is impossible for such a change.
     fn next(self, answer: Option<&Answer>) -> Option<Self> {
         match answer {
             Some(Answer::Applied { revision }) if *revision > self.floor() => Some(Self::At(*revision)),
@@ -118,7 +118,7 @@ impl Model for Register {
             (Some(_), Request::Get, Some(_)) => None,
             (Some(held), Request::Activate(active), _) => {
                 let changed = held.changed.next(answer)?;
-                // What is so already isn't changed, though the request has a place in the log.
+                // A request that changes nothing has a log entry, but leaves the topology's revision unchanged.
                 let changed = if held.active == *active { held.changed } else { changed };
                 Some(Some(Held { active: *active, changed, ..held.clone() }))
             }
@@ -128,7 +128,7 @@ impl Model for Register {
 }
 
 impl Held {
-    /// A reader learns the revision, so from then on it is known.
+    /// Applies a read, which reveals the exact revision.
     fn read(&self, seen: &Seen) -> Option<Self> {
         let same = self.active == seen.active && self.slots == seen.slots && self.changed.may_be(seen.revision);
         same.then(|| Self { changed: Changed::At(seen.revision), ..self.clone() })
@@ -138,7 +138,7 @@ impl Held {
         match (expected, answer) {
             (Some(expected), Some(Answer::Conflict)) => self.changed.may_differ_from(expected).then(|| self.clone()),
             (Some(expected), Some(_)) if !self.changed.may_be(expected) => None,
-            // What became of it isn't known: as if it had been refused, unless it can have been done.
+            // An unanswered write whose expected revision cannot match must have been refused.
             (Some(expected), None) if !self.changed.may_be(expected) => Some(self.clone()),
             _ => Some(Self { slots, changed: self.changed.next(answer)?, ..self.clone() }),
         }

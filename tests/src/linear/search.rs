@@ -6,32 +6,32 @@ use std::hash::Hash;
 use super::history::Operation;
 use super::register::{Answer, Request};
 
-/// What an object does.
+/// The sequential specification of an object.
 pub trait Model {
-    /// All that its next answers depend on.
+    /// The state that determines the object's future answers.
     type State: Clone + Default + Eq + Hash;
 
-    /// The state after a request that gave this answer, if it could have given it. Without an answer nobody knows what it gave.
+    /// Returns the state after `request`, or `None` if `answer` is impossible. A missing answer matches any result.
     fn step(state: &Self::State, request: &Request, answer: Option<&Answer>) -> Option<Self::State>;
 }
 
-/// What the search came to.
+/// The result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// A valid order exists.
     Linearizable,
-    /// There is none. Places in the history.
+    /// No valid order exists. The fields hold indices into the history.
     Violated {
         /// The longest order found.
         done: Vec<usize>,
-        /// What could not follow it.
+        /// The operations that were candidates to come next, none of which fits.
         stuck: Vec<usize>,
     },
-    /// It was given up.
+    /// The search reached its limit of states.
     Endless,
 }
 
-/// A step of the order that is being tried: who was chosen, what there was before, and who may be tried instead.
+/// One level of the backtracking search: the state so far, and the candidates for the next operation.
 struct Frame<S> {
     before: S,
     candidates: Vec<usize>,
@@ -77,7 +77,7 @@ pub fn search<M: Model>(operations: &[Operation], limit: usize) -> Verdict {
     Verdict::Violated { done: longest, stuck }
 }
 
-/// Which operations are in the order.
+/// A bit set of the operations that are already ordered.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Done(Vec<u64>);
 
@@ -98,12 +98,13 @@ impl Done {
         self.0[at / 64] & (1 << (at % 64)) != 0
     }
 
-    /// What nobody saw return may have happened or not, so it needs no place.
+    /// Returns `true` if all answered operations are ordered. Unanswered ones may never have taken effect.
     fn holds_all_answered(&self, operations: &[Operation]) -> bool {
         operations.iter().enumerate().all(|(at, it)| it.answer().is_none() || self.holds(at))
     }
 
-    /// What may be next: what was called before anything that is still to be ordered returned. Answered ones first, by when they returned.
+    /// Returns the operations that can come next: those called before any unordered operation returned. Answered ones
+    /// come first, in order of return.
     fn candidates(&self, operations: &[Operation]) -> Vec<usize> {
         let left = || operations.iter().enumerate().filter(|(at, _)| !self.holds(*at));
         let first_return = left().filter_map(|(_, it)| it.returned_at()).min().unwrap_or(u64::MAX);

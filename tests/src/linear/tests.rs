@@ -24,7 +24,7 @@ fn write(slots: u32) -> Request {
     Request::Write { slots, expected: None }
 }
 
-/// One after the other: a call and its return each.
+/// Builds a history in which no operations overlap.
 fn sequence(steps: Vec<(Request, Answer)>) -> Vec<Operation> {
     let place = |at: usize| 2 * at as u64;
     let steps = steps.into_iter().enumerate();
@@ -36,7 +36,7 @@ fn holds(operations: Vec<Operation>) -> bool {
 }
 
 #[test]
-fn what_one_client_does_in_turn_is_read_back() {
+fn a_sequential_history_is_linearizable() {
     assert!(holds(sequence(vec![
         (Request::Get, Answer::Missing),
         (Request::Submit { slots: 1 }, applied(5)),
@@ -49,7 +49,7 @@ fn what_one_client_does_in_turn_is_read_back() {
 }
 
 #[test]
-fn to_activate_what_is_active_changes_no_revision() {
+fn activating_an_active_topology_keeps_its_revision() {
     assert!(holds(sequence(vec![
         (Request::Submit { slots: 1 }, applied(5)),
         (Request::Activate(true), applied(6)),
@@ -77,7 +77,7 @@ fn a_revision_that_goes_back_is_caught() {
 }
 
 #[test]
-fn a_write_under_way_may_be_read_or_not_but_not_first_read_and_then_not() {
+fn a_concurrent_write_stays_visible_once_read() {
     let at_once = |first: Answer, second: Answer| {
         vec![
             operation(0, Request::Submit { slots: 1 }, 0, Some((1, applied(5)))),
@@ -92,7 +92,7 @@ fn a_write_under_way_may_be_read_or_not_but_not_first_read_and_then_not() {
 }
 
 #[test]
-fn what_never_returned_may_happen_late_or_never_but_not_twice() {
+fn an_unanswered_write_takes_effect_at_most_once() {
     let submitted = operation(0, Request::Submit { slots: 1 }, 0, Some((1, applied(5))));
     let lost = operation(1, write(3), 2, None);
     let read = |at: u64, answer: Answer| operation(2, Request::Get, at, Some((at + 1, answer)));
@@ -104,7 +104,7 @@ fn what_never_returned_may_happen_late_or_never_but_not_twice() {
 }
 
 #[test]
-fn what_never_returned_does_not_happen_before_it_was_asked() {
+fn an_unanswered_write_cannot_take_effect_before_its_call() {
     let early = vec![
         operation(0, Request::Submit { slots: 1 }, 0, Some((1, applied(5)))),
         operation(2, Request::Get, 2, Some((3, found(6, 3)))),
@@ -126,7 +126,7 @@ fn compare_and_set_is_refused_exactly_if_it_was_changed_in_between() {
 }
 
 #[test]
-fn topologies_are_searched_each_for_itself() {
+fn topologies_are_checked_separately() {
     let mut operations = sequence(vec![(Request::Submit { slots: 1 }, applied(5)), (Request::Get, found(5, 1))]);
     let mut other = operations.clone();
     other.iter_mut().for_each(|it| it.call.topology = "other".to_owned());
@@ -137,7 +137,7 @@ fn topologies_are_searched_each_for_itself() {
 }
 
 #[test]
-fn a_search_without_end_is_given_up_and_says_so() {
+fn a_search_that_reaches_its_limit_reports_no_verdict() {
     let open = |at: u64| operation(0, write(u32::try_from(at).unwrap()), at, None);
     let mut operations: Vec<_> = (2..40).map(open).collect();
     operations.push(operation(0, Request::Submit { slots: 1 }, 0, Some((1, applied(5)))));
@@ -168,15 +168,15 @@ fn recorded(steps: &[(u8, u8, u64, u64)]) -> Vec<Operation> {
 }
 
 proptest! {
-    /// Whatever was done by one hand is linearizable however the times of call and return are widened, and whatever answer was lost.
+    /// A sequential history stays linearizable when its intervals are widened and some of its answers are lost.
     #[test]
-    fn what_really_happened_one_by_one_is_accepted(
+    fn a_widened_sequential_history_is_accepted(
         steps in proptest::collection::vec((any::<u8>(), 0..5_u8, 0..20_u64, 0..20_u64), 1..40)
     ) {
         prop_assert_eq!(check(&History::new(recorded(&steps)), LIMIT), Ok(()));
     }
 
-    /// A reader who is shown a value that nobody wrote is always caught.
+    /// A read of a value that was never written is always detected.
     #[test]
     fn a_value_from_nowhere_is_caught(
         steps in proptest::collection::vec((any::<u8>(), 0..5_u8, 0..20_u64, 0..20_u64), 1..25)

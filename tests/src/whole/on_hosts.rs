@@ -24,25 +24,25 @@ pub(super) struct Hosted {
 #[derive(Debug)]
 struct Placed {
     host: u8,
-    /// What has entered the host and waits there for the daemon. None: it isn't running.
+    /// The `nsenter` process that is the daemon's parent, or `None` if the daemon is not running.
     entered: Option<Child>,
     arguments: Vec<String>,
 }
 
 impl Hosted {
-    /// The program, called from where all hosts can be reached.
+    /// Returns a `squall` command that runs on the switch's network, where all hosts are reachable.
     pub(super) fn squall(&self) -> Command {
         let mut command = cleared(self.hosts.switch().on_network());
         command.arg(&self.program);
         command
     }
 
-    /// A worker's process by its number there.
+    /// Translates a pid on a worker's host to the pid outside.
     pub(super) fn outer(&self, worker: &str, inner: i32) -> i32 {
         self.daemons.get(worker).map_or(0, |it| self.hosts.machine(it.host).outer(inner))
     }
 
-    /// The daemon's process.
+    /// Returns the daemon's pid, or 0 if it is not running.
     pub(super) fn pid(&self, name: &str) -> i32 {
         let entered = self.daemons[name].entered.as_ref().map_or(0, Child::id);
         let children = std::fs::read_to_string(format!("/proc/{entered}/task/{entered}/children")).unwrap_or_default();
@@ -59,7 +59,7 @@ impl Hosted {
         placed.entered.insert(command.spawn().expect("`nsenter` was there when hosts were made"))
     }
 
-    /// What waits for a daemon stops with it, and doesn't see that it goes on.
+    /// Forwards SIGCONT to `nsenter`, which stops when its child does but does not resume with it.
     pub(super) fn signal_entered(&self, name: &str, of_daemon: Signal) {
         if let Some(entered) = self.daemons[name].entered.as_ref().filter(|_| of_daemon == Signal::CONT) {
             signal(outer(entered), Signal::CONT);
@@ -71,7 +71,7 @@ impl Hosted {
         let pid = self.pid(name);
         if let Some(mut entered) = self.daemons.get_mut(name).and_then(|it| it.entered.take()) {
             signal(pid, Signal::KILL);
-            // It stops together with what it waits for.
+            // If the daemon was paused, `nsenter` is paused too.
             signal(outer(&entered), Signal::CONT);
             let _ = entered.wait();
         }
@@ -87,7 +87,8 @@ impl Drop for Hosted {
 }
 
 impl Whole {
-    /// A host for each of these, with daemons of these roles; all hear each other. The disks of the workers named have so many MiB.
+    /// Starts one connected host for each entry of `hosts`, with daemons of the listed roles. `disks` gives the disk
+    /// sizes of the named workers, in MiB.
     ///
     /// # Panics
     /// If they don't come up, or there can be no hosts here: with the reason.
@@ -100,7 +101,7 @@ impl Whole {
         )
     }
 
-    /// The same of this program, with all that it writes in this folder.
+    /// Like `on_hosts`, but runs `program` and keeps all files in `dir`.
     ///
     /// # Panics
     /// If they don't come up, or there can be no hosts here: with the reason.
@@ -118,7 +119,7 @@ impl Whole {
         Self { up: Vec::new(), dir, members, shown: Vec::new(), on: Some(on) }
     }
 
-    /// Its hosts.
+    /// Returns the cluster's virtual hosts.
     ///
     /// # Panics
     /// If it has none of its own.
@@ -138,7 +139,7 @@ impl Whole {
         &self.on.as_ref().expect("it runs on hosts").daemons[name]
     }
 
-    /// Where a daemon's data is found from here, also if that is a disk of its own.
+    /// Returns a daemon's data directory as a path that the test can open, even if it is on a separate disk.
     pub fn disk_of(&self, name: &str) -> PathBuf {
         self.hosts().switch().path(&self.member(name).data_dir)
     }
@@ -167,7 +168,7 @@ impl Whole {
         }
     }
 
-    /// Kills a daemon (SIGKILL), nothing that it has started, and waits until it is gone.
+    /// Kills a daemon (SIGKILL) and waits for it to exit. Its slots keep running.
     ///
     /// # Panics
     /// If it has no host of its own.
@@ -175,7 +176,7 @@ impl Whole {
         self.on.as_mut().expect("it runs on hosts").end(name);
     }
 
-    /// Starts a daemon again, on its host; one that runs is killed first.
+    /// Restarts a daemon on its host, killing it first if it is running.
     ///
     /// # Panics
     /// If it has none of its own, or the daemon can't be started.
@@ -190,7 +191,7 @@ impl Whole {
         self.pid(name) > 0
     }
 
-    /// Stops a slot's process where it is.
+    /// Pauses a slot's process (SIGSTOP).
     pub fn stop_slot(&self, slot: &SlotProcess) {
         signal(slot.pid, Signal::STOP);
     }
@@ -211,14 +212,14 @@ fn outer(child: &Child) -> i32 {
     i32::try_from(child.id()).expect("pids are small")
 }
 
-/// One that is gone needs no signal.
+/// Signals a process, if it still exists.
 fn signal(pid: i32, signal: Signal) {
     if let Some(pid) = Pid::from_raw(pid) {
         let _ = kill_process(pid, signal);
     }
 }
 
-/// Who runs where, and how each is started.
+/// Assigns each daemon its name, host and arguments.
 fn placed(hosts: &[&[&str]], dir: &Path) -> BTreeMap<String, Placed> {
     let roles = (1u8..).zip(hosts).flat_map(|(host, roles)| roles.iter().map(move |role| (host, *role)));
     let (mut counts, mut who) = (BTreeMap::<&str, u32>::new(), Vec::new());

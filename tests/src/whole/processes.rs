@@ -17,7 +17,7 @@ pub(super) fn ends(pid: i32) {
     assert_eq!(ended, 1, "process {pid:?} was killed, and runs on");
 }
 
-/// Processes that a test has started beside the cluster's. They are killed once this is dropped.
+/// Extra processes that a test has started. Dropping this value kills them.
 #[derive(Debug)]
 pub struct Started(pub(super) Vec<Child>);
 

@@ -24,7 +24,7 @@ impl Whole {
         let log = std::fs::File::create(dir.path().join("log")).expect("the folder can be written");
         let mut command = cleared(Command::new(binary));
         command.args(["-o", "json", "up", "--masters", &masters.to_string(), "--workers", &workers.to_string()]);
-        // Many clusters are started at once.
+        // Use ephemeral ports, because many clusters start at once.
         command.args(["--listen", "127.0.0.1:0"]);
         command.arg("--data-dir").arg(dir.path().join("data")).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         let mut up = command.spawn().expect("squall can be started");
