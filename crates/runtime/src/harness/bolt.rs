@@ -18,10 +18,10 @@ use crate::tap::Tap;
 use crate::token::Returns;
 use crate::transport::LaneNumber;
 
-/// The task that a harness's rows come from; the bolt's own task is another.
+/// The task that the harness's rows appear to come from. It differs from the bolt's own task.
 const SOURCE: TaskId = TaskId::new(1);
 
-/// A bolt's task in a chain of its own, fed row by row. Each row is a root, numbered from 0.
+/// Runs one bolt task in its own chain, a row at a time. Each row is a root, numbered from 0.
 pub struct BoltDriver {
     chain: Chain,
     acks: Arc<Inbox<AckBatch>>,
@@ -34,7 +34,8 @@ pub struct BoltDriver {
 }
 
 impl BoltDriver {
-    /// A bolt that `make` makes, and makes again after a panic. It takes streams of these schemas.
+    /// Creates a driver for a bolt with the given input schemas. `make` creates the bolt, and replaces it after a
+    /// panic.
     pub fn new(
         make: impl Fn() -> Box<dyn Bolt> + Send + Sync + 'static,
         info: TaskInfo,
@@ -143,7 +144,7 @@ impl BoltDriver {
         self.pump();
     }
 
-    /// Stops the bolt as if it had panicked between two rows, and starts it anew.
+    /// Restarts the bolt as if it had panicked between two rows.
     pub fn kill(&mut self) {
         let _guard = crate::panics::guard();
         self.chain.wake();
@@ -151,7 +152,7 @@ impl BoltDriver {
         self.pump();
     }
 
-    /// Ends the bolt in an orderly way.
+    /// Shuts the bolt down gracefully.
     pub fn cleanup(&mut self) {
         self.chain.cleanup();
         self.pump();
@@ -159,12 +160,12 @@ impl BoltDriver {
 
     fn pump(&mut self) {
         while self.chain.step() == Step::Ran {}
-        // The batch's buffers aren't used again.
+        // The harness does not reuse the batch's buffers.
         let _ = self.chain.end();
         self.settle();
     }
 
-    /// Takes the acks of what was executed, and of tokens that have come back.
+    /// Applies the acks of executed rows and of returned tokens.
     pub fn settle(&mut self) {
         self.chain.take_returns();
         self.chain.acks.flush(self.chain.now_ns(), None, WakeReceiver::Now);
@@ -177,7 +178,7 @@ impl BoltDriver {
         }
     }
 
-    /// The rows whose fate is known since this was last asked, in the order in which it became known.
+    /// Takes the rows that have settled since the last call, in the order in which they settled.
     pub fn take_settled(&mut self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut self.settled)
     }
@@ -187,7 +188,7 @@ impl BoltDriver {
         &mut self.chain.nodes[0].tasks[0].state_mut().memory
     }
 
-    /// The task's figures, with its last error.
+    /// Returns the task's metrics, including its last error.
     pub fn metrics(&self) -> TaskMetrics {
         self.metrics.tasks()[0].clone()
     }

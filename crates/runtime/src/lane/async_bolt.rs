@@ -26,10 +26,10 @@ use crate::metrics::NodeMetrics;
 use crate::output::Origin;
 use crate::output::target::FlushPolicy;
 
-/// Makes an asynchronous bolt, for each task and for each start.
+/// Creates an asynchronous bolt. It is called for each task and each restart.
 pub type AsyncFactory = Arc<dyn Fn() -> Box<dyn DynAsyncBolt> + Send + Sync>;
 
-/// One call, done.
+/// A finished call.
 struct Called {
     number: u64,
     task: u16,
@@ -44,7 +44,7 @@ struct Called {
 
 type Call = Pin<Box<dyn Future<Output = Called> + Send>>;
 
-/// The calls under way.
+/// The calls in flight.
 enum InFlight {
     Ordered(FuturesOrdered<Call>),
     Unordered(FuturesUnordered<Call>),

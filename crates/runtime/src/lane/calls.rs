@@ -6,26 +6,26 @@ use std::collections::VecDeque;
 
 use crate::metrics::NodeMetrics;
 
-/// The calls under way, by when they began.
+/// The start times of the calls in flight.
 #[derive(Debug, Default)]
 pub struct Calls {
-    /// The number of the first that is kept.
+    /// The number of the call at the front of `began`.
     first: u64,
-    /// When each began, by the lane's own time; `None`: it has ended.
+    /// The start time of each call, excluding pauses. `None` if the call has ended.
     began: VecDeque<Option<u64>>,
-    /// How long calls couldn't go on so far, in nanoseconds.
+    /// The total time for which the lane has been paused, in nanoseconds.
     paused_ns: u64,
 }
 
 impl Calls {
-    /// A call begins. Its number.
+    /// Records the start of a call, and returns its number.
     pub fn begin(&mut self, now_ns: u64, metrics: &NodeMetrics) -> u64 {
         self.began.push_back(Some(now_ns.saturating_sub(self.paused_ns)));
         self.publish(metrics);
         self.first + self.began.len() as u64 - 1
     }
 
-    /// A call has ended.
+    /// Records the end of a call.
     pub fn end(&mut self, number: u64, metrics: &NodeMetrics) {
         let at = usize::try_from(number - self.first).ok().and_then(|at| self.began.get_mut(at));
         at.into_iter().for_each(|began| *began = None);
@@ -36,12 +36,12 @@ impl Calls {
         self.publish(metrics);
     }
 
-    /// The lane waits: until it says for how long it has, no call is under way.
+    /// Reports no call in flight until `resume`, because the lane is blocked.
     pub fn pause(&self, metrics: &NodeMetrics) {
         metrics.set_call_since(0);
     }
 
-    /// The lane has waited for so long.
+    /// Ends a pause that lasted `waited_ns`.
     pub fn resume(&mut self, waited_ns: u64, metrics: &NodeMetrics) {
         self.paused_ns += waited_ns;
         self.publish(metrics);
@@ -49,7 +49,7 @@ impl Calls {
 
     fn publish(&self, metrics: &NodeMetrics) {
         let oldest = self.began.front().copied().flatten();
-        // 0 says that there is none.
+        // 0 means that no call is in flight.
         metrics.set_call_since(oldest.map_or(0, |began| began.saturating_add(self.paused_ns).max(1)));
     }
 }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_call_that_has_not_ended_counts_in_whatever_order_they_end() {
+    fn reports_the_oldest_open_call_when_calls_end_out_of_order() {
         let (mut calls, metrics) = (Calls::default(), NodeMetrics::default());
         assert_eq!(metrics.call_since(), None);
         let numbers: Vec<u64> = [10, 20, 30].into_iter().map(|now| calls.begin(now, &metrics)).collect();
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_the_lane_waits_is_nobodys() {
+    fn paused_time_does_not_count_towards_a_calls_age() {
         let (mut calls, metrics) = (Calls::default(), NodeMetrics::default());
         let first = calls.begin(10, &metrics);
         calls.pause(&metrics);

@@ -7,37 +7,37 @@ use squall_types::{Mark, TaskId};
 use super::chain::Chain;
 use crate::output::routing::Moving;
 
-/// Whose marks count on one input.
+/// The senders whose marks one input waits for.
 #[derive(Clone, Debug, Default)]
 pub struct WatermarkSources {
-    /// Lanes of this slot that were there when the lane was made: one voice each.
+    /// The number of local lanes that existed when this lane was created. Each is one source.
     pub lanes: usize,
-    /// Tasks that run elsewhere, ascending: one voice each, for who sends for which of them may change.
+    /// The remote tasks, in ascending order. Each is its own source, because the sender for a task can change.
     pub tasks: Vec<TaskId>,
 }
 
-/// A task that runs elsewhere, as its marks come.
+/// The state of the marks from one remote task.
 #[derive(Debug, Default)]
 struct Speaker {
-    /// Which of the senders spoke for it last.
+    /// The sender that last sent a mark for the task.
     latest: Option<u16>,
-    /// The latest change that has moved it.
+    /// The latest assignment that moved the task.
     change: AssignmentVersion,
-    /// What its new place has said while the old one's rows may still come.
+    /// Set during a migration, while rows from the old location may still arrive.
     next: Option<Next>,
 }
 
-/// What a task's new place has said of event time, if it has.
+/// The event-time mark from a task's new location, if one has arrived.
 #[derive(Debug, Default)]
 struct Next(Option<Mark>);
 
-/// What becomes of a sender's word for a task.
+/// The treatment of a mark that a sender sends for a task.
 enum Word {
-    /// It counts; what was said before may not, as the task has begun anew.
+    /// The mark applies. If `anew` is set, the task has restarted and its earlier marks are discarded.
     Counts { anew: bool },
-    /// It counts once all has come that the task's old place has sent.
+    /// The mark applies once everything from the task's old location has arrived.
     Waits,
-    /// A later sender has followed this one.
+    /// The mark is ignored, because a newer sender has replaced this one.
     Late,
 }
 
@@ -47,7 +47,7 @@ impl Speaker {
             return Word::Waits;
         }
         match self.latest {
-            // Senders are numbered as they come.
+            // Senders are numbered in order of arrival.
             Some(latest) if latest > sender => Word::Late,
             latest => {
                 self.latest = Some(sender);
@@ -57,12 +57,12 @@ impl Speaker {
     }
 }
 
-/// The place of an input's voices among all of the lane's.
+/// One input's sources, and their offset among all sources of the lane.
 #[derive(Debug)]
 struct Counted {
     first: usize,
     sources: WatermarkSources,
-    /// By the voices' tasks.
+    /// One entry for each task in `sources`.
     speakers: Vec<Speaker>,
 }
 
@@ -72,13 +72,14 @@ impl Counted {
     }
 }
 
-/// Which of a lane's senders' marks count, and what they have sent.
+/// Tracks the marks that each of a lane's senders has sent.
 ///
-/// A task that runs elsewhere holds the watermark until it has spoken, whether its slot is there or not. If it begins anew in another place,
-/// what it said before is forgotten once it speaks again.
+/// A remote task holds the watermark back until it sends a mark, even if its slot is not connected. If it restarts
+/// elsewhere, its first new mark replaces its earlier ones.
 ///
-/// While a task moves, two places send for it, each in order with itself alone. Its old place says no more of event time than what holds for
-/// the rows that it still has to send, and what the new one says waits until the old one's last rows are here: else it would overtake them.
+/// While a task migrates, both its locations send, and each stream is ordered only within itself. The old location's
+/// watermark stays valid for the rows that it has yet to send. Marks from the new location wait until those rows have
+/// arrived, because they would otherwise overtake them.
 #[derive(Debug)]
 pub struct Marks {
     watermarks: Watermarks,
@@ -88,7 +89,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Counts the voices of each input; `None` for an input that marks don't cross.
+    /// Creates the tracker from the sources of each input. `None` stands for an input that carries no marks.
     pub fn new(inputs: Vec<Option<WatermarkSources>>) -> Self {
         let mut total = 0;
         let mut count = |sources: WatermarkSources| {
@@ -100,9 +101,10 @@ impl Marks {
         Self { watermarks: Watermarks::new(total), barriers: Barriers::new(total), inputs }
     }
 
-    /// A batch's mark has come, from a sender that the chain knows. Returns the mark to pass on, if all have now got so far.
+    /// Handles the mark of a batch whose sender the chain knows. Returns the mark to forward, if all sources have now
+    /// reached it.
     pub fn receive(&mut self, chain: &mut Chain, (input, sender): (u16, u16), mark: Mark) -> Option<Mark> {
-        // Who has followed the same ways before this mark was sent may have sent rows past whoever spoke here.
+        // Apply migrations first: after a reroute, rows may have been sent that bypass this mark's sender.
         if let Some(moving) = chain.newly_moving() {
             self.moves(&moving);
         }
@@ -112,7 +114,7 @@ impl Marks {
         }
     }
 
-    /// These tasks are on the move: what new places say of them waits.
+    /// Records that tasks are migrating, so that marks from their new locations are deferred.
     pub fn moves(&mut self, moving: &Moving) {
         for counted in self.inputs.iter_mut().flatten() {
             for (task, speaker) in counted.sources.tasks.iter().zip(&mut counted.speakers) {
@@ -124,13 +126,14 @@ impl Marks {
         }
     }
 
-    /// All that a task's old place has sent is here: its new one's word counts. Returns the mark to pass on, if all have now got so far.
+    /// Applies a task's deferred mark, once everything from its old location has arrived. Returns the mark to forward,
+    /// if all sources have now reached it.
     pub fn left(&mut self, task: TaskId) -> Option<Mark> {
         let mut rises = None;
         for counted in self.inputs.iter_mut().flatten() {
             let Ok(at) = counted.sources.tasks.binary_search(&task) else { continue };
             let Some(Next(said)) = counted.speakers[at].next.take() else { continue };
-            // What both places have said holds, so whoever speaks next for the task goes on from it.
+            // The marks of both locations remain valid, so the next sender must not count as a restart.
             counted.speakers[at].latest = None;
             let source = counted.source_of(at);
             rises = said.and_then(|mark| self.watermarks.advance(source, mark)).or(rises);
@@ -138,7 +141,8 @@ impl Marks {
         rises
     }
 
-    /// A sender's mark has come; these are the tasks in whose name it is. Returns the mark to pass on, if all have now got so far.
+    /// Applies a mark that `sender` sent on behalf of `tasks`. Returns the mark to forward, if all sources have now
+    /// reached it.
     pub fn advance(&mut self, input: u16, sender: u16, tasks: &[TaskId], mark: Mark) -> Option<Mark> {
         let counted = self.inputs[usize::from(input)].as_mut()?;
         if usize::from(sender) < counted.sources.lanes {
@@ -204,13 +208,13 @@ mod tests {
         TaskId::new(number)
     }
 
-    /// A lane here, and tasks 3 and 4 elsewhere, on the second of two inputs; the first closes a cycle.
+    /// Two inputs. The first closes a cycle, and the second has a local lane and the remote tasks 3 and 4.
     fn marks() -> Marks {
         Marks::new(vec![None, Some(WatermarkSources { lanes: 1, tasks: vec![task(3), task(4)] })])
     }
 
     #[test]
-    fn tasks_that_run_elsewhere_hold_the_watermark_until_all_have_spoken() {
+    fn remote_tasks_hold_the_watermark_until_each_has_sent_one() {
         let mut marks = marks();
         assert_eq!(marks.advance(0, 0, &[task(9)], watermark(1)), None);
         assert_eq!(marks.advance(1, 0, &[task(2)], watermark(10)), None);
@@ -220,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_begins_anew_elsewhere_holds_it_from_its_first_word() {
+    fn a_restarted_task_holds_the_watermark_from_its_first_mark() {
         let mut marks = marks();
         marks.advance(1, 0, &[task(2)], watermark(100));
         assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(20)), Some(watermark(20)));
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_new_place_says_waits_until_the_old_one_has_sent_its_last() {
+    fn marks_from_a_new_location_wait_until_the_old_one_has_finished() {
         let mut marks = marks();
         marks.advance(1, 0, &[task(2)], watermark(100));
         assert_eq!(marks.advance(1, 1, &[task(3), task(4)], watermark(10)), Some(watermark(10)));
@@ -255,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_met_late_and_in_whatever_order_holds_nobody_up_for_good() {
+    fn senders_that_appear_out_of_order_do_not_stall_the_watermark() {
         let mut marks = marks();
         marks.advance(1, 0, &[task(2)], watermark(100));
         marks.advance(1, 1, &[task(4)], watermark(90));
@@ -266,14 +270,14 @@ mod tests {
         assert_eq!(marks.advance(1, 2, &[task(3)], watermark(80)), Some(watermark(80)));
     }
 
-    /// A receiver of tasks 3 and 4. Both run in one lane, until 3 goes to another: that its rows of before are behind no mark is what holds.
+    /// A model of a receiver of tasks 3 and 4, which share a lane until 3 moves to another. No mark may overtake a row.
     #[derive(Default)]
     struct Move {
-        /// What is on its way from the old lane, and from the new one.
+        /// The messages in flight from the old lane and from the new one.
         routing: [VecDeque<Message>; 2],
-        /// The marks that the two have sent.
+        /// The latest watermark that each lane has sent.
         said: [i64; 2],
-        /// What the old lane had said when it began to speak for 4 alone.
+        /// The old lane's watermark when it began to send marks for task 4 only.
         until: Option<i64>,
         left: bool,
         numbers: Vec<&'static str>,
@@ -287,7 +291,7 @@ mod tests {
     }
 
     impl Move {
-        /// Does a step of a random history.
+        /// Executes one step of a random history.
         fn step(&mut self, marks: &mut Marks, what: u8, by: i64) -> Result<(), TestCaseError> {
             let moved = self.until.unwrap_or(self.said[0]);
             match what {
@@ -316,7 +320,7 @@ mod tests {
 
         fn arrives(&mut self, marks: &mut Marks, way: usize) -> Result<(), TestCaseError> {
             let Some(message) = self.routing[way].pop_front() else { return Ok(()) };
-            // Whoever moves tasks has everybody know before it sends by other ways; that the receiver knows early does no harm.
+            // Receivers learn of a migration before any sender reroutes. Learning of it early is harmless.
             if self.until.is_some() {
                 marks.moves(&moving(1, &[3]));
             }

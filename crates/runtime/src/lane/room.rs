@@ -2,24 +2,24 @@
 
 use crate::output::outputs::{BATCH, BATCH_BYTES};
 
-/// The rows that a batch may have: a full one while rows are small, fewer once their bytes would go over the bound.
+/// The row limit of a spout's batch. It is a full batch for small rows, and fewer if they would exceed the byte limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Room(usize);
 
 impl Default for Room {
-    /// Few rows, until their size is known.
+    /// Starts small, because the size of the rows is not known yet.
     fn default() -> Self {
         Self(16)
     }
 }
 
 impl Room {
-    /// The rows to ask for.
+    /// Returns the number of rows to ask for.
     pub fn rows(self) -> usize {
         self.0
     }
 
-    /// A call made so many rows of so many bytes together.
+    /// Adjusts the limit after a call that emitted `rows` rows with a total size of `bytes`.
     pub fn learn(&mut self, rows: usize, bytes: usize) {
         if rows > 0 {
             let fit = rows.saturating_mul(BATCH_BYTES).checked_div(bytes).unwrap_or(BATCH);

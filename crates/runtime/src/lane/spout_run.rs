@@ -10,7 +10,7 @@ use crate::api::Spout;
 use crate::metrics::{Errors, Latency};
 use crate::tap::Tap;
 
-/// What a task did since its figures were last written.
+/// A task's counters since its metrics were last written.
 #[derive(Default)]
 pub struct SpoutRun {
     pub calls: u64,
@@ -18,14 +18,14 @@ pub struct SpoutRun {
     pub acked: u64,
     pub failed: u64,
     pub timed_out: u64,
-    /// Lost with the instance that knew them.
+    /// Rows that were pending when their spout instance was replaced.
     pub lost: u64,
-    /// Lost with another slot: the instance is told, as of others that fail.
+    /// Rows lost with another slot. The spout is notified, as for any other failure.
     pub lost_elsewhere: u64,
     pub restarts: u64,
     pub busy_ns: u64,
     pub complete: Latency,
-    /// Completions of the same latency, until another comes.
+    /// The latency and length of the current run of equal latencies, which is recorded as one sample.
     same: (u64, u64),
     pub errors: Errors,
 }
@@ -43,7 +43,7 @@ impl SpoutRun {
         }
     }
 
-    /// Has the latencies counted that came last.
+    /// Adds the current run of equal latencies to the histogram.
     pub fn record_same(&mut self) {
         if self.same.1 > 0 {
             self.complete.record(self.same.0, self.same.1);

@@ -21,7 +21,7 @@ use crate::output::AckBatch;
 use crate::slot::RootIdSpace;
 use crate::tap::Tap;
 
-/// Makes a spout, for each task and for each start.
+/// Creates a spout. It is called for each task and each restart.
 pub type MakeSpout<S> = Arc<dyn Fn() -> S + Send + Sync>;
 
 /// A spout task.
@@ -41,7 +41,7 @@ pub struct SpoutTask<S: Spout> {
     due: Due,
     active: bool,
     room: Room,
-    /// The instance is open. One that has panicked isn't, and is not called any more.
+    /// Whether the instance is open. A panic clears this, and the instance is not called again.
     opened: bool,
     restart: RestartPolicy,
     metrics: Arc<NodeMetrics>,
@@ -51,11 +51,11 @@ pub struct SpoutTask<S: Spout> {
     run: SpoutRun,
     /// Roots that failed or timed out since the instance was made.
     failed: u64,
-    /// Of those, how many are booked as given up.
+    /// The number of those roots already recorded as abandoned.
     given_up: u64,
-    /// It is to go on elsewhere.
+    /// Whether the task is moving to another slot.
     leaves: bool,
-    /// The topology ends.
+    /// Whether the topology is draining.
     drains: bool,
     /// Under checkpoints: the rows since the last barrier, and those before it that are not committed.
     uncommitted: (u64, u64),
@@ -64,25 +64,26 @@ pub struct SpoutTask<S: Spout> {
     first_error: Option<String>,
 }
 
-/// What a spout task is made of.
+/// The arguments for creating a spout task.
 pub struct SpoutParts<S: Spout> {
     pub info: TaskInfo,
     pub index: u16,
     pub make: MakeSpout<S>,
-    /// Timeout in nanoseconds and the most roots pending, where roots are tracked.
+    /// The timeout in nanoseconds and the limit of pending roots, if roots are tracked.
     pub tracking: Option<(u64, usize)>,
     pub waker: SpoutWaker,
     pub metrics: Arc<NodeMetrics>,
     pub user_metrics: UserMetrics,
     pub tap: Option<Arc<dyn Tap>>,
-    /// The least time between two calls of `next`, in nanoseconds: 0, but for simulated time, which moves while lanes wait.
+    /// The minimum interval between calls of `next`, in nanoseconds. It is 0 except under simulated time, which
+    /// advances only while lanes wait.
     pub pace_ns: u64,
-    /// Tells its roots from those of its earlier lives.
+    /// Distinguishes the task's roots from those of its earlier incarnations.
     pub id_space: RootIdSpace,
 }
 
 impl<S: Spout> SpoutTask<S> {
-    /// A task that isn't open yet.
+    /// Creates a task that is not open yet.
     pub fn new(parts: SpoutParts<S>) -> Self {
         let SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space } = parts;
         let RootIdSpace { incarnation, first } = id_space;
@@ -147,13 +148,13 @@ impl<S: Spout> SpoutTask<S> {
         }
     }
 
-    /// Has the spout emit nothing new. When it is called then, if it keeps what has failed.
+    /// Restricts the spout to replays. Returns when to call it next, which is never if it does not replay.
     fn only_again(&mut self) -> Due {
         let emits_again = self.opened && self.call(S::drain).unwrap_or_default();
         if emits_again { Due::Now } else { Due::Never }
     }
 
-    /// Roots that failed in whatever way while this instance lives, and that it doesn't emit again.
+    /// Returns the number of this instance's failed roots that it will not replay.
     fn abandoned(&self) -> u64 {
         if !self.opened {
             return 0;
@@ -176,14 +177,15 @@ impl<S: Spout> SpoutTask<S> {
         errors.backtrace = failure.backtrace();
     }
 
-    /// The spout panicked or was killed: its rows are withdrawn, its roots lost, and a new one starts at once or later.
+    /// Handles a panic or a kill: withdraws the call's rows, counts pending roots as lost, and restarts the spout with
+    /// backoff.
     #[cold]
     fn reset(&mut self, first: Option<squall_types::Sequence>, env: &mut SpoutEnv<'_>) {
         env.outputs.withdraw_roots();
         let mut lost = 0;
         if let Some(ledger) = &mut self.ledger {
             first.into_iter().for_each(|first| _ = ledger.withdraw_from(first));
-            // The ids were the old instance's: nobody is left to tell.
+            // The ids belong to the old instance, so there is no spout to notify.
             let (tap, task) = (&self.tap, self.info.task);
             ledger.restart(&mut |settled| {
                 let rows = settled.id.as_ref().map_or(1, S::root_rows);
@@ -200,7 +202,7 @@ impl<S: Spout> SpoutTask<S> {
         (self.failed, self.given_up) = (0, 0);
         self.opened = false;
         if self.leaves || self.drains {
-            // It goes on elsewhere, or not at all.
+            // The task is moving or the topology is stopping, so do not restart it here.
             self.due = Due::Never;
             return;
         }
@@ -210,7 +212,7 @@ impl<S: Spout> SpoutTask<S> {
         }
     }
 
-    /// Makes and opens a new instance, or says when to try again.
+    /// Creates and opens a new instance. If that fails, schedules a retry.
     #[cold]
     fn reopen(&mut self, env: &mut SpoutEnv<'_>) {
         let make = self.make.clone();
@@ -229,8 +231,8 @@ impl<S: Spout> SpoutTask<S> {
         }
     }
 
-    /// Lets the ledger settle roots. A panic in `ack` or `fail` is kept, and the spout goes on: `work` is called again, to go
-    /// on behind the root whose word it was.
+    /// Runs `work` to settle roots. A panic in `ack` or `fail` is recorded without restarting the spout, and `work` is
+    /// called again to continue after the root that caused it.
     fn with_ledger(&mut self, now_ns: u64, mut work: impl FnMut(&mut Ledger<Option<S::Id>>, &mut Settle<'_, S>)) {
         loop {
             let Some(ledger) = &mut self.ledger else { return };
@@ -329,7 +331,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
 
     fn drain(&mut self) {
         self.drains = true;
-        // Who leaves has been told so.
+        // A leaving spout is already restricted to replays.
         if !self.leaves {
             self.due = self.only_again();
         }
@@ -493,7 +495,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         task.failed += std::mem::take(&mut self.run.failed);
         task.timed_out += std::mem::take(&mut self.run.timed_out);
         task.lost += std::mem::take(&mut self.run.lost) + std::mem::take(&mut self.run.lost_elsewhere);
-        // What it still has to emit again keeps the topology from its end.
+        // Outstanding replays count as pending, so that the topology waits for them.
         task.pending = pending.max(u64::from((self.drains || self.leaves) && self.due != Due::Never));
     }
 
@@ -561,7 +563,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             self.call(S::close);
         }
         if self.leaves {
-            // What it has counted is kept: nobody asks the instance any more.
+            // Record the instance's counts now, because it is not queried once closed.
             self.record();
             self.opened = false;
         }

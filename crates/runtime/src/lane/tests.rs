@@ -46,13 +46,13 @@ fn anchor(sequence: u64, edge: u64) -> Anchor {
     Anchor { root: root(sequence), edge: EdgeId::from_bits(edge) }
 }
 
-/// Ack records of task 1, and where they come to.
+/// Returns an ack sender for spout task 1, and the inbox that receives its acks.
 fn acks() -> (AckOut, Arc<Inbox<AckBatch>>) {
     let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
     (AckOut::new(AckRoutes::new(vec![(inbox.clone(), vec![1])], 3)), inbox)
 }
 
-/// What is done and what failed, once all has been sent: edges by root.
+/// Flushes the acks, and returns the acked roots with their edges, and the failed roots.
 fn told(acks: &mut AckOut, inbox: &Inbox<AckBatch>) -> (Vec<(u64, u64)>, Vec<u64>) {
     acks.flush(0, None, WakeReceiver::Now);
     let batch = inbox.take().unwrap_or_default();
@@ -61,7 +61,7 @@ fn told(acks: &mut AckOut, inbox: &Inbox<AckBatch>) -> (Vec<(u64, u64)>, Vec<u64
 }
 
 #[test]
-fn neighbouring_acks_of_a_root_are_one_record_and_untracked_or_foreign_ones_are_none() {
+fn adjacent_acks_of_a_root_merge_and_untracked_or_foreign_ones_are_dropped() {
     let (mut acks, inbox) = acks();
     for anchor in [anchor(5, 1), anchor(5, 2), anchor(6, 4), anchor(5, 8), Anchor::NONE] {
         acks.ack(anchor);
@@ -74,7 +74,7 @@ fn neighbouring_acks_of_a_root_are_one_record_and_untracked_or_foreign_ones_are_
 }
 
 #[test]
-fn a_head_is_acked_with_all_that_was_made_of_it_and_a_failed_one_is_not_acked_at_all() {
+fn a_head_is_acked_with_its_descendants_unless_it_failed() {
     let (mut acks, inbox) = acks();
     let mut heads = Heads::default();
     heads.anchors.extend([anchor(0, 1), anchor(1, 2), anchor(2, 4)]);
@@ -113,7 +113,7 @@ fn edge() -> (Edge, Arc<Inbox<Batch>>) {
     (edge_to(&routing(&[(2, &inbox, 0)]), Router::Global, &[2]), inbox)
 }
 
-/// Ways to these tasks: their inboxes, and their places there.
+/// Builds a routing table from each task's id, inbox and index in that inbox's lane.
 fn routing(to: &[(u16, &Arc<Inbox<Batch>>, u16)]) -> RoutingTable {
     let mut routing = RoutingTable::new(9, [false, false].into(), AckRoutes::new(Vec::new(), 9));
     for (task, inbox, at) in to {
@@ -164,9 +164,9 @@ fn append(outputs: &mut Outputs, rows: usize) {
     }
 }
 
-/// A young partial batch that found no room stands before a full one: neither may be waited for within the flush.
+/// A recent partial batch is blocked ahead of a full one. The flush must return without waiting for either.
 #[test]
-fn a_flush_ends_when_a_younger_batch_that_found_no_room_stands_in_the_way() {
+fn a_flush_returns_when_a_recent_batch_is_blocked() {
     let (mut outputs, inbox) = outputs();
     let (mut acks, _) = acks();
     let mut push = |outputs: &mut Outputs, rows: usize, now_ns: u64| {
@@ -226,7 +226,7 @@ fn a_cycle_holds_spouts_above_its_limit_and_wakes_them_once_it_is_half_empty() {
 }
 
 #[test]
-fn draining_and_stopping_are_not_gone_back_on() {
+fn draining_and_stopping_are_irreversible() {
     let control = Control::new(1);
     for (to, then) in [
         (Phase::Active, Phase::Active),
@@ -243,7 +243,7 @@ fn draining_and_stopping_are_not_gone_back_on() {
     }
 }
 
-/// Emits each row on.
+/// Re-emits each row.
 struct Echo;
 
 impl Bolt for Echo {
@@ -257,7 +257,7 @@ fn schema() -> Arc<Schema> {
     Arc::new(Schema::new("b".into(), "default".into(), Fields::new(["n"])))
 }
 
-/// A node of one task that echoes, to the chain's node or the edge given.
+/// Returns a node with one `Echo` task that emits to the given edges and chained nodes.
 fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
     let component = ComponentId::from("b");
     let info = TaskInfo {
@@ -342,7 +342,7 @@ async fn a_barrier_leaves_a_chain_behind_the_rows_before_it_once_every_sender_ha
     lane.await.expect("the lane ends");
 }
 
-/// What an inbox has been sent: values, the tasks that they are for, and the mark.
+/// Takes a batch from an inbox, and returns its values, their target tasks and its mark.
 fn sent(inbox: &Inbox<Batch>) -> (Vec<i64>, Vec<u16>, Option<Mark>) {
     let batch = inbox.take().unwrap_or_default();
     let number = |value: &Value| if let Value::Int(n) = value { *n } else { -1 };
@@ -356,7 +356,7 @@ fn outputs_over(edge: Edge) -> Outputs {
 }
 
 #[test]
-fn rows_for_a_task_that_is_nowhere_wait_and_go_where_it_turns_up() {
+fn rows_for_an_unplaced_task_wait_until_it_is_placed() {
     let (here, there) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
     let mut outputs = outputs_over(edge_to(&routing(&[(2, &here, 0)]), Router::All, &[2, 3]));
     let (mut acks, _) = acks();
@@ -397,7 +397,7 @@ fn rows_filled_for_a_task_that_is_lost_are_dealt_to_others_by_a_shuffle() {
 }
 
 #[test]
-fn what_a_full_inbox_does_not_take_goes_to_a_shuffles_other_task_and_its_mark_stays() {
+fn a_shuffle_diverts_rows_from_a_full_inbox_but_not_their_mark() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let (one, two) = (small(), small());
     let both = routing(&[(2, &one, 0), (3, &two, 7)]);
@@ -407,7 +407,7 @@ fn what_a_full_inbox_does_not_take_goes_to_a_shuffles_other_task_and_its_mark_st
         outputs.route(1, &mut acks().0, false, |_, _| ());
         outputs.flush(1, FlushPolicy::All, |_, _| ())
     };
-    // One row a run, as what they cost isn't known: each has four, and no more room.
+    // Row costs are unknown, so rows are dealt one at a time. Each inbox gets four and is then full.
     assert!((0..4).all(|_| emit(&mut outputs, 2).is_none()));
     let mark = Some(Mark::Watermark(Timestamp::from_micros(7)));
     let blocked = emit(&mut outputs, 1).expect("both are full");
@@ -428,7 +428,7 @@ fn what_a_full_inbox_does_not_take_goes_to_a_shuffles_other_task_and_its_mark_st
 }
 
 #[test]
-fn a_sender_is_not_woken_for_room_in_which_nothing_that_waits_can_leave() {
+fn a_sender_is_woken_only_when_a_waiting_batch_fits() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let inboxes = [small(), small()];
     let both = routing(&[(2, &inboxes[0], 0), (3, &inboxes[1], 0)]);
@@ -438,7 +438,7 @@ fn a_sender_is_not_woken_for_room_in_which_nothing_that_waits_can_leave() {
         outputs.route(1, &mut acks().0, false, |_, _| ());
         assert!(outputs.flush(1, FlushPolicy::All, |_, _| ()).is_none());
     }
-    // One has room for a row, the other for two; two rows wait for the one, three for the other.
+    // The first inbox has room for one row and has two waiting. The second has room for two and has three waiting.
     let batch = inboxes[1].take().expect("a row");
     inboxes[1].done(batch.rows as usize, batch.bytes(), batch);
     let waits = |rows: u32| Batch { rows, width: 1, values: vec![Value::Null; rows as usize], ..Batch::default() };
@@ -471,7 +471,7 @@ fn rows_that_wait_for_the_only_receiver_leave_when_there_are_two() {
 }
 
 #[test]
-fn a_new_receiver_is_told_the_watermark_and_one_that_stays_is_not_told_again() {
+fn a_reroute_sends_the_watermark_only_to_new_receivers() {
     let (stays, comes) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
     let mark = Mark::Watermark(Timestamp::from_micros(7));
     let mut outputs = outputs_over(edge_to(&routing(&[(2, &stays, 0)]), Router::All, &[2, 3]));
@@ -484,7 +484,7 @@ fn a_new_receiver_is_told_the_watermark_and_one_that_stays_is_not_told_again() {
 }
 
 #[test]
-fn a_lane_that_tasks_leave_marks_in_the_name_of_the_others_behind_rows_of_all() {
+fn a_lane_sends_marks_only_for_its_remaining_tasks_and_after_all_rows() {
     let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
     let mark = Mark::Watermark(Timestamp::from_micros(7));
     let leave = |gone: &[u16]| {

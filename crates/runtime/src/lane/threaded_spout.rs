@@ -25,7 +25,7 @@ use crate::output::emits::Emits;
 use crate::panics::Panic;
 use crate::token::Notify;
 
-/// What the lane tells the thread.
+/// A command from the lane to the thread.
 enum Command<Id> {
     Activate,
     Deactivate,
@@ -35,21 +35,21 @@ enum Command<Id> {
     Close,
 }
 
-/// What one call of the user's `next` made.
+/// The output of one call of the user's `next`.
 struct CallOutput<Id> {
     ids: Vec<Option<Id>>,
     emits: Emits,
     mark: Option<Mark>,
     outcome: Result<Next>,
-    /// The call panicked: the thread has ended, and the lane starts another.
+    /// Set if the call panicked. The thread has then exited, and the lane starts another.
     panic: Option<Panic>,
 }
 
 struct Shared<Id> {
-    /// Bounded by the roots pending, and a few.
+    /// The length is bounded by the pending roots plus a few control commands.
     commands: VecDeque<Command<Id>>,
     made: VecDeque<CallOutput<Id>>,
-    /// What the spout said last of the rows it has given up.
+    /// The spout's latest count of abandoned rows.
     given_up: Option<u64>,
     /// The lane's capacity at its last call. It keeps the thread from reading far ahead of a slow bolt.
     capacity: usize,
@@ -61,7 +61,7 @@ struct Link<Id> {
 }
 
 impl<Id> Link<Id> {
-    /// Calls of `next` whose rows wait for the lane.
+    /// The most calls of `next` whose output may wait for the lane.
     const AHEAD: usize = 2;
 
     fn lock(&self) -> MutexGuard<'_, Shared<Id>> {
@@ -76,43 +76,43 @@ impl<Id> Link<Id> {
 
 impl<Id: Send> Notify for Link<Id> {
     fn notify(&self) {
-        // Under the lock, so that a thread that has just found nothing to do waits already.
+        // Take the lock, so that a thread that has just found no work is already waiting and cannot miss this.
         let _shared = self.lock();
         self.changed.notify_one();
     }
 }
 
-/// What a blocking spout's thread belongs to.
+/// The handles that tie a blocking spout's thread to its task and slot.
 #[derive(Clone)]
 pub struct Owner {
-    /// The task's figures, and its place among them.
+    /// The node's metrics. `index` is the task's position in them.
     pub metrics: Arc<NodeMetrics>,
     pub index: u16,
     pub health: Health,
-    /// Held by the thread until it ends: the slot waits for that.
-    #[expect(dead_code, reason = "what counts is when it is dropped")]
+    /// Dropped when the thread exits, which the slot waits for.
+    #[expect(dead_code, reason = "only its drop matters")]
     pub running: watch::Receiver<()>,
 }
 
-/// A blocking spout's stand-in in the lane.
+/// The lane's proxy for a blocking spout.
 pub struct ThreadedSpout<S: Spout> {
     make: MakeSpout<S>,
     owner: Owner,
     link: Arc<Link<S::Id>>,
-    /// Rows of a call that there was no room for yet.
+    /// A call whose rows did not all fit, and the index of its next row.
     rest: Option<(CallOutput<S::Id>, usize)>,
     ids: Vec<Option<S::Id>>,
-    /// Nothing new is wanted.
+    /// Whether the spout is restricted to replays.
     drains: bool,
 }
 
-/// How long a spout that blocks in `next` is waited for at the topology's end, if it may have rows to emit again. 500 ms.
+/// The time for which a drain waits for a spout that is blocked in `next` and may have rows to replay.
 const BLOCKED_NS: u64 = 500_000_000;
-/// How often that is looked at.
+/// The interval between checks of that limit.
 const LOOK: Duration = Duration::from_millis(50);
 
 impl<S: Spout> ThreadedSpout<S> {
-    /// A stand-in for the spout that `make` makes.
+    /// Creates a proxy for the spout that `make` creates.
     pub fn new(make: MakeSpout<S>, owner: Owner) -> Self {
         let shared = Shared { commands: VecDeque::new(), made: VecDeque::new(), given_up: None, capacity: usize::MAX };
         let link = Arc::new(Link { shared: Mutex::new(shared), changed: Condvar::new() });
@@ -194,7 +194,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
                 row += 1;
             }
             if lane.outputs.error.is_some() {
-                // The call has failed as a whole; what it returned holds all the same.
+                // An emit error discards all of the call's rows, but its return value still applies.
                 made.emits.clear();
                 self.rest = Some((made, 0));
                 return Ok(Next::More);
@@ -232,7 +232,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
     }
 
     fn drain(&mut self) -> bool {
-        // Others have nothing to emit again, so nobody waits for what they do.
+        // A spout that does not count abandoned rows has no replays, so the drain need not wait for it.
         self.drains = self.abandoned().is_some();
         if self.drains {
             self.link.send_command(Command::Drain);
@@ -268,11 +268,11 @@ struct Thread<S: Spout> {
     owner: Owner,
     backoff: RestartPolicy,
     room: Room,
-    /// Nothing new is wanted: when the spout is called, should it be after all.
+    /// Set while the spout is restricted to replays. Holds the pause to restore if it is reactivated.
     drained: Option<Pause>,
 }
 
-/// What the thread does next.
+/// The thread's next action.
 enum Work {
     Call,
     End,
@@ -283,11 +283,11 @@ enum Work {
 enum Pause {
     /// At once.
     No,
-    /// At this time, in nanoseconds, or when its waker calls.
+    /// At this time, in nanoseconds, or earlier if it is woken.
     Until(u64),
     /// At this time, in nanoseconds, and no earlier.
     After(u64),
-    /// When its waker calls.
+    /// When it is woken.
     Call,
     /// Never: it is done.
     Forever,
@@ -306,7 +306,7 @@ impl<S: Spout> Thread<S> {
         if self.work(&mut spout) {
             let _call = self.owner.health.enter(&self.info.component, Stage::Cleanup);
             self.user(&mut spout, S::close);
-            // The lane has asked for the last time.
+            // The lane will not read the count again, so add the remainder to the metrics here.
             let before = self.link.lock().given_up.unwrap_or_default();
             let more = spout.abandoned().map_or(0, |now| now.saturating_sub(before));
             self.owner.metrics.tasks()[usize::from(self.owner.index)].given_up += more;
@@ -323,7 +323,7 @@ impl<S: Spout> Thread<S> {
         Ok(spout)
     }
 
-    /// Calls the spout and follows orders until it is told to close. Not so if the spout panics.
+    /// Calls the spout and handles commands until `Close`. Returns `false` if the spout panics first.
     fn work(&mut self, spout: &mut S) -> bool {
         let (mut active, mut pause) = (false, Pause::No);
         while let Work::Call = self.handle_commands(spout, &mut active, pause) {
@@ -355,7 +355,7 @@ impl<S: Spout> Thread<S> {
         }
     }
 
-    /// Does what the lane says until the spout may be called.
+    /// Handles the lane's commands until the spout is due to be called, or must close.
     fn handle_commands(&mut self, spout: &mut S, active: &mut bool, mut pause: Pause) -> Work {
         loop {
             let mut shared = self.link.lock();
@@ -363,7 +363,7 @@ impl<S: Spout> Thread<S> {
                 drop(shared);
                 match command {
                     Command::Close => return Work::End,
-                    // Whatever it waited for, it has something to say now.
+                    // Cancel the pause, so that the spout can replay or finish immediately.
                     Command::Drain => _ = self.drained.get_or_insert(std::mem::replace(&mut pause, Pause::No)),
                     Command::Activate => pause = self.drained.take().unwrap_or(pause),
                     _ => {}
@@ -378,7 +378,7 @@ impl<S: Spout> Thread<S> {
                 Pause::Until(ns) | Pause::After(ns) if may_call => Some(ns),
                 _ => None,
             };
-            // A call of the waker is taken only when it can be answered.
+            // Consume a wake-up only if the spout can be called, so that it is not lost.
             let over = match pause {
                 Pause::No => true,
                 Pause::Until(ns) => ns <= now_ns || may_call && self.waker.take_call(),
@@ -424,7 +424,7 @@ impl<S: Spout> Thread<S> {
         }
     }
 
-    /// Calls the user's code. A panic is kept, and the spout goes on, as it does in a lane.
+    /// Calls the user's code. As in a lane, a panic is recorded and the spout continues.
     fn user(&self, spout: &mut S, call: impl FnOnce(&mut S)) {
         self.owner.metrics.set_thread_since(self.clock.now_ns());
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| call(spout))) {
@@ -450,7 +450,7 @@ impl<S: Spout> Thread<S> {
         let panic = caught.as_ref().err().map(|panic| crate::panics::take(&**panic));
         let outcome = caught.unwrap_or(Ok(Next::Wait));
         if outcome.is_err() || panic.is_some() {
-            // What a failed call emitted is withdrawn.
+            // Discard the output of a failed call.
             ids.clear();
             emits.clear();
             mark = None;
