@@ -6,7 +6,7 @@ use crate::hosts::support::{Field, MASTERS, WORKERS};
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_is_back() {
+async fn a_disconnected_worker_is_replaced_and_fenced_when_it_returns() {
     let field = Field::start().await;
     field.cluster.hosts().unplug(WORKERS[0]);
     let slots = field
@@ -15,7 +15,7 @@ async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_i
             slots.iter().all(|slot| slot.worker != "worker-1" && slot.state == "running")
         })
         .await;
-    // Those that were not cut off are in the lives that they were in.
+    // The slots on the other workers have not restarted.
     for slot in field.slots.iter().filter(|slot| slot.worker != "worker-1") {
         assert!(slots.contains(slot), "{slot:?} among {slots:?}");
     }
@@ -24,7 +24,7 @@ async fn a_worker_whose_cable_is_pulled_is_replaced_and_can_do_no_harm_when_it_i
     field.cluster.hosts().plug(WORKERS[0]);
     field.worker_is("worker-1", "alive").await;
     field.oracle.makes_progress().await;
-    // What ran there ends, and nothing of it comes back.
+    // The slot that was cut off exits and is not restarted.
     let old = field.slots.iter().find(|slot| slot.worker == "worker-1").expect("it had one").pid;
     let gone =
         || async { if std::path::Path::new(&format!("/proc/{old}")).exists() { Err("it runs") } else { Ok(()) } };
@@ -82,7 +82,7 @@ async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both(
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
+async fn a_disconnected_leader_is_replaced_and_nothing_moves() {
     let field = Field::start().await;
     let leader = field.cluster.leader().await;
     let host = field.cluster.host_of(&leader);
@@ -99,7 +99,7 @@ async fn a_leader_whose_cable_is_pulled_is_replaced_and_nothing_moves() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mended() {
+async fn two_workers_recover_when_a_one_way_or_full_cut_heals() {
     let field = Field::start().await;
     let hosts = field.cluster.hosts();
     for (forth, back) in [(true, true), (true, false), (false, true)] {
@@ -119,7 +119,7 @@ async fn a_cut_between_two_workers_one_way_or_both_is_made_good_when_it_is_mende
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn slow_and_lossy_cables_move_nothing() {
+async fn slow_and_lossy_links_move_nothing() {
     let field = Field::start().await;
     let hosts = field.cluster.hosts();
     let ways = [
@@ -139,11 +139,11 @@ async fn slow_and_lossy_cables_move_nothing() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn the_command_line_needs_no_master_in_particular() {
+async fn the_cli_fails_over_between_masters() {
     let field = Field::start().await;
     for host in MASTERS {
         field.cluster.hosts().unplug(host);
-        // It is asked until the masters that are left have a leader; then nothing is in its way.
+        // The command retries until the remaining masters have a leader, and then succeeds.
         field.leads_without(host).await;
         let said = field.cluster.json(&["workers"]);
         assert!(said.is_ok(), "{said:?}");

@@ -8,7 +8,7 @@ use crate::hosts::support::Field;
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
 
-/// How long there are no masters: `SQUALL_OUTAGE_S=60` for a minute.
+/// Returns the length of the outage. `SQUALL_OUTAGE_S=60` makes it a minute.
 fn outage() -> Duration {
     let seconds = std::env::var("SQUALL_OUTAGE_S").map_or(8, |text| text.parse().expect("a number of seconds"));
     Duration::from_secs(seconds)
@@ -21,7 +21,7 @@ async fn all_masters_may_die_twice_while_the_topology_keeps_running() {
     // A measuring run prints the rates. They depend on the machine, so nothing asserts them.
     let is_measured = std::env::var_os("SQUALL_OUTAGE_S").is_some();
     if is_measured {
-        // What the machine itself does to the rate.
+        // Measure the machine's own variation in rate first.
         let calm = field.watch.now();
         tokio::time::sleep(outage()).await;
         println!("while all is well: {}", field.worst(calm));
@@ -30,7 +30,7 @@ async fn all_masters_may_die_twice_while_the_topology_keeps_running() {
     for _ in 0..2 {
         println!("killed at {:?}", field.watch.now());
         MASTERS.iter().for_each(|name| field.cluster.kill_and_wait(name));
-        // Longer than anybody is waited for.
+        // The outage outlasts every liveness timeout.
         tokio::time::sleep(outage()).await;
         field.oracle.makes_progress().await;
         println!("back at {:?}", field.watch.now());
@@ -47,7 +47,7 @@ async fn all_masters_may_die_twice_while_the_topology_keeps_running() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_host_without_power_is_made_good_also_if_its_master_led() {
+async fn the_cluster_recovers_from_a_power_cut_even_on_the_leaders_host() {
     let mut field = Field::start_in_threes().await;
     let leader = field.cluster.leader().await;
     let host = field.cluster.host_of(&leader);

@@ -8,14 +8,14 @@ use squall_tests::curve::Watch;
 use squall_tests::until_at;
 use squall_tests::whole::{SOON, SlotProcess, Whole};
 
-/// The hosts of masters, and those of workers.
+/// The hosts of the masters.
 pub const MASTERS: [u8; 3] = [1, 2, 3];
 pub const WORKERS: [u8; 3] = [4, 5, 6];
 
-/// Between two looks by means of the command line, which takes part of the machine.
+/// The interval between polls. Each poll runs the CLI, which competes with the cluster for CPU.
 pub const PAUSE: Duration = Duration::from_millis(250);
 
-/// A cluster, and what has been seen of it.
+/// A cluster that runs the oracle, with its throughput history.
 pub struct Field {
     pub watch: Watch,
     pub oracle: Oracle,
@@ -25,12 +25,12 @@ pub struct Field {
 }
 
 impl Field {
-    /// Three masters and three workers, each on a host of its own.
+    /// Starts three masters and three workers, each on its own host.
     pub async fn start() -> Self {
         Self::on(&[&["master"], &["master"], &["master"], &["worker"], &["worker"], &["worker"]]).await
     }
 
-    /// The same on three hosts, a master and a worker on each.
+    /// Starts three hosts, each with a master and a worker.
     pub async fn start_in_threes() -> Self {
         let both: &[&str] = &["master", "worker"];
         Self::on(&[both; 3]).await
@@ -51,7 +51,7 @@ impl Field {
         self.oracle.offered() as f64
     }
 
-    /// A worker's state, as the masters see it.
+    /// Waits until the masters report the worker in the state `wanted`.
     pub async fn worker_is(&self, name: &str, wanted: &str) {
         let look = || async {
             let said = self.cluster.json(&["workers"])?;
@@ -63,7 +63,7 @@ impl Field {
         until_at(PAUSE, &format!("{name}, {wanted}"), SOON, look).await;
     }
 
-    /// What isn't as it should be is named, by its code.
+    /// Waits until the cluster reports a health issue with this code.
     pub async fn is_concerned(&self, code: &str) {
         let look = || async {
             let said = self.cluster.json(&["status"])?;
@@ -73,7 +73,7 @@ impl Field {
         until_at(PAUSE, code, SOON, look).await;
     }
 
-    /// The slots are those of the beginning, in the same lives.
+    /// Checks that no slot has moved or restarted.
     pub async fn nothing_has_moved(&self) {
         let same = || async {
             let now = self.cluster.slots("oracle")?;
@@ -82,19 +82,19 @@ impl Field {
         until_at(PAUSE, "the same processes", SOON, same).await;
     }
 
-    /// How often the topology's processes have lost each other.
+    /// Returns the number of times that the topology's slots have lost a peer.
     pub async fn streams_lost(&self) -> u64 {
         until_at(PAUSE, "what was lost", SOON, || async { self.cluster.streams_lost("oracle") }).await
     }
 
-    /// The worst second since a moment, and the first stretch that was short of the rate, in words.
+    /// Describes the worst second after `since`, and the first dip below the offered rate.
     pub fn worst(&self, since: Duration) -> String {
         let curve = self.watch.since(since);
         let worst = curve.worst_second(since, self.watch.now());
         format!("{worst:.0} in the worst second; short of the rate at first: {:?}", curve.dip(since, self.rate()))
     }
 
-    /// Waits until a master leads that isn't on this host.
+    /// Waits until the leader is on another host.
     pub async fn leads_without(&self, host: u8) {
         let elsewhere = || async {
             let leader = self.cluster.leader().await;
@@ -103,7 +103,7 @@ impl Field {
         until_at(PAUSE, "a leader elsewhere", SOON, elsewhere).await;
     }
 
-    /// Nothing stays pending, and nothing that was acked is missing.
+    /// Checks that no message stays pending and that no acked message is missing.
     pub async fn is_whole(&self) {
         let balance = self.oracle.is_whole().await;
         println!("{balance:?}");

@@ -8,7 +8,7 @@ use squall_tests::cluster::{SOON, flip};
 
 use crate::processes::support::submit;
 
-/// Damages one follower's log, and expects it to stop with a code rather than to run on.
+/// Corrupts a follower's log, and checks that the follower exits with an error code.
 async fn damaged(how: impl FnOnce(&Path)) {
     let mut cluster = Cluster::start(3).await;
     let mut client = cluster.client(8, SOON);
@@ -75,7 +75,7 @@ async fn a_master_with_a_disk_of_another_cluster_stops_with_a_code_and_the_other
     assert!(status.code() == Some(1) && said.contains("error[SQ4022]: the data directory belongs to"), "{said}");
     assert!(said.contains("next: set `data_dir` to this master's own directory"), "{said}");
     submit(&mut client, "after").await;
-    // On an empty disk it is what it should be: a master that has lost its own.
+    // With an empty disk, it behaves like any master that has lost its data.
     cluster.wipe(victim);
     cluster.run(victim).await;
     crate::processes::support::said(&cluster, victim, &format!("masters replace {}", Cluster::name(victim))).await;

@@ -73,7 +73,7 @@ async fn a_wiped_master_has_no_vote_until_it_is_replaced() {
     cluster.wipe(wiped);
     cluster.run(wiped).await;
     said(&cluster, wiped, &format!("masters replace {}", Cluster::name(wiped))).await;
-    // With another one gone the wiped one would be needed for a majority, and it gives none.
+    // With another master down, a majority would need the wiped one, which does not vote.
     cluster.kill(other);
     let mut hasty = cluster.client(5, Duration::from_secs(2));
     let lost = hasty.ask("lost", &squall_tests::linear::Request::Submit { slots: 1 }).await;
@@ -92,7 +92,7 @@ async fn a_wiped_master_has_no_vote_until_it_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_stopped_is_replaced_and_follows_when_it_goes_on() {
+async fn a_paused_leader_is_replaced_and_resumes_as_a_follower() {
     let cluster = Cluster::start(3).await;
     let mut client = cluster.client(6, SOON);
     submit(&mut client, "before").await;
@@ -106,7 +106,7 @@ async fn a_leader_that_is_stopped_is_replaced_and_follows_when_it_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_told_to_end_hands_over_and_exits() {
+async fn a_terminated_leader_hands_over_and_exits() {
     let mut cluster = Cluster::start(3).await;
     let mut client = cluster.client(7, SOON);
     submit(&mut client, "before").await;
@@ -116,7 +116,7 @@ async fn a_leader_that_is_told_to_end_hands_over_and_exits() {
     assert!(status.success(), "{status}");
     said(&cluster, leader, "transferred leadership to").await;
     submit(&mut client, "after").await;
-    // The next start goes on where it was.
+    // After a restart, it resumes from its stored state.
     cluster.run(leader).await;
     cluster.formed().await;
     assert!(is_there(&mut client_of(&cluster, leader, SOON), "after").await);

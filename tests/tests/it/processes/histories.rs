@@ -1,6 +1,7 @@
 //! Histories of clients on real masters that are killed, stopped and cut off: each must be linearizable.
 //!
-//! `SQUALL_HISTORIES=20` records that many, half of them with five masters; unset, one of three masters and one of five.
+//! `SQUALL_HISTORIES=20` records 20 histories, half of them with five masters. The default is one with three masters
+//! and one with five.
 
 use std::time::Duration;
 
@@ -11,15 +12,15 @@ use tokio::task::JoinSet;
 
 use crate::processes::stale::with_a_stale_read;
 
-/// The fewest operations of a history.
+/// The minimum number of operations in a history.
 const OPERATIONS: usize = 2_000;
-/// The fewest faults.
+/// The minimum number of faults in a history.
 const FAULTS: usize = 6;
 const CLIENTS: u32 = 8;
 const TOPOLOGIES: usize = 12;
 /// The most states that the search may look at for one topology.
 const LIMIT: usize = 2_000_000;
-/// A client that waits no longer leaves an operation without a known outcome.
+/// Clients abandon a request after this long, which leaves its outcome unknown.
 const PATIENCE: Duration = Duration::from_millis(1_500);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,7 +33,7 @@ async fn histories_of_five_masters_under_kills_stops_and_partitions_are_lineariz
     histories(5, 2).await;
 }
 
-/// Every other seed, so that both tests together have recorded as many as were asked for.
+/// Runs every second seed from `first`, so that the two tests share the requested histories.
 async fn histories(masters: usize, first: u64) {
     let all = std::env::var("SQUALL_HISTORIES").map_or(2, |text| text.parse::<u64>().expect("a number"));
     for seed in (first..=all).step_by(2) {
@@ -82,7 +83,7 @@ async fn work(mut worker: Worker, stopped: tokio::sync::watch::Receiver<bool>) {
     }
 }
 
-/// Until so many more operations were called.
+/// Waits for this many further calls.
 async fn more(recorder: &Recorder, operations: usize) {
     let from = recorder.calls();
     let look = || async {
@@ -91,7 +92,7 @@ async fn more(recorder: &Recorder, operations: usize) {
     squall_tests::until("clients that go on", squall_tests::cluster::SOON, look).await;
 }
 
-/// One fault, and its end. Clients go on while it lasts.
+/// Injects one fault and then removes it. The clients keep running throughout.
 async fn fault(cluster: &mut Cluster, rng: &mut Rng, recorder: &Recorder) {
     let victim = rng.below(cluster.size());
     let minority: Vec<_> = (0..cluster.size() / 2).map(|next| (victim + next) % cluster.size()).collect();

@@ -5,7 +5,7 @@ use std::process::Command;
 use squall_tests::cluster::SOON;
 use squall_tests::{Daemon, squall, until};
 
-/// Many shells give a program 1,024 files, and every worker is a connection.
+/// Many shells limit a program to 1,024 open files, and each worker needs a connection.
 const SCRIPT: &str = r#"ulimit -Sn 200; exec "$0" up --listen 127.0.0.1:0 --http-listen "" --data-dir "$1""#;
 
 #[tokio::test]

@@ -29,7 +29,7 @@ async fn a_leader_without_a_majority_changes_nothing_and_says_that_it_is_stale()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_of_five_that_are_cut_off_hold_nobody_up_and_catch_up_later() {
+async fn a_partitioned_minority_blocks_nothing_and_catches_up_later() {
     let cluster = Cluster::start(5).await;
     let leader = cluster.leader_of(&[0, 1, 2, 3, 4]).await;
     let cut = [leader, (leader + 1) % 5];
@@ -46,7 +46,7 @@ async fn two_of_five_that_are_cut_off_hold_nobody_up_and_catch_up_later() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn masters_live_with_slow_half_open_and_one_way_lines() {
+async fn masters_tolerate_slow_half_open_and_one_way_links() {
     let cluster = Cluster::start(3).await;
     let mut client = cluster.client(7, SOON);
     let lines = [Line::Slow(Duration::from_millis(20)), Line::HalfOpen, Line::CutForth, Line::CutBack, Line::Refused];
@@ -63,7 +63,7 @@ async fn masters_live_with_slow_half_open_and_one_way_lines() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_nobody_hears_is_replaced_though_it_hears_all() {
+async fn a_leader_that_can_receive_but_not_send_is_replaced() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader_of(&[0, 1, 2]).await;
     for other in others(&cluster, leader) {

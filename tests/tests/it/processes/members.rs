@@ -32,7 +32,7 @@ async fn a_master_is_added_gets_a_vote_and_takes_the_place_of_one_that_is_remove
     remove(&cluster, added, gone).await.unwrap();
     let stay: Vec<_> = (0..4).filter(|it| *it != gone).collect();
     cluster.formed_of(&stay).await;
-    // Whoever still calls the one that is out is told at once, and calls another.
+    // A client of the removed master gets an immediate error, so it can try another.
     let told = || async {
         let request = DeactivateRequest { mutation: mutation(), name: "before".to_owned() };
         match TopologiesClient::new(cluster.channel(gone)).deactivate(request).await {
@@ -43,7 +43,7 @@ async fn a_master_is_added_gets_a_vote_and_takes_the_place_of_one_that_is_remove
     until("a master that is out and says so", SOON, told).await;
     cluster.kill(gone);
 
-    // Of the three that are left each may die, so the new one's vote counts.
+    // The remaining three survive a failure only if the new master votes.
     cluster.kill(leader);
     let left: Vec<_> = stay.into_iter().filter(|it| *it != leader).collect();
     cluster.leader_of(&left).await;

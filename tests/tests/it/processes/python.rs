@@ -12,7 +12,7 @@ use squall_tests::whole::Whole;
 use squall_tests::{Cluster, binary};
 use tempfile::TempDir;
 
-/// What is installed.
+/// The packages that the client needs.
 const PACKAGES: [&str; 3] = ["grpcio==1.85.1", "grpcio-status==1.85.1", "grpcio-tools==1.85.1"];
 
 fn run(what: &str, command: &mut Command) -> String {
@@ -22,7 +22,7 @@ fn run(what: &str, command: &mut Command) -> String {
     out.into_owned()
 }
 
-/// A Python with grpcio, made once, by whichever test comes first: the others, of other runs too, wait for it.
+/// Returns a Python that has grpcio. The first test installs it, and the others wait, even those of other runs.
 fn python(target: &Path) -> PathBuf {
     let making = File::create(target.join("python-grpcio.lock")).unwrap();
     making.lock().unwrap();
@@ -44,7 +44,7 @@ fn python(target: &Path) -> PathBuf {
     python
 }
 
-/// A Python, and a folder with what it needs to call Squall.
+/// Returns a Python, and a folder with the files that it needs to call Squall.
 fn client() -> (PathBuf, TempDir) {
     let python = python(Path::new(env!("CARGO_TARGET_TMPDIR")));
     let generated = tempfile::tempdir().unwrap();
@@ -83,7 +83,7 @@ fn the_script_of_the_docs_submits_the_demo_over_tls_and_sees_it_run() {
 
     let cluster = Whole::secured(1, 1);
     let [_, certificate, _, key, _, authority] = &cluster.certs().flags("", "ann")[..] else { panic!("three files") };
-    // Once more, and it is a new version.
+    // The second submission creates a new version.
     for version in 1..=2 {
         let mut command = Command::new(&python);
         command.arg(file("submit.py")).arg(&cluster.member("master-1").address).arg(binary::squall());
@@ -91,7 +91,7 @@ fn the_script_of_the_docs_submits_the_demo_over_tls_and_sees_it_run() {
         let mut submitting = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut said = BufReader::new(submitting.stdout.take().unwrap()).lines().map(Result::unwrap);
         assert_eq!(said.next().unwrap(), format!("submitted: trending, version {version}"));
-        // A line a second.
+        // The script prints one line per second.
         assert!(said.take(60).any(|line| line.contains("'merge': ") && !line.contains("'merge': 0")));
         submitting.kill().unwrap();
         submitting.wait().unwrap();

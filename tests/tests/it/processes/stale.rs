@@ -10,7 +10,7 @@ use crate::processes::support::{ask, client_of, others};
 
 const LIMIT: usize = 100_000;
 
-/// Changes a topology through one client and records it.
+/// Sends a request through one client, and records it in the history.
 async fn recorded(recorder: &Recorder, client: &mut squall_tests::client::Client, request: Request) -> Answer {
     let call = recorder.call(0, "words", request.clone());
     let answer = ask(client, "words", request).await;
@@ -18,7 +18,7 @@ async fn recorded(recorder: &Recorder, client: &mut squall_tests::client::Client
     answer
 }
 
-/// What a master says by its list, which it answers from its own state when it has no leader.
+/// Reads the topology from a master's list, which a master without a leader serves from its local state.
 async fn listed(cluster: &Cluster, master: usize) -> (Seen, bool) {
     let answer = TopologiesClient::new(cluster.channel(master)).list(ListTopologiesRequest {}).await.unwrap();
     let answer = answer.into_inner();
@@ -28,7 +28,7 @@ async fn listed(cluster: &Cluster, master: usize) -> (Seen, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_cut_off_master_answers_as_stale_would_be_caught_as_a_linearizable_read() {
+async fn the_checker_rejects_a_stale_answer_from_a_partitioned_master() {
     let cluster = Cluster::start(3).await;
     let recorder = Recorder::default();
     let mut client = cluster.client(1, SOON);
@@ -52,8 +52,8 @@ async fn what_a_cut_off_master_answers_as_stale_would_be_caught_as_a_linearizabl
     assert!(error.contains("the history of words isn't linearizable"), "{error}");
 }
 
-/// The history with one reader's answer replaced by what another was told before a later change was acknowledged; none, if there are no such
-/// reads.
+/// Returns the history with one read's answer replaced by an older one, from before an acknowledged change. Returns
+/// `None` if there is no such pair of reads.
 pub fn with_a_stale_read(history: &History) -> Option<History> {
     let mut operations = history.operations().to_vec();
     let (late, old) =
@@ -64,11 +64,11 @@ pub fn with_a_stale_read(history: &History) -> Option<History> {
     Some(History::new(operations))
 }
 
-/// What a reader of the same topology was told that can't be true any more when `late` is asked.
+/// Returns an earlier read's answer for the same topology that is out of date by the time `late` is called.
 fn older(operations: &[Operation], late: &Operation) -> Option<Seen> {
     let Some(Answer::Found(_)) = late.answer() else { return None };
     let same = || operations.iter().filter(|it| it.call.topology == late.call.topology);
-    // Each write has a number of its own, so what was before one is never seen again.
+    // Each write has a unique value, so an overwritten value never reappears.
     let written = |it: &Operation| match (&it.call.request, it.answer()) {
         (Request::Write { .. }, Some(Answer::Applied { revision })) => Some(*revision),
         _ => None,

@@ -10,7 +10,7 @@ use squall_tests::linear::{Answer, Request};
 use squall_tests::{Rng, until};
 use squall_types::cluster::RequestId;
 
-/// Asks until it is answered.
+/// Sends a request, and returns its answer.
 pub async fn ask(client: &mut Client, topology: &str, request: Request) -> Answer {
     match client.ask(topology, &request).await {
         Asked::Answered(answer) => answer,
@@ -18,7 +18,7 @@ pub async fn ask(client: &mut Client, topology: &str, request: Request) -> Answe
     }
 }
 
-/// Makes a topology, and returns the revision.
+/// Creates a topology, and returns its revision.
 pub async fn submit(client: &mut Client, topology: &str) -> u64 {
     changed(client, topology, Request::Submit { slots: 1 }).await
 }
@@ -31,12 +31,12 @@ pub async fn changed(client: &mut Client, topology: &str, request: Request) -> u
     }
 }
 
-/// Whether there is such a topology.
+/// Returns `true` if the topology exists.
 pub async fn is_there(client: &mut Client, topology: &str) -> bool {
     matches!(ask(client, topology, Request::Get).await, Answer::Found(_))
 }
 
-/// A client of one master alone.
+/// Returns a client that calls only this master.
 pub fn client_of(cluster: &Cluster, master: usize, patience: Duration) -> Client {
     Client::new(vec![cluster.channel(master)], Rng::new(master as u64), patience, now)
 }
@@ -46,7 +46,7 @@ pub fn others(cluster: &Cluster, than: usize) -> Vec<usize> {
     (0..cluster.size()).filter(|it| *it != than).collect()
 }
 
-/// A mutation of its own.
+/// Returns a mutation with a new request id.
 pub fn mutation() -> Option<Mutation> {
     use std::hash::{BuildHasher, RandomState};
     let random = || u128::from(RandomState::new().hash_one(0));
@@ -54,7 +54,7 @@ pub fn mutation() -> Option<Mutation> {
     Some(Mutation { request_id: id.to_string(), expected_revision: None })
 }
 
-/// Waits until a master has said this.
+/// Waits until a master's log contains `words`.
 pub async fn said(cluster: &Cluster, master: usize, words: &str) {
     let look = || async {
         let said = cluster.said(master);

@@ -17,7 +17,7 @@ use squall_types::codes;
 
 use crate::processes::support::{is_there, said, submit};
 
-/// The last feature level at which an index can't say that a copy of a package is lost.
+/// The last feature level at which the package index cannot record a lost copy.
 const BEFORE_LOST_COPIES: u64 = 3;
 
 async fn level(cluster: &Cluster, asked: usize) -> u64 {
@@ -34,7 +34,7 @@ async fn upload(cluster: &Cluster, bytes: &[u8]) -> String {
     id
 }
 
-/// Waits until all masters are said to have a package.
+/// Waits until the index lists a copy of the package on every master.
 async fn is_everywhere(cluster: &Cluster, id: &str) {
     let look = || async {
         let listed =
@@ -49,7 +49,7 @@ fn file(cluster: &Cluster, master: usize, id: &str) -> PathBuf {
     cluster.data_dir(master).join("blobs").join(id)
 }
 
-/// A master is asked for a package that is gone from its disk: it gives another's, and has it again soon.
+/// Checks that a master whose copy of a package is gone serves another master's copy, and then restores its own.
 async fn loses_and_gets_again(cluster: &Cluster, master: usize, id: &str, bytes: &[u8]) {
     fs::remove_file(file(cluster, master, id)).unwrap();
     let request = GetBlobRequest { id: id.to_owned(), offset: 0 };
@@ -65,7 +65,7 @@ async fn loses_and_gets_again(cluster: &Cluster, master: usize, id: &str, bytes:
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn masters_are_upgraded_one_by_one_and_what_only_new_ones_know_waits_for_the_last() {
+async fn new_features_wait_until_the_last_master_is_upgraded() {
     let new = Supported::NEWEST.get();
     let old = std::env::var("SQUALL_LEVEL_OF_BEFORE").map_or(new - 1, |level| level.parse().unwrap());
     let mut cluster = Cluster::start_at_level(3, old).await;
@@ -99,11 +99,11 @@ async fn masters_are_upgraded_one_by_one_and_what_only_new_ones_know_waits_for_t
         assert!(is_there(&mut client, topology).await, "{topology} is gone");
     }
 
-    // The index says that a copy is lost.
+    // The index now records lost copies.
     loses_and_gets_again(&cluster, 1, &id, &package).await;
 
-    // There is no way back any more to who doesn't know what has been written since: it says so, and doesn't guess. The build of the level
-    // before knows all that this cluster has come to need, so one of before lost copies is taken; there is none such to be run for real.
+    // A master that cannot read the new entries must refuse to start. The previous level understands all that this
+    // cluster uses, so test with the level before lost copies, which no released binary has.
     if binary::of_before().is_none() {
         cluster.terminate(2);
         assert!(cluster.ended(2, SOON).await.success());

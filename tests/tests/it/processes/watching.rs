@@ -15,12 +15,12 @@ async fn events(master: Channel, from_revision: u64) -> Result<Streaming<Event>,
     Ok(ClusterClient::new(master).watch(request).await?.into_inner())
 }
 
-/// Watches at one master, and at the next one when that is gone, until something happens to this subject.
+/// Watches one master, and moves to the next when it fails, until an event about the given subject arrives.
 async fn watch(masters: Vec<Channel>, mut at: usize, last: &str) -> Vec<Event> {
     let mut seen: Vec<Event> = Vec::new();
     while seen.last().is_none_or(|event| event.subject != last) {
         let from = seen.last().map_or(1, |event| event.revision);
-        // What belongs to the revision at which it was broken off comes again.
+        // A resumed watch repeats the events of the revision at which it was interrupted.
         let mut again = seen.iter().rev().take_while(|it| it.revision == from).count();
         let stream = events(masters[at].clone(), from).await;
         at = (at + 1) % masters.len();

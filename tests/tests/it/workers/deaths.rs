@@ -65,7 +65,7 @@ async fn the_work_of_a_node_that_dies_moves_to_another() {
     oracle.is_whole().await;
 }
 
-/// A running oracle, and the masters: first the one that leads.
+/// Starts a cluster with the oracle. The returned list of masters has the leader first.
 async fn with_a_leader() -> (Whole, Oracle, Vec<String>) {
     let cluster = Whole::start(3, 3);
     let oracle = Oracle::submit(&cluster);
@@ -79,7 +79,7 @@ async fn with_a_leader() -> (Whole, Oracle, Vec<String>) {
 }
 
 #[tokio::test]
-async fn a_topology_that_is_paused_stays_so_whatever_dies() {
+async fn a_paused_topology_stays_paused_through_failures() {
     let (cluster, oracle, masters) = with_a_leader().await;
     let says = |verb| assert!(cluster.squall(&[verb, "oracle"]).status.success());
     says("deactivate");
@@ -100,7 +100,7 @@ async fn a_topology_that_is_paused_stays_so_whatever_dies() {
     oracle.is_whole().await;
 }
 
-/// Ends a master and a worker with its slots, as if they stood on one node.
+/// Kills a master and a worker with its slots, as if they shared a node.
 fn kill_both(cluster: &Whole, master: &str, worker: &str) {
     let slots: Vec<_> = cluster.slots("oracle").expect("masters answer").into_iter().collect();
     assert!(slots.iter().any(|slot| slot.worker == worker), "{worker} has something to lose");
@@ -115,7 +115,7 @@ async fn is_made_good(cluster: &Whole, lost: &str) {
 }
 
 #[tokio::test]
-async fn a_node_that_dies_with_the_leader_on_it_is_made_good() {
+async fn the_cluster_recovers_when_the_leaders_node_dies() {
     let (cluster, oracle, masters) = with_a_leader().await;
     kill_both(&cluster, &masters[0], "worker-2");
     let died = Instant::now();
@@ -143,7 +143,7 @@ async fn recorded_death(cluster: &Whole, worker: &str) -> (Timestamp, Duration) 
 
 #[tokio::test]
 async fn silence_from_before_the_election_counts_where_live_workers_have_witnessed_it() {
-    /// For how long nobody can be elected: a fault, and its length is what it is about.
+    /// The time for which no leader can be elected. The wait is fixed because its length is under test.
     const OUTAGE: Duration = Duration::from_secs(3);
     let (cluster, oracle, masters) = with_a_leader().await;
     kill_both(&cluster, &masters[0], "worker-2");
@@ -205,7 +205,7 @@ async fn a_worker_that_comes_and_goes_is_given_new_work_last() {
 }
 
 #[tokio::test]
-async fn a_topology_that_is_submitted_again_has_lost_nothing_with_the_one_before() {
+async fn a_resubmitted_topology_does_not_inherit_earlier_losses() {
     let cluster = Whole::start(1, 2);
     let lost = || String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).matches("state-lost").count();
     let oracle = Oracle::submit(&cluster);

@@ -11,7 +11,7 @@ use squall_tests::whole::{SOON, SlotProcess, Whole};
 use squall_tests::books::Oracle;
 use squall_tests::program;
 
-/// The topology that wants a master near it.
+/// The topology that stops when no master is reachable.
 struct Hermit(PathBuf);
 
 impl Hermit {
@@ -29,7 +29,7 @@ impl Hermit {
         whole.lines().map(str::to_owned).collect()
     }
 
-    /// Waits for more of what it writes.
+    /// Waits until the topology has written more tokens.
     async fn goes_on(&self) {
         let before = self.tokens().len();
         let more = || async {
@@ -39,7 +39,7 @@ impl Hermit {
         until("tokens", SOON, more).await;
     }
 
-    /// In the order in which they were written none is smaller than one before.
+    /// Checks that the fencing tokens never decrease.
     fn tokens_only_grow(&self) {
         let tokens = self.tokens();
         let falls = tokens.windows(2).find(|pair| pair[1] < pair[0]);
@@ -56,7 +56,7 @@ fn is_alive(pid: i32) -> bool {
 }
 
 #[tokio::test]
-async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
+async fn a_paused_slot_is_detected_by_its_silence_and_replaced() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
@@ -74,7 +74,7 @@ async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
     assert!(!is_alive(victim.pid));
     oracle.makes_progress().await;
     oracle.is_whole().await;
-    // Its sinks are keyed: what they might have kept is gone, and that is said.
+    // The sinks are keyed, so the possible loss of their state is reported.
     let told = || async {
         let said = events(&cluster);
         if said.contains("state-lost") { Ok(()) } else { Err(said) }
@@ -85,7 +85,7 @@ async fn a_stopped_slot_is_found_out_by_its_silence_and_replaced() {
 }
 
 #[tokio::test]
-async fn a_call_that_never_returns_has_its_slot_started_anew_and_is_named() {
+async fn a_hung_call_is_reported_and_its_slot_is_restarted() {
     let cluster = Whole::start(1, 1);
     let hermit = Hermit::submit(&cluster);
     let before = cluster.running("hermit").await;
@@ -102,19 +102,19 @@ async fn a_call_that_never_returns_has_its_slot_started_anew_and_is_named() {
     assert!(said.contains("a call of sink"), "{said}");
 }
 
-/// Submits the topology whose sink is behind. Its slot.
+/// Submits the topology with a slow sink, and returns its slot.
 pub(super) async fn slow(cluster: &Whole) -> SlotProcess {
     cluster.json(&["submit", &program("slow").display().to_string()]).expect("it is taken");
     cluster.running("slow").await.pop_first().expect("it has one")
 }
 
-/// The numbers that a slot's file has, or had when it was cut.
+/// Returns the numbers in a slot's log file.
 pub(super) fn numbers(log: &Path) -> Vec<u64> {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     text.lines().filter_map(|line| line.split_once(' ')?.0.parse().ok()).collect()
 }
 
-/// Waits until a slot's file has numbers later than this one.
+/// Waits until a slot's log file has a number greater than `number`.
 pub(super) async fn is_beyond(log: &Path, number: u64) {
     let beyond = || async {
         let last = numbers(log).last().copied();
@@ -124,7 +124,7 @@ pub(super) async fn is_beyond(log: &Path, number: u64) {
 }
 
 #[tokio::test]
-async fn who_waits_for_a_slow_sink_is_named_and_left_alone() {
+async fn a_task_blocked_by_a_slow_sink_is_reported_but_not_restarted() {
     let cluster = Whole::start(1, 1);
     let before = slow(&cluster).await;
     let named = || async {
@@ -132,14 +132,14 @@ async fn who_waits_for_a_slow_sink_is_named_and_left_alone() {
         if said.contains("`numbers` waits for `sink`, whose queue is full") { Ok(()) } else { Err(said) }
     };
     until("who waits", SOON, named).await;
-    // For three times as long as a single call may take.
+    // Wait for three times the limit on a single call.
     let log = cluster.member("worker-1").data_dir.join("slots/0").join(slot::STDOUT);
     is_beyond(&log, numbers(&log).last().copied().unwrap_or(0) + 150).await;
     assert_eq!(cluster.running("slow").await, [before].into());
 }
 
 #[tokio::test]
-async fn a_topology_that_wants_a_master_stops_without_one_and_comes_back_with_one() {
+async fn an_isolated_topology_stops_until_a_master_returns() {
     let cluster = Whole::start(1, 1);
     let hermit = Hermit::submit(&cluster);
     let slots = cluster.running("hermit").await;
@@ -155,7 +155,7 @@ async fn a_topology_that_wants_a_master_stops_without_one_and_comes_back_with_on
 }
 
 #[tokio::test]
-async fn a_topology_that_wants_a_master_stops_also_where_its_daemon_is_gone() {
+async fn an_isolated_topology_stops_even_if_its_daemon_is_down() {
     let cluster = Whole::start(1, 1);
     let hermit = Hermit::submit(&cluster);
     let slots = cluster.running("hermit").await;
@@ -167,7 +167,7 @@ async fn a_topology_that_wants_a_master_stops_also_where_its_daemon_is_gone() {
 }
 
 #[tokio::test]
-async fn a_worker_whose_disk_is_full_says_so_and_starts_nothing_again_and_again() {
+async fn a_worker_reports_a_full_disk_and_does_not_restart_slots_in_a_loop() {
     let cluster = Whole::with_worker(&[], Some(512));
     let dir = cluster.folder().join("books");
     std::fs::create_dir_all(&dir).expect("there is room for a folder");
@@ -203,13 +203,13 @@ pub(super) async fn is(cluster: &Whole, worker: &str, state: &str) {
 }
 
 #[tokio::test]
-async fn a_worker_that_begins_on_a_full_disk_waits_for_room_while_its_slots_go_on() {
+async fn a_worker_that_starts_on_a_full_disk_waits_for_space_while_its_slots_run() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
     oracle.makes_progress().await;
     cluster.kill("worker-1");
-    // What a worker writes down first finds no room.
+    // Make the worker's first write fail for lack of space.
     let first = cluster.member("worker-1").data_dir.join("memory.new");
     std::os::unix::fs::symlink("/dev/full", &first).expect("the folder can be written");
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
@@ -256,7 +256,7 @@ async fn slots_run_as_another_user_who_sees_nothing_of_the_worker() {
     let of = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim).unwrap_or_default();
     assert_eq!((of("Uid:"), of("Gid:")), ("65534\t65534\t65534\t65534", "65534\t65534\t65534\t65534"));
     assert_eq!(of("Groups:"), "");
-    // What the worker remembers has secrets, and its keys are its own.
+    // The worker's persisted state contains secrets, and its keys are private.
     let data = &cluster.member("worker-1").data_dir;
     for (path, mode) in [("memory", 0o600), ("keys", 0o700), ("slots/0", 0o700), ("packages", 0o711)] {
         use std::os::unix::fs::PermissionsExt as _;

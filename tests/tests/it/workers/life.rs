@@ -11,7 +11,7 @@ use squall_tests::books::Oracle;
 use squall_tests::program;
 
 #[tokio::test]
-async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
+async fn a_submitted_topology_runs_on_all_workers_pauses_and_ends() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let slots = cluster.running("oracle").await;
@@ -31,7 +31,7 @@ async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
     assert!(cluster.squall(&["activate", "oracle"]).status.success());
     oracle.goes_on(1_000).await;
 
-    // As Storm has it. It may take so long, and ends once nothing is under way.
+    // As in Storm, the wait is an upper limit: the topology ends as soon as nothing is in flight.
     let killed = cluster.squall(&["kill", "oracle", "--wait", "1h"]);
     assert!(killed.status.success(), "{}", String::from_utf8_lossy(&killed.stderr));
     let gone = || async {
@@ -43,7 +43,7 @@ async fn what_is_submitted_runs_on_all_workers_pauses_and_ends() {
 }
 
 #[tokio::test]
-async fn slots_that_no_worker_will_find_again_end_by_themselves() {
+async fn orphaned_slots_exit() {
     let cluster = Whole::start(1, 1);
     let oracle = Oracle::submit(&cluster);
     let slots = cluster.running("oracle").await;
@@ -58,7 +58,7 @@ async fn slots_that_no_worker_will_find_again_end_by_themselves() {
 }
 
 #[tokio::test]
-async fn a_package_that_came_by_half_or_is_damaged_is_made_whole() {
+async fn a_partial_or_corrupt_package_is_repaired() {
     let cluster = Whole::start(1, 2);
     let package = std::fs::read(program("oracle")).expect("it was built");
     let id = BlobId::from_bytes(Sha256::of(&package));

@@ -10,7 +10,7 @@ use squall_tests::whole::{SOON, Whole};
 use super::guard::{is, is_beyond, numbers, slow};
 
 #[tokio::test]
-async fn a_slot_begins_new_files_also_while_its_daemon_is_gone() {
+async fn a_slot_rotates_its_log_while_its_daemon_is_down() {
     let cluster = Whole::with_worker(&["--slots-log-size", "32KiB", "--slots-log-files", "2"], None);
     slow(&cluster).await;
     let folder = cluster.member("worker-1").data_dir.join("slots/0");
@@ -18,7 +18,7 @@ async fn a_slot_begins_new_files_also_while_its_daemon_is_gone() {
     is_beyond(&log, 0).await;
     cluster.kill("worker-1");
     let told = numbers(&log).last().copied().expect("it has begun");
-    // So late that what the daemon saw has moved to the last file, and on.
+    // Wait until the lines that the daemon saw have rotated into the oldest file and beyond.
     is_beyond(&slot::earlier(&log, 2), told).await;
     let _again = cluster.start_all_again(&["worker-1".to_owned()]);
     is(&cluster, "worker-1", "alive").await;
@@ -26,7 +26,7 @@ async fn a_slot_begins_new_files_also_while_its_daemon_is_gone() {
         .map(|it| std::fs::metadata(it).map(|it| it.len()));
     assert!(lengths.iter().flatten().all(|length| *length < 256 << 10), "{lengths:?}");
     assert!(!slot::earlier(&log, 3).exists());
-    // Read as one, and nothing is missing between two files.
+    // The files read as one log, with no gap between them.
     let said = cluster.squall(&["logs", "slow", "--grep", "[.]{1000}", "--tail", "50"]);
     let said = String::from_utf8_lossy(&said.stdout).into_owned();
     let read: Vec<u64> = said.lines().filter_map(number_of).collect();
@@ -69,7 +69,7 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     let told = followed().len();
     let victim = before.iter().next().expect("there are two");
     squall_tests::whole::kill(victim.pid);
-    // The next life says that it runs, at the end of the same file.
+    // The next incarnation logs its start at the end of the same file.
     let next = || async {
         let said = followed().split_off(told);
         let found = said.lines().any(|line| line.contains("running") && line.contains(&victim.worker));
@@ -81,7 +81,7 @@ async fn lines_of_all_slots_are_read_through_the_masters_and_followed() {
     until("the end of the lines, with that of their topology", SOON, over).await;
 }
 
-/// The numbers that were followed so far, but for a line that is being written.
+/// Returns the numbers that the follower has printed, ignoring an incomplete last line.
 fn followed(file: &Path) -> Vec<u64> {
     let text = std::fs::read_to_string(file).expect("it was made first");
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
@@ -89,7 +89,7 @@ fn followed(file: &Path) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn who_follows_misses_no_line_and_reads_none_twice_when_the_leader_and_the_daemon_die() {
+async fn following_a_log_shows_each_line_once_when_the_leader_and_the_daemon_die() {
     let cluster = Whole::start(3, 1);
     slow(&cluster).await;
     let file = cluster.folder().join("followed");

@@ -6,7 +6,7 @@ use squall_tests::whole::{SOON, SlotProcess, Started, Whole, kill};
 
 use squall_tests::books::Oracle;
 
-/// How often a step of a move has been taken.
+/// Counts the migration events of one kind.
 fn steps(cluster: &Whole, kind: &str) -> usize {
     events(cluster).matches(kind).count()
 }
@@ -15,7 +15,7 @@ fn events(cluster: &Whole) -> String {
     String::from_utf8_lossy(&cluster.squall(&["events"]).stdout).into_owned()
 }
 
-/// Waits until it has been so many times. All events up to then.
+/// Waits until the event has occurred `times` times, and returns all events so far.
 async fn reaches(cluster: &Whole, kind: &str, times: usize) -> String {
     let reached = || async {
         let events = events(cluster);
@@ -30,7 +30,7 @@ fn rebalance(cluster: &Whole, sinks: u32) {
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
 }
 
-/// Stops the spouts: each message was counted once, and nobody says otherwise.
+/// Stops the spouts, and checks that each message was counted once and that no loss was reported.
 async fn has_kept_all(cluster: &Whole, oracle: &Oracle) {
     assert!(cluster.squall(&["deactivate", "oracle"]).status.success());
     oracle.is_counted().await;
@@ -65,7 +65,7 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
         said.unwrap_or_else(|said| panic!("{said}"))
     };
     let wait = &["rebalance", "--wait"];
-    // It has a task for each executor. Those stay, whoever runs them, and the next move may follow at once.
+    // There is a task for each executor. Tasks survive a move, and the next move can start immediately.
     for executors in [2, 4] {
         let said = to(wait, "pass", executors);
         assert_eq!((&said["version"], &said["unplaced"]), (&0.into(), &serde_json::json!([])), "{said}");
@@ -75,7 +75,8 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
     let states = planned["states"].as_array().expect("they are listed");
     assert!(states.len() == 2 && states.iter().all(|it| it["text"] == ""), "{planned}");
     assert!(planned["moves"].as_array().into_iter().flatten().any(|it| it["component"] == "count"), "{planned}");
-    // More executors than tasks: a version with more of them takes over what is kept. The books are by task, so it is the last component.
+    // More executors than tasks needs a new version with more tasks, which takes over the state. The oracle's records
+    // are per task, so the test resizes the last component.
     assert_eq!(to(wait, "count", 10)["version"], 2);
     assert_eq!(to(wait, "count", 5)["version"], 0);
     oracle.makes_progress().await;
@@ -83,7 +84,7 @@ async fn whatever_the_number_of_executors_no_keyed_state_is_lost() {
 }
 
 #[tokio::test]
-async fn a_worker_that_is_told_to_end_hands_over_what_it_keeps_first() {
+async fn a_terminated_worker_hands_over_its_state_first() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
@@ -97,7 +98,7 @@ async fn a_worker_that_is_told_to_end_hands_over_what_it_keeps_first() {
 }
 
 #[tokio::test]
-async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_asked_for() {
+async fn a_drained_worker_is_emptied_and_gets_work_again_on_request() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
@@ -115,7 +116,7 @@ async fn a_drained_worker_is_left_by_all_and_gets_its_share_again_when_that_is_a
     let slots = cluster.running("oracle").await;
     assert!(slots.iter().any(|slot| slot.worker == "worker-1"), "{slots:?}");
     oracle.makes_progress().await;
-    // Spouts move too, and none emits anything again for that.
+    // The spouts move too, without replaying any message.
     has_kept_all(&cluster, &oracle).await;
 }
 
@@ -139,7 +140,7 @@ async fn a_worker_that_comes_and_goes_gets_no_work_until_it_is_undrained() {
 }
 
 #[tokio::test]
-async fn executors_may_be_split_though_nobody_knows_yet_that_some_of_them_are_dead() {
+async fn executors_can_be_split_before_their_death_is_detected() {
     let cluster = Whole::start(1, 3);
     let oracle = Oracle::submit(&cluster);
     let slots: Vec<_> = cluster.running("oracle").await.into_iter().collect();
@@ -167,14 +168,14 @@ async fn hold_in(cluster: &Whole, oracle: &Oracle, step: &str, start: impl FnOnc
     hold
 }
 
-/// What a death does to what is kept by key.
+/// The expected effect of a failure on keyed state.
 enum KeyedState {
     Stays,
     MayBeLost,
 }
 
-/// Has executors split or joined while something dies that was chosen before, right when a step has been taken and the next hasn't. What is started
-/// again ends with the test.
+/// Starts a rebalance, and kills the chosen victim between two steps of the migration. Restarted processes are stopped
+/// when the test ends.
 async fn survives<V, T>(
     masters: usize,
     step: &str,
@@ -189,7 +190,7 @@ async fn survives<V, T>(
     let hold = hold_in(&cluster, &oracle, step, || rebalance(&cluster, 8)).await;
     let _again = dies(&cluster, victim).await;
     drop(hold);
-    // Undone or carried out: at the end the executors are those that were asked for.
+    // Whether or not the first attempt is undone, the requested executors run in the end.
     reaches(&cluster, "move-finished", 1).await;
     cluster.running("oracle").await;
     oracle.makes_progress().await;
@@ -218,7 +219,7 @@ async fn a_slot_may_die_while_it_hands_over() {
     survives(1, "move-switched", KeyedState::MayBeLost, a_slot, slot_dies).await;
 }
 
-/// Has a worker emptied, and kills the process that was started elsewhere for its executors, right when a step of their move has been taken.
+/// Drains a worker, and kills the new slot for its executors just after the given step of their migration.
 async fn a_new_slot_dies(step: &str) {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit_in_one_slot(&cluster);
@@ -237,16 +238,16 @@ async fn a_new_slot_dies(step: &str) {
 }
 
 #[tokio::test]
-async fn a_slot_may_die_that_is_being_started_for_a_move() {
+async fn a_destination_slot_may_die_while_it_starts() {
     a_new_slot_dies("move-prepared").await;
 }
 
 #[tokio::test]
-async fn a_slot_may_die_that_is_being_handed_all_there_is() {
+async fn a_destination_slot_may_die_while_it_receives_state() {
     a_new_slot_dies("move-switched").await;
 }
 
-/// With what it has running, as if its power had gone.
+/// Kills a worker together with its slots, like a power cut.
 async fn node_dies(cluster: &Whole, slots: Vec<SlotProcess>) {
     cluster.kill_node("worker-1", &slots);
 }
@@ -323,7 +324,7 @@ async fn a_daemon_dies(cluster: &Whole, (): ()) -> Started {
     cluster.start_all_again(&["worker-1".to_owned()])
 }
 
-/// Who leads, by name.
+/// Returns the leader's name.
 fn leader(cluster: &Whole) -> String {
     let status = cluster.json(&["status"]).expect("masters say");
     status["leader"].as_str().expect("one leads").to_owned()

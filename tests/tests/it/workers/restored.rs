@@ -6,7 +6,7 @@ use squall_tests::whole::{SOON, Signal, Whole};
 use squall_tests::books::Oracle;
 use squall_tests::program;
 
-/// Waits until `squall status` lists a process of before, or none any more.
+/// Waits until `squall status` lists a process from before the restore, or no longer does if `listed` is `false`.
 async fn lists(cluster: &Whole, process: i32, listed: bool) {
     let said = || async {
         let status = cluster.json(&["status"])?.to_string();
@@ -17,7 +17,7 @@ async fn lists(cluster: &Whole, process: i32, listed: bool) {
 }
 
 #[tokio::test]
-async fn what_came_after_the_backup_runs_on_and_keeps_its_place_until_somebody_ends_it() {
+async fn slots_newer_than_the_backup_keep_running_until_they_are_stopped() {
     let cluster = Whole::start(1, 1);
     let backup = cluster.folder().join("backup").display().to_string();
     cluster.json(&["masters", "backup", &backup]).expect("it is written");

@@ -16,7 +16,7 @@ async fn a_cluster_over_tls_runs_a_topology_and_a_killed_slot_is_let_in_again_wi
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
     oracle.makes_progress().await;
-    // No plain text, and no stranger.
+    // Connections without TLS or without a trusted certificate are refused.
     for address in addresses(&cluster) {
         assert!(!speaks_plain(&address), "{address}");
     }
@@ -28,7 +28,7 @@ async fn a_cluster_over_tls_runs_a_topology_and_a_killed_slot_is_let_in_again_wi
 }
 
 #[tokio::test]
-async fn a_new_daemon_takes_secured_slots_over_and_they_stay_who_they_are() {
+async fn a_new_daemon_adopts_tls_slots_and_they_keep_their_identities() {
     let cluster = Whole::secured(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
@@ -66,13 +66,13 @@ async fn a_worker_shows_its_token_to_masters_that_ask_for_one_in_plain_text() {
     oracle.goes_on(100).await;
 }
 
-/// Whether HTTP/2 without TLS is answered there as a server of HTTP/2 answers.
+/// Returns `true` if the address accepts HTTP/2 without TLS.
 fn speaks_plain(address: &str) -> bool {
     use std::io::{Read as _, Write as _};
     let mut stream = std::net::TcpStream::connect(address).expect("the slot listens");
     stream.set_read_timeout(Some(std::time::Duration::from_secs(5))).expect("a socket has timeouts");
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("it takes bytes");
     let mut head = [0; 9];
-    // A frame of settings, of stream 0.
+    // Expect a SETTINGS frame.
     stream.read_exact(&mut head).is_ok() && head[3] == 4
 }

@@ -31,20 +31,20 @@ fn taken(said: &Output) {
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
 }
 
-/// Stops the spouts, and holds what was counted to what was seen: each message once, whichever version counted it.
+/// Stops the spouts, and checks that each message was counted exactly once across both versions.
 async fn is_counted(cluster: &Whole, oracle: &Oracle) {
     taken(&cluster.squall(&["deactivate", "oracle"]));
     oracle.is_counted().await;
     oracle.is_whole().await;
 }
 
-/// Whoever is in charge of the masters, by name.
+/// Returns the leader's name.
 fn leader(cluster: &Whole) -> String {
     let status = cluster.json(&["status"]).expect("masters say");
     status["leader"].as_str().expect("one leads").to_owned()
 }
 
-/// Submits a version that doesn't make it, and sees the old one go on as if nothing had been.
+/// Submits a faulty version, and checks that the old version continues unaffected.
 async fn doesnt_make_it(flaw: &str, why: &str) {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
@@ -67,7 +67,7 @@ async fn a_version_that_cant_be_prepared_is_undone() {
 }
 
 #[tokio::test]
-async fn a_version_that_cant_read_what_was_kept_is_undone() {
+async fn a_version_that_cannot_restore_the_state_is_rolled_back() {
     doesnt_make_it("misreads=true", "SQ2307").await;
 }
 
@@ -112,7 +112,7 @@ async fn a_version_that_dies_once_it_runs_is_undone_to_the_state_at_the_switch()
 }
 
 #[tokio::test]
-async fn one_may_go_back_by_hand_while_the_old_version_waits() {
+async fn a_manual_rollback_works_while_the_old_version_is_on_standby() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
@@ -127,13 +127,13 @@ async fn one_may_go_back_by_hand_while_the_old_version_waits() {
     assert_eq!((version(&cluster), cluster.running("oracle").await), (1, before.clone()));
     oracle.makes_progress().await;
     oracle.is_whole().await;
-    // What it wrote is still to be read, and says that it ended in order.
+    // Its log is still readable, and shows a clean shutdown.
     let said = String::from_utf8_lossy(&cluster.squall(&["logs", "oracle"]).stdout).into_owned();
     let elsewhere = |line: &&str| {
         before.iter().all(|it| !line.contains(&format!("\"number\":{},\"worker\":\"{}\"", it.number, it.worker)))
     };
     assert!(said.lines().filter(elsewhere).count() > 0, "{said}");
-    // The number of what was undone is nobody's again.
+    // The number of a version that was rolled back is never reused.
     taken(&oracle.version(&cluster, &["--update", "--keep-old", "1h", "--wait"]));
     assert_eq!(version(&cluster), 3);
 }
@@ -154,7 +154,7 @@ async fn a_worker_is_drained_though_the_old_version_waits() {
 }
 
 #[tokio::test]
-async fn a_program_with_the_sdk_of_before_outlives_its_daemon_moves_and_is_replaced_in_place() {
+async fn a_program_with_an_older_sdk_outlives_its_daemon_moves_and_is_replaced_in_place() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit_of_before(&cluster);
     let before = cluster.running("oracle").await;
@@ -172,7 +172,7 @@ async fn a_program_with_the_sdk_of_before_outlives_its_daemon_moves_and_is_repla
     oracle.is_whole().await;
 }
 
-/// Who dies.
+/// The process to kill.
 #[derive(Clone, Copy)]
 enum Victim {
     Leader,
@@ -181,7 +181,7 @@ enum Victim {
 }
 
 impl Victim {
-    /// Its process, while `old` are those of the old version.
+    /// Returns the victim's process. `old` holds the slots of the old version.
     async fn process(self, cluster: &Whole, old: &BTreeSet<SlotProcess>) -> i32 {
         let is_old = |pid: &i32| old.iter().any(|slot| slot.pid == *pid);
         match self {
@@ -250,7 +250,7 @@ async fn a_slot_of_the_new_version_may_die_while_it_is_prepared() {
 }
 
 #[tokio::test]
-async fn a_slot_of_the_old_version_may_die_while_it_comes_to_rest() {
+async fn a_slot_of_the_old_version_may_die_while_it_drains() {
     survives(Victim::OldSlot, AT_REST).await;
 }
 
@@ -275,12 +275,12 @@ async fn the_leader_may_die_while_a_version_is_prepared() {
 }
 
 #[tokio::test]
-async fn the_leader_may_die_while_the_old_version_comes_to_rest() {
+async fn the_leader_may_die_while_the_old_version_drains() {
     survives(Victim::Leader, AT_REST).await;
 }
 
 #[tokio::test]
-async fn the_leader_may_die_while_keyed_state_goes_over() {
+async fn the_leader_may_die_while_keyed_state_is_transferred() {
     survives(Victim::Leader, HANDS_OVER).await;
 }
 
@@ -290,7 +290,7 @@ async fn the_leader_may_die_while_the_old_version_waits() {
 }
 
 #[tokio::test]
-async fn versions_know_each_other_by_their_certificates_where_slots_speak_tls() {
+async fn versions_authenticate_each_other_by_certificate_under_tls() {
     let cluster = Whole::secured(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
@@ -302,7 +302,7 @@ async fn versions_know_each_other_by_their_certificates_where_slots_speak_tls() 
 }
 
 #[tokio::test]
-async fn without_room_beside_the_old_version_a_new_one_is_refused_or_takes_its_place() {
+async fn without_spare_capacity_a_new_version_is_refused_or_replaces_the_old_one() {
     let cluster = Whole::with_worker(&["--slots-count", "1"], None);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
@@ -317,7 +317,7 @@ async fn without_room_beside_the_old_version_a_new_one_is_refused_or_takes_its_p
     oracle.is_whole().await;
 }
 
-/// Puts a version in the oracle's place that can't be prepared, and whose processes end again and again.
+/// Replaces the oracle in place with a version that fails to prepare, so that its processes crash repeatedly.
 fn crashes(cluster: &Whole, oracle: &Oracle) {
     let said = oracle.version(cluster, &["--update", "--in-place", "--wait", "--set", "refuses=true"]);
     let said = (said.status.success(), String::from_utf8_lossy(&said.stderr).into_owned());
@@ -326,7 +326,7 @@ fn crashes(cluster: &Whole, oracle: &Oracle) {
 }
 
 #[tokio::test]
-async fn a_version_that_crashes_again_and_again_is_replaced_or_gone_back_from() {
+async fn a_crash_looping_version_can_be_replaced_or_rolled_back() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     cluster.running("oracle").await;
@@ -342,7 +342,7 @@ async fn a_version_that_crashes_again_and_again_is_replaced_or_gone_back_from() 
 }
 
 #[tokio::test]
-async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
+async fn a_new_version_continues_the_old_versions_counts() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
     let before = cluster.running("oracle").await;
@@ -361,7 +361,7 @@ async fn a_new_version_counts_on_where_the_old_one_has_stopped() {
     let after = cluster.running("oracle").await;
     assert!(after.iter().all(|slot| before.iter().all(|old| old.pid != slot.pid)), "{before:?} {after:?}");
     assert!(!events(&cluster).contains("state-lost"));
-    // And back, in the same way.
+    // A rollback carries the state over in the same way.
     let plan = cluster.json(&["plan", "rollback", "oracle"]).expect("it can be");
     let reason = plan["moves"][0]["reason"].as_str().unwrap_or_default();
     assert!(reason.starts_with("version 3, a copy of version 1, starts alongside version 2"), "{plan}");

@@ -53,7 +53,7 @@ const SINKS: [(&str, &str); 5] = [
     ("bare_counts", "bare_windows"),
 ];
 
-/// The way in which a row is made, which decides its fate.
+/// The kind of a generated row, which determines its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Normal,
