@@ -5,7 +5,7 @@ use std::process::Command;
 use crate::error::Error;
 use crate::harness::Figures;
 
-/// Allocations per tuple, by what the tuple carries and how it is delivered.
+/// Reports the allocations per tuple for each payload type and delivery mode.
 ///
 /// # Errors
 /// The program isn't beside this one, or fails.

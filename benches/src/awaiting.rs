@@ -13,7 +13,7 @@ use crate::tally::Tally;
 const IN_FLIGHT: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Sleeps over each row and counts it.
+/// Sleeps for each row, and then counts it.
 struct Sleepy {
     tally: Tally,
     taken: std::sync::atomic::AtomicU64,
@@ -32,7 +32,7 @@ impl AsyncBolt for Sleepy {
     }
 }
 
-/// Thousands of calls a second, of the bolt and of the bare loops.
+/// Reports thousands of calls per second for the bolt and for the baseline.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.

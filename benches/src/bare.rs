@@ -14,14 +14,14 @@ use crate::error::Error;
 use crate::meter::cpu_seconds;
 use crate::pace::Plan;
 
-/// Tasks that an event passes: as many as the topology beside has lanes.
+/// The number of tasks that an event passes through, which equals the number of lanes in the measured topology.
 const TASKS: usize = 4;
-/// What a channel between tasks holds.
+/// The capacity of each channel.
 const QUEUE: usize = 1_024;
 
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs jobs on a thread and a runtime of their own, as a core of Squall does.
+/// Runs jobs on a dedicated thread and runtime, as each of Squall's cores does.
 fn drive(jobs: Vec<Job>) -> Result<JoinHandle<()>, Error> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread)?;
     let work = move || {
@@ -36,7 +36,7 @@ fn drive(jobs: Vec<Job>) -> Result<JoinHandle<()>, Error> {
     std::thread::Builder::new().name("bare".to_owned()).spawn(work).map_err(Error::Thread)
 }
 
-/// Hands the plan's events to the first of a row of tasks, dealt to the cores in turn, and gives the latencies at the last.
+/// Sends the plan's events through a line of tasks that are spread over the cores, and returns their latencies.
 ///
 /// # Errors
 /// There is no thread.
@@ -60,7 +60,7 @@ pub fn hops(plan: Plan) -> Result<Vec<u64>, Error> {
         while let Some(event) = from.recv().await {
             latencies.push(event.elapsed().as_nanos() as u64);
         }
-        // The receiver waits for it below.
+        // The receiver is read after the threads have been joined.
         let _ = done.send(latencies);
     }));
     let cores = Options::default().cores;
@@ -68,7 +68,7 @@ pub fn hops(plan: Plan) -> Result<Vec<u64>, Error> {
     jobs.into_iter().enumerate().for_each(|(task, job)| by_core[task % cores].push(job));
     let threads = by_core.into_iter().map(drive).collect::<Result<Vec<_>, _>>()?;
     let source = plan.start(move || {
-        // It waits only if the tasks fall 1,024 events behind, and they live as long as it sends.
+        // This blocks only if the tasks are 1,024 events behind. It cannot fail, because they outlive the sender.
         let _ = first.blocking_send(Instant::now());
     })?;
     for thread in std::iter::once(source).chain(threads) {
@@ -77,7 +77,8 @@ pub fn hops(plan: Plan) -> Result<Vec<u64>, Error> {
     Ok(seen.try_recv().expect("the last task has sent them"))
 }
 
-/// How often a second so many loops on one thread sleep through `pause`, and the CPU seconds that each time costs.
+/// Runs `loops` loops on one thread that each sleep for `pause`. Returns the wake-ups per second and the CPU seconds
+/// that each costs.
 ///
 /// # Errors
 /// There is no thread.

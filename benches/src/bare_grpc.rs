@@ -75,7 +75,7 @@ async fn send(address: std::net::SocketAddr, stop: Arc<AtomicBool>) -> Result<()
     Ok(())
 }
 
-/// Bytes a second.
+/// Measures throughput in bytes per second.
 ///
 /// # Errors
 /// The system refuses a thread or a socket.

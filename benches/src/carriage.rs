@@ -23,22 +23,22 @@ use crate::error::Error;
 use crate::harness::{Figures, figures};
 use crate::meter::cpu_seconds;
 
-/// Rows of a batch, as a lane sends them.
+/// The number of rows in a batch, the same as a lane sends.
 const ROWS: u32 = 512;
-/// Bytes of a row's one value.
+/// The size of each row's only value, in bytes.
 pub const PAYLOAD: usize = 100;
 const WARM_UP: Duration = Duration::from_millis(500);
 const LANE: LaneNumber = LaneNumber(0);
 
-/// What a counter gained, a second, between two moments.
+/// The growth of a counter during a measurement.
 pub struct Window {
-    /// By the second.
+    /// The increase per second.
     pub rate: f64,
-    /// CPU seconds for each.
+    /// The CPU seconds per unit of the counter.
     pub cost: f64,
 }
 
-/// Lets it warm up, and looks at a counter twice.
+/// Waits for the warm-up, and then measures the counter for `seconds`.
 ///
 /// # Errors
 /// CPU time can't be read.
@@ -50,7 +50,7 @@ pub fn watch(counter: &AtomicU64, seconds: f64) -> Result<Window, Error> {
     Ok(Window { rate: count / begun.elapsed().as_secs_f64(), cost: cpu_s / count })
 }
 
-/// A runtime of one thread, as each end has.
+/// Creates the single-threaded runtime for one end of the connection.
 ///
 /// # Errors
 /// There is none.
@@ -58,7 +58,7 @@ pub fn runtime() -> Result<Runtime, Error> {
     Builder::new_current_thread().enable_all().build().map_err(Error::Thread)
 }
 
-/// Counts rows and uses their buffers again.
+/// Counts rows and recycles their buffers.
 struct Count {
     rows: Arc<AtomicU64>,
     spare: Batch,
@@ -122,7 +122,7 @@ fn batch() -> Batch {
     Batch { width: 1, rows: ROWS, values, heap_bytes: PAYLOAD * ROWS as usize, ..Batch::default() }
 }
 
-/// Serves the end that counts, on a thread of its own.
+/// Starts the receiving end on its own thread.
 fn taking(rows: Arc<AtomicU64>, stop: CancellationToken) -> Result<(SocketAddr, JoinHandle<()>), Error> {
     let runtime = runtime()?;
     let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).map_err(Error::Thread)?;
@@ -135,7 +135,7 @@ fn taking(rows: Arc<AtomicU64>, stop: CancellationToken) -> Result<(SocketAddr, 
     Ok((address, thread))
 }
 
-/// Sends batches until it is told to stop.
+/// Sends batches until `stop` is cancelled.
 async fn sending(address: SocketAddr, pack: bool, stop: Arc<AtomicBool>) -> Result<(), Error> {
     let lost = |_| Error::Shape("the connection is lost");
     let transport = GrpcTransport::new(Settings::DEFAULT, Security::Plain, tokio::runtime::Handle::current());
@@ -164,7 +164,7 @@ fn measure(pack: bool, seconds: f64) -> Result<Window, Error> {
     window
 }
 
-/// Millions of rows a second over one connection, and their payload's megabytes, against bare messages.
+/// Reports millions of rows and megabytes of payload per second over one connection, compared with plain gRPC.
 ///
 /// # Errors
 /// The connection is lost.
@@ -181,7 +181,7 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     ]))
 }
 
-/// The same with frames compressed.
+/// Like `run`, but with compressed frames.
 ///
 /// # Errors
 /// The connection is lost.

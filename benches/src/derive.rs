@@ -13,10 +13,10 @@ use crate::harness::{Bench, Figures, Window, block_on, figures};
 use crate::rows::{Const, Null, TEXT};
 use crate::tally::Tally;
 
-/// Turns of each form.
+/// The number of runs of each variant.
 const TURNS: u32 = 4;
 
-/// As [`Const`], without a type for its rows.
+/// Like [`Const`], but with untyped rows.
 struct DynamicConst(Const);
 
 impl Spout for DynamicConst {
@@ -31,7 +31,7 @@ impl Spout for DynamicConst {
     }
 }
 
-/// As [`Null`], without a type for its rows.
+/// Like [`Null`], but with untyped rows.
 struct DynamicNull(Null);
 
 impl Bolt for DynamicNull {
@@ -47,7 +47,7 @@ impl Bolt for DynamicNull {
     }
 }
 
-/// What one form did in all its turns.
+/// The totals of one variant over all its runs.
 #[derive(Default)]
 struct Sum {
     cpu_s: f64,
@@ -81,7 +81,8 @@ async fn turn(derived: bool, seconds: f64) -> Result<Window, Error> {
     Ok(window)
 }
 
-/// CPU seconds a million roots and millions of roots a second of both forms, which take turns and go first in turn.
+/// Reports CPU seconds per million roots, and millions of roots per second, for both variants. They run alternately,
+/// and take turns to go first.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.

@@ -4,70 +4,70 @@ use std::path::PathBuf;
 
 use squall::DeliveryStats;
 
-/// Why a run has no figures, or none that can be trusted.
+/// The reason why a run has no valid results.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The topology is wrong.
+    /// The topology is invalid.
     #[error("the topology can't be built")]
     Invalid(#[from] squall::Invalid),
-    /// The topology doesn't start.
+    /// The topology failed to start.
     #[error("the topology doesn't start")]
     Start(#[from] squall::StartError),
     /// A pipeline or the client that it is compared with failed.
     #[error("{0}")]
     Connector(String),
-    /// No runtime or thread can be had.
+    /// A runtime or thread could not be created.
     #[error("the system refuses a thread")]
     Thread(#[source] std::io::Error),
     /// A file of `/proc` can't be read.
     #[error("can't read {}", .0.display())]
     Proc(PathBuf, #[source] std::io::Error),
-    /// A file of `/proc` says something else than expected.
+    /// A file of `/proc` lacks the expected value.
     #[error("{0} isn't in {1}")]
     NoFigure(&'static str, &'static str),
-    /// The topology did not come to its end.
+    /// The topology did not finish in time.
     #[error("not at its end after {seconds} s: {books:?}")]
     Stuck {
-        /// How long it was given.
+        /// The time limit.
         seconds: u64,
-        /// The books then.
+        /// The delivery statistics when the limit was reached.
         books: DeliveryStats,
     },
-    /// Roots failed or are left, or not all that was emitted was acked.
+    /// Some roots failed or are still pending, or the acks do not match the emits.
     #[error("the books are wrong: {0:?}")]
     DeliveryStats(DeliveryStats),
-    /// Not everything that was sent came, or more.
+    /// The number of items received differs from the number sent.
     #[error("{sent} {what} sent, {taken} counted")]
     Counts {
-        /// What was counted.
+        /// The name of the items.
         what: &'static str,
-        /// By the spouts.
+        /// The number that the spouts sent.
         sent: u64,
-        /// By the last bolts.
+        /// The number that the last bolts received.
         taken: u64,
     },
-    /// The bolt that was to be saturated kept up with what came.
+    /// The bolt that should have been saturated kept up with its input.
     #[error("the busy bolt isn't saturated: its spout waited for room for only {:.0} % of the time", blocked * 100.0)]
     Unsaturated {
         /// The share of the time for which the spout waited for room.
         blocked: f64,
     },
-    /// The topology isn't run the way that the bench is about.
+    /// The topology does not run in the way that the benchmark requires.
     #[error("{0}")]
     Shape(&'static str),
-    /// A master refused a call, or wasn't there for it.
+    /// A call to a master failed.
     #[error("a call of a master failed")]
     Call(#[from] Box<tonic::Status>),
-    /// A verb of the command line was refused.
+    /// A CLI command failed.
     #[error("the cluster refuses: {0}")]
     Verb(String),
-    /// What a bench needs of the system isn't to be had.
+    /// A system resource that the benchmark needs is unavailable.
     #[error("the system refuses {0}")]
     System(&'static str, #[source] std::io::Error),
-    /// The other program can't be run.
+    /// A helper program could not be run.
     #[error("can't run {}", .0.display())]
     Run(PathBuf, #[source] std::io::Error),
-    /// The other program printed something else than figures.
+    /// A helper program's output is not valid results.
     #[error("{} printed no figures", .0.display())]
     Output(PathBuf, #[source] serde_json::Error),
 }

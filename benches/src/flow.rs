@@ -16,14 +16,14 @@ use squall::{
 
 use crate::gauge::{BUCKETS, Gauge, bucket};
 
-/// Sources are woken for each event, up to so many a second.
+/// Up to this rate, in events per second, a source is woken for each event.
 const SINGLY: f64 = 10_000.0;
-/// How often where there are more: ten times as many wakes would take all of the machine at half of what it can carry.
+/// The wake-up interval at higher rates. Ten times as many wake-ups would saturate the machine at half its throughput.
 const TOGETHER: Duration = Duration::from_millis(1);
-/// Between two writes of a gauge, for which a sink needs ticks.
+/// The interval between writes of a gauge file. A sink needs ticks at this interval.
 pub const PUBLISH: Duration = Duration::from_millis(10);
 
-/// The wall time in nanoseconds: all processes on a machine have the same.
+/// Returns the wall-clock time in nanoseconds, which all processes on a machine share.
 fn now() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_nanos()).unwrap_or(i64::MAX)
@@ -35,7 +35,7 @@ struct Event {
     due: i64,
 }
 
-/// Emits at a steady rate, whatever becomes of it; what fails is emitted again.
+/// Emits at a fixed rate regardless of progress downstream, and replays failed events.
 #[derive(Default)]
 pub struct Source {
     rate: f64,
@@ -45,7 +45,7 @@ pub struct Source {
     again: Vec<(i64, i64)>,
     gauge: Option<Gauge>,
     published: i64,
-    /// The thread that wakes ends when this is gone.
+    /// The thread that wakes the spout exits when this is dropped.
     alive: Arc<()>,
 }
 
@@ -54,7 +54,7 @@ impl Source {
         self.began + (number as f64 / self.rate * 1e9) as i64
     }
 
-    /// An event's number, and when it was due.
+    /// Returns the number and due time of the next event, if one is due.
     fn take(&mut self, now: i64) -> Option<(i64, i64)> {
         if let Some(again) = self.again.pop() {
             return Some(again);
@@ -113,7 +113,7 @@ impl Spout for Source {
     }
 
     fn deactivate(&mut self) {
-        // What is behind shows: less was emitted than arrives.
+        // A failed write shows in the results, as fewer events emitted than received.
         let _ = self.gauge.as_ref().expect("open has set it").publish();
     }
 
@@ -127,7 +127,7 @@ impl Spout for Source {
     }
 }
 
-/// Passes an event on.
+/// Forwards each event.
 pub struct Pass;
 
 impl Bolt for Pass {
@@ -141,7 +141,7 @@ impl Bolt for Pass {
     }
 }
 
-/// Counts by key, and how long events took.
+/// Counts events by key, and records their latencies.
 #[derive(Default)]
 pub struct Sink {
     dir: PathBuf,

@@ -11,12 +11,12 @@ use crate::error::Error;
 use crate::harness::{Figures, figures};
 use crate::meter::cpu_seconds;
 
-/// Rows of a batch.
+/// The number of rows in a batch.
 const ROWS: u32 = 512;
-/// Between two looks at the clock.
+/// The number of iterations between clock reads.
 const ROUNDS: u32 = 200;
 
-/// Rows of four fields, as many topologies have them: a key, a text of a sentence, a number and a time.
+/// Returns a batch of typical rows with four fields: a key, a sentence, a number and a time.
 fn batch() -> Batch {
     let row = |number: u32| {
         [
@@ -31,7 +31,7 @@ fn batch() -> Batch {
     Batch { width: 4, rows: ROWS, values, heap_bytes, ..Batch::default() }
 }
 
-/// Nanoseconds that a row of four fields takes to be written, and to be read into a batch that was used before.
+/// Reports the nanoseconds to encode a row of four fields, and to decode it into a recycled batch.
 ///
 /// # Errors
 /// What was written isn't read back.
@@ -55,7 +55,7 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     Ok(figures([("write_ns", write_ns), ("read_ns", read_ns), ("bytes", frame.len() as f64 / f64::from(ROWS))]))
 }
 
-/// In CPU time, so that others on the machine cost nothing.
+/// Returns the cost of a row in CPU time, so that other load on the machine does not count.
 fn per_row(seconds: f64, mut once: impl FnMut() -> Result<(), Error>) -> Result<f64, Error> {
     let (begun, spent, mut rounds) = (Instant::now(), cpu_seconds()?, 0.0);
     while begun.elapsed().as_secs_f64() < seconds {

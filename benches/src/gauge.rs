@@ -8,9 +8,9 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-/// Latencies are put into 16 buckets for each doubling of microseconds.
+/// The number of latency buckets for each power of two of microseconds.
 const PARTS: u64 = 16;
-/// Enough for a day.
+/// The number of buckets, which covers latencies of up to a day.
 pub const BUCKETS: usize = 544;
 
 /// The bucket of a latency in microseconds.
@@ -20,13 +20,13 @@ pub fn bucket(micros: u64) -> usize {
     usize::try_from(at).unwrap_or(usize::MAX).min(BUCKETS - 1)
 }
 
-/// The most microseconds that are put into a bucket.
+/// Returns the upper bound of a bucket, in microseconds.
 pub fn most_of(bucket: usize) -> u64 {
     let at = bucket as u64 + 1;
     if at < PARTS { at - 1 } else { ((PARTS + at % PARTS) << (at / PARTS - 1)) - 1 }
 }
 
-/// A life's numbers, on their way to its file.
+/// The counters of one task incarnation, and their file.
 #[derive(Debug)]
 pub struct Gauge {
     file: File,
@@ -34,7 +34,7 @@ pub struct Gauge {
 }
 
 impl Gauge {
-    /// So many numbers, all 0, in a new file.
+    /// Creates a file for `numbers` counters that start at 0.
     ///
     /// # Errors
     /// The file can't be made.
@@ -42,12 +42,12 @@ impl Gauge {
         Ok(Self { file: File::create(path)?, numbers: vec![0; numbers] })
     }
 
-    /// Adds to one of them.
+    /// Adds to a counter.
     pub fn add(&mut self, number: usize, count: u64) {
         self.numbers[number] += count;
     }
 
-    /// Writes them all.
+    /// Writes all counters to the file.
     ///
     /// # Errors
     /// The file can't be written.
@@ -57,7 +57,7 @@ impl Gauge {
     }
 }
 
-/// The sums over all files in a folder whose names begin so.
+/// Sums each counter over the files in `folder` whose names start with `prefix`.
 ///
 /// # Errors
 /// One can't be read.
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn buckets_grow_by_a_sixteenth_and_say_the_most_that_is_in_them() {
+    fn buckets_grow_by_a_sixteenth_and_report_their_upper_bound() {
         let mut last = 0;
         for micros in (0..100_000).chain((100_000..90_000_000_000).step_by(7_654_321)) {
             let at = bucket(micros);
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_all_lives_say_is_added_up() {
+    fn counters_are_summed_over_all_incarnations() {
         let dir = tempfile::tempdir().unwrap();
         for (name, count) in [("sink-1", 3), ("sink-2", 4), ("source-1", 9)] {
             let mut gauge = Gauge::create(&dir.path().join(name), 2).unwrap();

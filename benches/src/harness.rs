@@ -1,4 +1,4 @@
-//! Running a topology for a while, measuring it, and holding its books against what was sent.
+//! Runs and measures a topology, and checks that every row was delivered.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -11,20 +11,20 @@ use crate::error::Error;
 use crate::meter::cpu_seconds;
 use crate::tally::Tally;
 
-/// Figures by name.
+/// Results by name.
 pub type Figures = BTreeMap<String, f64>;
 
-/// Before a measurement, so that buffers have grown and rows flow.
+/// The delay before a measurement, which lets buffers grow and rows start to flow.
 const WARM_UP: Duration = Duration::from_millis(500);
 /// How long a topology may take to finish what is in flight.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Figures from their names and values.
+/// Builds results from names and values.
 pub fn figures<const N: usize>(named: [(&str, f64); N]) -> Figures {
     named.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// Runs a bench on a runtime of its own.
+/// Runs a benchmark on a new runtime.
 ///
 /// # Errors
 /// The bench's, or there is no runtime.
@@ -33,20 +33,20 @@ pub fn block_on<T>(bench: impl Future<Output = Result<T, Error>>) -> Result<T, E
     runtime.block_on(bench)
 }
 
-/// A running topology and what its components count.
+/// A running topology and its components' counters.
 pub struct Bench {
     slot: Slot,
     tally: Tally,
     delivery: Delivery,
 }
 
-/// What happened between two moments.
+/// A measurement between two snapshots.
 pub struct Window {
     before: Snapshot,
     after: Snapshot,
-    /// Seconds between them.
+    /// The elapsed seconds.
     pub seconds: f64,
-    /// CPU seconds spent between them.
+    /// The CPU seconds used.
     pub cpu_s: f64,
 }
 
@@ -66,12 +66,12 @@ impl Bench {
         self.slot.monitor()
     }
 
-    /// The figures as they are.
+    /// Returns the current metrics.
     pub fn snapshot(&self) -> Snapshot {
         self.slot.metrics()
     }
 
-    /// Lets it warm up, and measures it for so many seconds.
+    /// Waits for the warm-up, and then measures for `seconds`.
     ///
     /// # Errors
     /// CPU time can't be read.
@@ -91,7 +91,7 @@ impl Bench {
         Ok(Window { before, after, seconds, cpu_s })
     }
 
-    /// Has the spouts end, waits for the rest, and checks the books and that what was sent came.
+    /// Stops the spouts, waits for the topology to finish, and checks that every row was delivered.
     ///
     /// # Errors
     /// They don't balance.
@@ -111,13 +111,13 @@ impl Bench {
 }
 
 impl Window {
-    /// Millions of rows that the component has done.
+    /// Returns the millions of rows that the component processed.
     pub fn millions(&self, component: &str) -> f64 {
         let executed = |snapshot: &Snapshot| snapshot.component(component).map_or(0, |it| it.total.executed);
         (executed(&self.after) - executed(&self.before)) as f64 / 1e6
     }
 
-    /// Millions of rows a second that the component has done.
+    /// Returns the component's rate in millions of rows per second.
     pub fn rate(&self, component: &str) -> f64 {
         self.millions(component) / self.seconds
     }

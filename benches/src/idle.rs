@@ -10,12 +10,12 @@ use crate::line::topology;
 use crate::rows::Key;
 use crate::tally::Tally;
 
-/// Executors of each of the ten components.
+/// The number of executors of each of the ten components.
 const EXECUTORS: u32 = 10;
 
 type Wakers = Arc<Mutex<Vec<SpoutWaker>>>;
 
-/// Waits to be woken, and ends then.
+/// A spout that emits nothing, and finishes when it is woken.
 struct Waiting {
     tally: Tally,
     wakers: Wakers,
@@ -38,7 +38,7 @@ impl Spout for Waiting {
     }
 }
 
-/// The share of a core that 100 executors take while their spouts wait to be woken, in percent.
+/// Reports the CPU use of 100 idle executors, in percent of a core.
 ///
 /// # Errors
 /// The books don't balance.

@@ -13,10 +13,10 @@ use crate::pace::{HandOver, Plan};
 use crate::rows::Stamp;
 use crate::tally::Tally;
 
-/// Latencies in nanoseconds, in the order in which the events came.
+/// Latencies in nanoseconds, in order of arrival.
 pub type Latencies = Arc<Mutex<Vec<u64>>>;
 
-/// Passes a stamp on.
+/// Forwards each timestamp.
 struct Hop;
 
 impl Bolt for Hop {
@@ -30,7 +30,7 @@ impl Bolt for Hop {
     }
 }
 
-/// Looks how long each event took.
+/// Records the latency of each event.
 pub struct Last {
     began: Instant,
     tally: Tally,
@@ -39,7 +39,7 @@ pub struct Last {
 }
 
 impl Last {
-    /// A bolt that says at the end of its input how long the events took since `began` plus their stamps.
+    /// Creates a bolt that publishes its latencies when its input ends. Timestamps are relative to `began`.
     pub fn new(began: Instant, tally: Tally, latencies: Latencies) -> Self {
         Self { began, tally, seen: Vec::new(), latencies }
     }
@@ -59,7 +59,8 @@ impl Bolt for Last {
     }
 }
 
-/// p50 and p99 from the hand-over to the last bolt at so many events a second, and of as many bare hops.
+/// Reports the p50 and p99 latency to the last bolt at `rate` events per second, and that of a baseline with as many
+/// hops.
 ///
 /// # Errors
 /// Not every event came, or the books don't balance.
@@ -93,7 +94,7 @@ async fn through_bolts(plan: Plan) -> Result<Vec<u64>, Error> {
     Ok(plan.counted(latencies))
 }
 
-/// Has all events of the plan handed over, and then the spout end.
+/// Offers all events of the plan, and then stops the spout.
 ///
 /// # Errors
 /// There is no thread for the source.

@@ -8,10 +8,10 @@ use crate::meter::rss_mb;
 use crate::rows::{Keyed, KeyedHop, KeyedNull};
 use crate::tally::Tally;
 
-/// Components, the spout among them.
+/// The number of components, including the spout.
 const COMPONENTS: usize = 10;
 
-/// The line, with so many executors of each component, fed by a spout that `make` makes.
+/// Builds the line of components. `make` creates its spout.
 pub fn topology<S: squall::Spout>(
     executors: u32,
     tally: &Tally,
@@ -39,7 +39,7 @@ async fn measure(executors: u32, seconds: f64) -> Result<(Window, f64), Error> {
     Ok((window, rss))
 }
 
-/// Millions of rows a second that reach the end, with 1,000 executors, against 10, what they cost, and the memory of the 1,000.
+/// Compares 1,000 executors with 10 in throughput and CPU cost, and reports the memory that the 1,000 use.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.

@@ -13,7 +13,7 @@ use crate::tally::Tally;
 const PAUSE: Duration = Duration::from_millis(1);
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Blocks over each row, until the end.
+/// Blocks on each row until the benchmark stops.
 struct Slow {
     tally: Tally,
     taken: u64,
@@ -34,7 +34,7 @@ impl Bolt for Slow {
     }
 }
 
-/// The most memory, and by how much the most of the second half is over the most of the first.
+/// Reports the peak memory use, and how much the peak of the second half exceeds that of the first.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.
@@ -65,7 +65,7 @@ pub fn run(delivery: Delivery, seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// The most memory that is seen from now on until so many seconds after `began`, in MB.
+/// Returns the peak memory use in MB, from now until `seconds` after `began`.
 async fn most_until(began: Instant, seconds: f64) -> Result<f64, Error> {
     let mut most = rss_mb()?;
     while began.elapsed().as_secs_f64() < seconds {

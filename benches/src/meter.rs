@@ -9,7 +9,7 @@ fn read(path: PathBuf) -> Result<String, Error> {
     fs::read_to_string(&path).map_err(|source| Error::Proc(path, source))
 }
 
-/// CPU seconds of all of this process's threads that are alive.
+/// Returns the CPU seconds of this process's live threads.
 ///
 /// # Errors
 /// The kernel doesn't count them.
@@ -17,7 +17,7 @@ pub fn cpu_seconds() -> Result<f64, Error> {
     cpu_seconds_of("self")
 }
 
-/// CPU seconds of all threads of a process that are alive; `self` is this one.
+/// Returns the CPU seconds of a process's live threads. `process` is a pid or `self`.
 ///
 /// # Errors
 /// There is no such process, or the kernel doesn't count them.
@@ -26,7 +26,7 @@ pub fn cpu_seconds_of(process: &str) -> Result<f64, Error> {
     let fail = |source| Error::Proc(folder.clone(), source);
     let mut ns = 0;
     for thread in fs::read_dir(&folder).map_err(fail)? {
-        // A thread that has ended meanwhile counts for nothing.
+        // Skip a thread that has exited since the listing.
         let Ok(text) = read(thread.map_err(fail)?.path().join("schedstat")) else { continue };
         let ran = text.split_whitespace().next().and_then(|it| it.parse::<u64>().ok());
         ns += ran.ok_or(Error::NoFigure("the time on a core", "/proc/*/task/*/schedstat"))?;
@@ -42,7 +42,7 @@ pub fn rss_mb() -> Result<f64, Error> {
     rss_mb_of("self")
 }
 
-/// Resident memory of a process, in MB; `self` is this one.
+/// Returns a process's resident memory in MB. `process` is a pid or `self`.
 ///
 /// # Errors
 /// There is no such process, or the kernel doesn't say.
@@ -53,7 +53,7 @@ pub fn rss_mb_of(process: &str) -> Result<f64, Error> {
     kib.map(|kib| kib * 1024.0 / 1e6).ok_or(Error::NoFigure("VmRSS", "/proc/*/status"))
 }
 
-/// The value that `share` of the sorted values are at most; 0 of none.
+/// Returns the `share` quantile of the sorted values, or 0 if there are none.
 pub fn percentile(sorted: &[u64], share: f64) -> u64 {
     let rank = (sorted.len() as f64 * share).ceil() as usize;
     sorted.get(rank.saturating_sub(1)).copied().unwrap_or(0)
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_percentile_is_the_value_that_so_many_are_at_most() {
+    fn a_percentile_bounds_its_share_of_the_values() {
         let values: Vec<u64> = (1..=300).collect();
         assert_eq!([0.5, 0.99, 1.0].map(|share| percentile(&values, share)), [150, 297, 300]);
         assert_eq!(percentile(&[7], 0.99), 7);

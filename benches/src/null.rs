@@ -19,7 +19,7 @@ async fn measure(topology: TopologyBuilder, tally: Tally, seconds: f64) -> Resul
     ]))
 }
 
-/// One spout and one bolt, through a queue: millions of roots a second.
+/// Reports millions of roots per second from one spout to one bolt, through a queue.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.
@@ -35,7 +35,7 @@ pub fn direct(delivery: Delivery, seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// A spout, a bolt that passes rows on, and one that takes them, of each as many as cores, at least once.
+/// Measures a spout, a forwarding bolt and a final bolt with at-least-once delivery. Each has one executor per core.
 ///
 /// # Errors
 /// Not every row came, or the books don't balance.

@@ -11,36 +11,36 @@ use crate::error::Error;
 use crate::rows::Stamp;
 use crate::tally::Tally;
 
-/// How many events, and how fast.
+/// The number and rate of the events to offer.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// Events a second.
+    /// Events per second.
     pub rate: f64,
-    /// Events that only warm up.
+    /// The number of warm-up events.
     pub warm_up: usize,
-    /// Events that count.
+    /// The number of measured events.
     pub events: usize,
 }
 
 impl Plan {
-    /// The fewest events that percentiles are made of.
+    /// The minimum sample size for percentiles.
     const FEWEST: usize = 300;
 
-    /// So many seconds' events, after half a second's, but no fewer than percentiles need.
+    /// Plans half a second of warm-up and `seconds` of measured events, but at least as many as percentiles need.
     pub fn new(rate: f64, seconds: f64) -> Self {
         let of = |seconds: f64| (rate * seconds).round() as usize;
         Self { rate, warm_up: of(0.5).max(10), events: of(seconds).max(Self::FEWEST) }
     }
 
-    /// Latencies of all events, in the order in which they came: those that count, sorted.
+    /// Drops the warm-up from latencies in order of arrival, and sorts the rest.
     pub fn counted(&self, mut latencies: Vec<u64>) -> Vec<u64> {
         let mut counted = latencies.split_off(self.warm_up.min(latencies.len()));
         counted.sort_unstable();
         counted
     }
 
-    /// Starts a thread that calls `hand_over` for each event at its time. One that is late makes up for it, so a consumer that
-    /// falls behind isn't spared the events that came meanwhile.
+    /// Starts a thread that calls `hand_over` at each event's due time. The thread catches up after a delay, so a slow
+    /// consumer still gets every event.
     ///
     /// # Errors
     /// There is no thread.
@@ -59,7 +59,7 @@ impl Plan {
     }
 }
 
-/// Between the source and its spout.
+/// The queue from the generator thread to the spout.
 #[derive(Clone, Debug)]
 pub struct HandOver {
     began: Instant,
@@ -73,7 +73,7 @@ struct Shared {
 }
 
 impl HandOver {
-    /// Nothing handed over. Stamps are nanoseconds since `began`.
+    /// Creates an empty queue. Timestamps are nanoseconds since `began`.
     pub fn new(began: Instant) -> Self {
         Self { began, shared: Arc::default() }
     }
@@ -82,7 +82,7 @@ impl HandOver {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Hands an event over, now.
+    /// Queues an event with the current time.
     pub fn put(&self) {
         let mut shared = self.lock();
         shared.events.push_back(Stamp { at: self.began.elapsed().as_nanos() as i64 });
@@ -93,20 +93,20 @@ impl HandOver {
         }
     }
 
-    /// Has the spout look whether to end.
+    /// Wakes the spout, so that it checks the stop flag.
     pub fn wake(&self) {
         if let Some(waker) = &self.lock().waker {
             waker.wake();
         }
     }
 
-    /// A spout of these events.
+    /// Returns a spout that emits the queued events.
     pub fn spout(&self, tally: Tally) -> Paced {
         Paced { from: self.clone(), tally, sent: 0 }
     }
 }
 
-/// Emits what is handed over, and waits on its waker in between.
+/// Emits queued events, and waits to be woken in between.
 pub struct Paced {
     from: HandOver,
     tally: Tally,
@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_warms_up_does_not_count_and_percentiles_have_at_least_300() {
+    fn a_plan_excludes_the_warm_up_and_measures_at_least_300_events() {
         let plan = Plan::new(10.0, 1.0);
         assert_eq!((plan.warm_up, plan.events), (10, 300));
         let came = (0..310).map(|at| if at < 10 { 1_000 } else { 310 - at }).collect();

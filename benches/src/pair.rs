@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 type Hosting = JoinHandle<Result<(), Error>>;
 
-/// Two slots that run a topology, each on a core's thread and one for its connections.
+/// Two slots that run one topology. Each has one thread for its lanes and one for its connections.
 pub struct Pair {
     hosts: Vec<Hosting>,
     monitors: Vec<Monitor>,
@@ -32,18 +32,18 @@ pub struct Pair {
     stop: CancellationToken,
 }
 
-/// What a component did between two moments.
+/// A measurement of one component.
 pub struct Window {
-    /// Millions of rows.
+    /// The millions of rows processed.
     pub millions: f64,
-    /// Seconds between them.
+    /// The elapsed seconds.
     pub seconds: f64,
-    /// CPU seconds spent between them.
+    /// The CPU seconds used.
     pub cpu_s: f64,
 }
 
 impl Pair {
-    /// Starts both slots: `tasks` says which run in each.
+    /// Starts both slots. `tasks` lists the tasks of each.
     ///
     /// # Errors
     /// One doesn't start.
@@ -65,7 +65,7 @@ impl Pair {
         Ok(pair)
     }
 
-    /// Lets them warm up, and sees for so many seconds what a component does in both.
+    /// Waits for the warm-up, and then measures a component across both slots for `seconds`.
     ///
     /// # Errors
     /// CPU time can't be read.
@@ -79,14 +79,14 @@ impl Pair {
         Ok(Window { millions, seconds: begun.elapsed().as_secs_f64(), cpu_s })
     }
 
-    /// Has the spouts end, waits for the rest, and checks that what was sent came.
+    /// Stops the spouts, waits for the topology to finish, and checks that every row was delivered.
     ///
     /// # Errors
     /// It didn't.
     pub fn finish(self, what: &'static str) -> Result<(), Error> {
         self.tally.stop();
         let until = Instant::now() + PATIENCE;
-        // Before a spout has said what it sent, both counts are nothing, and equal.
+        // Until a spout reports its total, both counts are 0 and would match.
         while (!self.tally.has_sent() || self.tally.check(what).is_err()) && Instant::now() < until {
             std::thread::sleep(Duration::from_millis(10));
         }
@@ -103,7 +103,7 @@ fn slot(number: u16) -> Result<SlotId, Error> {
     Ok(SlotId { worker, number })
 }
 
-/// Where each of the two slots listens, and what it runs.
+/// Returns the address and the tasks of each slot.
 fn placement(listeners: &[TcpListener; 2], tasks: [&[u16]; 2]) -> Result<Placement, Error> {
     let mut slots = BTreeMap::new();
     for ((number, listener), tasks) in (0..).zip(listeners).zip(tasks) {
@@ -119,7 +119,7 @@ fn placement(listeners: &[TcpListener; 2], tasks: [&[u16]; 2]) -> Result<Placeme
     Ok(Placement::new(AssignmentVersion::new(1), slots))
 }
 
-/// Runs a slot until it is told to end. Its figures can be read meanwhile.
+/// Runs a slot until it is stopped, and passes its monitor to the caller.
 async fn host(
     program: Program,
     membership: impl FnOnce() -> Result<Membership, Error>,
@@ -132,14 +132,14 @@ async fn host(
     listener.set_nonblocking(true).map_err(Error::Thread)?;
     let listener = tokio::net::TcpListener::from_std(listener).map_err(Error::Thread)?;
     slot.activate();
-    // Who waits for it has given up only if the bench has.
+    // The receiver is gone only if the benchmark has already failed.
     let _ = running.send(slot.monitor());
     serve(listener, Security::Plain, Settings::DEFAULT, services(acceptor, Security::Plain), stop.cancelled()).await;
     slot.kill().await;
     Ok(())
 }
 
-/// Starts a slot on a thread of its own.
+/// Starts a slot on its own thread.
 fn start(
     number: u16,
     program: Program,

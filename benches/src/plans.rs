@@ -15,15 +15,15 @@ use crate::harness::{Figures, figures};
 /// A cluster to plan for.
 #[derive(Clone, Copy)]
 pub struct Size {
-    /// Workers, of eight slots each.
+    /// The number of workers, each with eight slots.
     pub workers: usize,
-    /// Topologies, of a spout and two bolts each.
+    /// The number of topologies, each with a spout and two bolts.
     pub topologies: usize,
-    /// Executors of each topology; a multiple of ten.
+    /// The number of executors in each topology, a multiple of ten.
     pub executors: u16,
 }
 
-/// Milliseconds, the mean of as many rounds as fit into the time.
+/// Reports mean times in milliseconds, over as many rounds as fit into `seconds`.
 ///
 /// # Errors
 /// A plan breaks a rule.
@@ -49,7 +49,7 @@ pub fn run(size: Size, seconds: f64) -> Result<Figures, Error> {
     ]))
 }
 
-/// Plans, checks and carries out; how long the plan took.
+/// Computes, checks and applies a plan. Returns the planning time.
 fn round(input: &mut Input, checking: &mut f64) -> Result<f64, Error> {
     let begun = Instant::now();
     let made = plan(input);
@@ -90,7 +90,7 @@ fn cluster(size: Size) -> Input {
     Input { workers: workers.collect(), topologies: topologies.collect() }
 }
 
-/// A tenth spouts, four tenths and five tenths of two bolts in a line.
+/// Builds a line of a spout and two bolts, which get 10%, 40% and 50% of the executors.
 fn topology(executors: u16) -> Topology {
     let component = |(index, id, tenths): (usize, &str, std::ops::Range<u16>)| {
         let tasks = tenths.start * executors / 10 + 1..tenths.end * executors / 10 + 1;

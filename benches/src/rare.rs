@@ -15,15 +15,15 @@ use crate::pace::{HandOver, Plan};
 use crate::rows::{Const, Stamp, Text};
 use crate::tally::Tally;
 
-/// Rare rows a second.
+/// The rate of rare rows, per second.
 const RATE: f64 = 100.0;
-/// Work on a common row, so that the bolt and not its spout is what is saturated.
+/// The work per common row, which makes the bolt the bottleneck and not its spout.
 const WORK: u32 = 50;
 
-/// The least share of the time for which the common spout waits for room: below it the bolt keeps up, and nothing is shown.
+/// The minimum share of time for which the common spout must be blocked. Below it, the bolt is not saturated.
 const BLOCKED: f64 = 0.5;
 
-/// Works on common rows, and passes rare ones on.
+/// Processes common rows, and forwards rare ones.
 struct Busy {
     tally: Tally,
     taken: u64,
@@ -60,7 +60,7 @@ fn blocked_ns(snapshot: &Snapshot) -> u64 {
     snapshot.component("common").map_or(0, |it| it.lanes.iter().map(|lane| lane.blocked_ns).sum())
 }
 
-/// p50 and p99 of rare rows from their hand-over to the bolt behind the busy one.
+/// Reports the p50 and p99 latency of rare rows to the bolt after the saturated one.
 ///
 /// # Errors
 /// Not every row came, the books don't balance, or the bolt wasn't saturated.

@@ -22,13 +22,14 @@ struct Load {
     bytes: Bytes,
 }
 
-/// The same, borrowed.
+/// The borrowed form of `Load`.
 #[derive(Tuple)]
 struct Read<'a> {
     bytes: &'a [u8],
 }
 
-/// Payloads that the spout sends in turn. With a single one, two cores would fight for its count of owners at each row.
+/// The number of payloads that the spout cycles through. With only one, two cores would contend for its reference
+/// count.
 const PAYLOADS: usize = 512;
 
 struct Source {
@@ -84,13 +85,13 @@ fn program(delivery: Delivery, tally: &Tally) -> std::result::Result<Program, Er
     Ok(topology.build()?)
 }
 
-/// Millions of rows a second that reach the other slot, and their payload's megabytes, against bare messages of 64 KiB.
+/// Reports millions of rows and megabytes of payload per second between the slots, compared with plain 64 KiB messages.
 ///
 /// # Errors
 /// Not every row came.
 pub fn run(delivery: Delivery, seconds: f64) -> std::result::Result<Figures, Error> {
     let tally = Tally::default();
-    // The spout's task, and the bolt's.
+    // One slot runs the spout's task, and the other the bolt's.
     let pair = Pair::start(|| program(delivery, &tally), [&[1], &[2]], &tally)?;
     let window = pair.measure("null", seconds / 2.0)?;
     pair.finish("rows")?;

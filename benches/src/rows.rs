@@ -6,7 +6,7 @@ use squall::{Bolt, Collector, Declarer, IntoRow, Next, Result, Spout, SpoutColle
 
 use crate::tally::Tally;
 
-/// What [`Const`] sends.
+/// The text that [`Const`] emits.
 pub const TEXT: &str = "some short text";
 
 /// A row with a short text.
@@ -16,26 +16,26 @@ pub struct Text<'a> {
     pub text: &'a str,
 }
 
-/// A row with the moment at which a source handed it over, in nanoseconds since the bench began.
+/// A row with the time at which the generator offered it.
 #[derive(Debug, Tuple)]
 pub struct Stamp {
-    /// The moment.
+    /// Nanoseconds since the benchmark began.
     pub at: i64,
 }
 
-/// Sends one text over and over, as fast as it may.
+/// Emits the same text repeatedly, as fast as possible.
 pub struct Const {
     tally: Tally,
     sent: u64,
 }
 
 impl Const {
-    /// A spout that ends when the tally says so.
+    /// Creates a spout that runs until the tally's stop flag is set.
     pub fn new(tally: Tally) -> Self {
         Self { tally, sent: 0 }
     }
 
-    /// Sends as many rows as there is room for, or ends.
+    /// Emits rows up to the collector's capacity, or finishes if the benchmark has stopped.
     ///
     /// # Errors
     /// None.
@@ -64,7 +64,7 @@ impl Spout for Const {
     }
 }
 
-/// Passes each text on.
+/// Forwards each text.
 pub struct Identity;
 
 impl Bolt for Identity {
@@ -85,19 +85,19 @@ pub struct Null {
 }
 
 impl Null {
-    /// A bolt that says at the end of its input how many rows came.
+    /// Creates a bolt that reports its row count when its input ends.
     pub fn new(tally: Tally) -> Self {
         Self { tally, taken: 0 }
     }
 
-    /// One more row came.
+    /// Counts one row.
     pub fn count(&mut self) {
         self.taken += 1;
     }
 }
 
 impl Bolt for Null {
-    // Told to, for else it hangs on a few instructions more or less, and `derive` would compare that.
+    // Otherwise inlining would depend on a few instructions, and the `derive` benchmark would measure that.
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, _: &mut Collector<'_>) -> Result {
         black_box(tuple.read::<Text<'_>>()?.text.len());
@@ -118,11 +118,11 @@ pub struct Key {
     pub key: i64,
 }
 
-/// Sends ascending numbers, as fast as it may.
+/// Emits ascending numbers as fast as possible.
 pub struct Keyed(Const);
 
 impl Keyed {
-    /// A spout that ends when the tally says so.
+    /// Creates a spout that runs until the tally's stop flag is set.
     pub fn new(tally: Tally) -> Self {
         Self(Const::new(tally))
     }
@@ -149,7 +149,7 @@ impl Spout for Keyed {
     }
 }
 
-/// Passes each number on.
+/// Forwards each number.
 pub struct KeyedHop;
 
 impl Bolt for KeyedHop {
@@ -167,7 +167,7 @@ impl Bolt for KeyedHop {
 pub struct KeyedNull(Null);
 
 impl KeyedNull {
-    /// A bolt that says at the end of its input how many rows came.
+    /// Creates a bolt that reports its row count when its input ends.
     pub fn new(tally: Tally) -> Self {
         Self(Null::new(tally))
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::error::Error;
 
-/// Shared by spouts, which look whether to stop and say at their end what they sent, and last bolts, which say what came.
+/// The stop flag for the spouts, and the totals that the spouts and the last bolts report when they finish.
 #[derive(Clone, Debug, Default)]
 pub struct Tally(Arc<Shared>);
 
@@ -17,32 +17,32 @@ struct Shared {
 }
 
 impl Tally {
-    /// Has the spouts end.
+    /// Tells the spouts to finish.
     pub fn stop(&self) {
         self.0.stop.store(true, Relaxed);
     }
 
-    /// Whether the spouts are to end.
+    /// Returns `true` if the spouts should finish.
     pub fn stopped(&self) -> bool {
         self.0.stop.load(Relaxed)
     }
 
-    /// A spout has sent so many, in all.
+    /// Adds a spout's final count of rows sent.
     pub fn sent(&self, count: u64) {
         self.0.sent.fetch_add(count, Relaxed);
     }
 
-    /// Whether a spout has said what it sent.
+    /// Returns `true` once a spout has reported its count.
     pub fn has_sent(&self) -> bool {
         self.0.sent.load(Relaxed) > 0
     }
 
-    /// A last bolt has taken so many, in all.
+    /// Adds a last bolt's final count of rows received.
     pub fn taken(&self, count: u64) {
         self.0.taken.fetch_add(count, Relaxed);
     }
 
-    /// Holds what came against what was sent.
+    /// Checks that the number received equals the number sent.
     ///
     /// # Errors
     /// They differ.
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_that_is_missing_or_came_twice_is_told() {
+    fn a_missing_or_duplicate_row_is_reported() {
         let tally = Tally::default();
         tally.sent(3);
         tally.taken(2);

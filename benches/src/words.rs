@@ -122,7 +122,7 @@ impl Source for Replayable {
     }
 }
 
-/// Words in so many sentences, said over and over in their order.
+/// Returns the number of words in the first `sentences` sentences of the repeated text.
 fn words_in(text: &Text, sentences: usize) -> usize {
     let words: Vec<_> = text.iter().map(|sentence| sentence.split(' ').count()).collect();
     let (rounds, rest) = (sentences / words.len(), sentences % words.len());
@@ -193,7 +193,7 @@ fn with_bolts(mut topology: TopologyBuilder, chained: bool, tally: &Tally) -> To
     topology
 }
 
-/// CPU seconds a million words, millions of words a second, and where roots are tracked the time to complete one.
+/// Reports CPU seconds per million words, millions of words per second, and the complete latency if roots are tracked.
 ///
 /// # Errors
 /// The words counted aren't those sent, or the books don't balance.
@@ -320,14 +320,13 @@ fn measure(text: Text, spouts: u32, delivery: Delivery, chained: bool, seconds: 
     })
 }
 
-/// Millions of words a second at least once where each executor of a component is in a slot of its own, so that half of the words cross,
-/// against both in one slot.
+/// Compares at-least-once word count in two slots, where half of the words cross between them, with one slot.
 ///
 /// # Errors
 /// The words counted aren't those sent.
 pub fn run_remote(seconds: f64) -> Result<Figures, Error> {
     let tally = Tally::default();
-    // Of sentences, split and count one each.
+    // Each slot gets one task of each component.
     let tasks: [&[u16]; 2] = [&[1, 3, 5], &[2, 4, 6]];
     let program = || Ok(topology(five_sentences(), PARALLELISM, Delivery::AtLeastOnce, true, &tally).build()?);
     let pair = Pair::start(program, tasks, &tally)?;
@@ -347,7 +346,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_sent_are_those_of_every_sentence_also_of_a_round_that_is_not_whole() {
+    fn the_word_total_includes_a_partial_pass_over_the_text() {
         for sentences in 0..12 {
             let said = (0..sentences).map(|at| SENTENCES[at % SENTENCES.len()].split(' ').count());
             assert_eq!(words_in(&five_sentences(), sentences), said.sum::<usize>());

@@ -37,7 +37,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
     settings.into_iter().fold(cmd, |cmd, (flag, value)| cmd.arg(flag).arg(value.to_string())).run()
 }
 
-/// A time as people write it.
+/// Parses a duration such as `90s` or `10m` into seconds.
 fn seconds(text: &str) -> Result<u64, String> {
     let (digits, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit = match unit {
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_as_people_do() {
+    fn parses_durations_with_units() {
         assert_eq!(["90s", "10m", "2h"].map(seconds), [Ok(90), Ok(600), Ok(7_200)]);
         assert!(["", "10", "m", "1d"].into_iter().all(|text| seconds(text).is_err()));
     }

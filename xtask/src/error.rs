@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-/// Why a chore stopped.
+/// The reason why a task failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A file could not be read, written or listed.
@@ -11,7 +11,7 @@ pub enum Error {
     File {
         /// The file or folder.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// A program could not be started or waited for.
@@ -19,7 +19,7 @@ pub enum Error {
     Start {
         /// The command as it would be typed.
         command: String,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// A program ended with a failure.
@@ -27,26 +27,26 @@ pub enum Error {
     Failed {
         /// The command as it would be typed.
         command: String,
-        /// How it ended.
+        /// The exit status.
         status: std::process::ExitStatus,
     },
-    /// A program that must end by itself did not.
+    /// A program did not exit within its time limit.
     #[error("`{command}` had not ended after {seconds} s and was stopped")]
     Endless {
         /// The command as it would be typed.
         command: String,
-        /// How long it was given.
+        /// The time limit.
         seconds: u64,
     },
-    /// A program printed something other than the JSON that was agreed on.
+    /// A program's output is not the expected JSON.
     #[error("`{command}` printed unexpected JSON")]
     Json {
         /// The command as it would be typed.
         command: String,
-        /// Where the JSON is wrong.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// The structure checks found something; they have printed it.
+    /// The structure checks found this many problems, which they have already printed.
     #[error("{0} findings")]
     Findings(usize),
     /// Steps of `verify` failed; the summary names them.
@@ -57,7 +57,7 @@ pub enum Error {
     NoBench {
         /// The name that was asked for.
         name: String,
-        /// The names there are.
+        /// The valid names.
         known: String,
     },
     /// The workspace has no crate of this name.
@@ -79,18 +79,18 @@ pub enum Error {
     /// The commit to upgrade from is missing, or has no feature level.
     #[error("cannot read the feature level of commit {0}; in a shallow clone, run `git fetch --unshallow`")]
     NoCommit(String),
-    /// What checks the units isn't installed.
+    /// `systemd-analyze`, which checks the unit files, is not installed.
     #[error("systemd-analyze is needed to check the units; install systemd, or pass --skip deploy")]
     NoSystemd,
     /// The dashboard's checks and browser tests cannot run.
     #[error("the dashboard's checks and tests need Node.js 20 or later, with npm; install it and run them again")]
     NoNode,
-    /// Figures that must be met were not; the table names them.
+    /// This many required targets were missed. The table lists them.
     #[error("{0} benchmark targets were missed")]
     NotMet(usize),
 }
 
-/// Prints an error and everything below it, each once.
+/// Prints an error and each of its causes once.
 pub fn print_chain(error: &Error) {
     let mut line = format!("error: {error}");
     let mut below = std::error::Error::source(error);

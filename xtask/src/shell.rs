@@ -1,4 +1,4 @@
-//! Running other programs.
+//! Runs other programs.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -22,7 +22,7 @@ pub struct Cmd {
 }
 
 impl Cmd {
-    /// The cargo that runs this program, with these arguments.
+    /// Creates a command for the same cargo that runs this program.
     pub fn cargo(args: &[&str]) -> Self {
         let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         Self {
@@ -54,7 +54,7 @@ impl Cmd {
         Self { program: "nice".into(), shown: "nice".to_owned(), args, ..self }
     }
 
-    /// The program at this path, with these arguments.
+    /// Creates a command for the program at `path`.
     pub fn at(path: &Path, args: &[&str]) -> Self {
         let shown = path.display().to_string();
         Self {
@@ -66,7 +66,7 @@ impl Cmd {
         }
     }
 
-    /// With one more argument.
+    /// Adds an argument.
     pub fn arg(mut self, arg: impl Into<OsString>) -> Self {
         self.args.push(arg.into());
         self
@@ -77,25 +77,25 @@ impl Cmd {
         args.into_iter().fold(self, Self::arg)
     }
 
-    /// With this variable set.
+    /// Sets an environment variable.
     pub fn env(mut self, name: &'static str, value: impl Into<OsString>) -> Self {
         self.env.push((name, value.into()));
         self
     }
 
-    /// In this folder instead of ours.
+    /// Sets the working directory.
     pub fn within(mut self, folder: PathBuf) -> Self {
         self.folder = Some(folder);
         self
     }
 
-    /// Runs it, its output going where ours goes.
+    /// Runs the command with this process's stdout and stderr.
     pub fn run(&self) -> Result<(), Error> {
         let status = self.std().status().map_err(|source| self.unstartable(source))?;
         self.judge(status)
     }
 
-    /// Runs it and returns what it printed on stdout.
+    /// Runs the command and returns its stdout.
     pub fn output(&self) -> Result<String, Error> {
         let output = self.std().stderr(Stdio::inherit()).output().map_err(|source| self.unstartable(source))?;
         self.judge(output.status)?;
@@ -113,7 +113,7 @@ impl Cmd {
         self.std().output().is_ok_and(|output| output.status.success())
     }
 
-    /// Runs it, and stops it if it has not ended by itself within `limit`.
+    /// Runs the command, and kills it if it has not exited within `limit`.
     pub fn run_within(&self, limit: Duration) -> Result<(), Error> {
         let mut child = self.std().spawn().map_err(|source| self.unstartable(source))?;
         match wait(&mut child, limit).map_err(|source| self.unstartable(source))? {
@@ -125,8 +125,8 @@ impl Cmd {
     fn std(&self) -> Command {
         let mut command = Command::new(&self.program);
         command.args(&self.args).envs(self.env.iter().map(|(name, value)| (name, value)));
-        // What cargo tells this program about itself. `ring` is built again wherever that differs, and with it most of what there is: so by
-        // turns, whoever calls cargo by hand too.
+        // Remove the variables that cargo sets for this program. `ring` and all its dependants are rebuilt when they
+        // change, which would happen on each switch between `cargo xtask` and plain `cargo`.
         let own =
             |name: &OsString| ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|of| name.to_string_lossy().starts_with(of));
         std::env::vars_os().map(|(name, _)| name).filter(own).for_each(|name| _ = command.env_remove(name));
@@ -158,7 +158,7 @@ impl fmt::Display for Cmd {
     }
 }
 
-/// How the child ended, or `None` after it had to be killed.
+/// Returns the child's exit status, or `None` if it had to be killed.
 fn wait(child: &mut Child, limit: Duration) -> std::io::Result<Option<ExitStatus>> {
     let start = Instant::now();
     while start.elapsed() < limit {

@@ -1,4 +1,4 @@
-//! Rust source as lines of product code and of test code.
+//! Splits Rust source into lines of product code and lines of test code.
 //!
 //! No parser: comments and the insides of literals are blanked out, and then brackets match. That is enough to find the items behind
 //! `#[cfg(test)]`, and it can't be misled by braces in strings.
@@ -11,7 +11,7 @@ mod blank;
 
 use blank::blank;
 
-/// A Rust file, with its test lines told from the others.
+/// A Rust file whose test lines are marked.
 #[derive(Debug)]
 pub struct Source {
     /// Its path within the workspace.
@@ -26,12 +26,12 @@ impl Source {
         self.lines().filter(|(_, _, test)| !test).map(|(number, line, _)| (number, line))
     }
 
-    /// How many lines there are outside of tests, blank ones and comments too.
+    /// Counts the lines outside tests, including blank lines and comments.
     pub fn product_lines(&self) -> usize {
         self.product().count()
     }
 
-    /// How many lines hold product code, and how many test code; blank lines and comments don't count.
+    /// Counts the lines of product code and of test code, without blank lines and comments.
     pub fn code_lines(&self) -> (usize, usize) {
         let code = self.lines().filter(|(_, line, _)| !line.trim().is_empty());
         code.fold(
@@ -45,7 +45,7 @@ impl Source {
     }
 }
 
-/// The Rust files among these.
+/// Loads the Rust files in `files`.
 pub fn sources(files: &Files) -> Vec<Source> {
     let rust = files.iter().filter(|(path, _)| path.ends_with(".rs"));
     let blanked: Vec<_> = rust.map(|(path, text)| (path, blank(text))).collect();
@@ -58,7 +58,7 @@ pub fn sources(files: &Files) -> Vec<Source> {
     blanked.into_iter().map(source).collect()
 }
 
-/// Whether the file is a test by its place alone.
+/// Returns `true` if the path alone makes the file a test.
 fn is_test_path(path: &str) -> bool {
     path.split('/').any(|part| part == "tests" || part == "tests.rs")
 }
@@ -78,7 +78,7 @@ fn test_modules(path: &str, code: &str) -> Vec<String> {
     modules.map(|name| format!("{folder}/{name}")).collect()
 }
 
-/// For each line whether it belongs to an item behind `#[cfg(test)]`.
+/// Marks each line that belongs to an item behind `#[cfg(test)]`.
 fn test_lines(code: &str) -> Vec<bool> {
     let mut test = vec![code.contains("#![cfg(test)]"); code.lines().count()];
     for (from, to) in test_items(code) {
@@ -88,7 +88,7 @@ fn test_lines(code: &str) -> Vec<bool> {
     test
 }
 
-/// Where the items behind `#[cfg(test)]` lie, their attribute included.
+/// Returns the ranges of the items behind `#[cfg(test)]`, including the attribute.
 fn test_items(code: &str) -> Vec<(usize, usize)> {
     let mut items = Vec::new();
     let mut at = 0;

@@ -91,12 +91,12 @@ impl Step {
     }
 }
 
-/// The steps that were asked for, in their order.
+/// Returns the selected steps in their fixed order.
 fn chosen(only: &[Step], skip: &[Step]) -> Vec<Step> {
     STEPS.into_iter().filter(|step| (only.is_empty() || only.contains(step)) && !skip.contains(step)).collect()
 }
 
-/// Runs the steps, all of them even when one fails, and closes with a summary.
+/// Runs every selected step, even after a failure, and prints a summary.
 pub fn run(only: &[Step], skip: &[Step]) -> Result<(), Error> {
     let mut steps = Steps::default();
     for step in chosen(only, skip) {

@@ -12,30 +12,30 @@ use crate::shell::Cmd;
 /// Added to every package selection, so that all selections share one build of the dependencies.
 pub const SHARED_FEATURES: &str = "--package=xtask-features";
 
-/// What `cargo metadata --no-deps` says, as far as it is used here.
+/// The parts of `cargo metadata --no-deps` that the tasks use.
 #[derive(Debug, Deserialize)]
 pub struct Metadata {
     /// The workspace's own packages.
     pub packages: Vec<Package>,
     /// The folder of the workspace.
     pub workspace_root: PathBuf,
-    /// Where cargo builds.
+    /// The build directory.
     pub target_directory: PathBuf,
 }
 
 /// A package of the workspace.
 #[derive(Debug, Deserialize)]
 pub struct Package {
-    /// Its name, as `squall-types`.
+    /// The name, such as `squall-types`.
     pub name: String,
     /// Its version.
     #[serde(default)]
     pub version: String,
     /// Its Cargo.toml.
     pub manifest_path: PathBuf,
-    /// What it depends on, of every kind.
+    /// Its dependencies of all kinds.
     pub dependencies: Vec<Dependency>,
-    /// What it builds.
+    /// Its build targets.
     pub targets: Vec<Target>,
 }
 
@@ -50,12 +50,12 @@ pub struct Dependency {
     pub path: Option<PathBuf>,
 }
 
-/// One thing that a package builds.
+/// A build target of a package.
 #[derive(Debug, Deserialize)]
 pub struct Target {
     /// Its name.
     pub name: String,
-    /// Its kinds, as `lib`, `bin`, `example`.
+    /// Its kinds, such as `lib`, `bin` or `example`.
     pub kind: Vec<String>,
     /// Whether cargo runs its doctests.
     #[serde(default)]
@@ -63,14 +63,14 @@ pub struct Target {
 }
 
 impl Dependency {
-    /// Whether the crate itself is built on it, not only its tests.
+    /// Returns `true` unless this is a dev-dependency.
     pub fn is_built_on(&self) -> bool {
         self.kind.as_deref() != Some("dev")
     }
 }
 
 impl Metadata {
-    /// Asks cargo, without touching Cargo.lock.
+    /// Runs `cargo metadata` without changing Cargo.lock.
     pub fn read() -> Result<Self, Error> {
         let cmd = Cmd::cargo(&["metadata", "--no-deps", "--locked", "--format-version", "1"]);
         serde_json::from_str(&cmd.output()?).map_err(|source| Error::Json { command: cmd.to_string(), source })
@@ -102,7 +102,7 @@ impl Metadata {
 /// The texts of the workspace's files, by their path within it.
 pub type Files = BTreeMap<String, String>;
 
-/// What holds nothing of the project's own writing. In a git worktree `.git` is a file.
+/// Names that hold none of the project's own files. In a git worktree, `.git` is a file.
 const SKIPPED: [&str; 4] = ["target", ".git", "node_modules", "proptest-regressions"];
 
 /// Reads every text file of the workspace, and leaves out what is not UTF-8.
@@ -153,7 +153,7 @@ mod tests {
         "workspace_root":"/w","target_directory":"/w/target","version":1}"#;
 
     #[test]
-    fn metadata_tells_examples_folders_and_kinds() {
+    fn metadata_gives_examples_folders_and_dependency_kinds() {
         let metadata: Metadata = serde_json::from_str(SAMPLE).unwrap();
         assert_eq!(metadata.examples("squall"), ["word-count"]);
         assert_eq!(metadata.examples("squall-cli"), [""; 0]);

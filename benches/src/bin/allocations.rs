@@ -1,7 +1,7 @@
 //! Counts heap allocations per tuple in steady state and prints them as JSON.
 //!
 //! It is a separate program because it installs a counting allocator. Its results hardly depend on the machine.
-#![allow(unsafe_code, reason = "a global allocator is an unsafe trait; it counts and passes on to the system's")]
+#![allow(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait; this one counts calls and forwards them to `System`")]
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::process::ExitCode;
@@ -17,22 +17,22 @@ struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
-// SAFETY: every call is passed on unchanged to the system's allocator, which keeps the trait's promises.
+// SAFETY: every call is forwarded unchanged to `System`, which upholds the trait's contract.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
-        // SAFETY: the caller's promises are those that the system's allocator asks for.
+        // SAFETY: the caller upholds the same contract that `System` requires.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        // SAFETY: `at` came from the system's allocator with this layout, for all memory does.
+        // SAFETY: all memory comes from `System`, so `at` was allocated there with this layout.
         unsafe { System.dealloc(at, layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Relaxed);
-        // SAFETY: as for `dealloc`; the caller promises the size.
+        // SAFETY: as for `dealloc`, and the caller guarantees that `size` is valid.
         unsafe { System.realloc(at, layout, size) }
     }
 }
@@ -40,9 +40,9 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// Roots before counting begins.
+/// The number of roots emitted before counting begins.
 const WARM_UP: u64 = 200_000;
-/// Roots that are counted.
+/// The number of roots emitted while counting.
 const COUNTED: u64 = 1_000_000;
 
 /// Emits rows of one kind, and notes the allocations when counting begins and ends.
@@ -89,7 +89,7 @@ impl Spout for Source {
     }
 }
 
-/// Passes the first value on.
+/// Forwards the first value of each row.
 struct Hop;
 
 impl Bolt for Hop {
@@ -112,7 +112,7 @@ impl Bolt for Last {
     }
 }
 
-/// Allocations per tuple: the spout's and the hop's rows, while the spout sends those that are counted.
+/// Returns the allocations per tuple after the warm-up. Both the spout's and the hop's rows count as tuples.
 async fn per_tuple(texts: bool, delivery: Delivery) -> Result<f64> {
     let noted = Arc::new(Mutex::new(Vec::with_capacity(2)));
     let notes = noted.clone();
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_tuple_of_integers_or_short_texts_costs_next_to_no_allocation_in_either_mode() {
+    async fn tuples_of_integers_or_short_texts_rarely_allocate_in_either_mode() {
         for texts in [false, true] {
             for delivery in [Delivery::AtMostOnce, Delivery::AtLeastOnce] {
                 let allocations = per_tuple(texts, delivery).await.unwrap();

@@ -10,7 +10,7 @@ use squall_benches::flow::{PUBLISH, Pass, Sink, Source};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // More than half of a machine: where CPU is a limit, no two share one.
+    // Request more than half a machine, so that no two executors share one under hard CPU limits.
     let cores = std::thread::available_parallelism().map_or(1, |it| u32::try_from(it.get()).unwrap_or(1));
     let (cpu, memory) = (60 * cores, 128);
     let mut topology = TopologyBuilder::new("flow");

@@ -11,7 +11,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, |it| u32::try_from(it.get()).unwrap_or(1));
-    // Of a machine, in percent: there is room for the ends together, and for nobody beside a pass.
+    // CPU requests in percent of a core. The source and the sink fit on one machine, but a pass needs its own.
     let (end, pass, memory) = (30 * cores, 80 * cores, 128);
     let mut topology = TopologyBuilder::new("flow");
     topology.max_spout_pending(1_000_000).message_timeout(Duration::from_secs(600));

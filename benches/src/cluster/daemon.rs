@@ -8,14 +8,15 @@ use crate::harness::{Figures, block_on, figures};
 
 const RATE: f64 = 20_000.0;
 const KEYS: u64 = 10_000;
-/// How long latencies are taken before the first death.
+/// The length of the baseline measurement before the first kill.
 const BEFORE: Duration = Duration::from_secs(60);
-/// How long a daemon is gone.
+/// The time for which a daemon stays down.
 const GONE: Duration = Duration::from_secs(1);
-/// From one death to the next.
+/// The interval between kills, in seconds.
 const APART: f64 = 2.0;
 
-/// Slots that were started again, how often slots lost each other, tuples that failed, and the p99 from when events were due against that of the minute before.
+/// Reports slot restarts, lost streams, failed tuples, and the p99 latency compared with that of the minute before.
+/// Latency counts from the time when an event was due.
 ///
 /// # Errors
 /// The cluster refuses a command.

@@ -10,13 +10,14 @@ use super::{Bed, of_thirty, times};
 use crate::error::Error;
 use crate::harness::{Figures, block_on};
 
-/// How long the rate is looked at after each death: longer than anything is waited for.
+/// The minimum time for which the rate is watched after a failure. It is longer than any liveness timeout.
 const SEEN: Duration = Duration::from_secs(6);
-/// What has run for so long is started again at once when it fails, and later if it hasn't.
+/// A slot that has run for this long restarts without backoff.
 const FAILS_ANEW: Duration = Duration::from_secs(62);
 const KEYS: u64 = 10_000;
 
-/// A host is cut off, or loses its power, in turn; each third time it is the leader's. Until a second of the whole rate begins.
+/// Alternately disconnects a host and cuts its power, choosing the leader's host every third time. Reports the time
+/// until the first second at the full rate begins.
 ///
 /// # Errors
 /// The cluster refuses a command.
@@ -49,7 +50,8 @@ pub fn nodes(seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// A slot is killed, of each worker in turn. Before each death the rate is looked at as long as behind it: what is short then is the machine's.
+/// Kills a slot on each worker in turn, and reports the recovery times. An equally long control measurement before each
+/// kill shows the dips that the machine itself causes.
 ///
 /// # Errors
 /// The cluster refuses a command.

@@ -12,12 +12,13 @@ use crate::error::Error;
 use crate::harness::{Figures, block_on, figures};
 use crate::pace::Plan;
 
-/// Before it counts.
+/// The time before the measurement begins.
 const WARM_UP: Duration = Duration::from_secs(2);
-/// Where the bare processes listen.
+/// The port of the baseline's relay processes.
 const PORT: u16 = 7_700;
 
-/// From when an event was due to the sink, which is where it came from, at so many a second.
+/// Reports the latency from an event's due time to the sink, which shares the source's host, at `rate` events per
+/// second.
 ///
 /// # Errors
 /// The cluster refuses a command, or a bare process fails.
@@ -45,7 +46,7 @@ pub fn run(rate: f64, seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// The same with nothing but gRPC, one process on each host.
+/// Measures the same ring with plain gRPC, using one relay process on each host.
 fn bare(cluster: &Whole, plan: Plan) -> Result<Value, Error> {
     let program = std::env::current_exe().map_err(Error::Thread)?;
     let at = |host: u8| format!("{}:{PORT}", address(host));

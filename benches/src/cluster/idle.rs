@@ -8,12 +8,13 @@ use crate::error::Error;
 use crate::harness::{Figures, block_on, figures};
 use crate::meter::{cpu_seconds_of, rss_mb_of};
 
-/// Until all has come to rest.
+/// The time allowed for start-up activity to end.
 const SETTLE: Duration = Duration::from_secs(5);
-/// An event a second: something runs, and needs next to nothing.
+/// One event per second keeps the topology running at almost no cost.
 const RATE: f64 = 1.0;
 
-/// Memory and CPU of a worker's daemon without slots; memory of a slot over that of the same program run by hand.
+/// Reports the memory and CPU use of a worker daemon without slots, and a slot's memory relative to the same program
+/// run standalone.
 ///
 /// # Errors
 /// The kernel counts neither, or the cluster refuses a command.
@@ -43,7 +44,7 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// Resident memory of the program when it runs by itself.
+/// Returns the resident memory of the program when it runs standalone.
 async fn by_hand(bed: &Bed) -> Result<f64, Error> {
     let (program, gauges) = (beside("squall-bench-flow")?, bed.cluster.folder().join("by-hand"));
     std::fs::create_dir(&gauges).map_err(|it| Error::System("a folder", it))?;

@@ -25,36 +25,36 @@ use crate::meter::percentile;
 
 /// The topology's name.
 const FLOW: &str = "flow";
-/// Between two looks by means of the command line, which takes part of the machine.
+/// The interval between polls. Each poll runs the CLI, which competes with the cluster for CPU.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Events a second of each source, more than any machine takes.
+/// A rate per source, in events per second, that saturates any machine.
 const FAR_TOO_MUCH: f64 = 1e8;
-/// How long it is counted what arrives of them, after as long.
+/// The length of the warm-up, and then of the measurement, that finds the sustained rate.
 const SUSTAINED: Duration = Duration::from_secs(10);
-/// How long anything may take that a cluster does by itself.
+/// The deadline for conditions that a cluster should reach unaided.
 const SOON: Duration = Duration::from_secs(120);
 
-/// The program of this name, built beside this one.
+/// Returns the path of a program in the same folder as this one.
 fn beside(name: &str) -> Result<PathBuf, Error> {
     Ok(std::env::current_exe().map_err(Error::Thread)?.with_file_name(name))
 }
 
-/// A folder beside this program: what is synced there is on a disk.
+/// Creates a temporary folder next to this program, so that syncs reach a real disk.
 fn folder() -> Result<tempfile::TempDir, Error> {
     let program = std::env::current_exe().map_err(Error::Thread)?;
     tempfile::tempdir_in(program.parent().unwrap_or(Path::new("."))).map_err(|it| Error::System("a folder", it))
 }
 
-/// A cluster with the open loop in it.
+/// A cluster that runs the fixed-rate topology.
 struct Bed {
     cluster: Whole,
     gauges: PathBuf,
     watch: Watch,
-    /// Events a second of all sources together.
+    /// The combined rate of all sources, in events per second.
     rate: f64,
 }
 
-/// Hosts with a master and a worker each.
+/// Starts hosts that each have a master and a worker.
 fn hosts(count: usize) -> Result<Whole, Error> {
     let roles = ["master", "worker"];
     let hosts: Vec<&[&str]> = (0..count).map(|_| &roles[..]).collect();
@@ -62,17 +62,18 @@ fn hosts(count: usize) -> Result<Whole, Error> {
 }
 
 impl Bed {
-    /// So many events a second from each of three sources, with these of so many keys; more of what `squall submit` is given.
+    /// Starts three sources that each emit `rate` events per second over `keys` keys. `more` goes to `squall submit`.
     async fn start(rate: f64, keys: u64, more: &[&str]) -> Result<Self, Error> {
         Self::on(hosts(3)?, "squall-bench-flow", (rate, keys), more).await
     }
 
-    /// So many events a second that go round three hosts.
+    /// Starts the topology that sends events around three hosts.
     async fn round(rate: f64, keys: u64) -> Result<Self, Error> {
         Self::on(hosts(3)?, "squall-bench-ring", (rate, keys), &["--hard-cpu"]).await
     }
 
-    /// At half of what such a cluster sustains: what arrives where sources offer far more than that.
+    /// Starts the topology at half of the highest rate that the cluster sustains, which it first measures under
+    /// overload.
     async fn at_half(keys: u64) -> Result<Self, Error> {
         let full = Self::start(FAR_TOO_MUCH, keys, &[]).await?;
         tokio::time::sleep(SUSTAINED).await;
@@ -95,7 +96,8 @@ impl Bed {
         Ok(Self { cluster, gauges, watch, rate: 3.0 * rate })
     }
 
-    /// Waits until every worker is there and has slots, nothing moves, and all that is offered arrives; who leads, and the slots.
+    /// Waits until every worker is alive and has slots, no migration is running, and the full rate arrives. Returns the
+    /// leader and the slots.
     async fn settled(&self) -> (String, BTreeSet<SlotProcess>) {
         let look = || async {
             let status = self.cluster.json(&["status"])?;
@@ -122,7 +124,7 @@ impl Bed {
         until_at(PAUSE, "all well", SOON, look).await
     }
 
-    /// Waits until every worker is there.
+    /// Waits until every worker is alive.
     async fn present(&self) {
         let look = || async {
             let workers = self.cluster.json(&["workers"])?;
@@ -132,12 +134,12 @@ impl Bed {
         until_at(PAUSE, "every worker", SOON, look).await;
     }
 
-    /// How often the topology's processes have lost each other.
+    /// Returns the number of times that the topology's slots have lost a peer.
     async fn streams_lost(&self) -> u64 {
         until_at(PAUSE, "what was lost", SOON, || async { self.cluster.streams_lost(FLOW) }).await
     }
 
-    /// Spreads the work over all workers again. What was undone is asked for once more.
+    /// Spreads the executors over all workers again, and retries if the migration is undone.
     async fn spread(&self) {
         let evenly = || async {
             let workers = self.cluster.json(&["workers"])?;
@@ -152,7 +154,7 @@ impl Bed {
         until_at(Duration::from_secs(1), "work spread over all workers", SOON, evenly).await;
     }
 
-    /// When the whole rate was back after a moment, seen for so long.
+    /// Returns the time from `since` until the full rate recovered, after watching for at least `seen_for`.
     async fn back(&self, since: Duration, seen_for: Duration) -> Duration {
         let look = || async {
             let curve = self.watch.since(since);
@@ -162,13 +164,13 @@ impl Bed {
         until_at(PAUSE, "the whole rate", SOON, look).await - since
     }
 
-    /// What the sources count: emitted, acked, failed.
+    /// Returns the sources' totals of emitted, acked and failed events.
     fn sources(&self) -> Result<[u64; 3], Error> {
         let sums = gauge::sums(&self.gauges, "source").map_err(|it| Error::Proc(self.gauges.clone(), it))?;
         Ok([0, 1, 2].map(|at| sums.get(at).copied().unwrap_or(0)))
     }
 
-    /// What the sinks count: events, and then latencies by bucket.
+    /// Returns the sinks' total of events, followed by their latency histogram.
     fn sinks(&self) -> Result<Vec<u64>, Error> {
         let mut sums = sink(&self.gauges).map_err(|it| Error::Proc(self.gauges.clone(), it))?;
         sums.resize(1 + BUCKETS, 0);
@@ -185,7 +187,7 @@ fn sink(gauges: &Path) -> std::io::Result<Vec<u64>> {
     gauge::sums(gauges, "sink")
 }
 
-/// Submits the open loop.
+/// Submits the fixed-rate topology.
 fn submit(
     cluster: &Whole,
     program: &Path,
@@ -200,7 +202,7 @@ fn submit(
     cluster.json(&line).map(drop).map_err(Error::Verb)
 }
 
-/// The latency that this share of what came between two readings of the sinks took at most, in milliseconds.
+/// Returns the `share` quantile of the latencies between two readings of the sinks, in milliseconds.
 fn latency(before: &[u64], after: &[u64], share: f64) -> f64 {
     let counts: Vec<_> = after.iter().zip(before).skip(1).map(|(after, before)| after - before).collect();
     let wanted = (counts.iter().sum::<u64>() as f64 * share).ceil() as u64;
@@ -212,7 +214,7 @@ fn latency(before: &[u64], after: &[u64], share: f64) -> f64 {
     found.map_or(0.0, |bucket| most_of(bucket) as f64 / 1e3)
 }
 
-/// The middle, the last but one of 30 and the most of some times, in milliseconds.
+/// Returns the median, the 29th of 30, and the maximum of the durations, in milliseconds.
 fn of_thirty(mut took: Vec<Duration>) -> Figures {
     took.sort_unstable();
     let micros: Vec<_> = took.iter().map(|it| u64::try_from(it.as_micros()).unwrap_or(u64::MAX)).collect();
@@ -220,7 +222,7 @@ fn of_thirty(mut took: Vec<Duration>) -> Figures {
     figures([("p50_ms", ms(0.5)), ("of_30_the_29th_ms", ms(29.0 / 30.0)), ("most_ms", ms(1.0))])
 }
 
-/// How often something is done that takes about so many seconds each time.
+/// Returns how many repetitions of `each` seconds fit into `seconds`, and at least one.
 fn times(seconds: f64, each: f64) -> usize {
     (seconds / each).round().max(1.0) as usize
 }
@@ -231,7 +233,7 @@ mod tests {
     use squall_benches::gauge::bucket;
 
     #[test]
-    fn a_share_of_what_came_in_between_is_found_in_its_bucket() {
+    fn quantiles_cover_only_the_events_between_two_readings() {
         let mut before = vec![0; 1 + BUCKETS];
         before[1 + bucket(9_000_000)] = 5;
         let mut after = before.clone();
@@ -243,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn of_thirty_times_the_last_but_one_counts() {
+    fn reports_the_29th_of_30_durations() {
         let figures = of_thirty((1..=30).map(Duration::from_secs).collect());
         assert_eq!(figures["of_30_the_29th_ms"], 29_000.0);
         assert_eq!(times(450.0, 15.0), 30);

@@ -8,11 +8,11 @@ use super::{Bed, FLOW, PAUSE, SOON, latency, of_thirty, times};
 use crate::error::Error;
 use crate::harness::{Figures, block_on};
 
-/// Events a second of each source.
+/// The rate of each source, in events per second.
 const RATE: f64 = 20_000.0;
 const KEYS: u64 = 1_000_000;
 
-/// From 4 executors to 8, again and again: the most that an event took from when it was due, and how many were lost.
+/// Repeatedly rebalances from 4 executors to 8. Reports the worst latency in each rebalance, and the events lost.
 ///
 /// # Errors
 /// The cluster refuses a command.
@@ -45,8 +45,8 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// A topology of a hundred executors: half of its sinks' executors are joined with others, and split again. From the command to where all
-/// has been handed over, which the command line looks for every 200 ms.
+/// Alternately halves and doubles the sink's executors in a topology of 100 executors. Reports the time from the
+/// command until the handover is complete, which the CLI polls for every 200 ms.
 ///
 /// # Errors
 /// The cluster refuses a command.
@@ -66,7 +66,7 @@ pub fn hundred(seconds: f64) -> Result<Figures, Error> {
 }
 
 impl Bed {
-    /// Gives the sinks so many executors, and waits until that has been done for the `finished`th time.
+    /// Sets the number of sink executors, and waits until `finished` migrations have finished in total.
     async fn resize(&self, executors: u32, finished: usize) -> Result<(), Error> {
         let sinks = format!("sink={executors}");
         self.cluster.json(&["rebalance", FLOW, "--parallelism", &sinks]).map_err(Error::Verb)?;
@@ -79,7 +79,7 @@ impl Bed {
         Ok(())
     }
 
-    /// Pauses the sources, and says by how much what is counted by key differs from what was emitted.
+    /// Pauses the sources, and returns the number of emitted events minus the total in keyed state.
     async fn missing(&self) -> Result<f64, Error> {
         self.cluster.json(&["deactivate", FLOW]).map_err(Error::Verb)?;
         let mut last = u64::MAX;

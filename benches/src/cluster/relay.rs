@@ -17,9 +17,9 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::error::Error;
 use crate::meter::percentile;
 
-/// How many events wait for a process.
+/// The capacity of each relay's queue.
 const QUEUE: usize = 1_024;
-/// How long a process may take to come up.
+/// The time allowed for the next relay to start.
 const SOON: Duration = Duration::from_secs(20);
 
 /// One of the processes.
@@ -43,13 +43,13 @@ pub struct Args {
 }
 
 impl Args {
-    /// Those that only warm up.
+    /// Returns the number of warm-up events.
     fn warm_up(&self) -> usize {
         (self.rate / 2.0) as usize + 10
     }
 }
 
-/// Runs one of the processes, until all events have come by.
+/// Runs one relay until all events have passed.
 pub fn run(args: &Args) -> ExitCode {
     let done = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::Thread);
     match done.and_then(|runtime| runtime.block_on(pass(args))) {
@@ -68,7 +68,7 @@ async fn pass(args: &Args) -> Result<(), Error> {
         return send(&args.to, came).await;
     }
     let (events, begun) = mpsc::channel(QUEUE);
-    // The stream goes on until the last has come round.
+    // Keep the stream open until the last event has returned.
     let _open = events.clone();
     begin(args, events)?;
     tokio::select! {
@@ -77,7 +77,7 @@ async fn pass(args: &Args) -> Result<(), Error> {
     }
 }
 
-/// Looks at what has come round.
+/// Receives the events that have completed the ring, and prints their latency percentiles.
 async fn count(args: &Args, mut came: mpsc::Receiver<Frame>) -> Result<(), Error> {
     let mut took = Vec::new();
     while took.len() < args.warm_up() + args.events {
@@ -97,7 +97,7 @@ fn now() -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Hands over an event at each time that one is due.
+/// Starts a thread that sends each event at its due time.
 fn begin(args: &Args, events: mpsc::Sender<Frame>) -> Result<(), Error> {
     let (rate, count) = (args.rate, args.warm_up() + args.events);
     let work = move || {
@@ -142,7 +142,7 @@ async fn listen_at(listen: &str, events: mpsc::Sender<Frame>) -> Result<(), Erro
             Ok(stream)
         })
     });
-    // It ends with the process.
+    // The server runs until the process exits.
     tokio::spawn(Server::builder().add_service(TuplesServer::new(Into(events))).serve_with_incoming(incoming));
     Ok(())
 }

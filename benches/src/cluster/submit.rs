@@ -10,10 +10,10 @@ use super::{Bed, FLOW, SOON, beside, of_thirty, submit, times};
 use crate::error::Error;
 use crate::harness::{Figures, block_on};
 
-/// How large the package is.
+/// The size of the package, in bytes.
 const SIZE: u64 = 20 << 20;
 
-/// A package that no master and no worker has, in a cluster that has run others: until its sinks have got something.
+/// Submits a new package to a cluster that has already run others, and reports the time until a sink receives a row.
 ///
 /// # Errors
 /// The cluster refuses a command.
@@ -50,13 +50,13 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// The program, with bytes behind it that nobody has seen.
+/// Writes a copy of the program, padded with bytes that make it unique.
 fn package(folder: &Path, turn: usize) -> Result<PathBuf, Error> {
     let refused = |source| Error::System("a file", source);
     let path = folder.join(format!("flow-{turn}"));
     let size = std::fs::copy(beside("squall-bench-flow")?, &path).map_err(refused)?;
     let mut file = std::fs::File::options().append(true).open(&path).map_err(refused)?;
-    // Some bytes are its own however large the program is, or workers would have it already.
+    // Always add some unique bytes, however large the program is, or the workers would have it cached.
     let mut bytes = vec![0; usize::try_from(SIZE.saturating_sub(size)).unwrap_or(0).max(16)];
     squall_tests::Rng::new(turn as u64 + 1).fill(&mut bytes);
     file.write_all(&bytes).map_err(refused)?;

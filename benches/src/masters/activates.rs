@@ -12,10 +12,10 @@ use crate::meter::{cpu_seconds, cpu_seconds_of, percentile};
 
 const TOPOLOGIES: usize = 1_000;
 const CLIENTS: usize = 64;
-/// Before the measurement, so that connections are there and buffers have grown.
+/// The delay before the measurement, which lets connections open and buffers grow.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// Each client has topologies of its own activated and deactivated in turn, each through its own connection to one of the masters.
+/// Runs clients that each activate and deactivate their own topologies, over their own connection to a master.
 ///
 /// # Errors
 /// A call fails.
@@ -50,7 +50,7 @@ pub fn run(seconds: f64) -> Result<Figures, Error> {
     })
 }
 
-/// How long each change took that was answered in time, in nanoseconds.
+/// Runs one client, and returns the latency in nanoseconds of each change answered within the measurement.
 async fn client(mut caller: Caller, number: usize, from: Instant, until: Instant) -> Result<Vec<u64>, Error> {
     let own: Vec<_> = (number..TOPOLOGIES).step_by(CLIENTS).map(topology).collect();
     let mut took = Vec::new();
@@ -70,7 +70,7 @@ async fn client(mut caller: Caller, number: usize, from: Instant, until: Instant
     Ok(took)
 }
 
-/// CPU seconds that all masters have taken.
+/// Returns the total CPU seconds of all masters.
 fn masters_cpu(cluster: &Cluster) -> Result<f64, Error> {
     (0..MASTERS).map(|master| cpu_seconds_of(&cluster.pid(master).to_string())).sum()
 }

@@ -16,13 +16,13 @@ use crate::meter::percentile;
 const KILLS: usize = 30;
 const TOPOLOGIES: usize = 100;
 const CLIENTS: usize = 16;
-/// So many commands are decided before each kill.
+/// The number of commands to commit before each kill.
 const BETWEEN: u64 = 500;
 const SOON: Duration = Duration::from_secs(30);
 /// How long a client waits before it tries again.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Clients at all masters, that go on while they are let.
+/// Clients of all masters, which the benchmark can pause.
 struct Load {
     goes: watch::Sender<bool>,
     decided: Arc<AtomicU64>,
@@ -39,7 +39,7 @@ impl Load {
         Self { goes, decided, _clients: clients }
     }
 
-    /// Lets clients go on, and waits until they have had so much decided.
+    /// Resumes the clients, and waits until `more` further commands are committed.
     async fn until(&self, more: u64) {
         self.goes.send_replace(true);
         let least = self.decided.load(Ordering::Relaxed) + more;
@@ -69,7 +69,7 @@ async fn client(mut callers: Vec<Caller>, number: usize, mut goes: watch::Receiv
     }
 }
 
-/// From the kill to the answer to the first command that was asked after it, at either of the masters that are left.
+/// Reports the time from the kill until either surviving master answers a command that was sent after it.
 ///
 /// # Errors
 /// A call fails.
@@ -99,7 +99,7 @@ pub fn run(_: f64) -> Result<Figures, Error> {
     })
 }
 
-/// The first of these that gets something decided.
+/// Waits until any of these clients gets a command committed.
 async fn first(callers: Vec<Caller>, active: bool) -> Result<(), Error> {
     let mut asked = JoinSet::new();
     for (number, mut caller) in callers.into_iter().enumerate() {

@@ -7,10 +7,10 @@ use crate::error::Error;
 use crate::harness::{Figures, figures};
 use crate::meter::{cpu_seconds_of, rss_mb_of};
 
-/// After the cluster is formed, until it has come to rest.
+/// The time allowed for a new cluster to become idle.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Memory and CPU of the master that takes most of each.
+/// Reports the highest memory use and the highest CPU use among the masters.
 ///
 /// # Errors
 /// The kernel counts neither.

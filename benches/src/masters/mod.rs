@@ -23,16 +23,16 @@ use tonic::{Request, Status};
 
 use crate::error::Error;
 
-/// How many masters there are.
+/// The number of masters.
 const MASTERS: usize = 3;
-/// How long a call may take.
+/// The timeout of a call.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Who submits at the same time.
+/// The number of concurrent submissions.
 const AT_ONCE: usize = 16;
-/// What `statfs` says of a file system that is none on a disk.
+/// The file system type that `statfs` reports for tmpfs.
 const TMPFS: i64 = 0x0102_1994;
 
-/// Runs a bench on a runtime of its own, with as many files as the system lets it have: connections count too.
+/// Runs a benchmark on a new runtime. Raises the limit of open files first, because connections count towards it.
 fn block_on<T>(bench: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let mut files = getrlimit(Resource::Nofile);
     files.current = files.maximum;
@@ -41,7 +41,7 @@ fn block_on<T>(bench: impl Future<Output = Result<T, Error>>) -> Result<T, Error
     runtime.map_err(Error::Thread)?.block_on(bench)
 }
 
-/// Three masters that have formed a cluster.
+/// Starts three masters and waits until they form a cluster.
 async fn start() -> Result<Cluster, Error> {
     let program = std::env::current_exe().map_err(Error::Thread)?.with_file_name("squall");
     let folder = on_disk(program.parent().unwrap_or(Path::new(".")))?;
@@ -49,13 +49,13 @@ async fn start() -> Result<Cluster, Error> {
     Ok(Cluster::start_direct(program, dir, MASTERS).await)
 }
 
-/// The folder, if what is synced there is on a disk.
+/// Returns the folder, or an error if it is not on a real disk.
 fn on_disk(folder: &Path) -> Result<PathBuf, Error> {
     let of = rustix::fs::statfs(folder).map_err(|errno| Error::System("the kind of a file system", errno.into()))?;
     if of.f_type == TMPFS { Err(Error::Shape("the masters' data would be in memory")) } else { Ok(folder.to_owned()) }
 }
 
-/// A connection of its own to a master.
+/// Opens a separate connection to a master.
 fn connection(cluster: &Cluster, master: usize) -> Channel {
     channel(cluster.network().address(master))
 }
@@ -99,7 +99,7 @@ impl Caller {
         self.topologies.submit(timed(tokio_stream::iter(parts))).await.map(drop).map_err(Box::new)
     }
 
-    /// Has a topology activated or deactivated.
+    /// Activates or deactivates a topology.
     async fn set(&mut self, name: &str, active: bool) -> Result<Applied, Box<Status>> {
         let (mutation, name) = (Some(mutation()), name.to_owned());
         let answer = if active {
@@ -111,7 +111,7 @@ impl Caller {
     }
 }
 
-/// A mutation with an id of its own: two that are the same would be one request.
+/// Returns a mutation with a unique id, because the masters treat equal ids as one request.
 fn mutation() -> Mutation {
     let random = || u128::from(RandomState::new().hash_one(0));
     Mutation { request_id: RequestId::new(now(), random() << 64 | random()).to_string(), expected_revision: None }

@@ -11,13 +11,13 @@ use crate::harness::{Figures, figures};
 use crate::meter::percentile;
 
 const TOPOLOGIES: usize = 1_000;
-/// So long that the next entries would bring a snapshot: all have to be read and applied again.
+/// The log length just short of a snapshot, so that a restart must replay every entry.
 const ENTRIES: u64 = 9_950;
 const STARTS: usize = 9;
 const LOOK: Duration = Duration::from_millis(1);
 const SOON: Duration = Duration::from_secs(30);
 
-/// A master that was killed: from its start to its word that it answers calls, the median.
+/// Reports the median time from restarting a killed master until it logs that it is up.
 ///
 /// # Errors
 /// A call fails, or the log isn't as long as it should be.
@@ -40,7 +40,7 @@ pub fn run(_: f64) -> Result<Figures, Error> {
     })
 }
 
-/// Has topologies activated until the log has so many entries.
+/// Activates topologies until the log has `ENTRIES` entries.
 async fn fill(cluster: &Cluster) -> Result<u64, Error> {
     let mut caller = Caller::new(connection(cluster, 0));
     let mut last = caller.set(&topology(0), true).await?.revision;
@@ -63,7 +63,7 @@ async fn fill(cluster: &Cluster) -> Result<u64, Error> {
     Ok(last)
 }
 
-/// Starts a master, and says how many microseconds it took until it was up.
+/// Starts a master, and returns the microseconds until it was up.
 async fn back(cluster: &mut Cluster, master: usize) -> Result<u64, Error> {
     let before = cluster.times_up(master);
     let begun = Instant::now();

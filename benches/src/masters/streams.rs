@@ -23,28 +23,28 @@ use crate::error::Error;
 use crate::harness::{Figures, figures};
 use crate::meter::{cpu_seconds, cpu_seconds_of, rss_mb_of};
 
-/// How many talk to it.
+/// The size of the simulated cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     workers: usize,
-    /// Of each.
+    /// The number of slots on each worker.
     slots: u32,
-    /// Each has three slots.
+    /// The number of topologies, each with three slots.
     topologies: usize,
-    /// Whether each slot says once a second what it has counted.
+    /// Whether each slot reports its metrics once per second.
     counts: bool,
 }
 
 /// A thousand workers, few of whose slots are used.
 pub const THOUSAND: Load = Load { workers: 1_000, slots: 4, topologies: 200, counts: false };
-/// Two hundred, with two thousand slots that all run something and say so.
+/// Two hundred workers with two thousand slots, all of which are in use and report metrics.
 pub const SLOTS: Load = Load { workers: 200, slots: 10, topologies: 1_000, counts: true };
 
 const BEAT: Duration = Duration::from_millis(500);
-/// After all have come, until the leader has come to rest.
+/// The time allowed for the leader to settle after all workers have connected.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// The leader's CPU, with a connection for each worker; each beats, reports its slots and is answered.
+/// Reports the leader's CPU use while each worker sends heartbeats and slot reports over its own connection.
 ///
 /// # Errors
 /// A worker's stream ends, or an answer is missing.
@@ -82,7 +82,7 @@ fn why(ended: Result<Status, tokio::task::JoinError>) -> Error {
     ended.map_or(Error::Shape("a worker panicked"), |status| Box::new(status).into())
 }
 
-/// Has all workers come to the leader, a few at the same time.
+/// Connects all workers to the leader, a few at a time.
 async fn attach(
     load: Load,
     cluster: &Cluster,
@@ -104,7 +104,7 @@ async fn attach(
     Ok(running)
 }
 
-/// A worker's side of its stream: it does as it is told at once.
+/// A simulated worker, which applies each desired state immediately.
 struct Worker {
     up: mpsc::Sender<WorkerMessage>,
     down: tonic::Streaming<v1::MasterMessage>,
@@ -113,7 +113,7 @@ struct Worker {
     reports: Vec<SlotReport>,
     /// The revision of the latest desired state.
     revision: u64,
-    /// How many slots all workers run.
+    /// The total number of slots that the workers run.
     slots: Arc<AtomicU64>,
 }
 
@@ -135,9 +135,9 @@ impl Worker {
         Ok(Self { up, down: down.into_inner(), load, number, reports: Vec::new(), revision: 0, slots })
     }
 
-    /// Beats until the stream ends, which it shouldn't.
+    /// Sends heartbeats until the stream ends, which is not expected to happen.
     async fn run(mut self, answers: watch::Sender<u64>) -> Status {
-        // All at the same moment would be no load but a burst.
+        // Stagger the workers, so that the load is steady and not a burst.
         let offset = BEAT.mul_f64(self.number as f64 / self.load.workers as f64);
         let mut beats = interval_at(Instant::now() + offset, BEAT);
         beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -164,7 +164,7 @@ impl Worker {
         }
     }
 
-    /// Says what each slot has counted.
+    /// Reports the metrics of each slot.
     async fn count(&self, number: u64) -> Result<(), mpsc::error::SendError<WorkerMessage>> {
         for report in &self.reports {
             let slot = Some(v1::Slot { worker: worker(self.number), number: report.number });
@@ -219,7 +219,7 @@ fn worker(number: usize) -> String {
     format!("worker-{number:04}")
 }
 
-/// What a component counts that does a thousand rows a second, with latencies of the usual spread.
+/// Returns the metrics of a component that processes 1,000 rows per second with a typical spread of latencies.
 fn counted(name: &str, number: u64) -> ComponentStats {
     let rows = number * 500;
     let spread = Some(Spread { sizes: (60..84).collect(), counts: vec![rows / 24; 24] });

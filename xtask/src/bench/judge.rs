@@ -2,18 +2,18 @@
 
 use super::spec::Bound;
 
-/// What comes of holding a figure against a bound.
+/// The result of checking a measurement against a bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is met.
+    /// The bound is met.
     Met,
-    /// It is not, and why.
+    /// The bound is missed, for this reason.
     Missed(String),
-    /// It can't be said, and why.
+    /// The check is inconclusive, for this reason.
     Open(String),
 }
 
-/// Holds the median and the median ratio against a bound.
+/// Checks the median value and the median ratio against a bound.
 pub fn judge(bound: &Bound, value: Option<f64>, ratio: Option<f64>) -> Verdict {
     let parts = [
         at_most("ratio", ratio, bound.ratio_max),
@@ -26,7 +26,7 @@ pub fn judge(bound: &Bound, value: Option<f64>, ratio: Option<f64>) -> Verdict {
 }
 
 impl Verdict {
-    /// Both: a miss outweighs what is open.
+    /// Requires both verdicts. A miss takes precedence over an inconclusive one.
     pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Missed(a), Self::Missed(b)) => Self::Missed(format!("{a}; {b}")),
@@ -36,7 +36,7 @@ impl Verdict {
         }
     }
 
-    /// Either: what is open outweighs a miss, for it may yet be met.
+    /// Requires either verdict. An inconclusive one takes precedence over a miss, because it may still be met.
     fn or(self, other: Self) -> Self {
         match (self, other) {
             (Self::Met, _) | (_, Self::Met) => Self::Met,

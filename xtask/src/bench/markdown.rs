@@ -6,7 +6,7 @@ use super::table::figure;
 
 const HEADS: [&str; 8] = ["bench", "figure", "unit", "median (min–max)", "ratio", "must", "met", "aim"];
 
-/// The table: a line for each row, below its heads.
+/// Renders a header and one line for each result.
 pub fn render(rows: &[Record]) -> String {
     let heads = line(&HEADS.map(str::to_owned)) + &format!("|{}\n", "---|".repeat(HEADS.len()));
     heads + &rows.iter().map(|row| line(&cells(row))).collect::<String>()
@@ -35,7 +35,7 @@ fn cells(row: &Record) -> [String; 8] {
     [format!("`{}`", row.bench), row.metric.clone(), unit, median, ratio, row.must.clone(), met(row).to_owned(), aim]
 }
 
-/// A run that failed misses even where nothing must be met.
+/// Returns the cell for the verdict. A failed run counts as a miss, even if it has no target.
 fn met(row: &Record) -> &'static str {
     match row.met {
         Some(true) => "yes",

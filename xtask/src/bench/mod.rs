@@ -53,7 +53,7 @@ pub struct Options {
     seconds: Option<f64>,
 }
 
-/// Builds, measures, prints, and fails if a figure that must be met is not.
+/// Builds and runs the benchmarks and prints the results. Fails if a required target is missed.
 pub fn run(options: &Options) -> Result<(), Error> {
     if let Some(suite) = &options.suite {
         return suite.run();
@@ -83,10 +83,10 @@ pub fn run(options: &Options) -> Result<(), Error> {
     }
 }
 
-/// What these benches begin with runs only when it is named.
+/// Benchmarks with these prefixes run only when selected explicitly.
 const APART: [&str; 3] = ["cluster-", "connector-", "masters-"];
 
-/// Whether a bench is called so, or is one of a group that is.
+/// Returns `true` if `name` is the benchmark's name or its group's prefix.
 fn is_named(bench: &Bench, name: &str) -> bool {
     bench.name == name || name.ends_with('-') && bench.name.starts_with(name)
 }

@@ -28,7 +28,7 @@ impl Product {
         &self.probe
     }
 
-    /// The benches there are.
+    /// Lists the benchmarks.
     pub fn list(&self) -> Result<Vec<Bench>, Error> {
         let cmd = Cmd::at(&self.program, &["list"]);
         let lines = cmd.output()?;
@@ -38,7 +38,7 @@ impl Product {
         lines.map(parse).collect()
     }
 
-    /// Runs one; whatever goes wrong is a failed run.
+    /// Runs one benchmark. Any error is returned as a failed outcome.
     pub fn run(&self, name: &str, seconds: Option<f64>) -> Outcome {
         let mut cmd = Cmd::at(&self.program, &["run", name]);
         if let Some(seconds) = seconds {

@@ -11,46 +11,46 @@ use super::spec::Better;
 use super::stats::Stats;
 use crate::error::Error;
 
-/// A row with what it came to. Rows measured apart can be put together again.
+/// One result with its verdicts. Results from separate runs can be merged.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     /// The bench's name.
     pub bench: String,
-    /// The figure's name.
+    /// The metric's name.
     pub metric: String,
     /// Its unit.
     pub unit: String,
-    /// Which way it improves.
+    /// The direction in which the metric improves.
     pub better: Option<Better>,
-    /// Rounds that count.
+    /// The number of valid rounds.
     #[serde(default)]
     pub rounds: Option<usize>,
-    /// The figure's median.
+    /// The median value.
     pub median: Option<f64>,
-    /// Its least.
+    /// The lowest value.
     pub min: Option<f64>,
-    /// Its greatest.
+    /// The highest value.
     pub max: Option<f64>,
-    /// The median of the ratios to the comparison.
+    /// The median ratio to the baseline.
     pub ratio: Option<f64>,
-    /// The least ratio.
+    /// The lowest ratio.
     pub ratio_min: Option<f64>,
-    /// The greatest ratio.
+    /// The highest ratio.
     pub ratio_max: Option<f64>,
-    /// What must be met; empty where nothing must.
+    /// The required target, or empty if there is none.
     pub must: String,
-    /// Whether it is; null where nothing must be met or it can't be said.
+    /// Whether the required target is met. Null if there is none, or if the check is inconclusive.
     pub met: Option<bool>,
-    /// Why it isn't met, or can't be said.
+    /// The reason for a miss or an inconclusive check.
     pub why: Option<String>,
-    /// What is aimed at; empty where nothing is.
+    /// The optional target, or empty if there is none.
     pub aim: String,
-    /// Whether that is met; null as for `met`.
+    /// Whether the optional target is met. Null in the same cases as `met`.
     pub aim_met: Option<bool>,
 }
 
 impl Record {
-    /// What is saved of a row.
+    /// Converts a result to its saved form.
     pub fn of(row: &Judged) -> Self {
         Self {
             bench: row.bench.clone(),
@@ -75,12 +75,12 @@ impl Record {
         }
     }
 
-    /// The figure over the rounds.
+    /// Returns the statistics of the value.
     pub fn value(&self) -> Option<Stats> {
         stats([self.median, self.min, self.max])
     }
 
-    /// The ratio over the rounds.
+    /// Returns the statistics of the ratio.
     pub fn ratios(&self) -> Option<Stats> {
         stats([self.ratio, self.ratio_min, self.ratio_max])
     }
@@ -97,7 +97,7 @@ fn stats([median, min, max]: [Option<f64>; 3]) -> Option<Stats> {
     Some(Stats { median: median?, min: min?, max: max? })
 }
 
-/// The rows that these files hold, put together.
+/// Reads and merges the results in these files.
 ///
 /// # Errors
 /// A file can't be read, or holds something else than rows.
@@ -116,7 +116,7 @@ fn fail(path: &Path) -> impl Fn(std::io::Error) -> Error {
     move |source| Error::File { path: path.to_path_buf(), source }
 }
 
-/// Adds a row in the place of an earlier one of the same figure, or behind its bench's last.
+/// Replaces the earlier result for the same metric, or else inserts the row after its benchmark's last one.
 fn put(rows: &mut Vec<Record>, row: Record) {
     let same = |it: &Record| it.bench == row.bench && it.metric == row.metric;
     if let Some(at) = rows.iter().position(same) {
@@ -132,7 +132,7 @@ pub mod tests {
     use super::super::rounds::Bounds;
     use super::*;
 
-    /// A row that compares, with this verdict on what must be met.
+    /// Returns a result that has a baseline, with this verdict on its required target.
     pub fn row(must: Option<Verdict>) -> Judged {
         Judged {
             bench: "word-count".to_owned(),
@@ -169,7 +169,7 @@ pub mod tests {
     }
 
     #[test]
-    fn of_rows_of_the_same_figure_the_later_wins_in_the_earlier_ones_place() {
+    fn a_later_row_replaces_an_earlier_one_of_the_same_metric() {
         let record = |bench: &str, metric: &str, why: &str| Record {
             bench: bench.to_owned(),
             metric: metric.to_owned(),

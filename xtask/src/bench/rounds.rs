@@ -4,54 +4,54 @@ use super::judge::{Verdict, judge as judge_bound};
 use super::spec::{Bench, Better, Bound, Metrics, Outcome, Row};
 use super::stats::Stats;
 
-/// The bench and its probe, one after the other.
+/// One run of a benchmark and one of its probe.
 pub struct Round {
-    /// What the bench came to.
+    /// The benchmark's outcome.
     pub product: Outcome,
     /// The probe's metrics or its error. `None` if the benchmark has no probe.
     pub probe: Option<Result<Metrics, String>>,
 }
 
-/// A row with what it came to.
+/// One metric's statistics and verdicts.
 pub struct Judged {
     /// The bench's name.
     pub bench: String,
-    /// The figure's name.
+    /// The metric's name.
     pub metric: String,
     /// Its unit.
     pub unit: String,
-    /// Which way it improves.
+    /// The direction in which the metric improves.
     pub better: Option<Better>,
-    /// Rounds that count.
+    /// The number of valid rounds.
     pub rounds: usize,
-    /// The figure over the rounds.
+    /// The statistics of the value.
     pub value: Option<Stats>,
-    /// The ratio to the comparison over the rounds.
+    /// The statistics of the ratio to the baseline.
     pub ratio: Option<Stats>,
-    /// Whether what must be met is met; `None` when nothing must.
+    /// The verdict on the required target, if there is one.
     pub must: Option<Verdict>,
-    /// Whether the aim is met.
+    /// The verdict on the optional target, if there is one.
     pub aim: Option<Verdict>,
-    /// The row as the bench gave it.
+    /// The targets that the benchmark declares.
     pub bounds: Bounds,
 }
 
-/// The row's bounds as text, for people.
+/// A metric's targets, formatted for display.
 pub struct Bounds {
-    /// What must be met.
+    /// The required target.
     pub must: String,
-    /// What is aimed at.
+    /// The optional target.
     pub aim: String,
 }
 
 impl Judged {
-    /// Whether this row is one that must be met and isn't.
+    /// Returns `true` if the required target is missed.
     pub fn is_missed(&self) -> bool {
         matches!(self.must, Some(Verdict::Missed(_)))
     }
 }
 
-/// Judges one row. A round whose books are wrong makes it missed, whatever the figures say.
+/// Checks one metric against its targets. A failed round makes it a miss, whatever the other values are.
 pub fn judge(bench: &Bench, row: &Row, rounds: &[Round]) -> Judged {
     let values: Vec<_> = rounds.iter().filter_map(|round| figure(round, &row.metric)).collect();
     let ratios: Vec<_> = rounds.iter().filter_map(|round| ratio(round, &row.metric)).collect();
@@ -79,12 +79,12 @@ pub fn judge(bench: &Bench, row: &Row, rounds: &[Round]) -> Judged {
     }
 }
 
-/// The figure of a good round.
+/// Returns the metric's value, if the round succeeded.
 fn figure(round: &Round, metric: &str) -> Option<f64> {
     round.product.metrics.get(metric).copied().filter(|it| round.product.ok && it.is_finite())
 }
 
-/// The round's figure over the bench's own comparison, `<metric>_base`, or else over the probe's figure of the same name.
+/// Divides the metric by the benchmark's own baseline, `<metric>_base`, or else by the probe's metric of the same name.
 fn ratio(round: &Round, metric: &str) -> Option<f64> {
     let own = round.product.metrics.get(&format!("{metric}_base"));
     let probe = || round.probe.as_ref()?.as_ref().ok()?.get(metric);
@@ -92,7 +92,7 @@ fn ratio(round: &Round, metric: &str) -> Option<f64> {
     figure(round, metric).map(|figure| figure / base)
 }
 
-/// Why rounds don't count, the first of them, and how many.
+/// Returns the number of failed rounds and the first reason as a message, if any failed.
 fn failures(row: &Row, rounds: &[Round]) -> Option<String> {
     let whys: Vec<_> = rounds.iter().filter_map(|round| failure(row, round)).collect();
     let first = whys.first()?;

@@ -5,73 +5,73 @@ use std::fmt;
 
 use serde::Deserialize;
 
-/// Figures by name.
+/// Metric values by name.
 pub type Metrics = BTreeMap<String, f64>;
 
-/// One bench, a line of `squall-bench list`.
+/// A benchmark, as one line of `squall-bench list` describes it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Bench {
     /// Its name.
     pub name: String,
-    /// The unit of the rows that name none.
+    /// The default unit of its rows.
     #[serde(default)]
     pub unit: String,
     /// The probe's variant to compare with.
     #[serde(default)]
     pub probe: Option<String>,
-    /// The figures to report.
+    /// The metrics to report.
     pub rows: Vec<Row>,
 }
 
-/// One figure of a bench.
+/// One reported metric of a benchmark.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Row {
-    /// The figure's name among the metrics of a run.
+    /// The metric's name in the output of a run.
     pub metric: String,
-    /// Its unit, when it isn't the bench's.
+    /// The unit, if it differs from the benchmark's.
     #[serde(default)]
     pub unit: Option<String>,
-    /// Which way is better.
+    /// The direction in which the metric improves.
     #[serde(default)]
     pub better: Option<Better>,
-    /// What it must meet.
+    /// The required target.
     #[serde(default)]
     pub must: Option<Bound>,
-    /// What it should come to meet.
+    /// The optional target.
     #[serde(default)]
     pub aim: Option<Bound>,
 }
 
-/// Which way a figure improves.
+/// The direction in which a metric improves.
 #[derive(Clone, Copy, Debug, Deserialize, serde::Serialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum Better {
-    /// Down.
+    /// Lower is better.
     Lower,
-    /// Up.
+    /// Higher is better.
     Higher,
 }
 
-/// A condition on the median: every part that is given must hold, and of `or` at least one.
+/// A condition on the median. Every limit that is set must hold, and so must at least one entry of `or`, if any.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Bound {
-    /// The ratio to the comparison is at most this.
+    /// The maximum ratio to the baseline.
     pub ratio_max: Option<f64>,
-    /// The ratio to the comparison is at least this.
+    /// The minimum ratio to the baseline.
     pub ratio_min: Option<f64>,
-    /// The figure is at most this.
+    /// The maximum value.
     pub max: Option<f64>,
-    /// The figure is at least this.
+    /// The minimum value.
     pub min: Option<f64>,
     /// Alternatives.
     pub or: Vec<Bound>,
 }
 
 impl Bound {
-    /// Whether it needs something to compare with.
+    /// Returns `true` if the bound needs a baseline.
     pub fn compares(&self) -> bool {
         self.ratio_max.is_some() || self.ratio_min.is_some() || self.or.iter().any(Self::compares)
     }
@@ -88,21 +88,21 @@ impl fmt::Display for Bound {
     }
 }
 
-/// What one run of a bench came to.
+/// The outcome of one run of a benchmark.
 #[derive(Debug, Deserialize)]
 pub struct Outcome {
-    /// Whether the run's books balance.
+    /// Whether the run succeeded, including its delivery checks.
     pub ok: bool,
-    /// Why not.
+    /// The reason for a failure.
     #[serde(default)]
     pub why: Option<String>,
-    /// The figures.
+    /// The measured values.
     #[serde(default)]
     pub metrics: Metrics,
 }
 
 impl Outcome {
-    /// A run that came to nothing.
+    /// Returns the outcome of a failed run.
     pub fn failed(why: String) -> Self {
         Self { ok: false, why: Some(why), metrics: Metrics::new() }
     }
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_the_list_is_read_with_what_it_leaves_out() {
+    fn omitted_fields_of_a_listed_bench_get_defaults() {
         let line = r#"{"name":"word-count","unit":"M words/s","probe":"chain-percore","rows":[
             {"metric":"cpu_s_per_m","unit":"CPU-s/M","better":"lower","must":{"ratio_max":1.6},"aim":{"ratio_max":1.25}},
             {"metric":"mwords_s","must":{"or":[{"ratio_min":0.6},{"min":40}]}},
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_reads_as_what_it_asks_and_knows_whether_it_compares() {
+    fn a_bound_displays_its_limits_and_knows_whether_it_needs_a_baseline() {
         let bound: Bound = serde_json::from_str(r#"{"max":2,"or":[{"ratio_max":1.6},{"min":40}]}"#).unwrap();
         assert_eq!(bound.to_string(), "≤ 2, ≤ × 1.6 or ≥ 40");
         assert!(bound.compares());
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_may_say_null_for_why() {
+    fn the_reason_of_a_run_may_be_null() {
         let outcome: Outcome = serde_json::from_str(r#"{"name":"a","ok":true,"why":null,"metrics":{"x":1}}"#).unwrap();
         assert_eq!(outcome.metrics["x"], 1.0);
     }

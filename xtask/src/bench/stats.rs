@@ -1,18 +1,18 @@
 //! Computes the median, minimum and maximum of a few rounds.
 
-/// How a figure came out over the rounds.
+/// The statistics of a metric over several rounds.
 #[derive(Clone, Copy, Debug, PartialEq, serde::Serialize)]
 pub struct Stats {
-    /// The middle one; of an even number the mean of the middle two.
+    /// The middle value, or the mean of the middle two.
     pub median: f64,
-    /// The least.
+    /// The lowest value.
     pub min: f64,
-    /// The greatest.
+    /// The highest value.
     pub max: f64,
 }
 
 impl Stats {
-    /// Of these values; `None` of none.
+    /// Computes the statistics. Returns `None` if there are no values.
     pub fn of(values: &[f64]) -> Option<Self> {
         let mut sorted = values.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -29,17 +29,17 @@ mod tests {
     use super::Stats;
 
     #[test]
-    fn of_an_odd_number_the_median_is_the_middle_one() {
+    fn the_median_of_an_odd_count_is_the_middle_value() {
         assert_eq!(Stats::of(&[9.0, 1.0, 10.0, 2.0, 3.0]), Some(Stats { median: 3.0, min: 1.0, max: 10.0 }));
     }
 
     #[test]
-    fn of_an_even_number_it_is_the_mean_of_the_middle_two() {
+    fn the_median_of_an_even_count_is_the_mean_of_the_middle_two() {
         assert_eq!(Stats::of(&[4.0, 1.0, 2.0, 40.0]), Some(Stats { median: 3.0, min: 1.0, max: 40.0 }));
     }
 
     #[test]
-    fn one_value_is_all_three_and_none_are_none() {
+    fn handles_one_value_and_no_values() {
         assert_eq!(Stats::of(&[7.0]), Some(Stats { median: 7.0, min: 7.0, max: 7.0 }));
         assert_eq!(Stats::of(&[]), None);
     }

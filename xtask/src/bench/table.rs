@@ -7,7 +7,7 @@ use super::stats::Stats;
 
 const HEADS: [&str; 10] = ["bench", "metric", "unit", "median", "min", "max", "ratio", "must", "met", "aim"];
 
-/// A table of all rows, its columns as wide as what they hold.
+/// Renders all results, with each column sized to its contents.
 pub fn render(rows: &[Judged]) -> String {
     let cells: Vec<[String; 10]> = std::iter::once(HEADS.map(str::to_owned)).chain(rows.iter().map(cells)).collect();
     let width = |column: usize| cells.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
@@ -40,7 +40,7 @@ fn stats(stats: Option<Stats>) -> [String; 3] {
     stats.map_or_else(|| ["–"; 3].map(str::to_owned), |it| [it.median, it.min, it.max].map(figure))
 }
 
-/// Three significant digits or so: enough for figures that wobble.
+/// Formats a value with about three significant digits, which is enough for noisy measurements.
 pub fn figure(value: f64) -> String {
     let digits = match value.abs() {
         100.0.. => 0,

@@ -1,6 +1,6 @@
-//! Blanking out comments and literals.
+//! Blanks out comments and literals.
 
-/// The text with comments as spaces and literals as a pair of quotes around spaces. Every line stays where it was.
+/// Replaces comments and the contents of literals with spaces. Line numbers do not change.
 pub fn blank(text: &str) -> String {
     let bytes = text.as_bytes();
     let mut out = String::with_capacity(text.len());
@@ -30,7 +30,7 @@ fn push_blank(out: &mut String, opaque: &[u8]) {
     }
 }
 
-/// Where the comment or literal ends that starts here, if one does.
+/// Returns the end of the comment or literal that starts at `at`, if there is one.
 fn opaque_end(bytes: &[u8], at: usize) -> Option<usize> {
     let rest = &bytes[at..];
     match rest {
@@ -43,7 +43,7 @@ fn opaque_end(bytes: &[u8], at: usize) -> Option<usize> {
     }
 }
 
-/// Whether an `r` here may open a raw string: not in the middle of a name, where `b` and `c` are prefixes and not names.
+/// Returns `true` if an `r` at `at` can open a raw string: it is not inside a name, apart from a `b` or `c` prefix.
 fn starts_literal(bytes: &[u8], at: usize) -> bool {
     let name = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
     match &bytes[..at] {
@@ -54,7 +54,7 @@ fn starts_literal(bytes: &[u8], at: usize) -> bool {
     }
 }
 
-/// The length of a block comment, which may hold others.
+/// Returns the length of a block comment, including nested ones.
 fn block_comment(rest: &[u8]) -> usize {
     let (mut depth, mut at) = (0_usize, 0);
     while at < rest.len() {
@@ -89,7 +89,7 @@ fn character(rest: &[u8]) -> Option<usize> {
     (rest.get(1 + length) == Some(&b'\'')).then_some(length + 2)
 }
 
-/// The length of a raw string; `None` for a raw name, or a plain name in `r`.
+/// Returns the length of a raw string, or `None` for a raw identifier or a name that starts with `r`.
 fn raw(rest: &[u8]) -> Option<usize> {
     let hashes = rest[1..].iter().take_while(|byte| **byte == b'#').count();
     if rest.get(1 + hashes) != Some(&b'"') {
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn lifetimes_raw_names_and_names_in_r_are_no_literals() {
+    fn lifetimes_and_identifiers_are_not_literals() {
         for text in ["fn f<'a>(x: &'a str) -> &'a str", "r#type + r", "for\"\"", "'outer: loop {}"] {
             assert_eq!(blank(text), text);
         }

@@ -36,7 +36,7 @@ fn comments_and_blank_lines_are_lines_but_no_code() {
 }
 
 #[test]
-fn files_are_tests_by_their_place() {
+fn files_are_tests_by_their_path() {
     for path in ["crates/x/src/a/tests.rs", "crates/x/tests/big.rs", "tests/src/lib.rs", "crates/x/src/tests/b.rs"] {
         assert_eq!(of(&[(path, "fn f() {}\n")])[0].code_lines(), (0, 1), "{path}");
     }

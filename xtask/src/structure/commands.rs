@@ -9,7 +9,7 @@ const CI: &str = ".ci/run";
 /// The command that `verify` runs as its tests.
 const TEST: &str = "cargo xtask test";
 
-/// What makes a script stop at the first failure.
+/// The line that makes a script stop at the first failure.
 const STRICT: &str = "set -euo pipefail";
 
 /// Checks that `.ci/run` runs the README's test command, and then its first command with the test build.
@@ -47,7 +47,7 @@ fn unrun(ci: &str, commands: [&Vec<&str>; 2]) -> Option<Finding> {
     Some(Finding::new(CI, what, "run it as README shows it; flags may follow"))
 }
 
-/// A script that goes on after a failure checks nothing.
+/// Reports a script that continues after a failure, because it would check nothing.
 fn careless(ci: &str) -> Option<Finding> {
     let strict = ci.lines().any(|line| line.trim() == STRICT);
     (!strict).then(|| Finding::new(CI, "goes on after a failure", format!("begin it with `{STRICT}`")))

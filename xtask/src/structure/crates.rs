@@ -4,7 +4,7 @@ use super::Finding;
 use super::rings::is_core;
 use crate::workspace::{Files, Metadata, Package};
 
-/// The core whose bans the other cores share, word for word. Clippy reads the nearest clippy.toml only, so each has its own.
+/// The list of bans that all pure crates must copy exactly. Clippy reads only the nearest clippy.toml.
 const MODEL: &str = "crates/types/clippy.toml";
 
 /// Checks every crate's Cargo.toml, and the cores' clippy.toml.

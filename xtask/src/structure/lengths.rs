@@ -3,13 +3,13 @@
 use super::Finding;
 use crate::source::Source;
 
-/// No file has more lines than this outside of its tests.
+/// The maximum number of lines in a file, excluding tests.
 const LONGEST: usize = 600;
 
 /// The crates whose tests must outweigh their code.
 const TESTED: [&str; 3] = ["types", "engine", "control"];
 
-/// What a program has written, a program reads: it may be as long as it is.
+/// Generated files are exempt from the length limit.
 const GENERATED: &str = "/generated/";
 
 /// Finds the files that are too long.
@@ -23,7 +23,7 @@ pub fn files(sources: &[Source]) -> Vec<Finding> {
     long.map(finding).collect()
 }
 
-/// Finds the cores with less test code than product code.
+/// Finds the pure crates with less test code than product code.
 pub fn cores(sources: &[Source]) -> Vec<Finding> {
     let weighed = TESTED.iter().map(|name| (*name, weigh(sources, name)));
     let light = weighed.filter(|(_, (product, tests))| tests < product);
@@ -34,7 +34,7 @@ pub fn cores(sources: &[Source]) -> Vec<Finding> {
     light.map(finding).collect()
 }
 
-/// A line for each core, for people.
+/// Returns a summary line for each pure crate.
 pub fn summary(sources: &[Source]) -> Vec<String> {
     let line = |name: &&str| {
         let (product, tests) = weigh(sources, name);

@@ -14,14 +14,14 @@ mod lengths;
 mod rings;
 mod strays;
 
-/// Something that does not hold.
+/// A violation of a structure rule.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The file, or the file and line, or the crate.
     pub place: String,
-    /// What is wrong there.
+    /// The problem.
     pub what: String,
-    /// What to do about it.
+    /// The suggested fix.
     pub mend: String,
 }
 

@@ -3,7 +3,7 @@
 use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
-/// Every crate there may be, with its ring. Ring 4 is the project's own tools, on which nothing depends.
+/// Every allowed crate, with its ring. Ring 4 holds the project's tools, on which no product crate depends.
 const RINGS: [(&str, u8); 31] = [
     ("squall-types", 0),
     ("squall-derive", 0),
@@ -38,24 +38,24 @@ const RINGS: [(&str, u8); 31] = [
     ("xtask-features", 4),
 ];
 
-/// Edges within one ring that the design has.
+/// The allowed dependencies within a ring.
 const SIDEWAYS: &[(&str, &str)] = &[
-    // The conversions between wire types and the vocabulary live with the wire types.
+    // The conversions between wire types and domain types are in the proto crate.
     ("squall-proto", "squall-types"),
     // Tasks keep their state in the store.
     ("squall-runtime", "squall-state"),
-    // The master's daemon is what hosts its Raft.
+    // The master hosts the Raft node.
     ("squall-master", "squall-raft"),
-    // What daemons share: configuration, certificates, monitoring.
+    // The daemons share configuration, certificates and monitoring.
     ("squall-master", "squall-daemon"),
     ("squall-worker", "squall-daemon"),
     // Masters serve the dashboard, which shares its JSON types with the CLI.
     ("squall-master", "squall-dashboard"),
     ("squall-dashboard", "squall-api"),
     ("squall-dashboard", "squall-daemon"),
-    // The demo's topology is written as a user's is.
+    // The demo uses the SDK like any user's topology.
     ("squall-demo", "squall"),
-    // The binary runs topologies through the SDK, and the demo's is in it.
+    // The binary runs topologies through the SDK, and includes the demo.
     ("squall-cli", "squall"),
     ("squall-cli", "squall-demo"),
     // Pipelines are built on the public SDK.
@@ -84,16 +84,16 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-benches", "squall-test-servers"),
     // Its dependencies take part in the shared feature set.
     ("xtask-features", "squall-test-servers"),
-    // Masters are measured as they are tested: as processes.
+    // Benchmarks start masters with the harness of the process tests.
     ("squall-benches", "squall-tests"),
     // The simulation uses the linearizability checker of the process tests.
     ("squall-sim", "squall-tests"),
 ];
 
-/// Edges that go down and are wrong all the same: wire types stay at the edges, so the cores never see them.
+/// Downward dependencies that are still forbidden, because the pure crates must not see wire types.
 const BARRED: [(&str, &str); 2] = [("squall-engine", "squall-proto"), ("squall-control", "squall-proto")];
 
-/// What does I/O, tells the time or rolls dice. A name covers the family `name-…` too.
+/// Crates that do I/O, read the clock or generate random numbers. Each name also covers `name-…`.
 const IMPURE: [&str; 19] = [
     "async-std",
     "chrono",
@@ -121,12 +121,12 @@ pub fn ring(name: &str) -> Option<u8> {
     RINGS.iter().find(|(known, _)| *known == name).map(|(_, ring)| *ring)
 }
 
-/// Whether this crate decides and does nothing else: rings 0 and 1.
+/// Returns `true` for the pure crates, which are rings 0 and 1.
 pub fn is_core(name: &str) -> bool {
     ring(name).is_some_and(|ring| ring <= 1)
 }
 
-/// Checks every crate's place and its dependencies. Dev-dependencies are free: they build no product.
+/// Checks every crate's ring and dependencies. Dev-dependencies are exempt, because they are not in the product.
 pub fn check(metadata: &Metadata) -> Vec<Finding> {
     metadata.packages.iter().flat_map(check_package).collect()
 }
@@ -150,7 +150,7 @@ fn check_edge(package: &Package, own: u8, dependency: &Dependency) -> Option<Fin
     }
 }
 
-/// Generated services are written against tonic; no core may use the crate that holds them.
+/// The generated services depend on tonic, so no pure crate may use the crate that holds them.
 fn is_wire(from: &str, to: &str) -> bool {
     from == "squall-proto" && (to == "tonic" || to.starts_with("tonic-"))
 }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_core_that_does_io_or_rolls_dice_is_found() {
+    fn a_core_that_uses_io_or_randomness_is_found() {
         for impure in ["tokio", "tokio-util", "tonic", "rand", "rand_core", "getrandom"] {
             assert_eq!(found(&[("squall-engine", &[impure])]).len(), 1, "{impure}");
             assert_eq!(found(&[("squall-runtime", &[impure])]).len(), 0, "{impure}");

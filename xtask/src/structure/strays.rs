@@ -6,13 +6,13 @@ use super::rings::is_core;
 use crate::source::Source;
 use crate::workspace::Metadata;
 
-/// Modules of `std` that no core names.
+/// Modules of `std` that pure crates must not use.
 const MODULES: [&str; 5] = ["fs", "net", "thread", "process", "env"];
 
-/// Names that tell the time.
+/// Names that read the clock.
 const CLOCKS: [&str; 3] = ["Instant::now", "SystemTime", "UNIX_EPOCH"];
 
-/// Checks the product lines of every core.
+/// Checks the product code of every pure crate.
 pub fn check(metadata: &Metadata, sources: &[Source]) -> Vec<Finding> {
     let cores = metadata.packages.iter().filter(|it| is_core(&it.name)).map(|it| metadata.folder(it) + "/src/");
     let cores: Vec<_> = cores.collect();
@@ -20,7 +20,7 @@ pub fn check(metadata: &Metadata, sources: &[Source]) -> Vec<Finding> {
     inside.flat_map(check_source).collect()
 }
 
-/// Looks at a statement at a time, for a `use` may go over many lines.
+/// Checks one statement at a time, because a `use` can span several lines.
 fn check_source(source: &Source) -> Vec<Finding> {
     let mut findings = Vec::new();
     let (mut text, mut starts) = (String::new(), Vec::new());
@@ -36,7 +36,7 @@ fn check_source(source: &Source) -> Vec<Finding> {
     findings
 }
 
-/// The line that holds the byte at this place, by where each line starts.
+/// Returns the number of the line that contains the byte offset `at`.
 fn line_of(starts: &[(usize, usize)], at: usize) -> usize {
     starts.iter().take_while(|(start, _)| *start <= at).last().map_or(0, |(_, number)| *number)
 }
@@ -51,7 +51,7 @@ fn finding(source: &Source, number: usize, name: &str) -> Finding {
     Finding::new(format!("{}:{number}", source.path), format!("a core names {name}"), mend)
 }
 
-/// The forbidden names in a piece of source without spaces, and where they stand.
+/// Returns the forbidden names, with their offsets, in source text that has no spaces.
 fn strays(text: &str) -> Vec<(usize, String)> {
     let paths = text.match_indices("std::").map(|(at, path)| at + path.len());
     let modules = paths.flat_map(|at| heads(&text[at..]).into_iter().map(move |(offset, head)| (at + offset, head)));
@@ -62,7 +62,7 @@ fn strays(text: &str) -> Vec<(usize, String)> {
     modules.chain(clocks.map(|(at, clock)| (at, clock.to_owned()))).collect()
 }
 
-/// The first names after `std::`, one or those of a group, and where they stand.
+/// Returns the first path segment after `std::`, or that of each path in a group, with offsets.
 fn heads(rest: &str) -> Vec<(usize, &str)> {
     if !rest.starts_with('{') {
         return vec![(0, head(rest))];

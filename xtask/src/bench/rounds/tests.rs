@@ -49,7 +49,7 @@ fn without_a_probe_a_ratio_is_open_and_an_absolute_bound_is_judged() {
 }
 
 #[test]
-fn one_round_with_wrong_books_makes_a_row_missed_and_says_why() {
+fn one_failed_round_makes_a_row_missed_with_its_reason() {
     let wrong =
         Outcome { ok: false, why: Some("books wrong: 3 words lost".to_owned()), metrics: metrics(&[("x", 0.1)]) };
     let rounds = [good(&[("x", 1.0)], None), Round { product: wrong, probe: None }];
@@ -84,7 +84,7 @@ fn a_row_without_bounds_is_reported_and_not_judged() {
 }
 
 #[test]
-fn the_aim_is_judged_beside_what_must_be_met() {
+fn optional_and_required_targets_are_judged_separately() {
     let row = judged(r#"{"metric":"x","must":{"max":3},"aim":{"max":2}}"#, &[good(&[("x", 2.5)], None)]);
     assert_eq!(row.must, Some(Verdict::Met));
     assert!(matches!(row.aim, Some(Verdict::Missed(_))));
