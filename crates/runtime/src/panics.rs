@@ -81,7 +81,7 @@ impl Drop for Guard {
     }
 }
 
-/// The panic that was just caught on this thread, or that was carried over from another.
+/// Returns the panic that was just caught on this thread, or that was forwarded from another.
 pub fn take(payload: &(dyn Any + Send)) -> Panic {
     let kept = LAST.take();
     let carried = || payload.downcast_ref::<Panic>().cloned();

@@ -1,4 +1,4 @@
-//! Tokens: a tuple that a bolt keeps, to be acked or failed later.
+//! Tokens, with which a bolt keeps a tuple to ack or fail it later.
 
 use std::collections::HashSet;
 use std::fmt;

@@ -72,7 +72,7 @@ pub async fn placed(
 ) -> Result<(), CliError> {
     let began = Instant::now();
     lacks_nothing(session, args, name, |topology| {
-        // For a moment masters may still know of processes that an earlier topology of this name had.
+        // The masters may briefly still list the processes of an earlier topology with this name.
         let is_early = began.elapsed() < EARLY;
         let down =
             || not_up(name, topology).map(|missing| Unmet { achievable: missing.achievable || is_early, ..missing });

@@ -85,7 +85,7 @@ impl View for Tokens {
 struct Created(v1::CreateTokenResponse);
 
 impl View for Created {
-    /// The secret alone, so that it can be piped on.
+    /// Prints only the secret, so that it can be piped to another command.
     fn text(&self, _: bool) -> String {
         format!("{}\n", self.0.token)
     }

@@ -48,7 +48,7 @@ pub struct Display<W> {
 }
 
 impl<W: Write + IsTerminal> Display<W> {
-    /// A display on `out`.
+    /// Creates a display that writes to `out`.
     pub fn new(out: W, title: String) -> Self {
         let terminal = out.is_terminal().then_some(Size::now as fn() -> Size);
         Self { out, title, terminal, drawn: 0, before: Metrics::default(), told: 0, news: Vec::new() }
@@ -169,7 +169,7 @@ fn fold(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// As much of a line as fits.
+/// Returns the part of a line that fits in `columns`.
 fn cut(line: &str, columns: usize) -> Cow<'_, str> {
     if columns_at_most(line) <= columns {
         return line.into();
@@ -181,7 +181,7 @@ fn cut(line: &str, columns: usize) -> Cow<'_, str> {
     kept.into()
 }
 
-/// A refresh in one line.
+/// Formats one refresh as a single line.
 fn plain(found: &Results, now: &Metrics, rate: u64) -> String {
     let window = found.window.as_ref().map_or_else(
         || "no window is complete yet".to_owned(),

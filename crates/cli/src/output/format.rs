@@ -76,7 +76,7 @@ pub fn size(bytes: u64) -> String {
     if unit == "B" || value >= 100.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
 }
 
-/// The first 12 digits of a blob's id; `-` for none.
+/// Returns the first 12 digits of a blob's id, or `-` if there is none.
 pub fn bytes(id: &str) -> String {
     if id.is_empty() { "-".to_owned() } else { id.chars().take(12).collect() }
 }

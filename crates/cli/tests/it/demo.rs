@@ -244,7 +244,7 @@ fn a_second_stop_request_prints_the_totals_at_once() {
 
 #[test]
 fn errors_are_printed_before_the_totals() {
-    // On one terminal both streams are one.
+    // Merge both streams, as a terminal does.
     let script = "exec \"$0\" demo --local \"$1\" --parallelism 1 --panic-every 4 2>&1";
     let dir = TempDir::new().unwrap();
     let both = Command::new("sh")

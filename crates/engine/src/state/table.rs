@@ -39,7 +39,7 @@ impl Registered {
     ///
     /// `Any` would ask the table by a virtual call, with each row that reads its state.
     #[inline]
-    #[allow(unsafe_code, reason = "a bench pays for it")]
+    #[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
     pub(super) fn typed<K: StateKey, V: StateValue>(&mut self) -> Option<&mut Table<K, V>> {
         // SAFETY: `new` alone makes these, with the type of what it puts into the box, and nothing takes either apart.
         (self.of == TypeId::of::<Table<K, V>>()).then(|| unsafe { &mut *(&raw mut *self.table).cast() })

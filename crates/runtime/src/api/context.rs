@@ -470,7 +470,7 @@ pub struct SpoutWaker {
 }
 
 impl SpoutWaker {
-    /// A waker for a task of this lane.
+    /// Creates a waker for a task of this lane.
     pub(crate) fn new(lane: Arc<dyn Notify>) -> Self {
         Self { called: Arc::default(), lane }
     }

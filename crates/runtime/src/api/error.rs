@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_an_emit_is_said_with_its_code() {
+    fn an_emit_error_is_formatted_with_its_code() {
         let error = EmitError::NoSuchReceiver { stream: "orders".to_owned(), task: 7 };
         assert_eq!(Failure::from(error).said(), "SQ2105: task 7 does not subscribe to stream \"orders\"");
         assert_eq!(Failure::from("no such city").said(), "no such city");

@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn who_took_over_has_the_greater_token_in_every_form() {
+    fn a_new_owner_has_the_greater_token_in_every_form() {
         // A restart in place; a migration to a worker with lower incarnations; both.
         for (before, after) in [((3, 7), (3, 8)), ((3, 900), (4, 2)), ((9, 99), (10, 1))] {
             let (before, after) = (token(before.0, before.1), token(after.0, after.1));
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_handed_a_task_is_ahead_of_who_lets_it_go_also_if_it_was_told_less() {
+    fn a_migrated_task_has_the_greater_token_even_before_its_assignment_arrives() {
         let (giver, taker) = (Fencing::default(), Fencing::default());
         giver.is_life(900);
         giver.knows(4);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_falls() {
+    fn a_token_never_decreases() {
         let fencing = Fencing::default();
         fencing.knows(5);
         fencing.knows(4);

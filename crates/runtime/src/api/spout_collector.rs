@@ -28,7 +28,7 @@ pub(crate) enum Sink<'a, Id> {
 pub(crate) struct LaneSink<'a, Id> {
     pub outputs: &'a mut Outputs,
     pub heads: &'a mut Heads,
-    /// `None` where nothing is tracked.
+    /// `None` if roots are not tracked.
     pub ledger: Option<&'a mut Ledger<Option<Id>>>,
     pub now_ns: u64,
     pub source: u16,
@@ -185,7 +185,7 @@ impl<Id> SpoutCollector<'_, Id> {
 }
 
 impl<Id> LaneSink<'_, Id> {
-    /// Emits a row by `append`, as a root of its own if it has an id.
+    /// Emits a row through `append`, and opens a root for it if it has an id.
     #[inline]
     pub fn emit(
         &mut self,

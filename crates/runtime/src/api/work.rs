@@ -10,7 +10,7 @@ use squall_types::{Behind, EdgeId, KeyGroup, Route, Schema, TaskId, Tuple, Value
 use crate::api::{Collector, Failure};
 use crate::output::heads::NO_HEAD;
 
-/// Where a row belongs.
+/// A row's receiving task, key group, source task and head.
 #[derive(Clone, Copy)]
 pub struct At {
     pub task: u16,
@@ -19,19 +19,19 @@ pub struct At {
     pub head: u32,
 }
 
-/// Where rows belong, by their number.
+/// The routing data of a run of rows, by row index.
 pub enum Places<'a> {
-    /// Rows of a batch without routes: all are the first task's, from one task.
+    /// A batch without routes. All rows come from this task, and go to the lane's first task.
     One(TaskId),
-    /// Rows of a batch with routes, from these tasks.
+    /// A batch with routes, and the source tasks that the routes refer to.
     Routed(&'a [Route], &'a [TaskId]),
-    /// Rows handed over within the chain to a task: their heads, where tuples are tracked; the emitting task of each, where there are
-    /// several; and these.
+    /// Rows passed within a chain. The fields are the receiving task, each row's head (if tuples are tracked), each
+    /// row's source index (if there are several sources), and the source tasks.
     Chained(u16, &'a [u32], &'a [u16], &'a [TaskId]),
 }
 
 impl Places<'_> {
-    /// Where a row belongs.
+    /// Returns the routing data of one row.
     #[inline]
     pub fn at(&self, row: usize) -> At {
         match self {
@@ -52,7 +52,7 @@ impl Places<'_> {
 }
 
 impl Places<'_> {
-    /// How far the rows from `row` on, up to `end`, are for the same task.
+    /// Returns the end of the run of rows from `row` that go to the same task, at most `end`.
     pub fn run_end(&self, row: usize, end: usize) -> usize {
         match self {
             Self::One(_) | Self::Chained(..) => end,
@@ -86,7 +86,7 @@ impl Rows<'_> {
     }
 }
 
-/// What a task did in the stretch under way.
+/// A task's counters for the current run.
 #[derive(Default)]
 pub struct RunCounts {
     pub rows: u64,
@@ -96,37 +96,37 @@ pub struct RunCounts {
     pub failed: u64,
 }
 
-/// Rows for one task: as many as come one after another, and no more than the stretch.
+/// Consecutive rows of the current run that go to one task.
 pub struct Work<'a> {
     rows: &'a Rows<'a>,
-    /// The row under way, or the next: kept outside, to be known after a panic.
+    /// The index of the current or next row. The caller owns it, so that it survives a panic.
     cursor: &'a mut usize,
-    /// Rows from here on aren't for this, or wait until the node has seen to a failed call.
+    /// The end of the rows to process. A failed call sets it to 0, so that the node handles the failure first.
     end: usize,
     width: usize,
-    /// By which fields the rows were last read: asked for once, not for each row.
+    /// The field list that was last checked against the schema. It is loaded once per run, not per row.
     verified: Verified,
     tracked: bool,
-    /// What was appended when a call last began: as long as that is all, nothing is to be looked at before the next.
+    /// The value of `Outputs::appended` when a call last began. While it is unchanged, the outputs need no check.
     seen: usize,
     collector: Collector<'a>,
     counts: &'a mut RunCounts,
-    /// The call that has failed: the node sees to it before it goes on.
+    /// The failed call, which the node must handle before it continues.
     failed: Option<Failed>,
 }
 
-/// A call that failed, or emitted what doesn't fit.
+/// A call that failed, or that emitted an invalid row.
 pub struct Failed {
     /// The head that its tuple belongs to.
     pub head: u32,
     /// Whether the call took a token for its tuple.
     pub kept: bool,
-    /// What it returned, if that was an error.
+    /// The error that the call returned, if any.
     pub failure: Option<Failure>,
 }
 
 impl<'a> Work<'a> {
-    /// Rows from the cursor on, up to `end`, which are all for the same task.
+    /// Selects the rows from the cursor up to `end`, which must all go to the same task.
     pub fn new(
         rows: &'a Rows<'a>,
         (cursor, end): (&'a mut usize, usize),
@@ -139,7 +139,7 @@ impl<'a> Work<'a> {
         Self { rows, cursor, end, width, verified, tracked, seen: usize::MAX, collector, counts, failed: None }
     }
 
-    /// The next row, and what it is executed with.
+    /// Returns the next row and the collector for its call.
     #[inline(always)]
     pub fn next_row(&mut self) -> Option<(Tuple<'a>, &mut Collector<'a>)> {
         let row = *self.cursor;
@@ -155,7 +155,7 @@ impl<'a> Work<'a> {
             self.seen = outputs.appended;
         }
         let at = self.rows.places.at(row);
-        // Field by field: the rest stays as it is from row to row, and a whole one would be copied through memory.
+        // Update single fields, because the others do not change and a whole `Row` would be copied through memory.
         let Collector { run, row: current, .. } = &mut self.collector;
         current.head = at.head;
         current.group = at.group;
@@ -167,17 +167,17 @@ impl<'a> Work<'a> {
         Some((Tuple::known(values, self.rows.schema, self.verified, at.source, at.group), &mut self.collector))
     }
 
-    /// The row has been executed.
+    /// Records the result of the current row, and advances the cursor.
     #[inline(always)]
     pub fn done(&mut self, result: Result<(), Failure>) {
         let Collector { outputs, run, row, .. } = &mut self.collector;
         *self.cursor += 1;
-        // Nothing to add for a call that has made no edge below its roots.
+        // A call that created no edges has nothing to add to its head.
         if self.tracked && !(row.sum.is_zero() && run.more.is_empty()) {
             run.end(row.head, row.sum);
         }
         if result.is_err() || row.failed || outputs.error.is_some() {
-            // A tuple that was kept is counted by its token, which goes with the call or comes later.
+            // A kept tuple is counted when its token returns, which happens during the call or later.
             self.counts.failed += u64::from(!row.kept || !row.anchor.root.is_some());
             self.end = 0;
             self.failed = Some(Failed { head: row.head, kept: row.kept, failure: result.err() });
@@ -186,7 +186,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// The call that failed, if one did: the rows up to it are done.
+    /// Returns the failed call, if any. All rows before it are done.
     pub fn into_failed(self) -> Option<Failed> {
         self.failed
     }

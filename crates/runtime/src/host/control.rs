@@ -81,7 +81,7 @@ pub(super) struct Control<'a> {
 }
 
 /// An input of the event loop.
-#[expect(clippy::large_enum_variant, reason = "there is one at a time")]
+#[expect(clippy::large_enum_variant, reason = "only one event exists at a time")]
 enum Event {
     Attached(Attached),
     Said(Option<Down>),

@@ -36,7 +36,7 @@ pub enum HostError {
     /// The slot's certificate is invalid.
     #[error("the slot's TLS certificate is unusable")]
     Certificate(#[source] rustls::Error),
-    /// A bolt's call doesn't return.
+    /// A bolt's call has not returned within the time limit.
     #[error("a call of {component} (tasks {}) has not returned for {:.1} s", listed(tasks), held.as_secs_f64())]
     Stuck {
         /// The bolt.
@@ -58,7 +58,7 @@ pub enum HostError {
     /// The topology does not match this program.
     #[error("the program does not match the submitted topology")]
     Misfit(#[source] Misfit),
-    /// The topology doesn't start.
+    /// The topology failed to start.
     #[error(transparent)]
     Start(#[from] StartError),
 }

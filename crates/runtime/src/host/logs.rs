@@ -83,7 +83,7 @@ fn begin_anew(path: &Path, kept: u32, take: Take) -> io::Result<()> {
     Ok(take(&File::options().create(true).append(true).open(path)?)?)
 }
 
-/// Does what a [rotation](slot::rotation) asks for.
+/// Executes the steps of a [rotation](slot::rotation).
 fn rotate(log: &Path, kept: u32) -> io::Result<()> {
     for (from, to) in slot::rotation(log, kept) {
         let done = to.map_or_else(|| std::fs::remove_file(&from), |to| std::fs::rename(&from, to));

@@ -72,7 +72,7 @@ pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
     ended
 }
 
-/// Held as long as this process is the folder's slot.
+/// A lock that is held for as long as this process is the folder's slot.
 struct Lock {
     _file: std::fs::File,
 }

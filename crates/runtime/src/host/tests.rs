@@ -57,7 +57,7 @@ fn orders_from_the_previous_protocol_level_start_a_slot_without_tls() {
     orders.push(0x12);
     prost::encoding::encode_varint(topology.len() as u64, &mut orders);
     orders.extend_from_slice(topology.as_bytes());
-    // Active, an empty placement of version 4, where to listen, the host, sizes of logs.
+    // The active flag, an empty placement of version 4, the listen address, the host, and the log limits.
     orders.extend([0x18, 1, 0x22, 2, 0x08, 4, 0x2a, 3, b'h', b':', b'0', 0x32, 1, b'h', 0x38, 5, 0x40, 6]);
     let read = super::orders::Orders::try_from(Orders::decode(&*orders).unwrap()).unwrap();
     assert!(read.credential.is_none() && read.certificates.is_empty() && read.wanted.active);

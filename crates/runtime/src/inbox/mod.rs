@@ -123,7 +123,7 @@ struct State<T> {
     receiver: Option<Waker>,
     waiting: Vec<Waker>,
     notified: bool,
-    /// The receiver has nothing to do and has sent all that it had.
+    /// Whether the receiver is idle and has sent all its output.
     idle: bool,
     gate: Gate,
     alignment: Alignment,
@@ -168,7 +168,7 @@ pub struct Rest {
 }
 
 impl<T: Message> Inbox<T> {
-    /// An empty inbox.
+    /// Creates an empty inbox.
     pub fn new(bound: Bound) -> Self {
         Self {
             state: Mutex::new(State {
@@ -510,7 +510,7 @@ impl<T: Message> Inbox<T> {
         self.blocked_ns.fetch_add(ns, Relaxed);
     }
 
-    /// How long senders have waited for this inbox, in nanoseconds, all of them added up.
+    /// Returns the total time that senders have waited for this inbox, in nanoseconds.
     pub fn blocked_ns(&self) -> u64 {
         self.blocked_ns.load(Relaxed)
     }

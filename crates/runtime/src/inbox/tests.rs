@@ -149,7 +149,7 @@ fn senders_that_wait_are_woken_together_once_half_of_the_bound_is_free() {
 }
 
 #[test]
-fn as_many_buffers_come_back_as_full_batches_fit_the_bound() {
+fn recycles_enough_buffers_for_the_full_batches_that_fit_the_bound() {
     let inbox = Inbox::new(Bound::DEFAULT);
     let full = Bound::DEFAULT.rows / 256;
     for _ in 0..full {

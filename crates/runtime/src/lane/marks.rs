@@ -84,7 +84,7 @@ impl Counted {
 pub struct Marks {
     watermarks: Watermarks,
     barriers: Barriers,
-    /// By input; `None` where the edge closes a cycle.
+    /// One entry per input, or `None` where the edge closes a cycle.
     inputs: Vec<Option<Counted>>,
 }
 

@@ -34,7 +34,7 @@ const MAX_REJECT_ANCHORS: usize = 1 << 18;
 pub struct SinkParts {
     pub factory: SinkFactory,
     pub infos: Vec<TaskInfo>,
-    /// By input.
+    /// The schema of each input.
     pub schemas: Vec<Arc<Schema>>,
     /// The spout tasks whose rows can wait behind this sink.
     pub spouts: Vec<TaskId>,
@@ -48,7 +48,7 @@ pub struct SinkParts {
 /// A chunk that is not committed yet.
 #[derive(Default)]
 struct Held {
-    /// Neighbours with the same root are merged.
+    /// Adjacent anchors with the same root are merged.
     anchors: Vec<Anchor>,
     rows: usize,
     tracked_rows: u64,

@@ -98,7 +98,7 @@ impl SpoutHead {
     }
 
     fn apply(&mut self, batch: &AckBatch, now_ns: u64) {
-        // Before the rest: a root that is done in the same batch must not count as one that is extended too late.
+        // Apply extensions first, so that a root that completes in the same batch does not count as extended too late.
         for root in &batch.extended {
             if let Some(cell) = self.cells.iter_mut().find(|cell| cell.task() == root.task()) {
                 cell.extend(*root, now_ns);

@@ -9,7 +9,7 @@ use crate::inbox::{Inbox, Message, WakeReceiver};
 /// A lane's message to a spout lane's ledgers: acked edges, failed roots and extended roots.
 #[derive(Clone, Debug, Default)]
 pub struct AckBatch {
-    /// A root and the XOR of edges that are done or new.
+    /// Each entry is a root and the XOR of its acked and newly created edges.
     pub acked: Vec<(RootId, EdgeId)>,
     /// Failed roots, with the error message if it is known. The message is not sent to other slots.
     pub failed: Vec<(RootId, Option<Arc<str>>)>,
@@ -79,7 +79,7 @@ pub struct AckRoutes {
 impl AckRoutes {
     const NOWHERE: u16 = u16::MAX;
 
-    /// Routes to spout lanes, each with the numbers of its tasks.
+    /// Creates routes from the spout lanes and the numbers of their tasks.
     pub fn new(lanes: Vec<(Arc<Inbox<AckBatch>>, Vec<u16>)>, tasks: usize) -> Self {
         let mut lane_of = vec![Self::NOWHERE; tasks + 1];
         let mut also = Vec::new();
@@ -109,7 +109,7 @@ pub struct AckOut {
 }
 
 impl AckOut {
-    /// Records that make a batch full.
+    /// The number of records in a full batch.
     const FULL: usize = 1_024;
 
     /// Creates an empty buffer.

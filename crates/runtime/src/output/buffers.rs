@@ -19,7 +19,7 @@ pub struct Moving<'a> {
 
 impl<'a> Moving<'a> {
     /// Takes all values of a buffer, which is empty afterwards.
-    #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
+    #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
     pub fn new(from: &'a mut Vec<Value>) -> Self {
         let end = from.len();
         // SAFETY: a length of 0 is within the capacity and needs no initialised values. Leaking this struct only leaks
@@ -30,7 +30,7 @@ impl<'a> Moving<'a> {
 
     /// The next `count` values, or those that are left if there are fewer.
     #[inline]
-    #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
+    #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
     pub fn peek(&self, count: usize) -> &[Value] {
         let count = count.min(self.end - self.at);
         // SAFETY: values `at..end` are initialised and owned by `self`, which is borrowed for as long as the slice.
@@ -39,7 +39,7 @@ impl<'a> Moving<'a> {
 
     /// Moves the next `count` values, or those that are left, to the end of `to`.
     #[inline]
-    #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
+    #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
     pub fn move_to(&mut self, to: &mut Vec<Value>, count: usize) {
         let count = count.min(self.end - self.at);
         to.reserve(count);
@@ -56,7 +56,7 @@ impl<'a> Moving<'a> {
 }
 
 impl Drop for Moving<'_> {
-    #[allow(unsafe_code, reason = "see the type: a bench pays for it")]
+    #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
     fn drop(&mut self) {
         let left = self.end - self.at;
         // SAFETY: values `at..end` are initialised and owned only by `self`, and are not used afterwards.
@@ -66,7 +66,7 @@ impl Drop for Moving<'_> {
 
 /// Clears a buffer whose values have `heap_bytes` of heap memory. If that is 0, nothing needs dropping, which saves 23
 /// of 772 instructions per word in the word count benchmark.
-#[allow(unsafe_code, reason = "a bench pays for it")]
+#[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
 pub fn empty(values: &mut Vec<Value>, heap_bytes: usize) {
     if heap_bytes > 0 {
         values.clear();
@@ -101,7 +101,7 @@ pub struct Chosen {
 ///
 /// # Panics
 /// Panics if a chosen target does not exist, or the numbers of values or anchors do not match the rows.
-#[allow(unsafe_code, reason = "a bench pays for it")]
+#[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
 pub fn deal<const SINGLE: bool, const TRACKED: bool>(
     values: &mut Vec<Value>,
     width: usize,
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn asking_for_more_than_there_is_takes_what_there_is() {
+    fn a_count_beyond_the_end_takes_the_remaining_values() {
         let (items, mut values) = counted(2);
         let mut to = vec![Value::Int(1)];
         let mut moving = Moving::new(&mut values);
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn emptying_drops_what_is_owned() {
+    fn emptying_drops_heap_values() {
         let (items, mut values) = counted(3);
         empty(&mut values, 9);
         assert_eq!((values.len(), Arc::strong_count(&items)), (0, 1));

@@ -10,7 +10,7 @@ use squall_types::{Anchor, EdgeId};
 
 use super::acks::AckOut;
 
-/// The head of a row that isn't anchored to any.
+/// The head index of an unanchored row.
 pub const NO_HEAD: u32 = u32::MAX;
 
 /// The anchors of the rows that a chain works on. Empty if nothing is tracked.

@@ -195,7 +195,7 @@ pub struct Origin<'a> {
 }
 
 impl Origin<'_> {
-    /// The same origin, for one more row.
+    /// Reborrows the origin for another row.
     pub fn again(&mut self) -> Origin<'_> {
         Origin { head: self.head, root: self.root, sum: self.sum, more: self.more, source: self.source }
     }
@@ -307,7 +307,7 @@ impl Outputs {
         self.error = None;
     }
 
-    /// Appends a row, on a direct stream to the task that is named.
+    /// Appends a row. On a direct stream, it goes to the named task.
     pub fn append_to<R: IntoRow>(
         &mut self,
         handle: StreamHandle,

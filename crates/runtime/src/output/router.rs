@@ -39,7 +39,7 @@ pub enum Router {
     PartialKey {
         /// The positions of the key fields.
         positions: Box<[u16]>,
-        /// The two choices.
+        /// The selector between a key's two groups.
         choice: PartialKey,
     },
     /// To all tasks.
@@ -67,7 +67,7 @@ impl Router {
         }
     }
 
-    /// The one task that a keyed row goes to, with its group.
+    /// Returns the receiving task and the key group of a keyed row.
     #[inline]
     pub fn keyed(&mut self, row: &[Value]) -> Option<(u16, KeyGroup)> {
         match self {

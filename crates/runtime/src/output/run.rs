@@ -10,17 +10,17 @@ use super::heads::Heads;
 use crate::clock::Clock;
 use crate::token::Returns;
 
-/// One for each chain; a call of user code sees it through its collector.
+/// The state that all nodes of a chain share. User code reaches it through its collector.
 pub struct Run {
     /// The head rows that the chain works on.
     pub heads: Heads,
-    /// Tells the time.
+    /// The slot's clock.
     pub clock: Clock,
-    /// Where tokens come back to.
+    /// Receives the lane's returned tokens.
     pub returns: Arc<Returns>,
-    /// When the stretch under way began: close enough for latencies, and free.
+    /// The start of the current run. It is accurate enough for latencies, and saves reading the clock.
     pub began_ns: u64,
-    /// The node that runs.
+    /// The index of the running node.
     pub node: u16,
     /// The current tuple's further roots, with the sums of their edges.
     pub more: Vec<Anchor>,
@@ -38,14 +38,14 @@ pub struct Run {
     pub is_at_barrier: bool,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
     pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
-    /// How many of its tuples each task, by node and place, keeps: tokens that haven't come back.
+    /// The number of outstanding tokens, by node and task index.
     kept: BTreeMap<(u16, u16), u64>,
     /// The spout tasks whose tuples the lane has begun to hold since it was last idle.
     held_spouts: Vec<TaskId>,
 }
 
 impl Run {
-    /// A call begins on a tuple of this head: its anchor. Its further roots are in `more`.
+    /// Starts a call on a tuple of `head`. Returns the head's first anchor, and loads its other roots into `more`.
     #[inline]
     pub fn begin(&mut self, head: u32) -> Anchor {
         if !self.heads.more.is_empty() {
@@ -55,7 +55,7 @@ impl Run {
         self.heads.get(head)
     }
 
-    /// The call has ended, with edges below its roots that XOR to `sum`, and to what stands in `more`.
+    /// Ends a call. `sum` is the XOR of its new edges below the first root, and `more` has those of the others.
     #[inline]
     pub fn end(&mut self, head: u32, sum: EdgeId) {
         self.heads.add_sum(head, sum);
@@ -84,7 +84,7 @@ impl Run {
         self.held_spouts.drain(..)
     }
 
-    /// A token came back; `task`, if it stood for that task's tuple.
+    /// Records a returned token. `task` is set if the token counts for that task's tuple.
     pub fn give_back(&mut self, node: u16, task: Option<u16>) {
         if let Some(kept) = task.and_then(|task| self.kept.get_mut(&(node, task))) {
             *kept = kept.saturating_sub(1);
@@ -99,12 +99,12 @@ impl Run {
         self.kept.iter().find(|(_, kept)| **kept > 0).map_or(0, |((node, _), _)| usize::from(*node))
     }
 
-    /// Whether a task keeps tuples.
+    /// Returns `true` if a task has outstanding tokens.
     pub fn keeps(&self, node: u16, task: u16) -> bool {
         self.kept.get(&(node, task)).is_some_and(|kept| *kept > 0)
     }
 
-    /// A run that hasn't begun.
+    /// Creates the context of a new chain.
     pub fn new(clock: Clock, returns: Arc<Returns>) -> Self {
         Self {
             heads: Heads::default(),

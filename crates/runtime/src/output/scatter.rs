@@ -211,7 +211,7 @@ fn next_run(edge: &mut Edge, wanted: usize) -> (usize, usize) {
 }
 
 /// Copies each row to all tasks that the edge selects. Each copy gets its own edge id, split from the row's.
-#[expect(clippy::too_many_arguments, reason = "one call site a case; a struct would only rename them")]
+#[expect(clippy::too_many_arguments, reason = "a struct would only rename the arguments at each call site")]
 fn copy_all(
     stream: &mut OutStream,
     edge_index: usize,

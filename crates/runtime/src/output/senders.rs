@@ -8,7 +8,7 @@ use squall_types::cluster::{SlotId, SlotIncarnation};
 use crate::transport::LaneNumber;
 
 struct Sender {
-    /// `None`: this slot.
+    /// `None` for a lane of this slot.
     slot: Option<(SlotId, SlotIncarnation)>,
     lane: LaneNumber,
     tasks: Arc<[TaskId]>,
@@ -21,7 +21,7 @@ pub struct Senders {
 }
 
 impl Senders {
-    /// Lanes of this slot, numbered from 0.
+    /// Registers the lanes of this slot, numbered from 0.
     pub fn new(here: impl IntoIterator<Item = (LaneNumber, Arc<[TaskId]>)>) -> Self {
         let known = here.into_iter().map(|(lane, tasks)| Sender { slot: None, lane, tasks }).collect();
         Self { known: Mutex::new(known) }

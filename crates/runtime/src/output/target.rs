@@ -32,32 +32,32 @@ impl Message for Batch {
     fn recycle(&mut self) {
         super::buffers::empty(&mut self.values, self.heap_bytes);
         self.clear();
-        // Buffers that one long run has swollen don't stay.
+        // Free buffers that one long run has made very large.
         if self.values.capacity() > 16 * BATCH * usize::from(self.width.max(1)) {
             *self = Self::default();
         }
     }
 }
 
-/// Who sends a batch, as an inbox counts it.
+/// Returns the key under which an inbox counts a sender's batches.
 fn sender_of(input: u16, sender: u16) -> (u16, u16) {
     (input, LaneNumber(sender).lane().0)
 }
 
-/// What leaves at a flush.
+/// Selects the batches that a flush sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FlushPolicy {
-    /// Full batches, and those whose first row is older than this, in nanoseconds. Receivers that sleep for it are woken at the end of
-    /// the turn, with the next flush of another kind.
+    /// Full batches, and those whose first row is older than this many nanoseconds. Sleeping receivers are not woken
+    /// until the end of the turn, when a flush with another policy runs.
     Busy(u64),
-    /// The same, and receivers are woken.
+    /// The same batches as `Busy`, but receivers are woken immediately.
     Older(u64),
-    /// Everything.
+    /// All batches.
     All,
 }
 
 impl FlushPolicy {
-    /// Whether a batch that has waited since then leaves.
+    /// Returns `true` if a batch of this size, started at `since_ns`, should be sent.
     #[inline]
     pub fn wants(self, rows: u32, bytes: usize, since_ns: u64, now_ns: u64) -> bool {
         match self {
@@ -70,7 +70,7 @@ impl FlushPolicy {
 }
 
 impl FlushPolicy {
-    /// When receivers are woken.
+    /// Returns when this policy wakes receivers.
     pub fn wake(self) -> WakeReceiver {
         match self {
             Self::Busy(_) => WakeReceiver::Later,
@@ -79,18 +79,18 @@ impl FlushPolicy {
     }
 }
 
-/// A lane that has no room: whom to wait for, and with what.
+/// A receiver whose inbox has no room for a waiting batch.
 pub struct Blocked {
-    /// The inbox.
+    /// The full inbox.
     pub inbox: Arc<Inbox<Batch>>,
-    /// What waits.
+    /// The size of the waiting batch.
     pub size: Size,
-    /// Others that would do as well.
+    /// Other inboxes in which room would also unblock the sender.
     pub others: Vec<(Arc<Inbox<Batch>>, Size)>,
 }
 
 impl Blocked {
-    /// Waits until one of them may have room, or senders are let go.
+    /// Waits until any of the inboxes may have room, or releases its senders.
     pub async fn room(&self) {
         poll_fn(|cx| {
             let others = self.others.iter().map(|(inbox, size)| (inbox, *size));
@@ -106,28 +106,28 @@ pub struct Target {
     pub inbox: Arc<Inbox<Batch>>,
     pub batch: Batch,
     pub since_ns: u64,
-    /// Rows that the run under way has for it: counted before any is moved.
+    /// The number of the current run's rows for this target, counted before any is moved.
     pub dealt: u32,
-    /// The consumer's input, the sender's number there, the values a row: they stand in each batch.
+    /// The consumer's input. It is copied into each batch, like the sender's number and the row width below.
     pub input: u16,
     pub sender: u16,
     pub width: u16,
-    /// The sender's number for its marks; `None`: it speaks for nobody, and none are sent.
+    /// The sender's number for marks. `None` if all its tasks have left, in which case it sends no marks.
     pub speaker: Option<u16>,
-    /// How the receiver calls its senders.
+    /// The receiver's numbering of its senders.
     pub names: Names,
-    /// For an edge that closes a cycle: whom to tell how full it is.
+    /// Set for an edge that closes a cycle, to report its queue length.
     pub feedback: Option<Arc<Control>>,
-    /// Nobody is there yet: rows wait here.
+    /// Whether the task has no route yet, so that its rows wait here.
     pub held: bool,
-    /// Its receiver may sleep although something was sent.
+    /// Whether a batch was sent without waking the receiver.
     pub unwoken: bool,
     /// The floor that a new receiver must get before its first mark.
     pub floor: Option<Mark>,
 }
 
 impl Target {
-    /// A target with nothing to send, that marks are sent to in the name of all the sender's tasks.
+    /// Creates an empty target whose marks cover all of the sender's tasks.
     pub fn new(inbox: Arc<Inbox<Batch>>, input: u16, sender: u16, width: u16, feedback: Option<Arc<Control>>) -> Self {
         Self {
             inbox,
@@ -146,7 +146,7 @@ impl Target {
         }
     }
 
-    /// Starts or goes on with the batch.
+    /// Records the batch's start time if it is still empty.
     #[inline]
     pub fn open(&mut self, now_ns: u64) {
         if self.batch.rows == 0 {
@@ -154,7 +154,7 @@ impl Target {
         }
     }
 
-    /// Appends a row's anchors and route; its values are the caller's.
+    /// Appends a row's anchor and route. The caller appends its values.
     #[inline]
     pub fn push(&mut self, anchor: Option<Anchor>, route: Option<Route>) {
         self.batch.rows += 1;
@@ -172,7 +172,8 @@ impl Target {
         self.batch.heap_bytes += values.iter().map(Value::heap_bytes).sum::<usize>();
     }
 
-    /// Sends the batch if the policy wants it to leave, and wakes a receiver that sleeps now or later; says so if there is no room.
+    /// Sends the batch if the policy selects it, and wakes the receiver as `wake` directs. Returns `Blocked` if the
+    /// inbox is full.
     pub fn flush(&mut self, now_ns: u64, policy: FlushPolicy, wake: WakeReceiver) -> Option<Blocked> {
         let blocked = self.send(now_ns, policy, wake);
         if wake == WakeReceiver::Now {
@@ -181,7 +182,7 @@ impl Target {
         blocked
     }
 
-    /// Wakes the receiver if it may sleep although something was sent.
+    /// Wakes the receiver if a wake-up was deferred.
     pub fn wake_receiver(&mut self) {
         if std::mem::take(&mut self.unwoken) {
             self.inbox.wake_receiver();
@@ -217,7 +218,7 @@ impl Target {
         blocked
     }
 
-    /// Sends the rows, and the mark behind them under the name that it goes by, if any.
+    /// Sends the rows, and then the mark separately under the sender's number for marks, if it has one.
     #[cold]
     fn send_apart(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
         let mark = self.batch.mark.take();
@@ -231,7 +232,7 @@ impl Target {
         self.put(Batch { mark, ..Batch::default() }, self.speaker?, now_ns, wake)
     }
 
-    /// What the bound of this target's inbox would know of a batch that was filled for another.
+    /// Returns the size that another target's batch would have in this target's inbox.
     pub fn size_of(&self, batch: &Batch) -> Size {
         Size::sent_by(batch, sender_of(self.input, self.sender))
     }

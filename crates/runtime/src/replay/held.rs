@@ -17,7 +17,7 @@ pub struct HeldMarks {
 
 #[derive(Debug, Default)]
 struct Epoch {
-    /// Rows that aren't settled.
+    /// The number of unsettled rows.
     rows: usize,
     mark: Option<Timestamp>,
 }

@@ -39,7 +39,7 @@ pub struct Inner<S> {
 }
 
 impl<S: Spout> Inner<S> {
-    /// A spout that isn't open yet.
+    /// Creates a spout that is not open yet.
     pub fn new(make: impl Fn() -> S + Send + 'static) -> Self {
         let spout = make();
         Self { make: Box::new(make), spout, context: None, instance: 0, panicked: false, active: false, due: Due::Now }

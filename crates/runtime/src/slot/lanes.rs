@@ -81,12 +81,12 @@ impl LocalLane {
         &self.plan.nodes[0]
     }
 
-    /// A component's part in it.
+    /// Returns the node of a component, if the lane runs it.
     pub fn node_of(&self, component: usize) -> Option<&LaneNode> {
         self.plan.nodes.iter().find(|node| node.component == component)
     }
 
-    /// All its tasks, of the head and of what is chained behind it.
+    /// Iterates over the tasks of the head and of all chained nodes.
     pub fn tasks(&self) -> impl Iterator<Item = TaskId> {
         self.plan.nodes.iter().flat_map(|node| node.tasks.iter().copied())
     }
@@ -136,12 +136,12 @@ impl Lanes {
         made
     }
 
-    /// The lanes, by their numbers, that haven't ended.
+    /// Iterates over the lanes that have not ended, in order of number.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<LocalLane>> {
         self.lanes.iter().filter(|lane| !lane.has_ended())
     }
 
-    /// A lane that hasn't ended.
+    /// Returns a lane, unless it has ended.
     pub fn get(&self, number: LaneNumber) -> Option<&Arc<LocalLane>> {
         self.lanes.get(usize::from(number.0)).filter(|lane| !lane.has_ended())
     }

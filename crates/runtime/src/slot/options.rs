@@ -18,7 +18,7 @@ pub struct Options {
     /// Runs everything, including blocking components, on the calling thread, for simulated time. A spout that always
     /// has more rows is called once per millisecond so that time can advance.
     pub one_thread: bool,
-    /// Whether spouts emit from the start; if not, they do once the slot is [activated](crate::Slot::activate).
+    /// Whether spouts emit from the start. Otherwise they wait until the slot is [activated](crate::Slot::activate).
     pub active: bool,
     /// The seed for edge IDs and hash maps. `None` uses a random seed.
     pub seed: Option<u64>,

@@ -16,7 +16,7 @@ use super::start::StartError;
 
 /// A busy lane's turn takes 100 µs. With tokio's default, a lane woken from another core would wait for 31 turns.
 const REMOTE_EVERY: u32 = 2;
-/// The same for timers and I/O, which would wait for 61 turns.
+/// The polling interval for timers and I/O, which would otherwise wait for 61 turns.
 const EVENTS_EVERY: u32 = 8;
 
 /// All threads of a slot, or its tasks where it runs on the caller's thread.
@@ -33,7 +33,7 @@ pub struct Threads {
 }
 
 impl Threads {
-    /// Drives all lanes on the runtime that calls, blocking ones too.
+    /// Runs all lanes, including blocking ones, on the caller's runtime.
     pub fn here(running: watch::Sender<()>) -> Self {
         let (threads, cores) = (Vec::new(), Vec::new());
         Self { here: JoinSet::new(), threads, cores, blocking: 0, running, watcher: None }

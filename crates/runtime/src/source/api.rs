@@ -207,7 +207,7 @@ pub(super) struct SplitGauges {
 /// The reports that the runtime has not processed yet.
 pub(super) struct Reports<P> {
     pub events: VecDeque<(SplitHandle, SourceEvent<P>)>,
-    /// By split.
+    /// The gauges of each split.
     pub gauges: Vec<SplitGauges>,
 }
 

@@ -35,12 +35,12 @@ struct State {
     acceptors: BTreeMap<String, Arc<dyn Acceptor>>,
     /// The connections, by caller and callee.
     lines: Vec<(String, String, Arc<Whole>)>,
-    /// Pairs that can't reach each other, smaller first.
+    /// The partitioned pairs of addresses, each in sorted order.
     cut: BTreeSet<(String, String)>,
     carriers: JoinSet<()>,
 }
 
-/// The addresses that slots listen at, and the lines between them.
+/// An in-memory network of listeners and the connections between them.
 #[derive(Clone, Default)]
 pub struct Network {
     state: Arc<Mutex<State>>,

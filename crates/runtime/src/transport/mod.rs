@@ -262,7 +262,7 @@ pub enum Outgoing<'a> {
     Placement(&'a Placement),
     /// On a lane's channel.
     Introduction(&'a Introduction),
-    /// On a lane's channel. Its `sent_ns` is of the sender's clock and means nothing elsewhere.
+    /// On a lane's channel. Its `sent_ns` uses the sender's clock, so it is meaningless to the receiver.
     Rows(&'a Batch),
     /// On the ack channel.
     Acks(&'a AckBatch),
@@ -281,7 +281,7 @@ pub enum Incoming {
     Placement(Placement),
     /// On a lane's channel.
     Introduction(Introduction),
-    /// On a lane's channel. Columns are as the frame says; the receiver checks that they fit its lane.
+    /// On a lane's channel. The columns are only decoded, so the receiver must check them against its lane.
     Rows(Batch),
     /// On the ack channel.
     Acks(AckBatch),
@@ -430,7 +430,7 @@ pub trait Acceptor: Send + Sync + 'static {
 
 /// The receiving end of a channel. The transport drops it once the channel has ended or is lost.
 pub trait Inbound: Send + 'static {
-    /// An empty batch to fill, with buffers that have been used before.
+    /// Returns an empty batch to fill, reusing old buffers if possible.
     fn spare(&mut self) -> Batch {
         Batch::default()
     }

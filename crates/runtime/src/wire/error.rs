@@ -32,7 +32,7 @@ pub enum FrameError {
     /// A value is nested too deeply.
     #[error("a value in the frame nests deeper than 64 levels")]
     Depth,
-    /// A map's keys, or the rows of further anchors, out of order.
+    /// A map's keys, or the rows of the additional anchors, are out of order.
     #[error("the frame's {0} are not in order")]
     Order(&'static str),
     /// An ack record has an unknown kind of failure.

@@ -92,7 +92,7 @@ mod tests {
         Handed { version: AssignmentVersion::new(5), task, group, part, bytes: Bytes::from_static(&[7, 8]) }
     }
 
-    /// These never change: a change is format 2.
+    /// These bytes are fixed. Any change needs format 2.
     #[test]
     fn the_bytes_of_each_kind() {
         let mut out = BytesMut::new();

@@ -53,7 +53,7 @@ pub struct Rows<'a> {
 pub enum Step {
     /// It wrote a frame.
     Frame,
-    /// The next row can't be sent: it is left out. Nothing was written.
+    /// The next row cannot be sent and was skipped. Nothing was written.
     Refused {
         /// Its number within the batch.
         row: usize,

@@ -23,7 +23,7 @@ fn the_demo_runs_on_an_existing_cluster_and_removes_its_topology() {
     until("it is gone", || up.table("topologies") == none);
 }
 
-/// The process of a slot, which works in its folder.
+/// Finds a slot's process by its working directory.
 fn slot(up: &Up) -> Option<String> {
     let works_here = |pid: &String| {
         std::fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|folder| folder.starts_with(up.dir.path()))

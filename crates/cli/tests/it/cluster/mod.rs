@@ -18,7 +18,7 @@ use serde_json::Value;
 use support::{Up, ran, squall};
 
 #[test]
-fn an_empty_cluster_is_shown_as_it_is() {
+fn an_empty_cluster_is_shown_as_empty() {
     let up = Up::start(&[]);
     let status = up.table("status");
     assert!(status.starts_with("green: cluster c-") && status.contains(", led by m-1\n"), "{status}");

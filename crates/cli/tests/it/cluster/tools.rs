@@ -122,7 +122,7 @@ fn three_nodes_are_three_masters_and_three_workers_and_two_go_on_when_one_is_kil
 }
 
 #[test]
-fn the_doctor_looks_at_the_machine_and_asks_each_master() {
+fn the_doctor_checks_the_machine_and_each_master() {
     let up = Up::start(&[]);
     let (code, stdout, stderr) = up.run("-o json doctor");
     let found: Value = serde_json::from_str(&stdout).unwrap_or_else(|_| panic!("{stderr}"));

@@ -88,7 +88,7 @@ fn a_wait_that_times_out_has_its_own_code_and_names_the_cause() {
     assert!(code == 1 && stderr.contains("cannot forget worker node-1: its daemon is running"), "{stderr}");
     super::support::until("status is green", || up.run("status --check").0 == 0);
 
-    // These workers never say that its trees have finished.
+    // These workers never report that the topology has drained.
     let (code, _, stderr) = up.run("kill word-count --after 1h --wait --wait-timeout 0s");
     assert!(code == 4 && stderr.starts_with("error[SQ7006]: word-count is still stopping"), "{stderr}");
     let (code, _, stderr) = up.run("activate word-count --wait");

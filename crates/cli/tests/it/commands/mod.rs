@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use transcript::Transcript;
 
-/// Runs a transcript, and compares it with what is written.
+/// Runs a transcript, and compares the output with the golden file.
 fn holds(name: &str) {
     let file: PathBuf =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/commands").join(name).with_extension("txt");

@@ -61,7 +61,7 @@ impl SharedFiles {
                 Some(files) => files,
                 None => match Manifest::read(store.clone(), checkpoint).await {
                     Ok(manifest) => self.record(head, &manifest),
-                    // Nothing can restore this checkpoint, so it must not stop the clean-up for good.
+                    // Nothing can restore this checkpoint, so it must not stop the clean-up permanently.
                     Err(error) if error.code() == CHECKPOINT_DAMAGED && head.latest.as_ref() != Some(checkpoint) => {
                         continue;
                     }

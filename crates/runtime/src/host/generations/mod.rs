@@ -88,7 +88,7 @@ impl Generations {
         this
     }
 
-    /// Returns the acceptor for all of the process's life.
+    /// Returns the acceptor, which lasts as long as the process.
     pub(super) fn acceptor(&self) -> Arc<dyn Acceptor> {
         self.gate.clone()
     }

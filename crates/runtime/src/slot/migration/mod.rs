@@ -377,7 +377,7 @@ impl Migration {
         }
     }
 
-    /// The version that prepared the lanes of the change that a placement switches to.
+    /// Returns the version that prepared the lanes of the migration that a placement switches to.
     fn since(&self, placement: &Placement) -> AssignmentVersion {
         match &self.progress {
             Progress::Preparing { version, .. } => *version,

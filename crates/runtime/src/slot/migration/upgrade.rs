@@ -63,7 +63,7 @@ pub async fn inherit(
     Ok(())
 }
 
-/// The keyed tasks of lanes that wait to be opened.
+/// Returns the keyed tasks of the lanes that are waiting to be opened.
 fn recipients(common: &Common) -> Vec<Recipient> {
     let topology = &common.topology;
     let lanes = common.lanes();

@@ -167,7 +167,7 @@ impl PeerManager {
         }
     }
 
-    /// The slots that send to a lost one, and haven't been lost themselves.
+    /// Returns the slots that send to a lost slot and are not lost themselves.
     fn senders_to(&self, lost: &SlotId, components: &BTreeSet<usize>) -> BTreeSet<SlotId> {
         let placement = self.common.ask(|fence| fence.placement().clone());
         let speaks = |slot: &SlotId| slot != lost && !self.peers.get(slot).is_some_and(|peer| peer.lost);

@@ -38,7 +38,7 @@ use super::options::Options;
 use crate::lane::LaneEvent;
 use crate::transport::{Acceptor, Hello, Transport};
 
-/// A slot's place among the others of its topology.
+/// A slot's identity and placement within its topology.
 #[derive(Clone)]
 pub struct Membership {
     /// The cluster.

@@ -38,7 +38,7 @@ pub struct RowsIn {
     lane: Arc<LocalLane>,
     inbox: Arc<Inbox<Batch>>,
     inputs: Vec<Input>,
-    /// By input, and the number that the sending lane has in its slot.
+    /// The senders, by input and by the sending lane's number in its own slot.
     senders: BTreeMap<(u16, u16), Sender>,
     fence_seen: u64,
     spare: Batch,

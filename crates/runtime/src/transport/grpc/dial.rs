@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::resolve::resolve;
 use super::security::{Line, Security};
 
-/// The first pause; each is twice as long as the one before, up to [`LONGEST`].
+/// The first delay. Each later one doubles, up to [`LONGEST`].
 const SHORTEST: Duration = Duration::from_millis(10);
 const LONGEST: Duration = Duration::from_millis(500);
 /// The time limit of one attempt. A lost handshake packet is resent after a second.

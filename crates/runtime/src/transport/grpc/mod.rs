@@ -35,7 +35,7 @@ pub use serve::serve;
 pub use service::services;
 pub use settings::Settings;
 
-/// The header that says what a stream is for.
+/// The header that names a stream's channel.
 const CHANNEL: &str = "squall-channel";
-/// The path of the call that a channel is.
+/// The gRPC path of a channel's call.
 const SEND: &str = "/squall.internal.v1.Tuples/Send";

@@ -18,9 +18,9 @@ use super::security::{Security, Tls};
 
 /// A slot's certificate and key, and the authorities that sign for daemons.
 pub struct Credential {
-    /// In DER.
+    /// The certificate, in DER.
     pub certificate: Vec<u8>,
-    /// PKCS #8, in DER.
+    /// The private key, as PKCS #8 in DER.
     pub key: Vec<u8>,
     /// The certificates of the daemons' authorities, in DER.
     pub authorities: Vec<Vec<u8>>,

@@ -36,7 +36,7 @@ fn lock(shared: &Shared) -> MutexGuard<'_, State> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Both ends of an empty queue.
+/// Creates an empty queue, and returns both ends.
 pub(super) fn queue() -> (Sending, Taking) {
     let shared = Shared::default();
     (Sending(shared.clone()), Taking(shared))

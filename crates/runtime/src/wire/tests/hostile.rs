@@ -18,7 +18,7 @@ fn read(bytes: &[u8]) {
     } else {
         assert_eq!(batch.values.len(), usize::from(batch.width) * batch.rows as usize);
     }
-    // A value of one byte takes 24, an entry of a map 48 and as much in the tree.
+    // In memory, a one-byte value takes 24 bytes. A map entry takes 48, and as much again in the tree.
     assert!(batch.values.capacity() <= 64 + bytes.len());
     let _ = (kind(bytes), read_acks(bytes, &mut AckBatch::default()), read_left(bytes), read_introduction(bytes));
     let _ = read_placement(bytes);

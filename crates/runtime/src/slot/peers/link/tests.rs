@@ -21,7 +21,7 @@ use crate::slot::lanes::{Lanes, Making};
 use crate::store::MemoryStore;
 use crate::wire::Unsendable;
 
-/// Spout `s`, whose lane is here, and bolt `b`, whose isn't.
+/// Returns a slot with a local spout `s` and a remote bolt `b`.
 fn common(participant: Option<Participant>) -> Arc<Common> {
     let mut topology = Topology::new("t");
     for (id, kind) in [("s", Kind::Spout), ("b", Kind::Bolt)] {

@@ -81,7 +81,7 @@ async fn many_batches_of_any_size_come_whole_and_in_order() {
 }
 
 #[tokio::test]
-async fn a_batch_of_many_frames_is_one_row_after_the_other() {
+async fn a_batch_of_many_frames_keeps_its_row_order() {
     let mut peer = Slot::start().await;
     let mut lane = open(&connect(peer.address).await, LANES[0]).await;
     let sent = soon(lane.send(Outgoing::Rows(&rows(20_000, 100)))).await.unwrap();
@@ -155,7 +155,7 @@ async fn a_peer_that_starts_a_little_later_is_reached() {
     let address = socket.local_addr().unwrap();
     let transport = transport();
     let starting = async {
-        // Its port is taken and nobody listens there: calls are refused.
+        // The port is bound but not listening, so connections are refused.
         assert!(tokio::net::TcpStream::connect(address).await.is_err());
         Slot::on(socket.listen(16).unwrap(), Security::Plain, Settings::DEFAULT)
     };

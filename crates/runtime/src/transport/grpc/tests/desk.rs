@@ -30,7 +30,7 @@ pub enum Event {
 /// Any lane from this number on exists, and is never slow.
 pub const FURTHER: u16 = 1_000;
 
-/// A slot that takes what comes. Lanes 0 and 1 exist, and the [further](FURTHER) ones.
+/// A fake slot that accepts incoming messages. It has lanes 0 and 1, and the [further](FURTHER) ones.
 pub struct Desk {
     events: mpsc::UnboundedSender<Event>,
     /// The number of messages that each lane may accept.

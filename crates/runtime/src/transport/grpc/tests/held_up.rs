@@ -16,7 +16,7 @@ const BATCH: usize = ROWS as usize * BYTES;
 const BATCHES: usize = 400;
 
 #[tokio::test]
-async fn a_stalled_lane_stops_its_sender_at_the_window_while_the_other_goes_on_and_then_all_comes() {
+async fn a_stalled_lane_blocks_only_its_own_sender_and_loses_nothing() {
     let mut peer = Slot::start().await;
     let gate = peer.desk.gates[0].clone();
     gate.forget_permits(Semaphore::MAX_PERMITS);

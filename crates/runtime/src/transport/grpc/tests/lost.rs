@@ -12,7 +12,7 @@ use crate::transport::grpc::{GrpcTransport, Security, Settings};
 use crate::transport::{Channel, Lost, Outgoing};
 
 #[tokio::test]
-async fn a_line_gone_silent_is_lost_at_both_ends_within_the_keepalive() {
+async fn both_ends_detect_a_silent_connection_within_the_keepalive() {
     // The keepalive is too slow to expire on the real clock while the sockets connect.
     let settings = Settings { silence: Duration::from_secs(5), patience: Duration::from_secs(10), ..Settings::DEFAULT };
     let mut peer = Slot::with(Security::Plain, settings).await;
@@ -39,7 +39,7 @@ async fn a_line_gone_silent_is_lost_at_both_ends_within_the_keepalive() {
 }
 
 #[tokio::test]
-async fn a_line_that_breaks_is_lost_at_once_to_a_sender_and_a_receiver_that_wait_for_room() {
+async fn a_blocked_sender_and_receiver_detect_a_broken_connection_at_once() {
     let mut peer = Slot::start().await;
     peer.desk.gates[0].forget_permits(tokio::sync::Semaphore::MAX_PERMITS);
     let line = Line::to(peer.address).await;

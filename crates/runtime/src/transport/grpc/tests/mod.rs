@@ -12,7 +12,7 @@ mod refused;
 
 use std::time::Duration;
 
-/// How long anything may take before a test gives up.
+/// The deadline of each wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Waits for a future, and panics on a timeout.

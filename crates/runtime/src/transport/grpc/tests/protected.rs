@@ -53,7 +53,7 @@ async fn only_known_slots_can_connect() {
         send(&mut lane, &rows(500, 100)).await;
         peer.comes(LANES[0]).await;
     }
-    // It knows the peer, and isn't known there.
+    // The stranger trusts the peer, but the peer does not trust it.
     for stranger in [transport(), impatient(stranger.among(&known, vec![]).0)] {
         assert!(matches!(try_connect(&stranger, peer.address).await, Err(ConnectError::Unreachable(_))));
     }
@@ -76,7 +76,7 @@ async fn a_slot_can_be_added_to_and_removed_from_the_known_set() {
 #[tokio::test]
 async fn a_slot_is_not_taken_for_another() {
     let [ours, theirs, third] = [(); 3].map(|()| Own::new());
-    // It says that it is slot 0, and is known as slot 3.
+    // The caller claims to be slot 0, but its certificate belongs to slot 3.
     let known = [(slot(3), &ours), (slot(1), &theirs), (slot(0), &third)];
     let peer = Slot::with(theirs.among(&known, vec![]).0, Settings::DEFAULT).await;
     assert!(try_connect(&impatient(ours.among(&known, vec![]).0), peer.address).await.is_err());
