@@ -15,8 +15,8 @@ pub const LATE: &str = "late";
 /// With checkpoints, this gauge and one named [`LATE`] hold the final counts, without rows that were rolled back.
 pub const HASHTAGS: &str = "hashtags";
 
-/// Counts the hashtags that fields grouping gives this task. When the watermark passes the end of a window, emits the
-/// most frequent of them; at the end of the input, the most frequent over all of it.
+/// Counts the hashtags of this task's keys. It emits the most frequent ones of each window that the watermark closes,
+/// and of the whole input once that ends.
 pub struct Count {
     /// The end of the first window that is still open. It follows from the watermark, so it is not part of the state.
     open: Timestamp,
@@ -28,7 +28,7 @@ pub struct Count {
 struct Prepared {
     window: WindowSpec,
     top: usize,
-    /// Only tags that an open window counts.
+    /// The counts of the tags that occur in an open window.
     recent: StateHandle<String, Rolling>,
     totals: StateHandle<String, u64>,
     late_totals: StateHandle<String, u64>,

@@ -16,7 +16,7 @@ pub struct Metrics {
     pub posts: u64,
     /// Hashtags that were counted.
     pub hashtags: u64,
-    /// Posts of which every hashtag is counted.
+    /// Posts whose hashtags have all been counted.
     pub acked: u64,
     /// Posts that failed, timed out or were lost.
     pub failed: u64,
@@ -28,7 +28,7 @@ pub struct Metrics {
     pub late: u64,
     /// Lines that are not posts.
     pub bad_lines: u64,
-    /// From the emission of a post to the merging of the first partial top that counts it, in microseconds.
+    /// The time from a post's emission until the first partial ranking that counts it is merged, in microseconds.
     pub latency: LatencySnapshot,
 }
 

@@ -47,7 +47,7 @@ impl Fence {
         fence
     }
 
-    /// The slot that this fences.
+    /// Returns the identity of the fence's own slot.
     pub fn own(&self) -> &Identity {
         &self.own
     }

@@ -38,7 +38,7 @@ impl KeyGroups {
         self.tasks
     }
 
-    /// The group of the key with this hash. Takes the hash's upper half, scaled, so that no group is favoured.
+    /// Returns the group of the key with this hash. It scales the hash's upper half, which favours no group.
     #[inline]
     pub fn group_of(&self, hash: u64) -> KeyGroup {
         KeyGroup::new(scale(hash >> 32, self.owners.len() as u64) as u16)
@@ -87,7 +87,7 @@ pub struct PartialKey {
 }
 
 impl PartialKey {
-    /// A sender that has sent nothing yet.
+    /// Creates the state of a sender that has sent nothing yet.
     pub fn new(groups: KeyGroups) -> Self {
         let sent = vec![0; usize::from(groups.tasks())].into();
         Self { groups, sent }

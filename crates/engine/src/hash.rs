@@ -83,7 +83,7 @@ fn other_hash(value: &Value) -> u64 {
     }
 }
 
-/// The bits of a float with one NaN and one zero.
+/// Returns a float's bits, with all NaNs and both zeros made equal.
 fn canonical(number: f64) -> u64 {
     if number.is_nan() {
         CANONICAL_NAN

@@ -78,12 +78,12 @@ impl Moves {
         self.leaving.get(slot).is_some_and(|executors| has(executors, task))
     }
 
-    /// The slot that a task leaves.
+    /// Returns the slot that a task leaves.
     pub fn old_owner(&self, task: TaskId) -> Option<&SlotId> {
         self.leaving.iter().find(|(_, executors)| has(executors, task)).map(|(slot, _)| slot)
     }
 
-    /// The slot that a task comes to.
+    /// Returns the slot that a task moves to.
     pub fn new_owner(&self, task: TaskId) -> Option<&SlotId> {
         self.arriving.iter().find(|(_, executors)| has(executors, task)).map(|(slot, _)| slot)
     }

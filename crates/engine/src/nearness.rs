@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slot_is_nearer_than_its_worker_and_that_than_its_zone() {
+    fn nearness_ranks_slot_then_worker_then_zone() {
         let zones = [("a", "east"), ("b", "east"), ("c", "west"), ("d", ""), ("e", "")];
         let peer = |zone: &str| Peer { zone: zone.to_owned(), ..Peer::default() };
         let slots: BTreeMap<SlotId, Peer> =

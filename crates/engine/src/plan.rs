@@ -40,7 +40,7 @@ pub struct LaneNode {
 pub struct Lane {
     /// The place where it runs.
     pub place: Place,
-    /// The head first.
+    /// The lane's nodes, starting with the head.
     pub nodes: Vec<LaneNode>,
 }
 

@@ -44,7 +44,7 @@ impl ReplayPolicy {
         self.max_failures > 1 && failures >= from
     }
 
-    /// Nanoseconds until the next try, after `failures` failures (1 at least); `random` is uniform over all of `u64`.
+    /// Returns the retry delay in nanoseconds after at least one failure. `random` must be uniform over `u64`.
     fn delay_ns(&self, failures: u32, random: u64) -> u64 {
         let doublings = failures.saturating_sub(1).min(63);
         let delay_ns = nanos(self.base).saturating_mul(1 << doublings).min(nanos(self.max));
@@ -106,7 +106,7 @@ pub struct ReplayQueue<Row> {
 }
 
 impl<Row> ReplayQueue<Row> {
-    /// An empty queue.
+    /// Creates an empty queue.
     pub fn new(policy: ReplayPolicy) -> Self {
         let rows = HashMap::with_hasher(FixedState::default());
         Self {
@@ -119,7 +119,7 @@ impl<Row> ReplayQueue<Row> {
         }
     }
 
-    /// Keeps a row that is emitted now.
+    /// Buffers a row that is being emitted.
     pub fn keep(&mut self, row: Row) -> ReplayId {
         let id = self.next;
         self.next = ReplayId(id.0 + 1);
@@ -232,7 +232,7 @@ impl<Row> ReplayQueue<Row> {
         self.rows.len()
     }
 
-    /// Rows that wait to be emitted again.
+    /// Returns the number of rows that are waiting for a retry.
     pub fn waiting(&self) -> usize {
         self.waiting.len() + self.isolation.waiting()
     }

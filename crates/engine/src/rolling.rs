@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use squall_types::{Code, Timestamp};
 
-/// Slots in a window, at most.
+/// The maximum number of slots in a window.
 const MAX_SLOTS: u64 = 4_096;
 
 /// An invalid combination of window length and slide.
@@ -97,7 +97,7 @@ impl WindowSpec {
 /// later than `now` are retained and evict nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rolling {
-    /// Slot and count, ascending by slot, counts above 0.
+    /// Pairs of a slot and its non-zero count, in slot order.
     slots: VecDeque<(i64, u64)>,
     /// The last slot that has expired.
     passed: Option<i64>,

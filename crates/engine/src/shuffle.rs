@@ -1,8 +1,8 @@
 //! Balances rows across interchangeable receivers by load, in runs of consecutive rows.
 
-/// A receiver's measured work in one run, at most: 100 µs.
+/// The most measured work in one run: 100 µs.
 const RUN_NS: u32 = 100_000;
-/// Rows in one run, at most.
+/// The most rows in one run.
 const RUN_ROWS: u32 = 256;
 
 /// A sender's view of a receiver's load.
@@ -17,7 +17,7 @@ pub struct Load {
 }
 
 impl Load {
-    /// Nanoseconds a row costs. While that is unknown, a row counts as a whole run, so that the receiver gets one at a time.
+    /// Returns a row's cost in nanoseconds. An unknown cost counts as a whole run, so the receiver gets single rows.
     fn row_cost(self) -> u32 {
         if self.row_cost_ns == 0 { RUN_NS } else { self.row_cost_ns }
     }

@@ -103,7 +103,7 @@ fn the_example_issues_a_certificate_for_each_daemon() {
 #[test]
 fn the_example_runs_on_a_single_machine_and_ends_when_it_is_told_to() {
     let dir = tempfile::tempdir().unwrap();
-    // Addresses that no other run has.
+    // Derive addresses from the process id, so that concurrent runs do not collide.
     let id = std::process::id();
     let mut here = Command::new(deploy().join("three-by-three/here.sh"));
     here.arg(dir.path().join("all")).env("SQUALL", env!("CARGO_BIN_EXE_squall"));
@@ -130,7 +130,7 @@ fn the_example_runs_on_a_single_machine_and_ends_when_it_is_told_to() {
     assert_eq!(refused.status.code(), Some(5), "who shows no certificate isn't let in");
 }
 
-/// Runs a line of shell as the image runs a worker.
+/// Runs a shell command under the script that supervises the image's worker.
 fn kept(line: &str, folder: &Path) -> Command {
     let mut keep = Command::new("sh");
     keep.arg(deploy().join("docker/keep.sh")).args(["sh", "-c", line, "squall", "worker"]).current_dir(folder);

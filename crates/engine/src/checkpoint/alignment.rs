@@ -7,7 +7,7 @@
 pub struct Alignment {
     /// The number of senders, if the queue knows it.
     senders: Option<usize>,
-    /// Sorted.
+    /// The senders that must wait, in sorted order.
     held: Vec<(u16, u16)>,
 }
 

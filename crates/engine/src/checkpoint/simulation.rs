@@ -59,7 +59,7 @@ struct Manifest {
     checkpoint: u64,
     positions: [usize; SOURCES],
     counts: [usize; KEYS],
-    /// By sink task.
+    /// The staged rows of each sink task.
     staged: BTreeMap<usize, Vec<Row>>,
 }
 
@@ -94,7 +94,7 @@ struct Generation {
     width: usize,
     coordinator: Coordinator,
     lanes: Vec<Lane>,
-    /// By slot and counter.
+    /// The channels, by slot and counter.
     proxies: Vec<Queue>,
     live: Manifest,
     saved: Manifest,

@@ -12,7 +12,7 @@ fn hash(key: &str) -> u64 {
 
 #[test]
 fn a_key_has_the_same_group_and_task_on_every_machine_and_release() {
-    // Key, first and second group of 1,024, then its task of 1, 2, 3 and 7.
+    // Each entry is a key, its first and second group of 1,024, and its task among 1, 2, 3 and 7 tasks.
     let golden: [(&str, u16, u16, [u16; 4]); 8] = [
         ("", 370, 889, [0, 0, 1, 2]),
         ("a", 596, 1010, [0, 1, 1, 4]),

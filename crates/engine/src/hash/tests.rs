@@ -86,7 +86,7 @@ fn the_same_content_in_another_type_is_another_key() {
 }
 
 #[test]
-fn one_field_hashes_as_its_value_and_alone_of_the_row() {
+fn a_single_field_key_hashes_as_its_value_and_ignores_other_fields() {
     let row = [Value::Int(1), text("storm"), Value::Int(2)];
     assert_eq!(key_hash(&row, &[1]), value_hash(&text("storm")));
 }

@@ -73,12 +73,12 @@ pub struct Ledger<Id> {
 }
 
 impl<Id: Default> Ledger<Id> {
-    /// An empty ledger; sequence numbers start at 0.
+    /// Creates an empty ledger whose sequence numbers start at 0.
     pub fn new(config: LedgerConfig) -> Self {
         Self::starting_at(config, Sequence::default())
     }
 
-    /// An empty ledger whose first root has this sequence number.
+    /// Creates an empty ledger whose first root has this sequence number.
     pub fn starting_at(config: LedgerConfig, first: Sequence) -> Self {
         let (ring, stragglers) = (Ring::starting_at(first), Stragglers::new());
         Self { config, ring, stragglers, now_ns: 0, stats: LedgerStats::default() }
@@ -142,7 +142,7 @@ impl<Id: Default> Ledger<Id> {
         }
     }
 
-    /// Settles the roots whose deadline has come. To be called at [`next_deadline`](Self::next_deadline).
+    /// Fails the roots whose deadline has passed. Call it at [`next_deadline`](Self::next_deadline).
     pub fn expire(&mut self, now_ns: u64, on: &mut impl FnMut(Settled<Id>)) {
         while let Some(entry) = self.stragglers.pop_due(now_ns) {
             self.settle(entry, Outcome::Failed(FailureKind::TimedOut), on);
@@ -211,7 +211,7 @@ impl<Id: Default> Ledger<Id> {
         self.config.incarnation
     }
 
-    /// Roots pending.
+    /// Returns the number of pending roots.
     #[inline]
     pub fn pending(&self) -> usize {
         self.ring.pending() + self.stragglers.len()

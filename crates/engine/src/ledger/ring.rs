@@ -139,7 +139,7 @@ impl<Id: Default> Ring<Id> {
         self.slots[self.slot(number)].emitted_ns == VACANT
     }
 
-    /// The number in `oldest..next` that a sequence stands for.
+    /// Returns the number in `oldest..next` that has this sequence number.
     #[inline]
     fn locate(&self, sequence: Sequence) -> Option<u64> {
         let offset = sequence.since(Sequence::new(self.oldest));

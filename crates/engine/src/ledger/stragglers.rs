@@ -83,7 +83,7 @@ impl<Id> Stragglers<Id> {
         self.roots.values().map(|straggler| straggler.entry.emitted_ns).min()
     }
 
-    /// The roots here that were opened more than `distance` places before `next`, oldest first.
+    /// Returns the roots opened more than `distance` places before `next`, oldest first.
     pub fn older_than(&self, next: Sequence, distance: u64) -> Vec<Sequence> {
         let mut found: Vec<Sequence> = self.roots.keys().map(|&sequence| Sequence::new(sequence)).collect();
         found.retain(|&sequence| next.since(sequence) > distance);

@@ -277,7 +277,7 @@ fn the_oldest_pending_root_is_found_in_the_ring_and_the_side_table() {
 }
 
 #[test]
-fn a_loss_takes_all_roots_and_the_next_one_is_none_of_them() {
+fn a_loss_fails_all_roots_and_the_next_root_has_a_new_id() {
     let mut ledger = ledger();
     straggler(&mut ledger, 1, 0);
     let extended = ledger.open(2, edge(1), 0);

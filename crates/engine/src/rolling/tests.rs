@@ -125,7 +125,7 @@ fn advancing_frees_memory_and_changes_no_total() {
 }
 
 #[test]
-fn a_key_that_nobody_advances_keeps_two_windows_of_slots() {
+fn a_key_that_is_never_advanced_keeps_two_windows_of_slots() {
     let (spec, mut rolling) = (spec(30, 10), Rolling::default());
     (1..=100).for_each(|slot| assert!(rolling.add(at(10 * slot), 1, &spec)));
     assert_eq!(rolling.slots.len(), 6);
@@ -173,7 +173,7 @@ fn a_top_zero_is_empty() {
 
 proptest! {
     #[test]
-    fn a_total_is_the_sum_of_the_rows_within(
+    fn a_total_is_the_sum_of_the_rows_in_its_window(
         slide in 1..5i64,
         slots in 1..5i64,
         rows in prop::collection::vec((-30..30i64, 0..4u64), 0..40),
@@ -199,7 +199,7 @@ proptest! {
     }
 
     #[test]
-    fn advancing_with_the_rows_loses_nothing_within(
+    fn advancing_with_the_rows_loses_none_in_the_window(
         slots in 1..6i64,
         rows in prop::collection::vec((0..30i64, 1..4u64, 0..4i64), 1..80),
     ) {

@@ -37,7 +37,7 @@ fn a_receiver_of_unknown_cost_gets_one_row() {
 }
 
 #[test]
-fn a_run_goes_on_across_calls_without_asking_again() {
+fn a_run_continues_across_calls_without_reading_the_load_again() {
     let asked = Cell::new(0);
     let ask = |_| {
         asked.set(asked.get() + 1);
@@ -51,7 +51,7 @@ fn a_run_goes_on_across_calls_without_asking_again() {
 }
 
 #[test]
-fn wanting_nothing_takes_nothing() {
+fn a_request_for_no_rows_gets_an_empty_run() {
     let mut dealer = Dealer::new(2);
     assert_eq!(dealer.take_run(0, |_| load(0, 1_000)), Run { target: 0, rows: 0 });
     assert_eq!(dealer.take_run(500, |_| load(0, 1_000)), Run { target: 0, rows: 100 });

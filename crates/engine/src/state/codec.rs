@@ -24,7 +24,7 @@ const VERSION: u16 = 2;
 const HEADER: usize = 16;
 const CHECKSUM: usize = 8;
 
-/// One table's entries in one group, encoded: as they lie in a snapshot.
+/// The encoded entries of one table in one key group, as a snapshot stores them.
 #[derive(Clone, Debug)]
 pub(super) struct RawGroup {
     pub(super) encoding: Encoding,
@@ -32,9 +32,9 @@ pub(super) struct RawGroup {
     bytes: Vec<u8>,
 }
 
-/// Where an entry lies among others that aren't in order yet.
+/// The position of an encoded entry in the buffer, before the entries are sorted.
 struct Span {
-    /// The key's first bytes, as a number that has their order: most keys differ there.
+    /// The key's first eight bytes as a big-endian number, which decides most comparisons.
     prefix: u64,
     start: usize,
     /// Where the key ends and the value begins.
@@ -43,7 +43,7 @@ struct Span {
 }
 
 impl RawGroup {
-    /// From entries in any order, keys all different.
+    /// Encodes entries that have distinct keys and may come in any order.
     pub(super) fn of<'a, K: Serialize + 'a, V: Serialize + 'a>(
         encoding: Encoding,
         entries: impl Iterator<Item = (&'a K, &'a V)>,
@@ -84,7 +84,7 @@ fn prefix(key: &[u8]) -> u64 {
     u64::from_be_bytes(first)
 }
 
-/// One group of all tables.
+/// One key group's entries from all tables.
 pub(super) struct Snapshot {
     group: KeyGroup,
     tables: BTreeMap<String, RawGroup>,
@@ -124,7 +124,7 @@ impl Snapshot {
         seal(version, self.group, &body)
     }
 
-    /// Reads a snapshot of `group`. Any bytes may come in.
+    /// Decodes a snapshot of `group` from untrusted bytes.
     pub(super) fn from_bytes(group: KeyGroup, bytes: &[u8]) -> Result<Self, StateError> {
         let (version, body) = open(group, bytes)?;
         let mut reader = Reader(body);
@@ -143,7 +143,7 @@ impl Snapshot {
     }
 }
 
-/// Puts header and checksum around a body.
+/// Adds the header and the checksum to a body.
 pub(super) fn seal(version: u16, group: KeyGroup, body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(HEADER + body.len() + CHECKSUM);
     bytes.extend(MAGIC);
@@ -202,7 +202,7 @@ fn write_slice(to: &mut Vec<u8>, bytes: &[u8]) {
     to.extend(bytes);
 }
 
-/// What is left of a body. Reads past the end are damage: the checksum held, but whoever wrote it wrote nonsense.
+/// The unread rest of a body. Reading past its end means that the writer was faulty, since the checksum matched.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

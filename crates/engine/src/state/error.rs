@@ -2,16 +2,16 @@
 
 use squall_types::{Code, Retry};
 
-/// State that can't be registered, written or read back.
+/// An error from registering, saving or restoring state.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// A table is registered with other types than it is declared or already registered with.
+    /// A table's types differ from those with which it was declared or first registered.
     #[error("state {table:?} was declared or registered with different types")]
     TypesDiffer {
         /// The table's name.
         table: String,
     },
-    /// The bytes don't begin as a snapshot does.
+    /// The data does not start with a snapshot's magic number.
     #[error("these bytes are not a state snapshot")]
     NotASnapshot,
     /// The snapshot was written by a newer release.
@@ -19,30 +19,30 @@ pub enum StateError {
     NewerVersion {
         /// The snapshot's format version.
         found: u16,
-        /// The newest that can be read.
+        /// The newest version that this release reads.
         supported: u16,
     },
     /// The snapshot ends too early.
     #[error("the snapshot is truncated: {found} of {expected} bytes")]
     Truncated {
-        /// Bytes the snapshot should have.
+        /// The expected length in bytes.
         expected: u64,
-        /// Bytes it has.
+        /// The actual length in bytes.
         found: u64,
     },
-    /// Something follows the snapshot's end.
+    /// The snapshot has trailing bytes.
     #[error("{extra} bytes follow the snapshot's end")]
     Trailing {
-        /// Bytes too many.
+        /// The number of trailing bytes.
         extra: u64,
     },
-    /// The snapshot's content is not what was written.
+    /// The snapshot is corrupt.
     #[error("the snapshot is damaged")]
     Damaged,
-    /// The snapshot is of another group.
+    /// The snapshot belongs to another key group.
     #[error("the snapshot is of key group {found}, not {expected}")]
     WrongGroup {
-        /// The group asked for.
+        /// The requested group.
         expected: u16,
         /// The snapshot's group.
         found: u16,
@@ -63,12 +63,12 @@ pub enum StateError {
         /// The error from writing the entry or from reading it back.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The component has fewer key groups.
+    /// The key group is out of range for the component.
     #[error("there is no key group {group}; the component has {groups}")]
     NoSuchGroup {
-        /// The group asked for.
+        /// The requested group.
         group: u16,
-        /// How many there are.
+        /// The component's number of key groups.
         groups: u16,
     },
 }
@@ -90,7 +90,7 @@ impl StateError {
         }
     }
 
-    /// Whether trying again may help: the same bytes and the same types always fail the same way.
+    /// Returns `Retry::No`, because the same bytes and types always fail in the same way.
     pub fn retry(&self) -> Retry {
         Retry::No
     }

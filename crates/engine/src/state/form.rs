@@ -6,13 +6,13 @@ use squall_types::topology::{Entry, Form};
 
 use super::{StateKey, StateValue};
 
-/// What entries with these keys and values look like.
+/// Returns the serialized shapes of a table's key and value types.
 pub fn entry<K: StateKey, V: StateValue>() -> Entry {
     Entry { key: form::<K>(), value: form::<V>() }
 }
 
-/// What a type looks like. Fields have their names, since two that change places are read without an error; types have none, and of an enum
-/// nothing else is said: it may get further variants. Unknown of a type that refuses the values it is tried with, zeros and empty text.
+/// Describes a type's shape. Field names count, because swapped fields decode without an error. Type names and enum
+/// variants do not, since enums may grow. The shape is unknown if the type rejects zeros or empty text.
 fn form<T: DeserializeOwned>() -> Form {
     let mut tracer = Tracer::new(TracerConfig::default());
     let Ok((format, _)) = tracer.trace_type_once::<T>(&Samples::new()) else { return Form::UNKNOWN };
@@ -29,7 +29,7 @@ pub fn is_primitive<T: DeserializeOwned>() -> bool {
 
 struct Writer<'a> {
     registry: &'a Registry,
-    /// The types that are being written: one that holds itself is named.
+    /// The types being described. A recursive type is written by name where it recurs.
     within: Vec<&'a str>,
     words: String,
 }
@@ -51,7 +51,7 @@ impl<'a> Writer<'a> {
             Format::TupleArray { content, size } => self.between("(", std::iter::repeat_n(&**content, *size), ")"),
             Format::Unit => self.words.push_str("()"),
             Format::Variable(_) => self.words.push('_'),
-            // These are called as Rust's own types are, but for their capitals.
+            // The lowercase names of these formats match Rust's primitive types.
             plain => self.words += &format!("{plain:?}").to_lowercase(),
         }
     }
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_values_are_called_as_in_rust() {
+    fn primitives_have_their_rust_names() {
         looks::<String>("str");
         looks::<i64>("i64");
         looks::<(u8, bool)>("(u8, bool)");
@@ -144,24 +144,24 @@ mod tests {
     }
 
     #[test]
-    fn a_struct_is_its_fields_whatever_it_is_called() {
+    fn a_struct_is_described_by_its_fields_and_not_its_name() {
         looks::<Stats>("{count: i64, last: u32?}");
         looks::<Wrapped>("{count: i64, last: u32?}");
     }
 
     #[test]
-    fn a_type_that_holds_itself_is_named_there() {
+    fn a_recursive_type_is_named_where_it_recurs() {
         looks::<Tree>("{name: str, below: [Tree]}");
     }
 
     #[test]
-    fn an_enum_may_get_variants_so_nothing_is_said_of_them() {
+    fn enum_variants_are_not_described() {
         looks::<Kind>("enum");
         looks::<Vec<(Kind, i64)>>("[(enum, i64)]");
     }
 
     #[test]
-    fn a_type_that_refuses_what_it_is_tried_with_is_unknown() {
+    fn a_type_that_rejects_the_sample_values_is_unknown() {
         looks::<NonZeroU8>("?");
         assert!(entry::<String, NonZeroU8>().reads(&entry::<String, i64>()));
     }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_by_code_that_has_them_alike() {
+    fn entries_are_readable_only_with_the_same_shape() {
         let (old, new) = (entry::<String, i64>(), entry::<String, Stats>());
         assert!(old.reads(&entry::<String, i64>()));
         assert!(!new.reads(&old), "{new} reads {old}");

@@ -20,7 +20,7 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> StateValue for V {}
 /// A borrowed form of the key `K` that converts to an owned one, such as `str` for `String`. Implemented for every
 /// type that meets the bounds.
 pub trait Key<K>: Eq + Hash {
-    /// An equal key, owned.
+    /// Returns an equal owned key.
     fn to_key(&self) -> K;
 }
 
@@ -37,7 +37,7 @@ impl<K: Borrow<Q> + From<Q::Owned>, Q: ToOwned + Eq + Hash + ?Sized> Key<K> for 
 /// hashing or table allocation.
 pub struct GroupMap<K, V> {
     first: Option<(K, V)>,
-    /// All others.
+    /// All entries except the first.
     others: HashTable<(K, V)>,
     hasher: FixedState,
 }
@@ -53,7 +53,7 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         Self::with_room(seed, 0)
     }
 
-    /// One that takes so many entries without growing.
+    /// Creates a map with capacity for `entries`.
     pub(super) fn with_room(seed: u64, entries: usize) -> Self {
         let others = HashTable::with_capacity(entries.saturating_sub(1));
         Self { first: None, others, hasher: FixedState::with_seed(seed) }

@@ -49,7 +49,7 @@ pub struct StateStore {
     seed: u64,
     tables: Vec<Registered>,
     timers: Vec<TimerQueue>,
-    /// Restored tables that nobody has registered yet: by name, then by group.
+    /// Restored tables that are not registered yet, by name and then by group.
     unclaimed: BTreeMap<String, BTreeMap<KeyGroup, RawGroup>>,
 }
 

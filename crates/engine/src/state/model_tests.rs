@@ -109,7 +109,7 @@ impl Subject {
         }
     }
 
-    /// Through a store that knows no tables, and back.
+    /// Moves a group to a store that has no registered tables, and back.
     fn pass_on(&mut self, group: u16) {
         let bytes = self.snapshot(group);
         let mut other = StateStore::new(GROUPS, 77);

@@ -10,21 +10,21 @@ use super::encoding::{self, Encoding, fingerprint};
 use super::form::is_primitive;
 use super::{GroupMap, StateError, StateKey, StateValue};
 
-/// A table whose types only its handles know.
+/// A table whose key and value types are erased.
 pub(super) trait Erased: Any + Send {
     fn name(&self) -> &str;
     fn entries(&self) -> usize;
     fn drop_group(&mut self, group: KeyGroup);
     /// The groups that hold entries.
     fn held_groups(&self) -> Vec<KeyGroup>;
-    /// One group's entries as bytes.
+    /// Encodes one group's entries.
     fn encode(&self, group: KeyGroup) -> Result<RawGroup, StateError>;
-    /// One group's entries from bytes: what `put_erased` of the same table takes.
+    /// Decodes one group's entries, for `put_erased` on the same table.
     fn decode_erased(&self, raw: &RawGroup) -> Result<Box<dyn Any>, StateError>;
     fn put_erased(&mut self, group: KeyGroup, entries: Box<dyn Any>);
 }
 
-/// A table, and the type that it is.
+/// A type-erased table and its `TypeId`.
 pub(super) struct Registered {
     of: TypeId,
     table: Box<dyn Erased>,
@@ -35,13 +35,13 @@ impl Registered {
         Self { of: TypeId::of::<Table<K, V>>(), table: Box::new(table) }
     }
 
-    /// The table, if it is of these types.
+    /// Downcasts the table. Returns `None` if it has other types.
     ///
-    /// `Any` would ask the table by a virtual call, with each row that reads its state.
+    /// Downcasting through `Any` would cost a virtual call for each row that reads state.
     #[inline]
     #[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
     pub(super) fn typed<K: StateKey, V: StateValue>(&mut self) -> Option<&mut Table<K, V>> {
-        // SAFETY: `new` alone makes these, with the type of what it puts into the box, and nothing takes either apart.
+        // SAFETY: only `new` sets the two fields, and it stores the `TypeId` of the table that it boxes.
         (self.of == TypeId::of::<Table<K, V>>()).then(|| unsafe { &mut *(&raw mut *self.table).cast() })
     }
 }
@@ -60,16 +60,16 @@ impl DerefMut for Registered {
     }
 }
 
-/// One table. Groups are dense from the lowest that was touched to the highest: a task owns a contiguous range of them.
+/// A typed table. Groups are stored densely from the lowest used to the highest, since a task owns a contiguous range.
 pub(super) struct Table<K, V> {
     name: String,
     seed: u64,
     /// The component's number of groups.
     limit: u16,
-    /// The number of the first of `groups`.
+    /// The key group of `groups[0]`.
     base: usize,
     groups: Vec<GroupMap<K, V>>,
-    /// For rows that came over no keyed edge.
+    /// The entries of rows from unkeyed edges.
     unkeyed: GroupMap<K, V>,
     /// Postcard is known to round-trip both types, so snapshots need no check.
     primitive: bool,

@@ -66,7 +66,7 @@ fn a_handle_for_other_types_at_the_same_place_is_refused() {
 }
 
 #[test]
-fn groups_and_tables_are_apart_whatever_the_order_they_are_touched_in() {
+fn groups_and_tables_stay_separate_in_any_order_of_access() {
     let mut store = StateStore::new(GROUPS, 0);
     let one = store.register::<u32, u32>("one").expect("a new name");
     let two = store.register::<u32, u32>("two").expect("a new name");
@@ -82,7 +82,7 @@ fn groups_and_tables_are_apart_whatever_the_order_they_are_touched_in() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_is_the_one_for_unkeyed_rows() {
+fn an_out_of_range_group_maps_to_the_unkeyed_group() {
     let (mut store, handle) = counts(&[("storm", 1)], group(GROUPS));
     assert_eq!(content(&mut store, &handle, KeyGroup::NONE), [("storm".to_owned(), 1)]);
     assert_eq!(code(store.snapshot(group(GROUPS))), Some(Code::new(2309)));
@@ -177,7 +177,7 @@ fn a_dropped_group_is_gone_registered_or_not() {
 }
 
 #[test]
-fn what_is_wrong_with_a_snapshot_is_told_and_nothing_is_changed() {
+fn an_invalid_snapshot_is_reported_and_changes_nothing() {
     let (mut store, handle) = counts(&[("storm", 1)], group(2));
     let good = store.snapshot(group(2)).expect("it serializes");
     let flipped = |at: usize| {

@@ -1,4 +1,4 @@
-//! Reports components that have recently dropped rows for good.
+//! Reports components that have recently dropped rows permanently.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

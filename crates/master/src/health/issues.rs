@@ -86,7 +86,7 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
     for event in events.filter(|event| event.revision > expired) {
         match &event.what {
             EventKind::TopologyUpgrading { name, to, .. } => match to {
-                // By hand, or with the topology: that is no surprise.
+                // A manual rollback, or one caused by a kill, is expected and needs no report.
                 Some(UpgradeStep::Undo(RollbackReason::Manual | RollbackReason::Killed)) | None => {
                     _ = latest.remove(name);
                 }

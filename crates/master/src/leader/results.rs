@@ -1,4 +1,4 @@
-//! Collects what users can still read after a topology has finished: its views, firing alerts and reports of dropped rows.
+//! Collects the results that stay readable after a topology finishes: views, firing alerts and dropped rows.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Integration tests that run masters in this process over real gRPC.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on says where")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod addresses;
 mod alone;

@@ -1,6 +1,6 @@
 //! Starts Raft hosts on real disks, connected by gRPC over loopback.
 
-#![allow(clippy::unwrap_used, reason = "a test that can't go on says where")]
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -207,7 +207,7 @@ mod tests {
     proptest! {
         /// Checked for each task. A slot that is not in the placement has no tasks.
         #[test]
-        fn a_slot_has_what_it_runs_on_either_side(
+        fn a_slot_has_the_tasks_that_it_runs_on_either_side(
             now in prop::collection::vec(0..3u16, 1..9),
             other in prop::collection::vec(0..3u16, 1..9),
         ) {

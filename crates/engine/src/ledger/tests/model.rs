@@ -30,9 +30,9 @@ enum Op {
     DeliverMerged(Index),
     Fail(Index),
     Extend(Index),
-    /// Time passes and the ledger looks at the clock.
+    /// Time passes, and the ledger expires roots.
     Pass(u64),
-    /// All may have been lost.
+    /// All pending roots are lost.
     Lose,
     /// The last few roots are withdrawn.
     Withdraw(u64),

@@ -96,7 +96,7 @@ impl LinkHandler {
         if let Some(next_incarnation) = self.next_incarnation(&worker, &hello).await? {
             let welcome = v1::Welcome { next_incarnation, ..v1::Welcome::default() };
             let _ = self.outbound.send(message(v1::master_message::Kind::Welcome(welcome))).await;
-            // The worker hangs up once it has read that.
+            // The worker disconnects once it has read this message.
             let _ = tokio::time::timeout(HELLO_TIMEOUT, self.inbound.message()).await;
             return Ok(());
         }

@@ -181,7 +181,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Opens a connection of its own, so that flow control on behalf of a slow caller stalls nobody else.
+    /// Opens a separate connection, so that flow control for a slow caller stalls no other call.
     async fn connect(core: &Core, slot: &SlotId) -> Result<Self, Status> {
         let ticket = core.leading()?.view().await?.tickets.remove(&slot.worker);
         let address = core.read().worker(&slot.worker).map(|it| it.registration.address.to_string());

@@ -133,7 +133,7 @@ fn unknown(id: BlobId) -> Fault {
     Fault::new(tonic::Code::NotFound, codes::UNKNOWN_BLOB, Refusal::UnknownBlob(id), next_step)
 }
 
-/// The size goes with the first chunk; an empty package has one chunk too.
+/// Splits a download into chunks. The first carries the size, so an empty package has one chunk too.
 fn chunks(download: Download) -> Chunks {
     let size = download.size();
     let first = Some(size);
