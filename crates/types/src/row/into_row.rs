@@ -13,7 +13,7 @@ macro_rules! tuples {
                 None
             }
             #[inline]
-            #[expect(non_snake_case, reason = "a variable is named as its type")]
+            #[expect(non_snake_case, reason = "each variable is named after its type parameter")]
             fn write(self, row: &mut RowWriter<'_>) {
                 let ($($name,)*) = self;
                 $(row.put($name);)*

@@ -108,18 +108,18 @@ impl Checked {
         self.tasks.last().map_or(0, |tasks| tasks.last().get())
     }
 
-    /// A component's tasks.
+    /// Returns a component's tasks.
     pub fn tasks_of(&self, component: usize) -> Tasks {
         self.tasks[component]
     }
 
-    /// The component that a task is an instance of.
+    /// Returns the component that a task belongs to.
     pub fn component_of(&self, task: TaskId) -> Option<usize> {
         let index = self.tasks.partition_point(|tasks| tasks.last() < task);
         self.tasks.get(index).filter(|tasks| tasks.contains(task)).map(|_| index)
     }
 
-    /// The tasks that one of a component's executors runs; executors are numbered from 0, below the parallelism.
+    /// Returns the tasks of one of a component's executors, which are numbered from 0.
     pub fn tasks_of_executor(&self, component: usize, executor: u32) -> Tasks {
         let tasks = self.tasks[component];
         let dealt = deal(u32::from(tasks.count()), self.component(component).parallelism, executor);

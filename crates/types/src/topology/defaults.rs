@@ -10,14 +10,14 @@ use super::{
 use crate::{ComponentId, StreamId, TaskId};
 
 impl StreamDecl {
-    /// A stream whose rows are routed by its subscribers' groupings.
+    /// Creates a stream whose rows are routed by its subscribers' groupings.
     pub fn new(id: StreamId, fields: Fields) -> Self {
         Self { id, fields, direct: false }
     }
 }
 
 impl Input {
-    /// A subscription that may be chained.
+    /// Creates a subscription that may be chained.
     pub fn new(from: ComponentId, stream: StreamId, grouping: Grouping) -> Self {
         Self { from, stream, grouping, chain: true }
     }
@@ -49,7 +49,7 @@ impl Grouping {
 }
 
 impl Component {
-    /// A component with one task, and without streams and inputs.
+    /// Creates a component with one task and no streams or inputs.
     pub fn new(id: ComponentId, kind: Kind) -> Self {
         Self {
             id,
@@ -86,7 +86,7 @@ impl Topology {
     /// The maximum number of tasks in a topology.
     pub const MAX_TASKS: u32 = TaskId::MAX as u32;
 
-    /// An empty topology with the default settings.
+    /// Creates an empty topology with the default settings.
     pub fn new(name: impl Into<Arc<str>>) -> Self {
         Self {
             name: name.into(),

@@ -57,12 +57,12 @@ impl Tasks {
         (self.first()..=self.last()).contains(&task)
     }
 
-    /// The task at a position.
+    /// Returns the task at a position.
     pub fn get(self, position: u16) -> Option<TaskId> {
         (position < self.count()).then(|| TaskId::new(self.first + position))
     }
 
-    /// The position of a task.
+    /// Returns the position of a task.
     pub fn position(self, task: TaskId) -> Option<u16> {
         self.contains(task).then(|| task.get() - self.first)
     }

@@ -13,7 +13,7 @@ use crate::row::{FromValue, ToValue};
 const WIDE_TAG: [u8; 8] = *b"\xFFdec\x00\x9C\x1E\xF7";
 /// The tag, the scale and the digits.
 const WIDE_BYTES: usize = WIDE_TAG.len() + 1 + 16;
-/// A float tells all numbers with 15 significant digits apart.
+/// Floats distinguish all numbers with up to 15 significant digits.
 const FLOAT_LIMIT: u64 = 10u64.pow(15);
 /// The powers of ten that are exact as floats.
 const POWERS: [f64; 23] = [

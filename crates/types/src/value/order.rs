@@ -5,7 +5,7 @@ use std::hash::{Hash, Hasher};
 
 use super::{Decimal, Value};
 
-/// The float that stands for all floats equal to this one: one zero, and one NaN that `total_cmp` puts last.
+/// Returns the canonical form of a float: one zero, and one NaN that `total_cmp` sorts last.
 #[inline]
 fn canonical(number: f64) -> f64 {
     if number.is_nan() {

@@ -95,7 +95,7 @@ proptest! {
     }
 
     #[test]
-    fn a_root_id_gives_back_what_it_was_made_of(task: u16, incarnation in 0..4_096_u16, sequence in 0..SEQUENCES) {
+    fn a_root_id_returns_its_parts(task: u16, incarnation in 0..4_096_u16, sequence in 0..SEQUENCES) {
         let root = RootId::new(TaskId::new(task), Incarnation::new(incarnation), Sequence::new(sequence));
         prop_assert_eq!(root.task().get(), task);
         prop_assert_eq!(root.incarnation().get(), incarnation);

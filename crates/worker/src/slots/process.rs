@@ -184,7 +184,7 @@ impl Adopted {
 }
 
 #[cfg(target_os = "linux")]
-#[expect(deprecated, reason = "sound for a descriptor that is owned; what replaces it is `unsafe`")]
+#[expect(deprecated, reason = "sound for an owned descriptor, and its replacement is `unsafe`")]
 fn handle(pid: u32) -> Option<tokio::io::unix::AsyncFd<std::os::fd::OwnedFd>> {
     use rustix::process::{PidfdFlags, pidfd_open};
     let pid = Pid::from_raw(i32::try_from(pid).ok()?)?;

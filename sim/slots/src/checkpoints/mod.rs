@@ -24,9 +24,9 @@ pub use topology::{checked, program};
 /// A place in the checkpoint protocol at which a fault can strike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Point {
-    /// A claim or a commit is sent. It is applied even if its sender dies.
+    /// A claim or commit has been sent, and is applied even if its sender dies.
     BeforeSwap,
-    /// It is applied, and the answer is on its way.
+    /// The claim or commit has been applied, but not answered yet.
     AfterSwap,
     BeforeUpload,
     AfterUpload,

@@ -12,7 +12,7 @@ use crate::{Code, ComponentId, codes};
 /// An independent mistake in the word count, with its code.
 type Mistake = (Code, fn(&mut Topology));
 
-/// In the order in which they are reported. No two change the same thing.
+/// The mistakes, in the order in which they are reported. No two change the same thing.
 const MISTAKES: [Mistake; 22] = [
     (codes::ILLEGAL_NAME, |it| it.name = "word count".into()),
     (codes::ZERO_MESSAGE_TIMEOUT, |it| it.message_timeout = Duration::ZERO),

@@ -45,7 +45,7 @@ fn two_inputs_or_a_cycle_leave_no_edge_local() {
 }
 
 #[test]
-fn rows_stay_only_behind_a_component_that_computes_itself() {
+fn local_edges_need_synchronous_execution_at_both_ends() {
     let waits = Execution::Async { in_flight: 4, ordered: true };
     for (execution, local) in [(Execution::Sync, true), (Execution::Blocking, false), (waits, false)] {
         let mut line = topology([spout("s"), bolt("a", &["s"]), bolt("b", &["a"])]);

@@ -4,7 +4,7 @@
 //! repeats to the day.
 
 const DAYS_PER_ERA: i64 = 400 * 365 + 97;
-/// From 0000-03-01 to 1970-01-01.
+/// The number of days from 0000-03-01 to 1970-01-01.
 const EPOCH: i64 = 719_468;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -92,7 +92,7 @@ fn a_panic_while_a_value_is_made_leaves_the_values_before_it() {
 
 proptest! {
     #[test]
-    fn rows_of_a_batch_stand_one_after_the_other(rows in proptest::collection::vec((".{0,40}", any::<i64>()), 0..50)) {
+    fn rows_of_a_batch_are_contiguous(rows in proptest::collection::vec((".{0,40}", any::<i64>()), 0..50)) {
         let (mut values, mut heap_bytes) = (Vec::new(), 0);
         for (word, n) in &rows {
             (word.as_str(), *n).write(&mut RowWriter::new(&mut values, &mut heap_bytes));

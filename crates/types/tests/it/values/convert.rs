@@ -59,7 +59,7 @@ fn a_type_reads_the_values_that_it_can_hold_and_no_others() {
 }
 
 #[test]
-fn an_accessor_answers_for_its_own_type_only() {
+fn an_accessor_accepts_only_its_own_type() {
     for value in each_type() {
         let is = |name: &str| value.type_name() == name;
         assert_eq!(value.is_null(), is("null"));

@@ -14,7 +14,7 @@ mod timestamp;
 use proptest::prelude::*;
 use squall_types::{Str, Timestamp, Value};
 
-/// Floats with the odd ones as likely as the others.
+/// Generates floats, with special values as likely as ordinary ones.
 fn float() -> impl Strategy<Value = f64> {
     prop_oneof![
         any::<f64>(),
@@ -30,7 +30,7 @@ fn float() -> impl Strategy<Value = f64> {
     ]
 }
 
-/// Keys among which tags and their escapes are likely.
+/// Generates keys that are often tags or their escapes.
 fn key() -> impl Strategy<Value = Str> {
     prop_oneof![
         "[a-z]{0,3}".prop_map(Str::from),
@@ -39,7 +39,7 @@ fn key() -> impl Strategy<Value = Str> {
     ]
 }
 
-/// Any value, a few levels deep.
+/// Generates any value, a few levels deep.
 fn value() -> impl Strategy<Value = Value> {
     let flat = prop_oneof![
         Just(Value::Null),
@@ -58,7 +58,7 @@ fn value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// So many lists within each other, the innermost empty.
+/// Returns `levels` nested lists, the innermost of which is empty.
 fn nested(levels: usize) -> Value {
     (1..levels).fold(Value::List([].into()), |inner, _| Value::List([inner].into()))
 }

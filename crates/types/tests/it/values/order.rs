@@ -170,7 +170,7 @@ proptest! {
     }
 
     #[test]
-    fn values_that_equal_the_same_are_equal_and_hash_alike(values in proptest::collection::vec(few(), 3)) {
+    fn equality_is_transitive_and_agrees_with_hashing(values in proptest::collection::vec(few(), 3)) {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let [a, b, c] = &values[..] else { panic!("three") };
         prop_assert!(!(a == b && b == c) || a == c);
@@ -180,7 +180,7 @@ proptest! {
     }
 
     #[test]
-    fn hashes_tell_apart_what_the_order_tells_apart(values in proptest::collection::vec(few(), 0..30)) {
+    fn unequal_values_hash_differently(values in proptest::collection::vec(few(), 0..30)) {
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let hashes: BTreeSet<u64> = values.iter().map(|value| hasher.hash_one(value)).collect();
         let sorted: BTreeSet<&Value> = values.iter().collect();
