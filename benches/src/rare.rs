@@ -55,7 +55,7 @@ impl Bolt for Busy {
     }
 }
 
-/// How long the common spout has waited for room.
+/// Returns the time that the common spout has waited for room.
 fn blocked_ns(snapshot: &Snapshot) -> u64 {
     snapshot.component("common").map_or(0, |it| it.lanes.iter().map(|lane| lane.blocked_ns).sum())
 }

@@ -11,7 +11,7 @@ use crate::error::Error;
 
 const NO_VENDOR: &str = "OPENSSL_NO_VENDOR";
 
-/// A command: a program, its arguments and what is added to its environment. Displays as it would be typed.
+/// A program with its arguments and extra environment variables. It is displayed as a shell command line.
 #[derive(Clone)]
 pub struct Cmd {
     program: OsString,

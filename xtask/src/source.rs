@@ -63,7 +63,7 @@ fn is_test_path(path: &str) -> bool {
     path.split('/').any(|part| part == "tests" || part == "tests.rs")
 }
 
-/// Whether the file is the module with this path (without `.rs`), or lies below it.
+/// Returns `true` if the file is the module with this path (without `.rs`), or one of its submodules.
 fn is_module(path: &str, module: &str) -> bool {
     path.strip_prefix(module).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
 }

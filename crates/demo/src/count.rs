@@ -20,7 +20,7 @@ pub const HASHTAGS: &str = "hashtags";
 pub struct Count {
     /// The end of the first window that is still open. It follows from the watermark, so it is not part of the state.
     open: Timestamp,
-    /// When the newest post since the last partial was emitted.
+    /// The emission time of the newest post since the last partial.
     emitted: Option<Timestamp>,
     prepared: Option<Prepared>,
 }

@@ -10,7 +10,7 @@ pub struct Post<'a> {
     pub text: &'a str,
     /// The post's event time.
     pub at: Timestamp,
-    /// When the spout emitted it.
+    /// The time at which the spout emitted it.
     pub emitted: Timestamp,
 }
 

@@ -73,7 +73,7 @@ impl Moves {
         self.leaving.contains_key(slot)
     }
 
-    /// Whether a task leaves a slot.
+    /// Returns `true` if a task leaves a slot.
     pub fn leaves(&self, slot: &SlotId, task: TaskId) -> bool {
         self.leaving.get(slot).is_some_and(|executors| has(executors, task))
     }
@@ -104,29 +104,29 @@ impl Moves {
         self.local_after.get(component).copied().unwrap_or(false)
     }
 
-    /// For each component, whether both ends of one of its input edges are rebuilt. Old lanes then send only to old
-    /// lanes, and new to new. Empty if there is no migration.
+    /// Returns, for each component, whether both ends of one of its input edges are rebuilt. Old lanes then send only
+    /// to old lanes, and new lanes only to new ones. Empty if there is no migration.
     pub fn parted(&self) -> &[bool] {
         &self.parted
     }
 
-    /// Whether nothing moves.
+    /// Returns `true` if nothing moves.
     pub fn is_empty(&self) -> bool {
         self.leaving.is_empty() && self.arriving.is_empty()
     }
 }
 
-/// Whether one of these executors runs a task.
+/// Returns `true` if one of these executors runs the task.
 fn has(executors: &BTreeSet<ExecutorId>, task: TaskId) -> bool {
     executors.iter().any(|executor| executor.first <= task && task <= executor.last)
 }
 
-/// For each component, whether its input edge is local under the placement's parallelism.
+/// Returns, for each component, whether its input edge is local under the placement's parallelism.
 pub fn locals(topology: &Checked, placement: &Placement) -> Vec<bool> {
     local_edges(&topology.with_parallelism(&placement.parallelism), Some(placement))
 }
 
-/// For each component, whether its lanes are rebuilt because one of their edges changes between local and remote.
+/// Returns, for each component, whether its lanes are rebuilt because an edge changes between local and remote.
 fn remade(topology: &Checked, was: &[bool], is: &[bool]) -> Vec<bool> {
     let mut anew = vec![false; was.len()];
     let parent = |component: usize| topology.source(component, 0).component;

@@ -6,7 +6,8 @@ use squall_types::cluster::{BlobId, RaftId};
 
 use super::Violation;
 
-/// `keeps` returns whether a file is durable on the disk with a Raft id, or `None` if that disk is lost.
+/// Checks that each listed master has the package. `keeps` returns whether the disk with the given Raft id holds a
+/// durable copy of a file, or `None` if that disk is lost.
 pub fn packages(
     said: &[(BlobId, BTreeSet<RaftId>)],
     keeps: impl Fn(RaftId, &str) -> Option<bool>,

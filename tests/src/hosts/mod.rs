@@ -91,7 +91,7 @@ impl Hosts {
         &self.machines[usize::from(number) - 1]
     }
 
-    /// Whether a host has power.
+    /// Returns `true` if a host has power.
     ///
     /// # Panics
     /// If there is none of that number.

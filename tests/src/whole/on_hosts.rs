@@ -186,7 +186,7 @@ impl Whole {
         on.start(name, self.dir.path(), Stdio::null());
     }
 
-    /// Whether a daemon runs.
+    /// Returns `true` if a daemon is running.
     pub fn runs(&self, name: &str) -> bool {
         self.pid(name) > 0
     }

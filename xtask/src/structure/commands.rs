@@ -33,7 +33,7 @@ fn crowded(lines: &[&str]) -> Option<Finding> {
     (lines.len() != 1).then(|| Finding::new(README, what, "give each of the first two blocks one command"))
 }
 
-/// The lines of each fenced `sh` block.
+/// Returns the lines of each fenced `sh` block.
 fn commands(readme: &str) -> Vec<Vec<&str>> {
     let blocks = readme.split("```sh\n").skip(1);
     let inside = blocks.map(|block| block.split("```").next().unwrap_or(block));
@@ -53,7 +53,7 @@ fn careless(ci: &str) -> Option<Finding> {
     (!strict).then(|| Finding::new(CI, "goes on after a failure", format!("begin it with `{STRICT}`")))
 }
 
-/// Whether a line of the script is this command, alone or as a `step`, with nothing after it but flags.
+/// Returns `true` if a script line runs `command`, directly or through `step`, followed only by flags.
 fn runs(line: &str, command: &str) -> bool {
     let line = line.trim();
     let line = line.strip_prefix("step ").unwrap_or(line);

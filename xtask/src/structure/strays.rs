@@ -41,7 +41,7 @@ fn line_of(starts: &[(usize, usize)], at: usize) -> usize {
     starts.iter().take_while(|(start, _)| *start <= at).last().map_or(0, |(_, number)| *number)
 }
 
-/// Whether the text is a `use` that goes on in the next line.
+/// Returns `true` if the text is a `use` that continues on the next line.
 fn is_open_use(text: &str) -> bool {
     text.contains("use") && text.matches('{').count() > text.matches('}').count() && text.contains("::{")
 }

@@ -53,7 +53,7 @@ pub struct SlotReport {
     pub text: String,
     /// The number of consecutive failures of the process.
     pub failures: u32,
-    /// For the coordinator of checkpoints, the generations that a component ended since the last commit.
+    /// If the slot coordinates checkpoints, the number of generations that failed in a component since the last commit.
     pub failed_generations: u32,
     /// The newest assignment whose migration step the slot has completed.
     pub done_version: AssignmentVersion,

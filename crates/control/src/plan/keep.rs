@@ -25,12 +25,12 @@ pub(super) struct Leaving {
 pub(super) struct Retained {
     pub placements: Placements,
     pub leaving: Vec<Leaving>,
-    /// For each whole piece, the units with no retained member. Each is the index of its first executor in `leaving`,
-    /// where the other members follow it.
+    /// For each whole piece, the units with no retained member. A unit is given as the index of its first executor in
+    /// `leaving`, where its other members follow.
     pub units: Vec<Vec<usize>>,
     /// For each component, the indexes in `leaving` of executors whose unit is partly retained.
     pub parts: BTreeMap<usize, Vec<usize>>,
-    /// The slot index of each retained member of such units, by component and executor index.
+    /// The slot index of each retained member of a partly retained unit, by component and executor index.
     pub member_slots: BTreeMap<(usize, usize), usize>,
     /// Whether split units are moved to rejoin them. Unset if no unit is split.
     pub rejoined: OnceCell<bool>,

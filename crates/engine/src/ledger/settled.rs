@@ -5,13 +5,13 @@
 pub struct Settled<Id> {
     /// The id that the spout gave to [`open`](super::Ledger::open).
     pub id: Id,
-    /// How it ended.
+    /// The root's outcome.
     pub outcome: Outcome,
-    /// When it was opened, in nanoseconds of the caller's clock.
+    /// The time at which the root was opened, in nanoseconds of the caller's clock.
     pub emitted_ns: u64,
 }
 
-/// How a root ended.
+/// The outcome of a root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Every tuple of its tree was acked.

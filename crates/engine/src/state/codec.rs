@@ -37,7 +37,7 @@ struct Span {
     /// The key's first eight bytes as a big-endian number, which decides most comparisons.
     prefix: u64,
     start: usize,
-    /// Where the key ends and the value begins.
+    /// The offset at which the key ends and the value begins.
     middle: usize,
     end: usize,
 }

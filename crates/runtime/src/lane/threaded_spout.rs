@@ -278,7 +278,7 @@ enum Work {
     End,
 }
 
-/// When the spout is called again.
+/// The condition on which the spout is called again.
 #[derive(Clone, Copy)]
 enum Pause {
     /// At once.

@@ -53,7 +53,7 @@ pub enum Router {
 }
 
 impl Router {
-    /// Whether rows carry a key group.
+    /// Returns `true` if rows carry a key group.
     pub fn is_keyed(&self) -> bool {
         matches!(self, Self::Fields { .. } | Self::PartialKey { .. })
     }

@@ -112,7 +112,7 @@ pub struct Target {
     pub input: u16,
     pub sender: u16,
     pub width: u16,
-    /// The sender's number for marks. `None` if all its tasks have left, in which case it sends no marks.
+    /// The lane number under which the sender sends marks, or `None` if all its tasks have left and it sends none.
     pub speaker: Option<u16>,
     /// The receiver's numbering of its senders.
     pub names: Names,
@@ -122,7 +122,7 @@ pub struct Target {
     pub held: bool,
     /// Whether a batch was sent without waking the receiver.
     pub unwoken: bool,
-    /// The floor that a new receiver must get before its first mark.
+    /// The `Mark::Floor` that a new receiver must get before any other mark.
     pub floor: Option<Mark>,
 }
 

@@ -59,7 +59,7 @@ impl HeldMarks {
         }
     }
 
-    /// Whether [`take`](Self::take) has a watermark.
+    /// Returns `true` if [`take`](Self::take) has a watermark.
     pub fn is_free(&self) -> bool {
         self.epochs.front().is_some_and(|epoch| epoch.rows == 0 && epoch.mark.is_some())
     }

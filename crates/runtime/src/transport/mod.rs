@@ -61,7 +61,7 @@ impl LaneNumber {
 /// A lane that receives rows, as announced to other slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteLane {
-    /// Its number.
+    /// The lane's number.
     pub number: LaneNumber,
     /// The index of the receiving component.
     pub component: u16,
@@ -95,9 +95,9 @@ pub struct Hello {
 pub struct Welcome {
     /// The receiver's incarnation.
     pub incarnation: SlotIncarnation,
-    /// The newest assignment that it knows.
+    /// The newest assignment that the receiver knows.
     pub version: AssignmentVersion,
-    /// Its lanes that take tuples.
+    /// The receiver's lanes that accept tuples.
     pub lanes: Vec<RemoteLane>,
 }
 
@@ -215,7 +215,7 @@ pub struct Giving {
     /// The number of tasks that have not finished sending.
     tasks: usize,
     version: AssignmentVersion,
-    /// The unsent rest of a group.
+    /// The part of a key group's snapshot that has not been sent yet.
     rest: Option<Handed>,
 }
 
@@ -268,7 +268,7 @@ pub enum Outgoing<'a> {
     Acks(&'a AckBatch),
     /// On the ack channel.
     Left(&'a Left),
-    /// On a lane's channel, or on that of acks.
+    /// Sent on a lane's channel or on the ack channel.
     Ended(Ended),
     /// On the state channel.
     State(&'a Handed),
@@ -287,7 +287,7 @@ pub enum Incoming {
     Acks(AckBatch),
     /// On the ack channel.
     Left(Left),
-    /// On a lane's channel, or on that of acks.
+    /// Received on a lane's channel or on the ack channel.
     Ended(Ended),
     /// On the state channel.
     State(Handed),

@@ -44,7 +44,7 @@ pub(crate) struct Cells {
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
-    /// When a master last turned out to have no store, unless an operation has succeeded since.
+    /// The last time that a master was found to have no store, unless an operation has succeeded since.
     unsupported_at: Mutex<Option<Instant>>,
 }
 

@@ -30,7 +30,7 @@ const OF_ONE: [&str; 10] = [
 /// Settings that are assigned here for each process.
 const OF_EACH: [&str; 2] = ["listen", "data_dir"];
 
-/// How one daemon is started.
+/// The settings with which one daemon is started.
 #[derive(Debug)]
 pub(super) struct Start {
     pub role: &'static str,

@@ -286,7 +286,7 @@ impl Common {
         }
     }
 
-    /// Whether roots are tracked.
+    /// Returns `true` if roots are tracked.
     pub fn tracked(&self) -> bool {
         self.topology.topology().is_tracked()
     }
@@ -382,7 +382,7 @@ impl Common {
         std::mem::take(&mut lock(&self.mail))
     }
 
-    /// Whether a slot has an ack channel here.
+    /// Returns `true` if a slot has an ack channel to this slot.
     pub fn has_ack_channel(&self, slot: &SlotId) -> bool {
         lock(&self.inlets).open.values().any(|open| open.lane.is_none() && open.from == *slot)
     }

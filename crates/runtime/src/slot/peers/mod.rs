@@ -260,7 +260,7 @@ impl Peers {
         self.common.shown(version).await;
     }
 
-    /// Whether spouts run here, or will.
+    /// Returns `true` if spouts run in this slot, or will run here.
     pub fn runs_spouts(&self) -> bool {
         let topology = &self.common.topology;
         let is_spout = |executor: &ExecutorId| {
