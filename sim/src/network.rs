@@ -82,8 +82,7 @@ impl Network {
         words
     }
 
-    /// For [`Kind::Swing`]: returns the pairs that are cut at first, and those that are cut after the victim switches
-    /// sides.
+    /// Returns the pairs of hosts that a [`Kind::Swing`] disconnects before and after its victim switches sides.
     fn sides_of(&self, victim: usize, between: Pairs) -> (Pairs, Pairs) {
         let (near, far) = self.sides(victim);
         let to = |side: Vec<usize>| side.into_iter().map(|it| (master(victim), master(it))).collect::<Vec<_>>();

@@ -14,13 +14,13 @@ use squall_types::cluster::{
 /// The identity of a slot's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Its cluster.
+    /// The process's cluster.
     pub cluster: ClusterId,
-    /// Its topology.
+    /// The process's topology.
     pub topology: TopologyName,
-    /// Its slot.
+    /// The process's slot.
     pub slot: SlotId,
-    /// Its incarnation.
+    /// The process's incarnation.
     pub incarnation: SlotIncarnation,
 }
 
@@ -52,7 +52,7 @@ impl Fence {
         &self.own
     }
 
-    /// The newest placement.
+    /// Returns the newest placement.
     pub fn placement(&self) -> &Placement {
         &self.placement
     }

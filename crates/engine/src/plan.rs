@@ -29,7 +29,7 @@ pub enum Place {
 pub struct LaneNode {
     /// The component, by index.
     pub component: usize,
-    /// Its tasks here, ascending.
+    /// The component's tasks in this lane, in ascending order.
     pub tasks: Vec<TaskId>,
     /// For a chained bolt: the node of this lane whose stream it takes, and the stream's index.
     pub parent: Option<(usize, usize)>,
@@ -57,8 +57,8 @@ impl Plan {
         Self::of(topology, cores, all_executors(topology), &local_edges(topology, None))
     }
 
-    /// Assigns one slot's `executors` to `cores` cores. `local` tells for each component whether its input edge is
-    /// local, which chaining requires.
+    /// Assigns one slot's `executors` to `cores` cores. A component can be chained only if its entry in `local` marks
+    /// its input edge as local.
     pub fn for_slot(topology: &Checked, cores: usize, executors: &BTreeSet<ExecutorId>, local: &[bool]) -> Self {
         let here = |component: usize| {
             let all = 0..topology.component(component).parallelism;
@@ -75,7 +75,7 @@ impl Plan {
         Self { lanes: dealing.lanes, chained: dealing.chained }
     }
 
-    /// The lanes.
+    /// Returns the lanes.
     pub fn lanes(&self) -> &[Lane] {
         &self.lanes
     }
@@ -109,7 +109,7 @@ struct Dealing<'a> {
     /// For each component, whether its input edge is local.
     local: &'a [bool],
     next_core: usize,
-    /// By component: the core of its first executor.
+    /// For each component, the core of its first executor.
     first_core: Vec<usize>,
     chained: Vec<bool>,
     lanes: Vec<Lane>,

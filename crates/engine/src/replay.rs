@@ -64,7 +64,7 @@ pub struct ReplayId(u64);
 /// The decision about a failed row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<Row> {
-    /// [`due`](ReplayQueue::due) will return it again.
+    /// The row will be retried: [`due`](ReplayQueue::due) returns it again.
     Retry {
         /// The time of the retry, in nanoseconds.
         due_ns: u64,

@@ -40,7 +40,7 @@ pub enum Mark {
     Watermark(Timestamp),
     /// The sender has reached this watermark, if any, and holds back no receiver until it sends another.
     Idle(Option<Timestamp>),
-    /// The sender's watermark may go back, but its splits' rows support this time. It precedes the watermark.
+    /// The lowest time to which the sender's watermark can go back. It is sent before the watermark.
     Floor(Timestamp),
     /// The sender is active, and takes back its watermarks above this time.
     Rewind(Timestamp),
@@ -118,9 +118,8 @@ impl Behind {
 
 /// Rows of one stream, sent from one lane to another.
 ///
-/// Columns are parallel: row `i` has `values[i * width..][..width]`, and `anchors[i]` and `routes[i]` where these are
-/// not
-/// empty. Empty `anchors`: no row is tracked. Empty `routes`: every row has [`Route::FIRST`].
+/// The columns are parallel: row `i` has `values[i * width..][..width]`, `anchors[i]` and `routes[i]`. If `anchors` is
+/// empty, no row is tracked. If `routes` is empty, every row has [`Route::FIRST`].
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// The index of the receiving component's input.
@@ -165,20 +164,20 @@ impl Batch {
             + self.routes.len() * size_of::<Route>()
     }
 
-    /// The values of row `i`.
+    /// Returns the values of row `i`.
     #[inline]
     pub fn row(&self, i: usize) -> &[Value] {
         let width = self.width as usize;
         &self.values[i * width..][..width]
     }
 
-    /// The route of row `i`.
+    /// Returns the route of row `i`.
     #[inline]
     pub fn route(&self, i: usize) -> Route {
         self.routes.get(i).copied().unwrap_or(Route::FIRST)
     }
 
-    /// The first anchor of row `i`.
+    /// Returns the first anchor of row `i`.
     #[inline]
     pub fn anchor(&self, i: usize) -> Anchor {
         self.anchors.get(i).copied().unwrap_or(Anchor::NONE)

@@ -22,7 +22,7 @@ pub(super) fn ends(pid: i32) {
 pub struct Started(pub(super) Vec<Child>);
 
 impl Started {
-    /// Returns `true` if all have exited with status 0.
+    /// Returns `true` if all the processes have exited with status 0.
     pub fn have_succeeded(&mut self) -> bool {
         self.0.iter_mut().all(|child| matches!(child.try_wait(), Ok(Some(status)) if status.success()))
     }

@@ -76,7 +76,7 @@ struct World {
 struct Lane {
     inbox: Queue,
     barriers: Option<Barriers>,
-    /// The receivers and messages that must leave before the lane continues.
+    /// The messages to send before the lane continues, each with its receiver.
     outbox: VecDeque<(usize, Message)>,
     commands: VecDeque<Action>,
     reports: VecDeque<Event>,

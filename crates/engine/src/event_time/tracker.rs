@@ -30,13 +30,13 @@ const RECENT_RECORDS: usize = 2_000;
 /// The last state that a source reported for a split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It may hold unread records, but is not delivering any.
+    /// The split may hold unread records, but is not delivering any.
     Behind,
-    /// It is delivering records.
+    /// The split is delivering records.
     Reading,
     /// Its server has nothing more for it.
     CaughtUp,
-    /// It has no further records.
+    /// The split has no further records.
     Finished,
 }
 
@@ -197,7 +197,7 @@ impl Tracker {
         self.splits.len() - self.finished
     }
 
-    /// Recomputes the watermark. `polled` tells whether the source could deliver records since the last update.
+    /// Recomputes the watermark. Set `polled` if the source could deliver records since the last update.
     pub fn update(&mut self, now_ns: u64, polled: bool) {
         let Some(Rules { max_delay, idle_after, advance_when_idle, .. }) = self.rules else { return };
         let elapsed_ns = now_ns.saturating_sub(std::mem::replace(&mut self.updated_ns, now_ns));

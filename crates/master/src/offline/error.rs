@@ -45,7 +45,7 @@ pub enum OfflineError {
     OtherCluster {
         /// That master's address.
         at: String,
-        /// Its cluster.
+        /// That master's cluster.
         theirs: ClusterId,
         /// The expected cluster.
         ours: ClusterId,

@@ -33,9 +33,9 @@ pub struct Other {
 /// A member's response to an identity request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answers {
-    /// It did not respond.
+    /// The master did not respond.
     No,
-    /// It is running, and has no leader.
+    /// The master is running, but has no leader.
     WithoutLeader,
     /// A master with another Raft id responded at its address.
     AsAnother,

@@ -97,7 +97,7 @@ impl Samples {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub total: u64,
-    /// The time since it last rose.
+    /// The time since the counter last increased.
     pub since: Option<Duration>,
 }
 

@@ -54,9 +54,9 @@ impl Part {
 
 /// The state of the controller.
 enum State {
-    /// It waits for its first orders.
+    /// The process is waiting for its first orders.
     Waiting,
-    /// It started during an upgrade that has paused its version, and begins only if that version resumes.
+    /// The process started during an upgrade that has paused its version, and runs only if that version resumes.
     Held,
     /// Components are being prepared.
     Starting { work: Work<Result<Slot, StartError>>, placement: Placement },
@@ -75,9 +75,9 @@ enum State {
 enum Spouts {
     /// The slot has none.
     Elsewhere,
-    /// They emit.
+    /// The spouts are emitting.
     Emit,
-    /// They are done, and all their rows are processed.
+    /// The spouts have finished, and all their rows are processed.
     Done,
 }
 

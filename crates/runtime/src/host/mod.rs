@@ -48,9 +48,9 @@ pub struct Misfit(
 /// How a slot's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It stopped on request, and all its components have ended.
+    /// The process stopped on request, and all its components have ended.
     Whole,
-    /// It stopped on request, but some components are still running on threads that cannot be interrupted.
+    /// The process stopped on request, but some components are still running on threads that cannot be interrupted.
     Hung,
 }
 

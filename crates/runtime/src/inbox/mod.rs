@@ -97,13 +97,13 @@ pub enum WakeReceiver {
 /// How an inbox handles new messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
-    /// It accepts them if there is space.
+    /// Messages are accepted if there is space.
     Open,
-    /// It accepts none, and senders wait.
+    /// No messages are accepted, and senders wait.
     Held,
-    /// It accepts none, and senders must send elsewhere.
+    /// No messages are accepted, and senders must send elsewhere.
     Left,
-    /// It discards them, because the receiver has ended.
+    /// Messages are discarded, because the receiver has ended.
     Closed,
 }
 

@@ -90,8 +90,8 @@ impl RecordBatch {
         }
     }
 
-    /// Declares that the records belong to transactions, which no checkpoint may divide. `commits` tells whether the
-    /// last record ends its transaction.
+    /// Declares that the records belong to transactions, which no checkpoint may divide. Set `commits` if the last
+    /// record ends its transaction.
     ///
     /// A barrier waits until the split has delivered a batch that commits, and saves that batch's position. End a batch
     /// at the first commit after one that does not, or the barrier may never pass.

@@ -85,7 +85,7 @@ impl Shared {
         self.followed().lanes.values().copied().reduce(slower)
     }
 
-    /// Wakes a task when one of those bolts next receives a mark.
+    /// Wakes a task when a bolt that the source follows next receives a mark.
     pub(super) fn wake_on_progress(&self, task: usize, waker: &SpoutWaker) {
         self.followed().waiting.entry(task).or_insert_with(|| waker.clone());
     }

@@ -189,8 +189,8 @@ impl Splits {
         needed.collect()
     }
 
-    /// Starts loading the positions of this task's new splits. `has_fixed_starts` tells that their start positions are
-    /// the same in every run.
+    /// Starts loading the positions of this task's new splits. Set `has_fixed_starts` if their start positions are the
+    /// same in every run.
     fn claim(&mut self, splits: Vec<Split<Position>>, has_fixed_starts: bool) -> Result<(), Stop> {
         // An empty first listing is saved too, so that the splits after it count as added later.
         let must_save = self.known.is_none() && splits.is_empty() && self.index == 0;

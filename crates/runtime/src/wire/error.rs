@@ -69,13 +69,13 @@ impl FrameError {
 /// The reason why a row cannot be sent to another slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsendable {
-    /// It is too large.
+    /// The row is too large.
     #[error("a tuple of over 64 MiB can't be sent to another slot")]
     Large,
-    /// It nests too deep.
+    /// The row is nested too deeply.
     #[error("a tuple with a value that nests deeper than 64 levels can't be sent to another slot")]
     Deep,
-    /// It is anchored to too many others.
+    /// The row has too many anchors.
     #[error("a tuple anchored to over 65,536 others can't be sent to another slot")]
     Anchors,
 }

@@ -51,7 +51,7 @@ pub struct Rows<'a> {
 /// The result of [`Rows::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It wrote a frame.
+    /// A frame was written.
     Frame,
     /// The next row cannot be sent and was skipped. Nothing was written.
     Refused {

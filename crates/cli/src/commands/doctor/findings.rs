@@ -7,7 +7,7 @@ use std::time::Duration;
 pub enum Grade {
     /// No problem.
     Green,
-    /// It works, but will cause problems.
+    /// The checked part works, but will cause problems.
     Amber,
     /// A daemon won't work well here, or not at all.
     Red,

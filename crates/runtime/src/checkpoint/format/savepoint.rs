@@ -62,7 +62,7 @@ fn parts(manifest: &Manifest) -> Vec<PartRef> {
 
 /// An open savepoint file. All its methods block, except where they are `async`.
 pub struct SavepointReader {
-    /// Begins every error message.
+    /// The prefix of every error message.
     subject: String,
     input: Box<dyn Read + Send + Sync>,
     manifest: Manifest,

@@ -141,8 +141,8 @@ impl Migration {
         matches!(&self.progress, Progress::Switching(switching) if switching.empty.contains(slot))
     }
 
-    /// Returns `true` if a peer's lane that version `prepared` created belongs to the migration in progress here. A
-    /// lane that no migration prepared always counts.
+    /// Returns `true` if a peer's lane belongs to this slot's current migration, given the version that prepared the
+    /// lane. Also returns `true` for a lane that no migration prepared.
     pub fn is_of_change(&self, prepared: AssignmentVersion) -> bool {
         prepared == AssignmentVersion::ZERO
             || match &self.progress {

@@ -23,9 +23,9 @@ pub struct Link {
     pub(super) address: String,
     pub(super) connection: Arc<dyn Connection>,
     pub lanes: Vec<LinkLane>,
-    /// It has an ack channel.
+    /// Whether the link has an ack channel.
     pub acks: bool,
-    /// It has a state channel.
+    /// Whether the link has a state channel.
     pub state: bool,
     pub(super) tasks: Vec<AbortHandle>,
 }
@@ -57,15 +57,15 @@ pub struct PeerState {
     pub spouts: Arc<ForSpouts>,
     pub state: Arc<ForState>,
     pub link: Option<Link>,
-    /// The address at which it was last reached, which is used while the placement has none.
+    /// The peer's last working address, which is used while the placement has none.
     pub(super) reached_at: Option<String>,
     /// The dial in progress.
     pub(super) dial: Option<PendingDial>,
     pub(super) retry_at: Option<Instant>,
     pub(super) failures: u32,
-    /// It was connected, and has been lost.
+    /// Whether the peer was connected and then lost.
     pub(super) lost: bool,
-    /// The end marker for the acks of leaving lanes has been sent.
+    /// Whether the end marker for the acks of leaving lanes has been sent.
     pub ended: bool,
 }
 

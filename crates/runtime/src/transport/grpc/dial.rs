@@ -25,7 +25,7 @@ fn pause(attempt: u32, dice: u32) -> Duration {
     Duration::from_nanos(nanos + u64::try_from(more).unwrap_or(u64::MAX))
 }
 
-/// Connects within `reach`, which starts once the name is resolved.
+/// Connects to a peer. The time limit `reach` starts once the host name is resolved.
 ///
 /// # Errors
 /// Returns the last attempt's error, or a timeout if there was no attempt.

@@ -59,11 +59,11 @@ enum Kind {
     Normal,
     /// The query's filter removes it.
     Unwanted,
-    /// It has no valid time, so the source rejects it.
+    /// The record has no valid time, so the source rejects it.
     Malformed,
-    /// It is ahead of the clock but within `max_future`. It counts, and makes no other row late.
+    /// The record is ahead of the clock but within `max_future`. It counts, and makes no other row late.
     Ahead,
-    /// It is beyond `max_future`, so the source rejects it.
+    /// The record is beyond `max_future`, so the source rejects it.
     FarAhead,
     /// Its window closed long ago, so it is late.
     FarBehind,
