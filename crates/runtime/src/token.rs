@@ -24,7 +24,7 @@ pub(crate) struct Returned {
     pub anchors: Vec<Anchor>,
     pub acked: bool,
     pub node: u16,
-    /// The task to count the tuple for, if this token stands for it.
+    /// The task whose metrics count the tuple, or `None` if this token does not count it.
     pub task: Option<u16>,
     pub taken_ns: u64,
 }
@@ -107,7 +107,8 @@ impl Token {
     /// Fails the tuple and its roots.
     pub fn fail(self) {}
 
-    /// Creates an edge with `draw` below the token for each of its roots, and passes the new anchors to `each`.
+    /// Creates a child edge for each of the token's roots, with an ID from `draw`, and passes the new anchors to
+    /// `each`.
     pub(crate) fn branch(&self, mut draw: impl FnMut() -> EdgeId, mut each: impl FnMut(Anchor)) {
         for (root, sum) in &self.anchors {
             let edge = draw();

@@ -24,7 +24,7 @@ const UNCONFIRMED_NS: u64 = 1_000_000_000;
 /// After a rewind, the watermark stands still for this long. The rewind can reach a bolt by several paths, and a later
 /// watermark on the fastest must not overtake it on the others.
 const SETTLE_NS: u64 = 500_000_000;
-/// The share of a split's rows that are behind is taken over about this many records.
+/// The share of a split's records that are behind is measured over about this many records.
 const RECENT_RECORDS: usize = 2_000;
 
 /// The last state that a source reported for a split.
@@ -34,7 +34,7 @@ pub enum Status {
     Behind,
     /// The split is delivering records.
     Reading,
-    /// Its server has nothing more for it.
+    /// The split's server has no more records at present.
     CaughtUp,
     /// The split has no further records.
     Finished,
@@ -59,11 +59,11 @@ struct SplitTime {
     /// The number of recent records, and of those that were behind the split's watermark.
     recent: (usize, usize),
     status: Status,
-    /// The split's newest time at its last rewind, and the time for which that still holds the watermark.
+    /// After a rewind, the event time that caps the watermark, and the nanoseconds left until the cap is lifted.
     settling: Option<(Timestamp, u64)>,
-    /// The time for which the source was polled without news of this split.
+    /// The time for which the source has been polled without any activity on this split.
     quiet_ns: u64,
-    /// Whether there was news since the last update.
+    /// Whether the split has had any activity since the last update.
     touched: bool,
     /// An earlier event time that the slowest split must reach, and the time at which it was taken.
     lead: (Timestamp, u64),

@@ -48,7 +48,7 @@ pub struct Replay<S: Spout> {
     place: Option<Place>,
     /// The error of a callback that panicked, which the next call of `next` returns.
     failure: Option<Failure>,
-    /// The latest known time at which `next` will be called, in nanoseconds.
+    /// The time, in nanoseconds, by which the lane will call `next` without being woken.
     called_by_ns: u64,
     ids: Vec<Option<S::Id>>,
     emits: Emits,
@@ -230,7 +230,7 @@ impl<S: Spout> Replay<S> {
         }
     }
 
-    /// Returns the time at which to be called again.
+    /// Returns the time at which the lane should next call the spout.
     fn rest(&mut self, now_ns: u64) -> Next {
         let inner = match self.inner.due {
             _ if !self.accepts_rows() => None,

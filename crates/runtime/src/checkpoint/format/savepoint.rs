@@ -21,7 +21,7 @@ const MAX_MANIFEST_BYTES: usize = 256 << 20;
 
 /// Copies a checkpoint to `out`, and verifies every part on the way. Returns the savepoint's manifest.
 ///
-/// Staged output is left out, so sinks must have committed it. Writes to `out` block.
+/// Staged output is left out, so sinks must have committed it. This function blocks while it writes to `out`.
 ///
 /// # Errors
 /// Fails if the store or `out` fails, or the checkpoint is damaged.
