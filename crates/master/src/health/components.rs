@@ -35,7 +35,7 @@ pub(crate) fn concerns(state: &State, view: &View, only: Option<&TopologyName>) 
     concerns
 }
 
-/// Names the tasks that hold a topology's watermarks without being an issue, one line each.
+/// Returns a line for each task that holds back a topology's watermark but does not count as a health issue.
 pub(crate) fn explain(state: &State, view: &View, name: &TopologyName) -> Vec<String> {
     let mut lines = Vec::new();
     for (topology, reports) in by_version(state, view, Some(name)) {

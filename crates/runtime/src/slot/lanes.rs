@@ -49,9 +49,9 @@ pub struct LocalLane {
     pub sources: Vec<Option<WatermarkSources>>,
     /// Its mailbox for migration commands.
     pub mailbox: Arc<Mailbox>,
-    /// The assignment that prepared it, if any. Its tasks then wait for their state.
+    /// The assignment that prepared the lane, or zero. The tasks of a prepared lane wait for their state.
     pub prepared: AssignmentVersion,
-    /// All its tasks have left, or the migration that created it was undone.
+    /// Whether all the lane's tasks have left, or the migration that created it was undone.
     ended: AtomicBool,
 }
 

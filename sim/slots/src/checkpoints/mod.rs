@@ -81,7 +81,8 @@ impl Trap {
     /// The time for which a zombie is cut off.
     pub const ZOMBIE: Duration = Duration::from_secs(6);
 
-    /// Returns a seed's traps in the order of the times from which they wait. Some wait during another's recovery.
+    /// Returns a seed's traps, ordered by the time at which each is armed. Some are armed during the recovery from
+    /// another.
     fn all(dice: &SeededRng) -> Vec<(Instant, Self)> {
         let pick = |count: usize| usize::try_from(dice.below(count as u64)).unwrap_or(0);
         let trap = |ms| {

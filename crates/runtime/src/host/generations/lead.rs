@@ -218,7 +218,7 @@ impl Lead {
         Ok(Outcome::AtRest)
     }
 
-    /// Applies new orders to a running generation. Returns if the generation is to be abandoned.
+    /// Applies new orders to a running generation. Returns only when the generation must be abandoned.
     async fn follow(&self, orders: &mut Orders, layout: &Placement, stop: &impl Fn()) -> Outcome {
         let mut deadline = None;
         while deadline.is_none_or(|deadline| Instant::now() < deadline) {
