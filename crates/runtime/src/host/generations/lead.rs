@@ -55,7 +55,7 @@ struct Started {
     on_trial: bool,
 }
 
-/// The coordinator. It is idle in all slots but one.
+/// The coordinator of generations. It is idle in all slots but one.
 pub(super) struct Lead {
     pub context: Rc<Context>,
     pub gate: Arc<Gate>,

@@ -101,7 +101,7 @@ pub(super) struct Status {
     pub misread: String,
     /// True if this slot coordinates the topology.
     pub leads: bool,
-    /// The time since which the next generation waits, and its reason.
+    /// The time at which the next generation began to wait, and the reason.
     pub waiting: Option<(Instant, String)>,
     pub running: Option<CoordinatorHandle>,
     /// The statistics of the last generation that ended.
