@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Timer, Timestamp, Tuple, Value,
+};
 use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
 
 use crate::changes::{Latest, Retractable, split_weight};
 use crate::inspect::{Decoder, decode};
 use crate::keyed::{Counts, Keyed};
+use crate::legacy;
 use crate::transform::Transformer;
 
 pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>];
@@ -42,6 +45,13 @@ impl Group {
     fn result(&self, key: &[Value], aggregation: &Aggregation) -> Option<Vec<Value>> {
         let mut result = key.to_vec();
         aggregation.finish(&self.accumulators, &mut result).ok().map(|()| result)
+    }
+
+    /// Adds the rows of another group.
+    fn merge(&mut self, mut other: Self, aggregation: &Aggregation) {
+        [&mut *self, &mut other].into_iter().for_each(|group| group.upgrade(aggregation));
+        // Both belong to the same aggregates, so a merge cannot fail.
+        self.accumulators.iter_mut().zip(&other.accumulators).for_each(|(own, other)| _ = own.merge(other));
     }
 
     /// Converts the accumulators of an earlier release, or of the query before an update.
@@ -141,6 +151,43 @@ impl Bolt for GroupBolt {
             lasting.add(out, count as i64)
         });
         self.transformer.prepare(context)
+    }
+
+    fn rekeys(&self) -> bool {
+        !self.aggregation.json_keys.is_empty()
+    }
+
+    /// Release 0.2.0 kept `1.0` and `1` as two keys. The first joins the second, which may belong to another task.
+    fn rekey(
+        &mut self,
+        (mut old, old_group): (StateStore, KeyGroup),
+        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let (values, lasting) = (self.keyed.values(), self.lasting());
+        for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(legacy::STATE, old_group)? {
+            let canonical = self.aggregation.canonical(&key);
+            if *canonical == *key {
+                continue;
+            }
+            if let Some(own) = group_of(&key) {
+                out.set_key_group(own);
+                let removed = values.remove(out, &key)?;
+                lasting.add(out, -i64::from(removed.is_some_and(|group| group.expires.is_none())))?;
+            }
+            let Some(own) = group_of(&canonical) else { continue };
+            out.set_key_group(own);
+            if let Some(known) = values.get_mut(out, &canonical)? {
+                known.merge(group, &self.aggregation);
+                continue;
+            }
+            match group.expires {
+                Some(at) => self.keyed.timers().set(out, &canonical, Timestamp::from_micros(at))?,
+                None => lasting.add(out, 1)?,
+            }
+            values.insert(out, &canonical, group)?;
+        }
+        Ok(())
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

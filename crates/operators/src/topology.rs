@@ -5,7 +5,7 @@ use std::sync::Arc;
 use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
 use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
-use squall_types::topology::{Component, Execution, Kind};
+use squall_types::topology::{Component, EARLIER_STATE_SETTING, Execution, Kind};
 
 use crate::call::CallBolt;
 use crate::changes::{self, CHANGES, Constants, MapChanges, Output, OverBolt, PairBolt, ReduceBolt, TemporalBolt};
@@ -82,6 +82,10 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
         }
         if let Some(version) = stage.state_version() {
             bolt = bolt.state_version(version, version);
+        }
+        let earlier = stage.earlier_versions().map(|(version, added)| (version.to_string(), added.into()));
+        if let Some(earlier) = Some(serde_json::Map::from_iter(earlier)).filter(|earlier| !earlier.is_empty()) {
+            bolt = bolt.config(EARLIER_STATE_SETTING, earlier);
         }
         for (input, (component, stream)) in inputs.iter().enumerate() {
             let stream = (component.as_str(), stream.as_str());

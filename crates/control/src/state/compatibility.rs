@@ -9,9 +9,11 @@ use crate::Refusal;
 
 /// Checks that the new version can read the old version's keyed state, as far as their descriptions show.
 ///
+/// `allows_additions` accepts the [earlier versions](Component::additions_since) that a component lists.
+///
 /// # Errors
 /// Fails if the key groups, a component's keying, a state version or a table's entry type are incompatible.
-pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(), Refusal> {
+pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, allows_additions: bool) -> Result<(), Refusal> {
     let (current, asked) = (old.topology().key_groups, new.topology().key_groups);
     if current != asked {
         return Err(Refusal::KeyGroupsChanged { name: name.clone(), current, asked });
@@ -26,20 +28,21 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked) -> Result<(
         if before != after {
             return Err(Refusal::KeyingChanged { name: name.clone(), component: component.id.clone() });
         }
-        check_readable(name, component, new.component(at))?;
+        let is_extended = allows_additions && new.component(at).additions_since(component.state.version).is_some();
+        check_readable(name, component, new.component(at), is_extended)?;
     }
     Ok(())
 }
 
 /// Checks that a component can read the state of its counterpart in the old version.
-fn check_readable(name: &TopologyName, old: &Component, new: &Component) -> Result<(), Refusal> {
+fn check_readable(name: &TopologyName, old: &Component, new: &Component, is_extended: bool) -> Result<(), Refusal> {
     let (kept, StateFormat { version, reads_from }) = (old.state.version, new.state);
-    if !(reads_from..=version).contains(&kept) {
+    if !is_extended && !(reads_from..=version).contains(&kept) {
         let (name, component) = (name.clone(), old.id.clone());
         return Err(Refusal::StateUnreadable { name, component, kept, reads_from, reads_to: version });
     }
     // By raising the state version, the author declares that the old entries are readable, whatever their types.
-    if kept < version {
+    if !is_extended && kept < version {
         return Ok(());
     }
     let mismatch = |(table, kept): (&Arc<str>, &Entry)| {

@@ -210,7 +210,8 @@ impl State {
             return Err(Refusal::ClusterChanged { name: name.clone() });
         }
         let shape = version.shape(name, &BTreeMap::new())?;
-        takes_over(name, deployed.shape.checked(), shape.checked())?;
+        // Masters below this level refuse additions, and all replicas must decide alike.
+        takes_over(name, deployed.shape.checked(), shape.checked(), self.level >= Supported::FINISHED)?;
         Ok(Deployed {
             shape: Arc::new(shape),
             lifecycle: if inactive { Lifecycle::Inactive } else { deployed.lifecycle },

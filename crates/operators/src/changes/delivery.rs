@@ -1,8 +1,7 @@
 //! Turns changes into the rows that a sink, a view or an alert reads.
 //!
-//! With checkpoints, the bolt emits the net change of each checkpoint just before its barrier. A key then has at most one
-//! removed and one added row, whatever the order in which they arrived. Without checkpoints no such moment exists, so the
-//! bolt stores each key's rows.
+//! The bolt emits the net change just before each barrier. A key then has at most one removed and one added row, whatever
+//! the order in which they arrived. In a topology without barriers no such moment exists, so the bolt stores each key's rows.
 
 use hashbrown::HashMap;
 use squall::{
@@ -70,7 +69,7 @@ pub fn add_delivery<'a>(
         fields: fields.clone(),
         key: key.clone(),
         has_key,
-        has_checkpoints: false,
+        has_barriers: false,
         state: None,
         only: Vec::new(),
         positions: HashMap::new(),
@@ -102,7 +101,7 @@ struct DeliveryBolt {
     fields: Vec<String>,
     key: Vec<usize>,
     has_key: bool,
-    has_checkpoints: bool,
+    has_barriers: bool,
     state: Option<(ValueState<Weighted>, StoredTimers)>,
     /// The rows of the empty key, for which there is no keyed state.
     only: Weighted,
@@ -125,6 +124,25 @@ impl DeliveryBolt {
                 after.into_iter().for_each(|row| emit(row, &[Value::Int(1)]));
             }
         }
+    }
+
+    /// Emits or stores the pending changes.
+    fn deliver(&mut self, out: &mut Collector<'_>) -> Result {
+        let is_final = self.delivery == Delivery::Final;
+        if self.pending.is_empty() {
+            return Ok(());
+        }
+        self.positions.clear();
+        for (group, key, changes) in std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty()) {
+            if is_final || (self.has_key && !self.has_barriers) {
+                out.set_key_group(group);
+                self.store(&key, &changes, out)?;
+            } else {
+                let copies = if self.has_key { 1 } else { changes[0].1.abs() };
+                (0..copies).for_each(|_| self.emit(newest(&changes, -1), newest(&changes, 1), out));
+            }
+        }
+        Ok(())
     }
 
     /// Adds changes to the stored rows of a key, and emits its new row.
@@ -162,7 +180,7 @@ impl Bolt for DeliveryBolt {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.has_checkpoints = context.has_checkpoints();
+        self.has_barriers = super::has_barriers(context);
         if !self.key.is_empty() {
             self.state = Some((context.value_state("rows")?.compact(), context.stored_timers("end")?));
         }
@@ -186,21 +204,13 @@ impl Bolt for DeliveryBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        let is_final = self.delivery == Delivery::Final;
-        if self.pending.is_empty() || (self.has_checkpoints && !is_final && !out.is_at_barrier()) {
-            return Ok(());
-        }
-        self.positions.clear();
-        for (group, key, changes) in std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty()) {
-            if is_final || (self.has_key && !self.has_checkpoints) {
-                out.set_key_group(group);
-                self.store(&key, &changes, out)?;
-            } else {
-                let copies = if self.has_key { 1 } else { changes[0].1.abs() };
-                (0..copies).for_each(|_| self.emit(newest(&changes, -1), newest(&changes, 1), out));
-            }
-        }
-        Ok(())
+        let waits = self.has_barriers && self.delivery != Delivery::Final && !out.is_at_barrier();
+        if waits { Ok(()) } else { self.deliver(out) }
+    }
+
+    /// All changes precede the end of input, and a reader may finish its output there.
+    fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
+        if watermark == Timestamp::MAX { self.deliver(out) } else { Ok(()) }
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {

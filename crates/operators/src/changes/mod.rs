@@ -42,6 +42,11 @@ pub const WEIGHT: &str = squall_sql::stage::WEIGHT;
 /// The error of a call before `prepare`.
 const UNPREPARED: &str = "the bolt is not prepared";
 
+/// Returns `true` if the topology sends barriers, with or without checkpoints.
+fn has_barriers(context: &squall::BoltContext<'_>) -> bool {
+    context.has_checkpoints() || context.config().contains_key(squall_types::topology::BARRIERS_SETTING)
+}
+
 /// Returns the fields of a stream of changes.
 pub(crate) fn with_weight(columns: &[String]) -> impl Iterator<Item = &str> {
     columns.iter().map(String::as_str).chain([WEIGHT])

@@ -16,12 +16,12 @@ pub(crate) struct Output {
     /// The rows that have failed since the last report, with their weights and reasons. A row that is removed again was
     /// never part of a checkpoint's result, so it is not rejected.
     failures: BTreeMap<Vec<Value>, (i64, String)>,
-    has_checkpoints: bool,
+    has_barriers: bool,
 }
 
 impl Output {
     pub fn new(transformer: Transformer) -> Self {
-        Self { transformer, failures: BTreeMap::new(), has_checkpoints: false }
+        Self { transformer, failures: BTreeMap::new(), has_barriers: false }
     }
 
     pub fn declare(&self, streams: &mut Declarer) {
@@ -29,7 +29,7 @@ impl Output {
     }
 
     pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.has_checkpoints = context.has_checkpoints();
+        self.has_barriers = super::has_barriers(context);
         self.transformer.prepare(context)
     }
 
@@ -64,7 +64,7 @@ impl Output {
     }
 
     pub fn flush(&mut self, out: &mut Collector<'_>) {
-        if !self.has_checkpoints || out.is_at_barrier() || self.failures.len() >= MAX_FAILURES {
+        if !self.has_barriers || out.is_at_barrier() || self.failures.len() >= MAX_FAILURES {
             let failures = std::mem::take(&mut self.failures).into_iter().filter(|(_, (weight, _))| *weight > 0);
             failures.for_each(|(row, (_, reason))| self.transformer.reject(&row, &reason, out));
         }

@@ -20,5 +20,6 @@ mod recovery;
 mod state;
 mod tables;
 mod types;
+mod updates;
 mod upserts;
 mod wiring;

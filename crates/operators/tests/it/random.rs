@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use squall::testing::{CompleteOptions, EPOCH, Mock, complete_topology};
+use squall::testing::{CompleteOptions, EPOCH, Mock, complete_with_updates};
 use squall::{Checkpoints, Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder, Value};
 use squall_operators::{CHANGES, Delivery, QueryOptions, WEIGHT, add_delivery, add_query};
 use squall_sql::{Catalog, StreamSchema};
@@ -124,15 +124,38 @@ fn history(random: &mut Random, has_changes: bool) -> (Mock, Vec<Vec<Vec<Value>>
     (mock, rounds)
 }
 
+/// Returns the topology of a query. The seed selects checkpoints, barriers alone or neither, and the memory for state.
+fn topology(query: &squall_sql::Query, seed: u64, random: &mut Random) -> TopologyBuilder {
+    let (mut builder, mut options, output) = (TopologyBuilder::new("random"), QueryOptions::default(), query.output());
+    for name in STREAMS {
+        builder.spout(name, move || Input { has_changes: name != "a" });
+    }
+    (options.parallelism, options.tasks) = (Some(1 + random.below(2) as u32), Some(2 + random.below(3) as u32));
+    add_query(&mut builder, "q", query, options);
+    if output.has_changes {
+        let (inputs, key) = ([("q".into(), CHANGES.into())], output.unique_keys().next().map(Vec::as_slice));
+        add_delivery(&mut builder, "net", &inputs, (&output.columns, key), Delivery::Changes);
+    }
+    if seed % 3 != 1 {
+        builder.checkpoints(Checkpoints::new(Duration::from_secs(3)));
+    } else if seed % 12 == 1 {
+        builder.config(squall_types::topology::BARRIERS_SETTING, true);
+    }
+    if seed.is_multiple_of(2) {
+        // With this little memory, all state passes through runs and files.
+        builder.config(squall::STATE_MEMORY_SETTING, "1KiB");
+    }
+    builder
+}
+
 /// Runs a query over the input of a seed. Returns the first difference from PostgreSQL.
 fn difference(postgres: &Postgres, sql: &str, seed: u64) -> Option<String> {
-    let (mut random, mut catalog, mut builder) = (Random(seed), Catalog::default(), TopologyBuilder::new("random"));
+    let (mut random, mut catalog) = (Random(seed), Catalog::default());
     let (mut settings, mut script) = (CompleteOptions::new().seed(seed), vec![String::new(); ROUNDS]);
     for name in STREAMS {
         let (has_changes, schema) =
             (name != "a", StreamSchema::new(["k", "n", "m"].map(|it| Column::new(it, DataType::Int)).into()));
         catalog.streams.insert(name.into(), if has_changes { schema.with_changes(None) } else { schema });
-        builder.spout(name, move || Input { has_changes });
         let (mock, rounds) = history(&mut random, has_changes);
         settings = settings.mock(name, mock);
         for (script, rows) in script.iter_mut().zip(rounds) {
@@ -148,22 +171,13 @@ fn difference(postgres: &Postgres, sql: &str, seed: u64) -> Option<String> {
         Ok(query) => query,
         Err(errors) => return Some(format!("{errors:?}")),
     };
-    let mut options = QueryOptions::default();
-    (options.parallelism, options.tasks) = (Some(1 + random.below(2) as u32), Some(2 + random.below(2) as u32));
-    add_query(&mut builder, "q", &query, options);
-    let output = query.output();
-    if output.has_changes {
-        let key = output.unique_keys().next().map(Vec::as_slice);
-        add_delivery(&mut builder, "net", &[("q".into(), CHANGES.into())], (&output.columns, key), Delivery::Changes);
-    }
-    let (has_checkpoints, crashes) = (seed % 3 != 1, seed % 3 == 2);
-    if has_checkpoints {
-        builder.checkpoints(Checkpoints::new(Duration::from_secs(3)));
-    }
+    let (output, crashes) = (query.output(), seed % 3 == 2);
     if crashes {
         settings = settings.crash_at(ROUND + Duration::from_millis(random.below(4_000) as u64));
     }
-    let done = complete_topology(builder, settings).expect("it runs");
+    // After a crash, the query continues with other numbers of executors and tasks.
+    let [first, rescaled] = [(); 2].map(|()| topology(&query, seed, &mut random));
+    let done = complete_with_updates(first, [rescaled], settings).expect("it runs");
     let errors: Vec<_> = done.metrics().components.iter().filter_map(|it| it.total.errors.last.clone()).collect();
     if !errors.is_empty() || !rejected(&done).is_empty() {
         return Some(format!("{errors:?} {:?}", rejected(&done)));
@@ -192,6 +206,9 @@ fn difference(postgres: &Postgres, sql: &str, seed: u64) -> Option<String> {
 fn check(seeds: std::ops::Range<u64>) {
     let (postgres, mut failures) = (Postgres::start(), Vec::new());
     for seed in seeds {
+        if seed % 250 == 249 {
+            eprintln!("seed {seed}, after {} failure(s): {failures:?}", failures.len());
+        }
         let mut query = generate(&mut Random(seed), 2);
         let Some(mut found) = difference(&postgres, &query.sql, seed) else { continue };
         let failing = |part: &Query| Some((part.clone(), difference(&postgres, &part.sql, seed)?));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use squall::testing::{CompleteOptions, Mock, assert_same_rows, complete_topology};
 use squall::{Declarer, Next, Result, Runner, Spout, SpoutCollector, SpoutContext, TopologyBuilder, Value};
-use squall_operators::{OPEN_WINDOWS, QueryOptions, add_query};
+use squall_operators::{CHANGES, Delivery, OPEN_WINDOWS, QueryOptions, add_delivery, add_query};
 
 use crate::common::{FIELDS, Pipeline, event, plan, rows};
 
@@ -112,4 +112,21 @@ fn mistakes_in_the_topology_prevent_its_start() {
     let mut ttl = Pipeline::new(1, 1);
     ttl.options.ttl = Some(Duration::from_secs(1));
     assert!(error(ttl, "SELECT n FROM a").contains("ttl applies only"));
+}
+
+#[test]
+fn without_checkpoints_barriers_give_a_reader_consistent_net_changes() {
+    let sql = "SELECT sum(total) AS total, count(*) AS accounts FROM (SELECT id, sum(n) AS total FROM \
+               (SELECT n AS id, n FROM a UNION ALL SELECT -n, -n FROM a) e GROUP BY id) t";
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.parallelism = Some(3);
+    let mut pipeline = pipeline.query("q", sql);
+    let (inputs, result) = ([("q".to_owned(), CHANGES.to_owned())], &pipeline.catalog.streams["q"]);
+    add_delivery(&mut pipeline.builder, "net", &inputs, (&result.columns, Some(&[][..])), Delivery::Upserts);
+    pipeline.builder.config(squall_types::topology::BARRIERS_SETTING, true);
+    let input = (1..=100).fold(Mock::new(), |mock, n| mock.wait(Duration::from_millis(7)).row(event("x", n, 0)));
+    let delivered = rows(&pipeline.run(input, Mock::new()), "net");
+    assert!((5..=10).contains(&delivered.len()), "{delivered:?}");
+    assert!(delivered.iter().all(|row| row[0] == 0.into() || row[1] == 0.into()), "{delivered:?}");
+    assert_eq!(delivered.last().map(|row| &row[1]), Some(&200.into()), "the last barrier follows the last row");
 }

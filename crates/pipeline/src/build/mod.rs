@@ -108,6 +108,12 @@ impl Pipeline {
                 problems.into_error(&self.quotable)
             })?;
         }
+        let reads_changes =
+            self.components.iter().any(|it| builder.reading(it).is_some_and(|it| it.delivery != Delivery::Final));
+        if reads_changes && matches!(target, Target::Local | Target::Resumable) {
+            // Without checkpoints, these let readers get net changes all the same.
+            builder.topology.config(squall_types::topology::BARRIERS_SETTING, true);
+        }
         Ok(builder.topology)
     }
 }

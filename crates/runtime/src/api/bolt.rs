@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use squall_engine::state::Timer;
-use squall_types::{Timestamp, Tuple};
+use squall_engine::state::{StateStore, Timer};
+use squall_types::{KeyGroup, Timestamp, Tuple, Value};
 
 use super::{BoltContext, Collector, Declarer, Result};
 
@@ -104,6 +104,26 @@ pub trait Bolt: Send + 'static {
     /// then receives all rows between two flushes. Called once, after `prepare`.
     fn buffers_rows(&self) -> bool {
         false
+    }
+
+    /// Returns `true` if the bolt needs [`rekey`](Self::rekey). Called once, after `prepare`.
+    #[doc(hidden)]
+    fn rekeys(&self) -> bool {
+        false
+    }
+
+    /// Called after a checkpoint is restored, for each key group with in-memory tables, whichever task it belongs to.
+    ///
+    /// `old` is a copy of those tables and their group. `group_of` returns a key's group if it belongs to this task.
+    #[doc(hidden)]
+    fn rekey(
+        &mut self,
+        old: (StateStore, KeyGroup),
+        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let _ = (old, group_of, out);
+        Ok(())
     }
 
     /// Called once on graceful shutdown.

@@ -5,13 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use squall_engine::event_time::BoltClock;
-use squall_engine::state::TimeDomain;
+use squall_engine::groups::KeyGroups;
+use squall_engine::hash::key_hash;
+use squall_engine::state::{StateStore, TimeDomain};
 use squall_state::{StoredError, TaskState};
-use squall_types::topology::{Checked, Keying};
-use squall_types::{Code, Mark, TaskId, Timestamp};
+use squall_types::topology::{Checked, Keying, groups_dealt};
+use squall_types::{Code, Mark, TaskId, Timestamp, Value};
 
+use super::chain::Chain;
 use super::driver::{Head, Lane};
-use crate::api::Failure;
+use super::node::Node;
+use crate::api::{Collector, Failure, Row};
 use crate::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
 use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
 use crate::output::target::FlushPolicy;
@@ -87,6 +91,7 @@ impl<H: Head> Lane<H> {
         let restored = async {
             for node in 0..self.chain.nodes.len() {
                 self.restore_node(&checkpoints, node).await?;
+                self.rekey_node(&checkpoints, node).await?;
             }
             H::restore(self, &checkpoints)
         };
@@ -136,6 +141,38 @@ impl<H: Head> Lane<H> {
                 let (runs, horizons) =
                     load_runs(participant.store(), &pool, saved, groups, downloads).await.map_err(unreadable)?;
                 cell.state.stored.adopt(runs, horizons);
+            }
+        }
+        Ok(())
+    }
+
+    /// Shows the in-memory tables of a node's whole component to each of its tasks that [rekeys](crate::Bolt::rekeys).
+    async fn rekey_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
+        let LaneCheckpoints { participant, topology, .. } = checkpoints;
+        let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
+        let Chain { nodes, run, .. } = &mut self.chain;
+        let Node { tasks, outputs, .. } = &mut nodes[node];
+        for (number, cell) in (0..).zip(tasks) {
+            if !cell.bolt.rekeys() {
+                continue;
+            }
+            let (task, (component, position)) = (cell.info.task, checkpoints.locate(cell.info.task));
+            let groups = KeyGroups::new(topology.topology().key_groups, topology.tasks_of(component).count());
+            let own = groups_dealt(groups.groups(), groups.tasks(), position);
+            let group_of = |key: &[Value]| {
+                let group = groups.group_of(key_hash(key, &Vec::from_iter((0_u16..).take(key.len()))));
+                own.contains(&group.get()).then_some(group)
+            };
+            let unreadable = |error: crate::store::StoreError| checkpoints.restore_error(task, error.code(), &error);
+            let failed = |cause: &dyn std::fmt::Display| checkpoints.restore_error(task, STATE_FAILED, cause);
+            for index in 0..groups.tasks() {
+                let mut reader = manifest.read_state(participant.store().clone(), topology, component, index);
+                while let Some((group, bytes)) = retry!(reader.next()).map_err(unreadable)? {
+                    let mut old = StateStore::new(groups.groups(), 0);
+                    old.restore(group, &bytes).map_err(|error| failed(&error))?;
+                    let mut out = Collector { outputs, state: &mut cell.state, run, row: Row::none(number) };
+                    cell.bolt.rekey((old, group), &group_of, &mut out).map_err(|error| failed(&error.said()))?;
+                }
             }
         }
         Ok(())

@@ -456,6 +456,12 @@ impl<H: Head> Lane<H> {
                 let checkpoints = checkpoints.clone();
                 Box::pin(self.pass_barrier(&checkpoints, number)).await;
             }
+            (Mark::Barrier(_), None) => {
+                self.chain.run.is_at_barrier = true;
+                self.flush_bolts().await;
+                self.chain.run.is_at_barrier = false;
+                self.forward_mark(mark).await;
+            }
             (Mark::Floor(_) | Mark::Rewind(_), _) => {
                 for node in 0..self.chain.nodes.len() {
                     self.chain.note_mark(node, self.chain.mark_for(node, mark));

@@ -64,6 +64,7 @@ impl SpoutHead {
     pub fn new(inbox: Arc<Inbox<AckBatch>>, cells: Vec<Box<dyn SpoutCell>>, control: &Control) -> Self {
         control.add_spout_lane();
         control.spout_lane_opened();
+        control.barriers.iter().for_each(|barriers| barriers.add_lane());
         Self {
             inbox,
             watermarks: Watermarks::new(cells.len()),
@@ -168,7 +169,7 @@ impl Head for SpoutHead {
             lane.head.cells.iter_mut().filter(|cell| cell.task() == task).for_each(|cell| cell.kill(&mut env));
         }
         lane.follow_upgrade().await;
-        let mut called = lane.follow_checkpoints().await;
+        let mut called = lane.follow_checkpoints().await | lane.follow_barriers().await;
         for index in 0..lane.head.cells.len() {
             if lane.head.may_emit(&*lane.head.cells[index], &lane.control)
                 && lane.head.cells[index].take_due(lane.chain.now_ns())
@@ -202,7 +203,9 @@ impl Head for SpoutHead {
             Due::At(ns) | Due::After(ns) if head.may_emit(&**cell, &lane.control) => Some(ns),
             _ => None,
         });
-        let next_ns = calls.chain(deadline_ns).chain(head.quiesce_by_ns).chain(head.next_deadline()).min();
+        let barrier_ns = lane.control.barriers.as_ref().and_then(|barriers| barriers.next_ns(head.barrier));
+        let next_ns =
+            calls.chain(barrier_ns).chain(deadline_ns).chain(head.quiesce_by_ns).chain(head.next_deadline()).min();
         head.inbox.wait(next_ns.map(|ns| lane.chain.run.clock.instant(ns)), true).await;
     }
 

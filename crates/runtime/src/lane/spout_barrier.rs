@@ -46,6 +46,18 @@ impl Lane<SpoutHead> {
         records.is_some()
     }
 
+    /// Sends the next barrier of a topology without checkpoints. Returns `true` if one was due.
+    pub(super) async fn follow_barriers(&mut self) -> bool {
+        let due = self.control.barriers.as_ref().map(|barriers| barriers.due(self.chain.now_ns()));
+        if due <= Some(self.head.barrier) {
+            return false;
+        }
+        self.head.barrier += 1;
+        self.pass_mark(Mark::Barrier(self.head.barrier)).await;
+        self.control.barriers.iter().for_each(|barriers| barriers.sent(self.head.barrier));
+        true
+    }
+
     /// Commits the saved positions if their checkpoint has become durable.
     pub(super) fn commit_sources(&mut self) {
         if let Some(progress) = self.progress().filter(|progress| progress.committed > self.head.committed) {

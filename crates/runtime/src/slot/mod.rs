@@ -489,6 +489,10 @@ impl Slot {
     /// later, and what they have under way leads through this one.
     async fn is_done_for_all(&self) {
         const QUIET: Duration = Duration::from_millis(100);
+        if self.pool.control.barriers.is_some() {
+            self.at_rest().await;
+            self.pool.control.send_last_barrier().await;
+        }
         loop {
             self.at_rest().await;
             if !self.peers.as_ref().is_some_and(|peers| peers.common.is_sent_to()) {

@@ -43,8 +43,9 @@ impl LanePool {
         crate::panics::install();
         let clock = options.epoch.map_or_else(Clock::system, Clock::starting_at);
         health.set_deadlines(Deadlines::of(&program.topology)?);
+        let has_barriers = program.topology.topology().config.contains_key(squall_types::topology::BARRIERS_SETTING);
         let control = Control::new(options.feedback_limit).with_health(health);
-        let control = Arc::new(control.with_participant(program.participant.clone()));
+        let control = Arc::new(control.with_participant(program.participant.clone()).with_barriers(has_barriers));
         let shared_routes = Arc::new(SharedRoutes::new(routing));
         let state = super::state::pool(program, options)?;
         let assembler = Assembler::new(program, options, clock, state, control.clone(), shared_routes.clone());

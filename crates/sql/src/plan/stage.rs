@@ -141,6 +141,8 @@ pub enum Operator {
 pub struct Aggregation {
     /// The number of key columns. A query without keys gets one constant key.
     pub keys: usize,
+    /// The positions of the keys that are JSON values.
+    pub json_keys: Vec<usize>,
     /// The aggregates, each with one argument column.
     pub aggregates: Vec<Aggregate>,
 }
@@ -149,6 +151,13 @@ impl Aggregation {
     /// Returns the accumulators of an empty group.
     pub fn start(&self) -> impl Iterator<Item = Accumulator> {
         self.aggregates.iter().map(Aggregate::start)
+    }
+
+    /// Returns a key in the form in which rows are grouped, where `1.0` in a JSON value is `1`.
+    pub fn canonical(&self, key: &[Value]) -> Vec<Value> {
+        let value =
+            |(at, value)| if self.json_keys.contains(&at) { json_edit::canonical(value) } else { Value::clone(value) };
+        key.iter().enumerate().map(value).collect()
     }
 
     /// Gives a stored group an empty accumulator for each aggregate that an update has added.

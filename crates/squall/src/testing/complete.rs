@@ -237,10 +237,27 @@ impl Completed {
 ///
 /// # Errors
 /// Fails if the topology or a mock is invalid, a component fails to start, or the time limit is reached.
-pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions) -> Result<Completed, CompleteError> {
-    let mocks = put_mocks(&mut builder, &options)?;
-    options.faults.inject(&mut builder, true)?;
-    let program = builder.build()?;
+pub fn complete_topology(builder: TopologyBuilder, options: CompleteOptions) -> Result<Completed, CompleteError> {
+    complete_with_updates(builder, [], options)
+}
+
+/// Like [`complete_topology`], but each [crash](CompleteOptions::crash_at) restores the checkpoint with the next of
+/// `updates`, while there is one. This tests that state survives a change of the code or of the number of tasks.
+///
+/// # Errors
+/// Fails as [`complete_topology`] does, or if a version cannot restore the checkpoint.
+pub fn complete_with_updates(
+    builder: TopologyBuilder,
+    updates: impl IntoIterator<Item = TopologyBuilder>,
+    options: CompleteOptions,
+) -> Result<Completed, CompleteError> {
+    let (mut mocks, mut programs) = (BTreeMap::new(), Vec::new());
+    for mut builder in [builder].into_iter().chain(updates).take(options.crashes.len() + 1) {
+        put_mocks(&mut builder, &options, &mut mocks)?;
+        options.faults.inject(&mut builder, true)?;
+        programs.push(builder.build()?);
+    }
+    let program = &programs[0];
     let capture = Arc::new(Capture::new(options.epoch));
     let slot_options = Options {
         one_thread: true,
@@ -251,9 +268,9 @@ pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions)
     };
     let has_checkpoints = program.topology().topology().checkpoints.is_some();
     let Ran { metrics, books, elapsed, rollbacks } = if has_checkpoints {
-        simulate(|| crashes::run(&program, &slot_options, &options, &capture))?
+        simulate(|| crashes::run(&programs, &slot_options, &options, &capture))?
     } else if options.crashes.is_empty() {
-        simulate(|| run(&program, &slot_options, &options))?
+        simulate(|| run(program, &slot_options, &options))?
     } else {
         let (component, task) = (program.topology().component(0).id.clone(), TaskId::new(1));
         let what = "crash_at needs a topology with checkpoints; call `checkpoints` on its builder".to_owned();
@@ -265,10 +282,12 @@ pub fn complete_topology(mut builder: TopologyBuilder, options: CompleteOptions)
     let seen = capture.take();
     let mut rows = Capture::by_stream(seen.rows);
     let mut roots = BTreeMap::new();
-    for (index, component) in program.topology().components().iter().enumerate() {
+    for component in programs.iter().flat_map(|program| program.topology().components()) {
         for stream in &component.streams {
             rows.entry((component.id.clone(), stream.id.clone())).or_default();
         }
+    }
+    for (index, component) in program.topology().components().iter().enumerate() {
         if component.kind == Kind::Spout {
             let of_spout = match mocks.get(&component.id) {
                 Some(mock) => mock.roots(),
@@ -297,20 +316,21 @@ fn as_roots(settled: &[(u64, Outcome)]) -> Vec<Root> {
 fn put_mocks(
     builder: &mut TopologyBuilder,
     options: &CompleteOptions,
-) -> Result<BTreeMap<ComponentId, Shared>, CompleteError> {
+    mocks: &mut BTreeMap<ComponentId, Shared>,
+) -> Result<(), CompleteError> {
     let tracked = builder.topology().is_tracked();
-    let mut mocks = BTreeMap::new();
+    let earlier = std::mem::take(mocks);
     for (spout, mock) in &options.mocks {
         let (component, code) = builder.code_mut(spout)?;
         if component.kind != Kind::Spout {
             return Err(CompleteError::NotASpout { component: spout.clone() });
         }
         check(component, mock)?;
-        let shared = Shared::new(mock.clone(), tracked);
+        let shared = earlier.get(spout).cloned().unwrap_or_else(|| Shared::new(mock.clone(), tracked));
         mocks.insert(spout.clone(), shared.clone());
         *code = Code::spout(move || shared.spout()).rewindable();
     }
-    Ok(mocks)
+    Ok(())
 }
 
 /// Validates mock rows before the run, which would otherwise reject them repeatedly.

@@ -12,13 +12,16 @@ use super::rows::Capture;
 use crate::run::{Rollbacks, record_fatal};
 
 /// Runs generations until the topology finishes or fails for good. Rolled-back rows are removed from `capture`.
+///
+/// Each crash moves on to the next of `programs`, if there is one.
 pub(super) async fn run(
-    program: &Program,
+    programs: &[Program],
     slot_options: &Options,
     options: &CompleteOptions,
     capture: &Capture,
 ) -> Result<Ran, CompleteError> {
-    let (program, began) = (program.clone().with_default_store(), Instant::now());
+    let (mut program, began) = (programs[0].clone().with_default_store(), Instant::now());
+    let mut updates = programs[1..].iter();
     let mut crashes: Vec<Duration> = options.crashes.iter().copied().chain(options.faults.kill_times()).collect();
     crashes.sort_unstable_by(|a, b| b.cmp(a));
     let (mut policy, mut rollbacks) = (Rollbacks::default(), 0);
@@ -35,6 +38,9 @@ pub(super) async fn run(
                 let pending = run.slot.kill().await.left;
                 next_crash.ok_or(CompleteError::Unfinished { limit: options.limit, pending })?;
                 crashes.pop();
+                if let Some(update) = updates.next() {
+                    program = update.clone().with_store(program.checkpoint_storage().store().clone());
+                }
                 rollbacks += 1;
                 continue;
             }

@@ -280,7 +280,7 @@ mod spout_harness;
 mod time;
 
 pub use bolt_harness::{BoltHarness, Executed, Reacted, RowNumber, RowOutcome};
-pub use complete::{CompleteOptions, Completed, Root, RootOutcome, complete_topology};
+pub use complete::{CompleteOptions, Completed, Root, RootOutcome, complete_topology, complete_with_updates};
 pub use error::CompleteError;
 pub use faults::Faults;
 pub use mock::Mock;

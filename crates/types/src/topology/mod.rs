@@ -27,7 +27,8 @@ pub use checkpoint_store::CheckpointStore;
 pub use checkpoints::Checkpoints;
 pub use keying::{Keying, NotKeyed};
 pub use model::{
-    Component, Config, Delivery, Execution, Fields, Grouping, Input, Kind, Resources, StateFormat, StreamDecl, Topology,
+    BARRIERS_SETTING, Component, Config, Delivery, EARLIER_STATE_SETTING, Execution, Fields, Grouping, Input, Kind,
+    Resources, StateFormat, StreamDecl, Topology,
 };
 pub use names::Named;
 pub use overrides::NoSuchComponent;

@@ -185,6 +185,21 @@ pub struct Component {
     pub keeps: Tables,
 }
 
+/// The setting in which a bolt lists further state versions that it reads. It maps each to the parts that such state lacks.
+///
+/// The versions of a query's bolts are hashes, so the range in [`StateFormat`] cannot express this.
+pub const EARLIER_STATE_SETTING: &str = "squall.earlier_state";
+
+/// The setting that makes a topology in one process send barriers although it takes no checkpoints.
+pub const BARRIERS_SETTING: &str = "squall.barriers";
+
+impl Component {
+    /// Returns the parts that state of version `written` lacks, if the component [lists](EARLIER_STATE_SETTING) that version.
+    pub fn additions_since(&self, written: u32) -> Option<&str> {
+        self.config.get(EARLIER_STATE_SETTING)?.get(written.to_string())?.as_str()
+    }
+}
+
 /// User-assigned versions of a component's keyed state. They let an incompatible upgrade be refused before it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateFormat {

@@ -41,7 +41,7 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: Upgrad
     }
     // A rollback in place is the way out of a version that never wrote a checkpoint. Slots check what they restore.
     if new.topology().checkpoints.is_some() && matches!(to, Target::Submitted(_)) {
-        squall_control::takes_over(name, old.shape().checked(), &new)?;
+        squall_control::takes_over(name, old.shape().checked(), &new, true)?;
     }
     Ok(())
 }
@@ -52,6 +52,15 @@ fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
     location(reader).and(location(writer)).is_some()
         && !reader.topology().config.contains_key(FORMAT_SETTING)
         && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
+}
+
+/// Describes the aggregates and columns that `new` adds to the state of `old`, if it adds any.
+fn additions(old: &Checked, new: &Checked) -> Option<String> {
+    let added = old.components().iter().filter_map(|old| {
+        let added = new.component(new.index_of(&old.id)?).additions_since(old.state.version)?;
+        Some(format!("{} keeps its state, and starts {added} from the update", old.id))
+    });
+    added.reduce(|a, b| format!("{a}; {b}"))
 }
 
 /// Returns a warning if one version cannot read the other's checkpoints. The old one must then not stay on standby.
@@ -66,6 +75,13 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
         let warning =
             "that version was built with Squall 0.2, and cannot start if the current one has committed a checkpoint";
         return Some(warning.to_owned());
+    }
+    if let Some(added) = additions(old.shape().checked(), &new) {
+        return Some(format!(
+            "{added}; this update cannot be rolled back, because version {} cannot read the extended state; run squall \
+             savepoint {name} first",
+            old.current().version
+        ));
     }
     cannot_read(old.shape().checked(), &new).then(|| {
         format!(
@@ -182,6 +198,23 @@ mod tests {
         history.done(Command::Submit(Box::new(edited(true))));
         assert_eq!(refusal(&history, version(masters(), "i64"), false), Some(CHECKPOINTS_LEFT_BEHIND));
         assert_eq!(refusal(&history, edited(false), false), None);
+    }
+
+    #[test]
+    fn an_update_that_adds_an_aggregate_is_admitted_and_reported() {
+        let edited = |earlier: Value| {
+            let submit = version(masters(), "i64");
+            let mut description: Value = serde_json::from_str(&submit.description).unwrap();
+            description["components"][1]["state"] = json!({ "version": 700_000, "reads_from": 700_000 });
+            description["components"][1]["config"][squall_types::topology::EARLIER_STATE_SETTING] = earlier;
+            Submit { description: description.to_string().into(), ..submit }
+        };
+        let history = running(masters());
+        assert_eq!(refusal(&history, edited(json!({ "1": "sum(n)" })), false), Some(Code::new(5031)));
+        assert_eq!(refusal(&history, edited(json!({ "0": "sum(n)" })), false), None);
+        let to = Target::Submitted(edited(json!({ "0": "sum(n)" })));
+        let warning = one_way(&history.state, &topology("words"), &to).unwrap();
+        assert!(warning.contains("keeps its state, and starts sum(n) from the update"), "{warning}");
     }
 
     #[test]

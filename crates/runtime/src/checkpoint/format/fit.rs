@@ -71,8 +71,9 @@ impl ComponentEntry {
         }
     }
 
-    /// Returns the reason why `new` cannot read the state that this component saved.
-    fn conflict(&self, new: &Self, saved: &[TaskEntry]) -> Option<String> {
+    /// Returns the reason why `new` cannot read the state that this component saved. `is_extended` tells that
+    /// `new` lists its state version as an earlier one.
+    fn conflict(&self, new: &Self, saved: &[TaskEntry], is_extended: bool) -> Option<String> {
         if self.key != new.key {
             return Some("its inputs are grouped by a different key".to_owned());
         }
@@ -81,16 +82,18 @@ impl ComponentEntry {
             return Some(format!("it has state that is not keyed, so it needs {old} tasks, not {new}"));
         }
         let (written, StateFormat { version, reads_from }) = (self.format.version, new.format);
-        if !(reads_from..=version).contains(&written) {
+        if !is_extended && !(reads_from..=version).contains(&written) {
             return Some(new.format.mismatch(written));
         }
         // Code with a higher state version has declared that it reads the older types. That is not enough for the state
         // store, whose unchanged entries keep their encoding through any number of versions.
         let is_stored = |table: &Entry| table.key.to_string().starts_with(STORED_FORM);
-        self.tables.iter().filter(|(_, old)| written == version || is_stored(old)).find_map(|(table, old)| {
-            let new = new.tables.get(table).filter(|new| !new.reads(old))?;
-            Some(format!("its table {table:?} holds {old}, but it reads {new}"))
-        })
+        self.tables.iter().filter(|(_, old)| written == version || is_extended || is_stored(old)).find_map(
+            |(table, old)| {
+                let new = new.tables.get(table).filter(|new| !new.reads(old))?;
+                Some(format!("its table {table:?} holds {old}, but it reads {new}"))
+            },
+        )
     }
 }
 
@@ -144,7 +147,8 @@ impl Manifest {
     fn check_component(&self, old: &ComponentEntry, topology: &Checked, index: usize) -> Result<(), StoreError> {
         let (before, now) = (self.key_groups, topology.topology().key_groups);
         let regrouped = (before != now).then(|| format!("it has {before} key groups, but the topology has {now}"));
-        let conflict = old.conflict(&ComponentEntry::of(topology, index), self.tasks_of(&old.name));
+        let is_extended = topology.component(index).additions_since(old.format.version).is_some();
+        let conflict = old.conflict(&ComponentEntry::of(topology, index), self.tasks_of(&old.name), is_extended);
         regrouped.or(conflict).map_or(Ok(()), |reason| {
             let message = format!("bolt {:?} cannot restore checkpoint {}: {reason}", old.name, self.id.number);
             Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))

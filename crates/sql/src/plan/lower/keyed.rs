@@ -76,7 +76,9 @@ impl Lowering<'_> {
 
     pub(super) fn aggregate(&mut self, plan: &Plan, input: &Plan, it: &Aggregation) -> Flow {
         let keys = it.keys.len().max(1);
-        let aggregation = stage::Aggregation { keys, aggregates: it.calls.iter().map(|(call, _)| *call).collect() };
+        let json_keys = (0..it.keys.len()).filter(|key| it.keys[*key].data_type == DataType::Json).collect();
+        let aggregation =
+            stage::Aggregation { keys, json_keys, aggregates: it.calls.iter().map(|(call, _)| *call).collect() };
         let key = |key: &Operand| match key.data_type {
             DataType::Json => Item::Json(Box::new(key.item.clone())),
             _ => key.item.clone(),

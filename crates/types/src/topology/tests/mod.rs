@@ -57,3 +57,21 @@ pub(super) fn with(index: usize, change: impl FnOnce(&mut Component)) -> Topolog
     change(&mut topology.components[index]);
     topology
 }
+
+#[test]
+fn a_component_reads_only_the_earlier_state_versions_that_it_lists() {
+    let mut component = bolt("totals", &["words"]);
+    assert_eq!(component.additions_since(7), None);
+
+    let listed = serde_json::json!({ "7": "sum(n)", "4000000000": "sum(n), max(n)", "9": 1 });
+    component.config.insert(EARLIER_STATE_SETTING.to_owned(), listed);
+    assert_eq!(component.additions_since(7), Some("sum(n)"));
+    assert_eq!(component.additions_since(4_000_000_000), Some("sum(n), max(n)"));
+    assert_eq!(component.additions_since(8), None, "the version is not listed");
+    assert_eq!(component.additions_since(9), None, "the entry is not text");
+
+    for malformed in [serde_json::json!([7]), serde_json::json!("7"), serde_json::Value::Null] {
+        component.config.insert(EARLIER_STATE_SETTING.to_owned(), malformed);
+        assert_eq!(component.additions_since(7), None);
+    }
+}

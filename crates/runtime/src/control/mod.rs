@@ -1,10 +1,13 @@
 //! State that all lanes of a slot share: the phase, kill requests, slot losses and back-pressure on cycles.
 
+mod barriers;
+
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use squall_types::{ComponentId, TaskId};
 
+use self::barriers::LocalBarriers;
 use crate::api::Fencing;
 use crate::checkpoint::Participant;
 use crate::health::Health;
@@ -70,6 +73,8 @@ pub struct Control {
     pub failed: tokio::sync::watch::Sender<bool>,
     /// The slot's part in checkpoints, if the topology takes them.
     pub participant: Option<Participant>,
+    /// Set if the topology sends barriers without taking checkpoints.
+    pub barriers: Option<LocalBarriers>,
 }
 
 impl Control {
@@ -95,6 +100,7 @@ impl Control {
             health: Health::default(),
             failed: tokio::sync::watch::Sender::default(),
             participant: None,
+            barriers: None,
         }
     }
 
@@ -108,6 +114,22 @@ impl Control {
     #[must_use]
     pub fn with_participant(self, participant: Option<Participant>) -> Self {
         Self { participant, ..self }
+    }
+
+    /// Makes the slot send barriers, unless it takes checkpoints.
+    #[must_use]
+    pub fn with_barriers(self, is_wanted: bool) -> Self {
+        Self { barriers: (is_wanted && self.participant.is_none()).then(LocalBarriers::default), ..self }
+    }
+
+    /// Makes the spout lanes send a last barrier, and waits until they have.
+    pub async fn send_last_barrier(&self) {
+        let Some(barriers) = &self.barriers else { return };
+        barriers.close();
+        self.wake_all();
+        while !barriers.is_finished() {
+            tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        }
     }
 
     /// Counts a lane whose spouts may emit.
