@@ -22,7 +22,8 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    fn by_own_key(delivery: Delivery, schema: &StreamSchema) -> Self {
+    /// Returns a reading by the result's shortest key, if it has one.
+    pub fn by_own_key(delivery: Delivery, schema: &StreamSchema) -> Self {
         Self { delivery, key: schema.unique_keys().next().cloned() }
     }
 

@@ -107,3 +107,19 @@ expect.errors = [{ raised = true }, { raised = false }]
     assert!(failure(&mut folder.command("check g.toml")).unwrap().contains("argument"));
     assert_eq!(failure(folder.command("test f.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
 }
+
+#[test]
+fn a_function_that_asks_for_changes_gets_each_row_with_its_weight() {
+    let script = "def kind(row):\n    return {'n': row['n'], 'added': row['squall.weight'] > 0}\n";
+    let file = "name = 't'\n[spout.s]\ntype = 'stdin'\nfields = { k = 'text' }\n\
+                [bolt.q]\nsql = 'SELECT k, count(*) AS n FROM s GROUP BY k'\n\
+                [bolt.p]\ntype = 'python'\ninput = 'q'\nscript = 'kind.py'\nfunction = 'kind'\nchanges = true\n\
+                fields = { n = 'int', added = 'bool' }\n[sink.out]\ntype = 'stdout'\ninput = 'p'\n\
+                [test.removal]\ninput.q = [{ k = 'a', n = 1 }, { k = 'a', n = 1, _weight = -1 }]\n\
+                expect.out = [{ n = 1, added = true }, { n = 1, added = false }]\n";
+    let unasked = file.replace("changes = true\n", "");
+    let folder = Folder::with(&[("kind.py", script), ("t.toml", file), ("unasked.toml", &unasked)]);
+    assert_eq!(failure(folder.command("test t.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
+    let refusal = failure(&mut folder.command("check unasked.toml")).unwrap();
+    assert!(refusal.contains("set `changes = true`"), "{refusal}");
+}

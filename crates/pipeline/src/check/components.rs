@@ -3,7 +3,7 @@
 use squall::{Column, DataType};
 use squall_connectors::registry::{OptionError, missing_feature};
 use squall_formats::Fields;
-use squall_operators::OperatorInput;
+use squall_operators::{Delivery, OperatorInput};
 use squall_sql::StreamSchema;
 use squall_sql::stage::Stage;
 
@@ -218,10 +218,17 @@ impl Checker<'_> {
         if !schema.is_updating() {
             return Some((schema.clone(), None));
         }
+        let is_python = operator.name == "python";
+        if is_python && it.entry.node.get("changes").is_some_and(|node| node.item == Item::Bool(true)) {
+            let reading = Reading::by_own_key(Delivery::Changes, schema);
+            return Some((StreamSchema::new(Reading::columns(Some(&reading), &schema.columns)), Some(reading)));
+        }
         if operator.name != "alert" {
             let problem =
                 self.reader.problems.at(span, format!("this bolt cannot read `{name}`, which updates its rows"));
-            problem.help(format!("group `{name}` by a window, or read it with a query, an alert, a view or a sink"));
+            let other =
+                if is_python { "set `changes = true`" } else { "read it with a query, an alert, a view or a sink" };
+            problem.help(format!("group `{name}` by a window, or {other}"));
             return None;
         }
         let key = it.entry.node.get("key").map_or(&[][..], Node::one_or_many);

@@ -53,6 +53,9 @@ pub struct PythonOptions {
     /// Whether state may hold objects of any class. Loading such state runs code, and fails if a class has moved.
     #[serde(default)]
     pub pickle: bool,
+    /// Whether the input is an updating result. A row's `squall.weight` is then 1 if it is added, and -1 if removed.
+    #[serde(default)]
+    pub changes: bool,
 }
 
 /// Reads the rows that a Python generator yields.
@@ -84,6 +87,7 @@ impl PythonOptions {
             timeout: None,
             ttl: None,
             pickle: false,
+            changes: false,
         }
     }
 }
@@ -145,6 +149,8 @@ impl OperatorOptions for PythonOptions {
         require(self.ttl.is_none() || is_keyed, "ttl", "`ttl` applies to state; set `key`, or remove it")?;
         require(self.ttl != Some(Duration::ZERO), "ttl", "`ttl` must be greater than zero")?;
         require(!self.pickle || is_keyed, "pickle", "`pickle` applies to state; set `key`, or remove it")?;
+        let has_weight = schema.columns.last().is_some_and(|column| column.name == squall_operators::WEIGHT);
+        require(!self.changes || has_weight, "changes", "the input only appends rows; remove `changes`")?;
         spec.timeout = check_timeout(self.timeout).map_err(|error| OperatorError::new(error.key, error.message))?;
         (spec.input, spec.is_keyed, spec.allows_classes) = (schema.columns.clone(), is_keyed, self.pickle);
 
