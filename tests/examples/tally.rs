@@ -2,10 +2,12 @@
 //!
 //! The source reads an endless sequence of numbers from four splits. `count` emits each number with its key and that
 //! key's running count, and the sink writes each commit to a file in the folder `dir`. Other settings: `keys` (64),
-//! `batch` (10 records per split every 10 ms), and `panics`, which makes `count` fail on every row.
+//! `batch` (10 records per split every 10 ms), `delay_ms`, for which `count` sleeps on every row, and `panics`, which
+//! makes it fail instead. With `rates`, the path of a JSON list of Unix milliseconds and rows per second from then on,
+//! numbers arrive at those rates, and the source reports its lag.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -25,6 +27,15 @@ struct Numbers {
     /// Each split with its next number.
     splits: Vec<(SplitHandle, i64)>,
     due: Option<Timestamp>,
+    rates: Option<PathBuf>,
+}
+
+/// Returns the numbers that have arrived in each split.
+fn arrived(rates: &Path, now: Timestamp) -> Result<i64> {
+    let rates: Vec<(i64, i64)> = serde_json::from_slice(&std::fs::read(rates)?)?;
+    let ends = rates.iter().skip(1).map(|(from, _)| *from).chain([now.micros() / 1_000]);
+    let rows: i64 = rates.iter().zip(ends).map(|((from, rate), to)| (to - from).max(0) * rate).sum();
+    Ok(rows / 1_000 / i64::from(SPLITS))
 }
 
 impl Source for Numbers {
@@ -36,6 +47,7 @@ impl Source for Numbers {
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
         (self.keys, self.batch) = (context.setting("keys")?.unwrap_or(64), context.setting("batch")?.unwrap_or(10));
+        self.rates = context.setting("rates")?;
         Ok(())
     }
 
@@ -52,9 +64,19 @@ impl Source for Numbers {
     fn poll(&mut self, out: &mut SourceCollector<'_, i64>) -> Result<Next> {
         if self.due.is_none_or(|due| due <= out.now()) {
             self.due = Some(out.now() + EVERY);
+            let arrived = self.rates.as_deref().map(|rates| arrived(rates, out.now())).transpose()?;
             for (split, next) in &mut self.splits {
+                let mut rows = self.batch;
+                if let Some(arrived) = arrived {
+                    let unread = (arrived - *next / i64::from(SPLITS)).max(0).unsigned_abs();
+                    rows = unread.min(8) as usize;
+                    out.lag(*split, unread - rows as u64);
+                }
+                if rows == 0 {
+                    continue;
+                }
                 let mut batch = RecordBatch::new(2);
-                for _ in 0..self.batch {
+                for _ in 0..rows {
                     batch.push([Value::Int(*next), Value::Int(*next % self.keys)]);
                     *next += i64::from(SPLITS);
                 }
@@ -69,6 +91,7 @@ impl Source for Numbers {
 struct Count {
     counts: Option<StateHandle<i64, i64>>,
     panics: bool,
+    delay: Duration,
 }
 
 impl Bolt for Count {
@@ -79,6 +102,7 @@ impl Bolt for Count {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.counts = Some(context.keyed_state("counts")?);
         self.panics = context.setting("panics")?.unwrap_or(false);
+        self.delay = Duration::from_millis(context.setting("delay_ms")?.unwrap_or(0));
         Ok(())
     }
 
@@ -88,6 +112,7 @@ impl Bolt for Count {
         *count += 1;
         let count = *count;
         assert!(!self.panics, "this version is broken");
+        std::thread::sleep(self.delay);
         out.emit((number, key, count));
         Ok(())
     }

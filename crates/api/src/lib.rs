@@ -8,3 +8,4 @@ pub mod bottleneck;
 pub mod model;
 pub mod names;
 pub mod rates;
+pub mod scaling;

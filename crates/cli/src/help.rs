@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "sql", "new", "up"]),
     ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
-    ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "rollback", "kill"]),
+    ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "autoscale", "rollback", "kill"]),
     ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),
     ("Manage state", &["checkpoints", "savepoint", "state"]),
     ("Run daemons", &["master", "worker", "node", "config"]),

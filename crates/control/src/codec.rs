@@ -247,14 +247,16 @@ impl State {
         let (upgrades, rest) = STATES.optional(rest)?;
         let (slot_history, rest) = STATES.optional(rest)?;
         let (cells, rest) = STATES.optional(rest)?;
+        let (scalings, rest) = STATES.optional(rest)?;
         let needs = match (&upgrades, &cells) {
+            _ if scalings.is_some() => Supported::AUTOSCALING,
             (_, Some(_)) => Supported::CELLS,
             (Some(_), None) => Supported::UPGRADES,
             (None, None) => Supported::MOVES,
         };
         if rest.is_empty()
             && state.level() >= needs
-            && state.add_trailing_sections(changes, upgrades, slot_history, cells)
+            && state.add_trailing_sections(changes, upgrades, slot_history, cells, scalings)
         {
             Ok(state)
         } else {

@@ -15,6 +15,7 @@ use squall_types::cluster::{
 };
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
+use crate::scaling::{Decision, Range};
 use crate::{Assignment, CellScope, Line, TokenId};
 
 /// A command with the request metadata needed to apply it deterministically.
@@ -164,6 +165,34 @@ pub enum Command {
     SwapCell(Box<SwapCell>),
     /// Sets the cluster time back, after a wrong clock has moved it ahead. Proposed by the leader.
     RewindClock(UnixMillis),
+    /// Changes, pauses or resumes a topology's autoscaling.
+    Autoscale(Autoscale),
+    /// Applies an autoscaling decision. Proposed by the leader.
+    Scale(Box<Scale>),
+}
+
+/// A change to a topology's autoscaling settings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Autoscale {
+    /// The topology.
+    pub name: TopologyName,
+    /// The new range of each listed component. `None` stops scaling it.
+    pub ranges: BTreeMap<ComponentId, Option<Range>>,
+    /// Whether to pause decisions. `None` keeps the current setting.
+    pub paused: Option<bool>,
+}
+
+/// An autoscaling decision, and the state that it is based on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scale {
+    /// The topology.
+    pub name: TopologyName,
+    /// The revision of the last change by an operator, which must still be the last.
+    pub revision: Revision,
+    /// The assignment version that must be current.
+    pub assignment: AssignmentVersion,
+    /// The decision.
+    pub decision: Decision,
 }
 
 /// A compare-and-swap of one cell.

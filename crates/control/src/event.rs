@@ -8,7 +8,8 @@ use squall_types::cluster::{
     TopologyVersion, UnixMillis, UserName, WorkerIncarnation, WorkerName,
 };
 
-use crate::{Advance, Audit, Line, LivenessChange, RecoveryKind, RollbackReason, TokenId, UpgradeStep};
+use crate::scaling::Decision;
+use crate::{Advance, Audit, Autoscale, Line, LivenessChange, RecoveryKind, RollbackReason, TokenId, UpgradeStep};
 
 /// A cluster event, identical on every master.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,6 +204,15 @@ pub enum EventKind {
         /// The corrected time.
         to: UnixMillis,
     },
+    /// A topology's autoscaling was changed, paused or resumed.
+    AutoscalingChanged(Box<Autoscale>),
+    /// The leader changed a topology's parallelism or placement to follow its load.
+    TopologyScaled {
+        /// The topology.
+        name: TopologyName,
+        /// The change and its reason.
+        decision: Box<Decision>,
+    },
 }
 
 /// The object that an event, health issue or revision refers to. Displayed as, for example, `topology word-count`.
@@ -261,6 +271,8 @@ impl EventKind {
             Self::TopologyActivated(_) => "topology-activated",
             Self::TopologyDeactivated(_) => "topology-deactivated",
             Self::TopologyRebalanced { .. } => "topology-rebalanced",
+            Self::AutoscalingChanged(_) => "autoscaling-changed",
+            Self::TopologyScaled { .. } => "topology-scaled",
             Self::TopologyKilled { .. } => "topology-killed",
             Self::TopologyForgotten(_) => "topology-forgotten",
             Self::TopologyAssigned { placed: 0, unplaced: 0, .. } => "topology-finished",
@@ -309,7 +321,9 @@ impl EventKind {
     /// Returns the object that the event refers to.
     pub fn subject(&self) -> Subject {
         match self {
+            Self::AutoscalingChanged(change) => Subject::Topology(change.name.clone()),
             Self::TopologySubmitted { name, .. }
+            | Self::TopologyScaled { name, .. }
             | Self::TopologyActivated(name)
             | Self::TopologyDeactivated(name)
             | Self::TopologyRebalanced { name, .. }
@@ -352,6 +366,8 @@ impl fmt::Display for EventKind {
             Self::TopologyDeactivated(name) => write!(f, "{name} was deactivated"),
             Self::TopologyRebalanced { name, evenly: false } => write!(f, "{name} was rebalanced"),
             Self::TopologyRebalanced { name, evenly: true } => write!(f, "{name} was rebalanced evenly"),
+            Self::AutoscalingChanged(change) => fmt_autoscale(f, change),
+            Self::TopologyScaled { name, decision } => write!(f, "{name} was scaled: {decision}"),
             Self::TopologyKilled { name, stops_at } => write!(f, "{name} was killed; it stops at {}", stops_at.utc()),
             Self::TopologyForgotten(name) => write!(f, "{name} was stopped and removed"),
             Self::TopologyAssigned { name, placed: 0, unplaced: 0, .. } => {
@@ -414,6 +430,16 @@ impl fmt::Display for EventKind {
             | Self::WorkerReleased(_) => self.fmt_worker_event(f),
         }
     }
+}
+
+/// Formats a change to the autoscaling settings.
+fn fmt_autoscale(f: &mut fmt::Formatter<'_>, Autoscale { name, ranges, paused }: &Autoscale) -> fmt::Result {
+    let verb = paused.map_or("changed", |paused| if paused { "paused" } else { "resumed" });
+    write!(f, "autoscaling of {name} was {verb}")?;
+    ranges.iter().try_for_each(|(component, range)| match range {
+        Some(range) => write!(f, "; {component} scales within {range}"),
+        None => write!(f, "; {component} no longer scales"),
+    })
 }
 
 /// Formats a step of an upgrade.

@@ -20,6 +20,9 @@ impl Supported {
     /// The first level at which an assignment without executors marks a topology as finished.
     pub const FINISHED: FeatureLevel = FeatureLevel::new(8);
 
+    /// The first level with autoscaling.
+    pub const AUTOSCALING: FeatureLevel = FeatureLevel::new(8);
+
     /// The first level at which the leader can rewind the cluster time.
     pub const CLOCK_REWIND: FeatureLevel = FeatureLevel::new(7);
 
@@ -101,6 +104,7 @@ impl Command {
             Self::StepUpgrade { to: UpgradeStep::Undo(RollbackReason::Degraded(_)), .. } => Supported::DEGRADED,
             Self::RewindClock(_) => Supported::CLOCK_REWIND,
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordIncarnations { .. } => Supported::UPGRADES,
+            Self::Autoscale(_) | Self::Scale(_) => Supported::AUTOSCALING,
             Self::SwapCell(_) => Supported::CELLS,
         }
     }

@@ -1,5 +1,6 @@
-//! The control plane's pure logic: the replicated state machine, planner, plan checker, failure detector and
-//! the leader's decisions. This crate does no I/O. Time, randomness and worker reports are arguments, and actions are returned as data.
+//! The control plane's pure logic: the replicated state machine, planner, plan checker, failure detector,
+//! autoscaler and the leader's decisions. This crate does no I/O. Time, randomness and worker reports are arguments, and
+//! actions are returned as data.
 //!
 //! Invariants:
 //! - applying the same commands in the same order gives the same state on every master, byte for byte;
@@ -25,6 +26,7 @@ mod log;
 pub mod plan;
 mod refusal;
 mod requests;
+pub mod scaling;
 mod shape;
 mod state;
 mod token;
@@ -33,8 +35,9 @@ pub use assignment::{Assignment, Unplaced};
 pub use author::Author;
 pub use codec::{DecodeError, MAX_COMMAND_BYTES, MAX_STATE_BYTES};
 pub use command::{
-    Advance, Assign, Audit, Capacity, Command, Envelope, LivenessChange, NewToken, Options, Rebalance, RecoveryKind,
-    Registration, RollbackReason, SecretHash, Submit, SwapCell, Target, Upgrade, UpgradeStep, WorkerRecord,
+    Advance, Assign, Audit, Autoscale, Capacity, Command, Envelope, LivenessChange, NewToken, Options, Rebalance,
+    RecoveryKind, Registration, RollbackReason, Scale, SecretHash, Submit, SwapCell, Target, Upgrade, UpgradeStep,
+    WorkerRecord,
 };
 pub use event::{Event, EventKind, Subject};
 pub use level::Supported;
@@ -45,8 +48,8 @@ pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Blob, Cell, CellScope, Counts, Deployed, MAX_RETAINED_VERSIONS, Member, Migration, NewEpoch, Outcome,
-    Quarantine, RaftMember, Reply, Seed, Stage, StandbyVersion, State, UNUSED_BLOB_RETENTION, Version, Worker,
-    takes_over,
+    Admin, Blob, Cell, CellScope, Counts, Decided, Deployed, MAX_RETAINED_VERSIONS, Member, Migration, NewEpoch,
+    Outcome, Quarantine, RaftMember, Reply, Scaling, Seed, Stage, StandbyVersion, State, UNUSED_BLOB_RETENTION,
+    Version, Worker, takes_over,
 };
 pub use token::{InvalidTokenId, Token, TokenId};

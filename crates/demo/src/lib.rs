@@ -15,6 +15,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod wave;
 
 pub use metrics::Metrics;
 pub use results::Results;

@@ -28,6 +28,9 @@ pub struct Settings {
     /// Whether the topology takes checkpoints instead of using acks.
     #[serde(default)]
     pub checkpoints: bool,
+    /// The period with which the rate of generated posts rises and falls, while `hashtags` scales automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wave: Option<Duration>,
 }
 
 /// The demo's input.
@@ -91,7 +94,7 @@ impl Settings {
     /// Fails if `slide` does not divide `window`.
     pub fn new(posts: Posts, window: Duration, slide: Duration, top: usize) -> Result<Self, WindowError> {
         WindowSpec::new(window, slide)?;
-        Ok(Self { posts, window, slide, top, end: None, panic_every: None, checkpoints: false })
+        Ok(Self { posts, window, slide, top, end: None, panic_every: None, checkpoints: false, wave: None })
     }
 
     /// Sets the time limit.

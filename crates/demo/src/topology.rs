@@ -10,6 +10,7 @@ use super::merge::Merge;
 use super::settings::Settings;
 use super::show::Show;
 use super::source::{self, POSTS};
+use super::wave;
 
 /// The topology's name.
 pub const NAME: &str = "trending";
@@ -36,7 +37,13 @@ pub fn trending(settings: &Settings, shape: Shape) -> TopologyBuilder {
         topology.checkpoints(Checkpoints::default());
     }
     source::add(&mut topology, settings, parallelism);
-    topology.bolt("hashtags", Hashtags::default).parallelism(parallelism).local_or_shuffle(POSTS);
+    if settings.wave.is_some() {
+        // The defaults suit a load that changes over hours.
+        topology.config("squall.autoscale_window", "6s").config("squall.autoscale_shrink_after", "6s");
+        topology.bolt("hashtags", Hashtags::default).blocking().config("squall.autoscale", wave::RANGE).shuffle(POSTS);
+    } else {
+        topology.bolt("hashtags", Hashtags::default).parallelism(parallelism).local_or_shuffle(POSTS);
+    }
     topology.bolt("count", Count::new).parallelism(parallelism).tick(REPUBLISH).fields("hashtags", ["tag"]);
     topology.bolt("merge", Merge::default).fields("count", ["end"]);
     topology.bolt("show", Show::default).tick(REPUBLISH).fields("merge", ["is_overall"]);

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use squall::{Column, TopologyBuilder};
 use squall_operators::{OnnxOptions, OperatorOptions};
 use squall_subprocess::{PythonOptions, ShellOptions, is_shipped_argument};
-use squall_types::topology::Config;
+use squall_types::topology::{Config, Topology};
 
 use crate::build::Target;
+use crate::check::scaling;
 use crate::codes;
 use crate::document::params::{SQL_OPTIONS, sql_texts};
 use crate::document::write::{escape_placeholders, inline, key};
@@ -139,7 +140,8 @@ impl Pipeline {
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
         }
-        let description = topology.validate().map_err(|invalid| self.invalid_topology(&invalid))?.describe();
+        let validate = |topology: Topology| topology.validate().map_err(|invalid| self.invalid_topology(&invalid));
+        let description = validate(scaling::apply(self, validate(topology)?))?.describe();
         let mut attachments: Vec<_> =
             tables.into_iter().map(|(_, name, path)| (name, Attachment::File(path))).collect();
         // Several components can have one script.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use squall_subprocess::PythonFunctionOptions;
 
+use crate::check::scaling::ScalingKeys;
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{
     CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, StateKeys, TableKeys, TopKeys,
@@ -55,7 +56,11 @@ pub fn schema() -> Value {
         "type": "object",
         "additionalProperties": { "type": ["string", "number", "boolean"] },
     });
-    for (section, schema) in [("checkpoints", schema_of::<CheckpointKeys>()), ("state", schema_of::<StateKeys>())] {
+    for (section, schema) in [
+        ("checkpoints", schema_of::<CheckpointKeys>()),
+        ("state", schema_of::<StateKeys>()),
+        ("scaling", schema_of::<ScalingKeys>()),
+    ] {
         properties[section] = schema;
         properties[section]["additionalProperties"] = json!(false);
         accept_placeholders(&mut properties[section]);
@@ -84,6 +89,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys top", schema_of::<TopKeys>()),
         ("keys checkpoints", schema_of::<CheckpointKeys>()),
         ("keys state", schema_of::<StateKeys>()),
+        ("keys scaling", schema_of::<ScalingKeys>()),
         ("keys common", schema_of::<CommonKeys>()),
         ("keys spout", schema_of::<SpoutKeys>()),
         ("keys event_time", schema_of::<EventTimeKeys>()),

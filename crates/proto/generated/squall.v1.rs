@@ -228,6 +228,186 @@ impl SlotState {
         }
     }
 }
+/// The autoscaling settings, advice and recent decisions of one topology.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Scaling {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+    /// The components that scale automatically. Empty if the topology only gets advice.
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: ::prost::alloc::vec::Vec<ScalingRange>,
+    /// True if an operator or a rebalance has paused autoscaling.
+    #[prost(bool, tag = "3")]
+    pub paused: bool,
+    /// The reason there is no advice now, such as a migration or a failing sink. Empty if there is advice.
+    #[prost(string, tag = "4")]
+    pub waiting: ::prost::alloc::string::String,
+    /// One entry for each chain of components, in topological order.
+    #[prost(message, repeated, tag = "5")]
+    pub advice: ::prost::alloc::vec::Vec<ScalingAdvice>,
+    /// The last ten decisions, oldest first.
+    #[prost(message, repeated, tag = "6")]
+    pub decisions: ::prost::alloc::vec::Vec<ScalingDecision>,
+    /// Set if the topology would gain from `rebalance --evenly`: names a full worker and an idle one.
+    #[prost(string, tag = "7")]
+    pub imbalance: ::prost::alloc::string::String,
+}
+/// The bounds of a component's parallelism.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScalingRange {
+    #[prost(string, tag = "1")]
+    pub component: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub min: u32,
+    #[prost(uint32, tag = "3")]
+    pub max: u32,
+}
+/// The recommended parallelism of one component, or of a chain that scales as a unit.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScalingAdvice {
+    #[prost(string, repeated, tag = "1")]
+    pub components: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint32, tag = "2")]
+    pub executors: u32,
+    /// Equals `executors` if no change is needed, or if none would help.
+    #[prost(uint32, tag = "3")]
+    pub recommended: u32,
+    /// The share of its time that the busiest executor would need to keep up. Above 1, it falls behind.
+    #[prost(double, tag = "4")]
+    pub utilization: f64,
+    /// The calculation, as one line of text.
+    #[prost(string, tag = "5")]
+    pub arithmetic: ::prost::alloc::string::String,
+    /// Set if more executors alone cannot meet the demand.
+    #[prost(enumeration = "ScalingLimit", tag = "6")]
+    pub limit: i32,
+    /// Describes the limit and a next step. It may quote a key from the topology's data.
+    #[prost(string, tag = "7")]
+    pub limit_text: ::prost::alloc::string::String,
+}
+/// An automatic change to a topology.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ScalingDecision {
+    /// Milliseconds since 1970-01-01 UTC.
+    #[prost(uint64, tag = "1")]
+    pub at_ms: u64,
+    #[prost(enumeration = "scaling_decision::Kind", tag = "2")]
+    pub kind: i32,
+    #[prost(message, repeated, tag = "3")]
+    pub changes: ::prost::alloc::vec::Vec<ScalingChange>,
+    #[prost(string, tag = "4")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ScalingDecision`.
+pub mod scaling_decision {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        Grow = 1,
+        Shrink = 2,
+        /// Reverts a step that gained nothing.
+        Undo = 3,
+        /// Spreads the executors evenly over the workers. It has no `changes`.
+        Spread = 4,
+        /// Brings a component back into its range.
+        Clamp = 5,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Grow => "KIND_GROW",
+                Self::Shrink => "KIND_SHRINK",
+                Self::Undo => "KIND_UNDO",
+                Self::Spread => "KIND_SPREAD",
+                Self::Clamp => "KIND_CLAMP",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_GROW" => Some(Self::Grow),
+                "KIND_SHRINK" => Some(Self::Shrink),
+                "KIND_UNDO" => Some(Self::Undo),
+                "KIND_SPREAD" => Some(Self::Spread),
+                "KIND_CLAMP" => Some(Self::Clamp),
+                _ => None,
+            }
+        }
+    }
+}
+/// A change in one component's number of executors.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScalingChange {
+    #[prost(string, tag = "1")]
+    pub component: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub from: u32,
+    #[prost(uint32, tag = "3")]
+    pub to: u32,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ScalingLimit {
+    Unspecified = 0,
+    HotKey = 1,
+    Partitions = 2,
+    Tasks = 3,
+    Cores = 4,
+    SlowSink = 5,
+    /// The component has reached the top of its range.
+    Maximum = 6,
+    /// A recent step gained nothing and was undone.
+    NoGain = 7,
+}
+impl ScalingLimit {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SCALING_LIMIT_UNSPECIFIED",
+            Self::HotKey => "SCALING_LIMIT_HOT_KEY",
+            Self::Partitions => "SCALING_LIMIT_PARTITIONS",
+            Self::Tasks => "SCALING_LIMIT_TASKS",
+            Self::Cores => "SCALING_LIMIT_CORES",
+            Self::SlowSink => "SCALING_LIMIT_SLOW_SINK",
+            Self::Maximum => "SCALING_LIMIT_MAXIMUM",
+            Self::NoGain => "SCALING_LIMIT_NO_GAIN",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SCALING_LIMIT_UNSPECIFIED" => Some(Self::Unspecified),
+            "SCALING_LIMIT_HOT_KEY" => Some(Self::HotKey),
+            "SCALING_LIMIT_PARTITIONS" => Some(Self::Partitions),
+            "SCALING_LIMIT_TASKS" => Some(Self::Tasks),
+            "SCALING_LIMIT_CORES" => Some(Self::Cores),
+            "SCALING_LIMIT_SLOW_SINK" => Some(Self::SlowSink),
+            "SCALING_LIMIT_MAXIMUM" => Some(Self::Maximum),
+            "SCALING_LIMIT_NO_GAIN" => Some(Self::NoGain),
+            _ => None,
+        }
+    }
+}
 /// The metrics of one slot. Counters are cumulative from process start. To compute a rate, subtract two samples with the
 /// same incarnation.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -250,6 +430,12 @@ pub struct SlotStats {
     /// Number of peer slots and streams that the slot rejected or disconnected.
     #[prost(uint64, tag = "7")]
     pub refused: u64,
+    /// CPU time of the process and its children, as its worker measures it. 0 if unknown.
+    #[prost(uint64, tag = "20")]
+    pub cpu_ns: u64,
+    /// The part of `cpu_ns` that was spent in the sources' reader and decoding threads.
+    #[prost(uint64, tag = "21")]
+    pub reader_cpu_ns: u64,
     /// Set by the slot that coordinates the topology's checkpoints.
     #[prost(message, optional, tag = "30")]
     pub checkpoints: ::core::option::Option<CheckpointStats>,
@@ -397,6 +583,27 @@ pub struct ComponentStats {
     /// The issues that the component's tasks have raised recently: one for each code, most severe first.
     #[prost(message, repeated, tag = "35")]
     pub issues: ::prost::alloc::vec::Vec<ComponentIssue>,
+    /// The load of each task.
+    #[prost(message, repeated, tag = "50")]
+    pub task_loads: ::prost::alloc::vec::Vec<TaskLoad>,
+}
+/// The load of one task since it started in its current lane.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TaskLoad {
+    #[prost(uint32, tag = "1")]
+    pub task: u32,
+    /// Rows received; for a spout, rows emitted.
+    #[prost(uint64, tag = "2")]
+    pub rows: u64,
+    #[prost(uint64, tag = "3")]
+    pub busy_ns: u64,
+    /// The start of a key that most of the task's recent rows have, from a sample. Empty if there is no such key.
+    /// It is the topology's data, so `Topologies.Stats` leaves it empty.
+    #[prost(string, tag = "4")]
+    pub top_key: ::prost::alloc::string::String,
+    /// That key's share of the task's recent rows.
+    #[prost(uint32, tag = "5")]
+    pub top_key_percent: u32,
 }
 /// A position in event time.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -727,6 +934,9 @@ pub struct Topology {
     /// The guarantee of each sink. Only topology files state them.
     #[prost(message, repeated, tag = "20")]
     pub guarantees: ::prost::alloc::vec::Vec<SinkGuarantee>,
+    /// Advice on parallelism, and the autoscaling settings and decisions.
+    #[prost(message, optional, tag = "30")]
+    pub scaling: ::core::option::Option<Scaling>,
 }
 /// The effect of a crash on a sink's output.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -863,6 +1073,33 @@ pub struct RebalanceResponse {
     /// True if that version is deployed by a blue-green upgrade.
     #[prost(bool, tag = "4")]
     pub beside: bool,
+    /// True if the rebalance changed a component that scales automatically, so that autoscaling is now paused.
+    #[prost(bool, tag = "5")]
+    pub autoscaling_paused: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AutoscaleRequest {
+    #[prost(message, optional, tag = "1")]
+    pub mutation: ::core::option::Option<Mutation>,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Ranges to add or replace. Other components keep theirs.
+    #[prost(message, repeated, tag = "3")]
+    pub ranges: ::prost::alloc::vec::Vec<ScalingRange>,
+    /// Components that stop scaling automatically, and keep their current parallelism.
+    #[prost(string, repeated, tag = "4")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// If set, pauses or resumes autoscaling for the whole topology.
+    #[prost(bool, optional, tag = "5")]
+    pub paused: ::core::option::Option<bool>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AutoscaleResponse {
+    #[prost(message, optional, tag = "1")]
+    pub applied: ::core::option::Option<Applied>,
+    /// The version created to add tasks. 0 if the existing tasks were enough.
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KillRequest {
@@ -1331,6 +1568,32 @@ pub mod topologies_client {
                 .insert(GrpcMethod::new("squall.v1.Topologies", "Rebalance"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes, pauses or resumes autoscaling. A maximum above a component's task count creates a new version with more
+        /// tasks. Needs feature level 8.
+        pub async fn autoscale(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AutoscaleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AutoscaleResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Topologies/Autoscale",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Topologies", "Autoscale"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Stops the spouts, waits, then stops and removes the topology.
         pub async fn kill(
             &mut self,
@@ -1499,6 +1762,15 @@ pub mod topologies_server {
             request: tonic::Request<super::RebalanceRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RebalanceResponse>,
+            tonic::Status,
+        >;
+        /// Changes, pauses or resumes autoscaling. A maximum above a component's task count creates a new version with more
+        /// tasks. Needs feature level 8.
+        async fn autoscale(
+            &self,
+            request: tonic::Request<super::AutoscaleRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AutoscaleResponse>,
             tonic::Status,
         >;
         /// Stops the spouts, waits, then stops and removes the topology.
@@ -1926,6 +2198,51 @@ pub mod topologies_server {
                     };
                     Box::pin(fut)
                 }
+                "/squall.v1.Topologies/Autoscale" => {
+                    #[allow(non_camel_case_types)]
+                    struct AutoscaleSvc<T: Topologies>(pub Arc<T>);
+                    impl<
+                        T: Topologies,
+                    > tonic::server::UnaryService<super::AutoscaleRequest>
+                    for AutoscaleSvc<T> {
+                        type Response = super::AutoscaleResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AutoscaleRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Topologies>::autoscale(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AutoscaleSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/squall.v1.Topologies/Kill" => {
                     #[allow(non_camel_case_types)]
                     struct KillSvc<T: Topologies>(pub Arc<T>);
@@ -2240,6 +2557,12 @@ pub struct StatusResponse {
     pub now_ms: u64,
     #[prost(string, tag = "31")]
     pub release: ::prost::alloc::string::String,
+    /// The topologies that scale automatically or have advice to follow, with only that advice and no decisions.
+    #[prost(message, repeated, tag = "40")]
+    pub scaling: ::prost::alloc::vec::Vec<Scaling>,
+    /// The number of workers that the current load needs. 0 without a leader.
+    #[prost(uint32, tag = "41")]
+    pub workers_wanted: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WorkersRequest {}
@@ -2447,6 +2770,9 @@ pub struct WhyResponse {
     /// leader responds.
     #[prost(message, repeated, tag = "4")]
     pub considered: ::prost::alloc::vec::Vec<Considered>,
+    /// Advice on parallelism, and the autoscaling settings and decisions. Unset if there are none.
+    #[prost(message, optional, tag = "10")]
+    pub scaling: ::core::option::Option<Scaling>,
 }
 /// A slot or worker that the planner considered for an executor.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

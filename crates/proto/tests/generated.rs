@@ -11,8 +11,9 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 11] = [
+const MASTERS: [&str; 12] = [
     "squall/v1/common.proto",
+    "squall/v1/scaling.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
     "squall/v1/cluster.proto",

@@ -122,7 +122,7 @@ impl Masters {
                     // Simulated slots send no metrics. Without them, no trial fails and no topology gives up its slots.
                     Action::Assess(_) => events.push(Event::Assessed(Assessments::default())),
                     Action::CollectResults(_) => events.push(Event::ResultsCollected(None)),
-                    Action::Forget(_) | Action::PlanEnded(_) | Action::PlannerStatus(_) => {}
+                    Action::Measure | Action::Forget(_) | Action::PlanEnded(_) | Action::PlannerStatus(_) => {}
                 }
             }
         }

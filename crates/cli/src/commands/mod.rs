@@ -1,6 +1,7 @@
 //! Defines the command line and dispatches each command to its module.
 
 mod alerts;
+mod autoscale;
 mod blobs;
 mod certs;
 mod checkpoints;
@@ -97,6 +98,8 @@ pub enum Command {
     Deactivate(topologies::ChangeArgs),
     /// Change parallelism, or spread executors evenly
     Rebalance(topologies::Waited<topologies::RebalanceArgs>),
+    /// Show advice on parallelism, or let it follow the load
+    Autoscale(autoscale::AutoscaleArgs),
     /// Drain, stop and remove a topology
     Kill(topologies::KillArgs),
     /// Print a topology's stdout and stderr
@@ -225,6 +228,7 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Activate(args) => topologies::activate(&args, session).await,
         Command::Deactivate(args) => topologies::deactivate(&args, session).await,
         Command::Rebalance(args) => topologies::rebalance(&args, session).await,
+        Command::Autoscale(args) => autoscale::run(&args, session).await,
         Command::Kill(args) => topologies::kill(&args, session).await,
         Command::Logs(args) => logs::run(&args, session).await,
         Command::Tap(args) => tap::run(&args, session).await,

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use squall_api::model;
+use squall_api::scaling::Scaling;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
@@ -35,12 +36,17 @@ impl View for Status {
         text += &if it.stale {
             format!("workers    {}, health unknown without a leader\n", it.workers)
         } else {
-            format!("workers    {} of {} alive\n", it.workers_alive, it.workers)
+            let is_short = it.workers_wanted > it.workers_alive && it.topologies > 0;
+            let wanted = if is_short { format!(", {} wanted", it.workers_wanted) } else { String::new() };
+            format!("workers    {} of {} alive{wanted}\n", it.workers_alive, it.workers)
         };
         text +=
             &format!("executors  {} of {} placed, topologies {}\n", it.executors_placed, it.executors, it.topologies);
         if !it.stale {
             text += &format!("slots      {} of {} running\n", it.slots_running, it.slots);
+        }
+        for line in it.scaling.iter().flat_map(|it| Scaling::from(it).lines()) {
+            text += &format!("{}    {line}\n", if line.starts_with(' ') { "       " } else { "scaling" });
         }
         if wide {
             text += &format!(
@@ -53,7 +59,10 @@ impl View for Status {
     }
 
     fn json(&self) -> Value {
-        json!(model::Status::from(&self.0))
+        let mut status = json!(model::Status::from(&self.0));
+        status["workers_wanted"] = self.0.workers_wanted.into();
+        status["scaling"] = json!(self.0.scaling.iter().map(Scaling::from).collect::<Vec<_>>());
+        status
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use squall_api::model;
+use squall_control::scaling::{Policy, Range};
 use squall_pipeline::Guarantee;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
@@ -65,6 +66,15 @@ pub struct TopologyArgs {
     /// With --update: discard the parallelism and slot limit that rebalances have set
     #[arg(long, requires = "update")]
     reset_parallelism: bool,
+    /// Let a component's parallelism follow its load within this range; may be repeated
+    #[arg(long, value_name = "COMPONENT=MIN..MAX", value_parser = super::autoscale::range)]
+    autoscale: Vec<(String, Range)>,
+    /// Measure the load over this time for advice and autoscaling [default: 20s]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    autoscale_window: Option<Duration>,
+    /// Remove executors only after the load has been low for this long [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    autoscale_shrink_after: Option<Duration>,
     /// Maximum number of slots [default: one per executor]
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_slots: u32,
@@ -137,6 +147,11 @@ impl TopologyArgs {
         if self.ignore_failures {
             prepared.submission.set("squall.rollback_on_failures", false.into());
         }
+        for (key, value) in
+            [(Policy::WINDOW, self.autoscale_window), (Policy::SHRINK_AFTER, self.autoscale_shrink_after)]
+        {
+            value.into_iter().for_each(|value| prepared.submission.set(key, duration::format(value).into()));
+        }
         self.from.add_to(&mut prepared.submission)?;
         Ok(prepared)
     }
@@ -170,7 +185,12 @@ impl TopologyArgs {
             reset_parallelism: self.reset_parallelism,
             keep_old_ms: self.keep_old.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)),
         };
-        v1::SubmitHeader { config: self.set.iter().cloned().collect(), options: Some(options), ..submission.header() }
+        let ranges = self.autoscale.iter().map(|(id, range)| (format!("{id}.{}", Policy::RANGE), range.to_string()));
+        v1::SubmitHeader {
+            config: self.set.iter().cloned().chain(ranges).collect(),
+            options: Some(options),
+            ..submission.header()
+        }
     }
 }
 

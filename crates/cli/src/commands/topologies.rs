@@ -332,6 +332,9 @@ impl Rebalanced {
         if *beside && !self.waited {
             what += &beside_the_other(name);
         }
+        if self.answer.autoscaling_paused {
+            what += &format!("; autoscaling is paused until `squall autoscale {name} --resume`");
+        }
         Done::new(what, *applied)
     }
 }

@@ -1,8 +1,9 @@
-//! `squall why`: explains a topology's health and placement.
+//! `squall why`: explains a topology's health, placement and parallelism.
 
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
+use squall_api::scaling::Scaling;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 
@@ -29,7 +30,8 @@ struct Why(v1::WhyResponse);
 impl View for Why {
     fn text(&self, wide: bool) -> String {
         let it = &self.0;
-        let lines: String = it.lines.iter().map(|line| format!("{line}\n")).collect();
+        let scaling = it.scaling.as_ref().map(|it| Scaling::from(it).lines()).unwrap_or_default();
+        let lines: String = it.lines.iter().chain(&scaling).map(|line| format!("{line}\n")).collect();
         // The explanation of a single executor already names its slot.
         if !it.considered.is_empty() {
             return format!("{lines}{}", considered(&it.considered, if wide { usize::MAX } else { SHOWN }));
@@ -46,6 +48,7 @@ impl View for Why {
         });
         json!({
             "executors": executors, "lines": self.0.lines, "considered": considered.collect::<Vec<_>>(), "stale": self.0.stale,
+            "scaling": self.0.scaling.as_ref().map(Scaling::from),
         })
     }
 

@@ -59,6 +59,10 @@ pub struct Args {
     /// Demonstrate recovery: make each `hashtags` task panic after this many posts
     #[arg(long, value_name = "POSTS")]
     panic_every: Option<NonZeroU64>,
+    /// Demonstrate autoscaling: make the rate rise and fall with this period, and each post slow to process
+    #[arg(long, value_name = "PERIOD", num_args = 0..=1, default_missing_value = "3m", value_parser = period)]
+    #[arg(conflicts_with_all = ["input", "rate", "parallelism", "at_most_once", "panic_every", "local"])]
+    pub wave: Option<Duration>,
     /// Run in this process, without a cluster
     #[arg(long)]
     pub local: bool,
@@ -94,6 +98,10 @@ fn speed(text: &str) -> Result<f64, &'static str> {
     speed.ok_or("expected a speed factor, such as 100")
 }
 
+fn period(text: &str) -> Result<Duration, &'static str> {
+    duration::parse(text).ok().filter(|period| period.as_secs() >= 30).ok_or("expected at least 30s, such as 3m")
+}
+
 fn live_url(text: &str) -> Result<String, String> {
     live_options(text).check().map(|_| text.to_owned()).map_err(|mut errors| errors.swap_remove(0).message)
 }
@@ -115,7 +123,7 @@ impl Args {
             (None, None) => Posts::MadeUp { seed: self.seed, rate: self.rate.0 },
         };
         let mut settings = Settings::new(posts, self.window, self.slide, self.top.into())?;
-        settings.panic_every = self.panic_every;
+        (settings.panic_every, settings.wave) = (self.panic_every, self.wave);
         settings.checkpoints = self.has_checkpoints();
         Ok(settings)
     }
@@ -130,7 +138,7 @@ impl Args {
     pub fn shape(&self) -> Shape {
         let cores = || std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         let delivery = if self.at_most_once { Delivery::AtMostOnce } else { Delivery::AtLeastOnce };
-        Shape { parallelism: self.parallelism.unwrap_or_else(cores), delivery }
+        Shape { parallelism: self.parallelism.or(self.wave.map(|_| 1)).unwrap_or_else(cores), delivery }
     }
 
     /// Returns a one-line description of the run.

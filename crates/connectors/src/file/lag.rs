@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use squall::metrics::Gauge;
+use squall::metrics::{Counter, Gauge};
 use squall::{SplitHandle, SpoutContext};
 
 /// The lag of one task. Clones share it, and can be used from any thread.
@@ -15,6 +15,8 @@ pub(crate) struct Lag(Arc<Mutex<State>>);
 
 struct State {
     gauge: Gauge,
+    /// This task's part of `growth`. It tells the autoscaler how fast the source reads, in the unit of the lag.
+    arrived: Counter,
     tasks: u64,
     /// The unread bytes of the splits that have any, and their sum.
     unread: (HashMap<SplitHandle, u64>, u64),
@@ -30,6 +32,7 @@ impl Lag {
         let (gauge, tasks) = (context.summed_gauge("lag"), context.tasks() as u64);
         Self(Arc::new(Mutex::new(State {
             gauge,
+            arrived: context.counter("arrived_bytes"),
             tasks,
             unread: Default::default(),
             queued: 0,
@@ -57,7 +60,10 @@ impl Lag {
 
     /// Records the bytes that a listing has found in addition to the one before it.
     pub fn grow(&self, bytes: u64) {
-        self.update(|state| state.growth += bytes);
+        self.update(|state| {
+            state.growth += bytes;
+            state.arrived.add(bytes / state.tasks);
+        });
     }
 
     /// Records the unread bytes of a split, as measured when the input had grown by `growth`.

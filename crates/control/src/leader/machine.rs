@@ -1,5 +1,6 @@
 //! The state machine that connects the leader's parts.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use squall_types::cluster::WorkerName;
@@ -13,6 +14,7 @@ use super::reports::{SlotReport, SlotReports};
 use super::rounds::{Observed, Rounds};
 use super::workers::Workers;
 use crate::State;
+use crate::scaling::Report;
 
 /// The unreplicated state of one leadership term.
 pub struct Leader {
@@ -88,6 +90,11 @@ impl Leader {
         &self.reports
     }
 
+    /// Returns the latest scaling advice.
+    pub const fn scaling(&self) -> &Arc<Report> {
+        self.rounds.autoscaler.report()
+    }
+
     /// Returns the number of times that the host has called late, which does not count as a worker's silence.
     pub const fn stalls(&self) -> u64 {
         self.liveness.stalls()
@@ -133,6 +140,7 @@ impl Leader {
                 let observed = Observed { liveness: &self.liveness, reports: &self.reports };
                 self.rounds.run(cx, observed, &assessments, actions);
             }
+            Event::Measured(samples) => self.rounds.measured(cx, &self.liveness.effective(cx), samples, actions),
             Event::ResultsCollected(cells) => self.rounds.collected(cx, cells, actions),
         }
     }

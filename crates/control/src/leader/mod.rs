@@ -4,7 +4,7 @@
 //! time, and performs the [`Action`]s that it returns. The master and the slot simulation are both such hosts.
 //!
 //! The leader monitors workers, plans placements, advances migrations and upgrades, removes killed topologies, frees
-//! the slots of finished ones, and computes each worker's desired state.
+//! the slots of finished ones, scales topologies, and computes each worker's desired state.
 //!
 //! Invariants:
 //! - a leader changes the cluster only by proposing commands, which the replicated state validates;
@@ -30,7 +30,7 @@ mod reports;
 mod rounds;
 mod stranded;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod trial;
 mod upgrades;
 mod workers;

@@ -9,6 +9,7 @@ use super::desired::DesiredState;
 use super::planning::request::{CheckedPlan, PlanOutcome, PlanRequest, PlannerStatus};
 use super::reports::SlotReport;
 use crate::detector::{ProbeId, Prober};
+use crate::scaling::Samples;
 use crate::{Command, Deployed, State, Supported};
 
 /// The interval between [`Event::Tick`] events.
@@ -96,6 +97,8 @@ pub enum Event {
     },
     /// Answers [`Action::Assess`]. The assessments must be based on the state of this call.
     Assessed(Assessments),
+    /// Answers [`Action::Measure`].
+    Measured(Samples),
     /// Answers [`Action::CollectResults`] with the keys and values of the cells to save, or with `None` on failure.
     ResultsCollected(Option<Vec<(String, Vec<u8>)>>),
 }
@@ -121,6 +124,8 @@ pub enum Action {
     PlannerStatus(PlannerStatus),
     /// Evaluate the metrics of these topologies, and answer with [`Event::Assessed`].
     Assess(Vec<TopologyName>),
+    /// Sample the counters of all topologies, and answer with [`Event::Measured`].
+    Measure,
     /// Fetch the results of a topology whose input has ended, and answer with [`Event::ResultsCollected`].
     CollectResults(Box<Deployed>),
 }
@@ -155,6 +160,8 @@ pub enum Job {
     Finish,
     /// Removes killed topologies and unused packages, and raises the feature level.
     Maintain,
+    /// Changes the parallelism of topologies that scale automatically.
+    Scale,
 }
 
 /// Commands to propose one after another.

@@ -1,4 +1,4 @@
-//! Periodically checks whether migrations, upgrades, kills and maintenance can take their next step.
+//! Periodically checks whether migrations, upgrades, kills, maintenance and autoscaling can take their next step.
 //!
 //! The interval depends on the work in progress, and an idle cluster has no rounds.
 
@@ -16,6 +16,7 @@ use super::reports::SlotReports;
 use super::upgrades::Upgrades;
 use super::workers::Workers;
 use super::{kills, maintenance, trial};
+use crate::scaling::{Autoscaler, Samples};
 use crate::{Deployed, State, Supported};
 
 /// The interval while a migration or upgrade is in progress.
@@ -24,8 +25,10 @@ const WHILE_CHANGING: Duration = Duration::from_millis(25);
 const WHILE_KILLING: Duration = Duration::from_millis(100);
 /// The shortest interval for maintenance.
 const MAINTENANCE: Duration = Duration::from_millis(200);
-/// The interval while any topology has slots.
+/// The interval while any topology has slots or waits for them.
 const WHILE_RUNNING: Duration = Duration::from_secs(1);
+/// The shortest interval between measurements. They happen in every second round of a running cluster.
+const MEASURE: Duration = Duration::from_millis(1_900);
 
 /// The leader's observations of workers and slots.
 #[derive(Clone, Copy)]
@@ -40,6 +43,8 @@ pub(super) struct Rounds {
     migrations: Migrations,
     upgrades: Upgrades,
     finishing: Finishing,
+    pub autoscaler: Autoscaler,
+    measured_at: Duration,
     /// The jobs with a proposal in flight.
     proposing: BTreeSet<Job>,
     last: Option<Duration>,
@@ -50,8 +55,20 @@ pub(super) struct Rounds {
 
 impl Rounds {
     pub fn new(supported: Supported) -> Self {
-        let (migrations, upgrades, finishing, proposing) = Default::default();
-        Self { supported, migrations, upgrades, finishing, proposing, last: None, next: None, scheduled_for: None }
+        let (migrations, upgrades, finishing, autoscaler, proposing) = Default::default();
+        let (measured_at, last, next, scheduled_for) = Default::default();
+        Self {
+            supported,
+            migrations,
+            upgrades,
+            finishing,
+            autoscaler,
+            measured_at,
+            proposing,
+            last,
+            next,
+            scheduled_for,
+        }
     }
 
     pub const fn deadline(&self) -> Option<Duration> {
@@ -119,6 +136,17 @@ impl Rounds {
             !assessments.of(it.name()).has_problem && finishing::has_ended(cx.state, reports, liveness.connected(), it)
         });
         actions.extend(self.finishing.next(cx.now, ended).map(|it| Action::CollectResults(Box::new(it.clone()))));
+        if cx.now >= self.measured_at + MEASURE {
+            self.measured_at = cx.now;
+            actions.push(Action::Measure);
+        }
+    }
+
+    pub fn measured(&mut self, cx: Context<'_>, workers: &Workers, samples: Samples, actions: &mut Vec<Action>) {
+        let commands = self.autoscaler.observe(cx, workers, samples);
+        if !commands.is_empty() && self.proposing.insert(Job::Scale) {
+            actions.push(Action::Propose(Proposal::independent(Job::Scale, commands)));
+        }
     }
 
     pub fn collected(&mut self, cx: Context<'_>, cells: Option<Vec<(String, Vec<u8>)>>, actions: &mut Vec<Action>) {
@@ -147,6 +175,6 @@ fn interval(state: &State) -> Option<Duration> {
     } else if topologies().any(kills::is_killed) {
         Some(WHILE_KILLING)
     } else {
-        (!state.slots().is_empty()).then_some(WHILE_RUNNING)
+        topologies().any(|it| !it.is_finished()).then_some(WHILE_RUNNING)
     }
 }

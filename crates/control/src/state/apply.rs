@@ -95,6 +95,8 @@ impl State {
             Command::Activate(name) => self.activate(name),
             Command::Deactivate(name) => self.deactivate(name),
             Command::Rebalance(rebalance) => self.rebalance(rebalance),
+            Command::Autoscale(change) => self.autoscale(change),
+            Command::Scale(scale) => self.scale(scale),
             Command::Kill { name, wait } => self.kill(name, *wait),
             Command::FinishKill(name) => self.finish_kill(name),
             Command::Rollback { name, to } => self.roll_back(name, *to, envelope.actor.as_ref()),
@@ -151,6 +153,7 @@ impl Command {
             Self::Submit(submit) => Some(Subject::Topology(submit.name.clone())),
             Self::Upgrade(upgrade) => Some(Subject::Topology(upgrade.name.clone())),
             Self::Rebalance(rebalance) => Some(Subject::Topology(rebalance.name.clone())),
+            Self::Autoscale(change) => Some(Subject::Topology(change.name.clone())),
             Self::Activate(name)
             | Self::Deactivate(name)
             | Self::Kill { name, .. }
@@ -173,6 +176,7 @@ impl Command {
             | Self::CollectBlobs(_)
             | Self::LoseBlobs { .. }
             | Self::RecordIncarnations { .. }
+            | Self::Scale(_)
             | Self::SwapCell(_)
             | Self::RewindClock(_)
             | Self::RaiseLevel(_)

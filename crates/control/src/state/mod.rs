@@ -12,6 +12,7 @@ mod members;
 mod migrations;
 mod read;
 mod recovery;
+mod scaling;
 mod tokens;
 mod topologies;
 mod upgrades;
@@ -41,6 +42,8 @@ pub use members::{Member, RaftMember};
 pub use migrations::Migration;
 pub use read::Counts;
 pub use recovery::NewEpoch;
+pub(crate) use scaling::Scalings;
+pub use scaling::{Decided, Scaling};
 pub(crate) use upgrades::Upgrades;
 pub use upgrades::{Stage, StandbyVersion};
 pub use workers::{Admin, Quarantine, Worker};
@@ -90,6 +93,9 @@ pub struct State {
     /// The masters' store. Written after the slot history unless it is empty, as it always is before level 6.
     #[serde(skip)]
     cells: Cells,
+    /// The autoscaling records. Written after the cells unless there are none, as is always so before level 8.
+    #[serde(skip)]
+    scalings: Scalings,
     /// The owner of each slot, derived from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -137,6 +143,7 @@ impl<'de> Deserialize<'de> for State {
             upgrades: Upgrades::default(),
             slot_history: SlotHistory::default(),
             cells: Cells::new(),
+            scalings: Scalings::new(),
         })
     }
 }
@@ -164,14 +171,16 @@ impl State {
             upgrades: Upgrades::default(),
             slot_history: SlotHistory::default(),
             cells: Cells::new(),
+            scalings: Scalings::new(),
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
-        let Self { changes, upgrades, slot_history, cells, .. } = self;
-        let cells = (!cells.is_empty()).then_some(cells);
+        let Self { changes, upgrades, slot_history, cells, scalings, .. } = self;
+        let scalings = (!scalings.is_empty()).then_some(scalings);
+        let cells = (!cells.is_empty() || scalings.is_some()).then_some(cells);
         let slot_history = (!slot_history.is_empty() || cells.is_some()).then_some(slot_history);
         let upgrades = (!upgrades.is_empty() || slot_history.is_some()).then_some(upgrades);
         (!changes.is_empty() || upgrades.is_some()).then_some(TrailingSections {
@@ -179,6 +188,7 @@ impl State {
             upgrades,
             slot_history,
             cells,
+            scalings,
         })
     }
 
@@ -189,6 +199,7 @@ impl State {
         upgrades: Option<Upgrades>,
         slot_history: Option<SlotHistory>,
         cells: Option<Cells>,
+        scalings: Option<Scalings>,
     ) -> bool {
         // The last section that was written is never empty.
         let is_canonical = match (&cells, &slot_history, &upgrades) {
@@ -197,7 +208,8 @@ impl State {
             (None, None, Some(upgrades)) => !upgrades.is_empty(),
             (None, None, None) => !changes.is_empty(),
         };
-        self.cells = cells.unwrap_or_default();
+        let is_canonical = scalings.as_ref().map_or(is_canonical, |scalings| !scalings.is_empty());
+        (self.cells, self.scalings) = (cells.unwrap_or_default(), scalings.unwrap_or_default());
         (self.changes, self.upgrades, self.slot_history) =
             (changes, upgrades.unwrap_or_default(), slot_history.unwrap_or_default());
         let names: Vec<_> = self.changes.keys().chain(self.upgrades.standbys.keys()).cloned().collect();
@@ -205,7 +217,7 @@ impl State {
         is_canonical
             && self.slot_history.is_canonical()
             && self.cells_are_consistent()
-            && self.slot_history.names().all(|name| self.topologies.contains_key(name))
+            && self.slot_history.names().chain(self.scalings.keys()).all(|name| self.topologies.contains_key(name))
             && self.migrations_are_consistent()
             && self.upgrades_are_consistent()
     }
@@ -241,6 +253,7 @@ pub(crate) struct TrailingSections<'s> {
     upgrades: Option<&'s Upgrades>,
     slot_history: Option<&'s SlotHistory>,
     cells: Option<&'s Cells>,
+    scalings: Option<&'s Scalings>,
 }
 
 impl Serialize for TrailingSections<'_> {
@@ -249,9 +262,10 @@ impl Serialize for TrailingSections<'_> {
             (None, _, _) => self.changes.serialize(serializer),
             (Some(upgrades), None, _) => (self.changes, upgrades).serialize(serializer),
             (Some(upgrades), Some(slot_history), None) => (self.changes, upgrades, slot_history).serialize(serializer),
-            (Some(upgrades), Some(slot_history), Some(cells)) => {
-                (self.changes, upgrades, slot_history, cells).serialize(serializer)
-            }
+            (Some(upgrades), Some(slot_history), Some(cells)) => match self.scalings {
+                None => (self.changes, upgrades, slot_history, cells).serialize(serializer),
+                Some(scalings) => (self.changes, upgrades, slot_history, cells, scalings).serialize(serializer),
+            },
         }
     }
 }

@@ -8,7 +8,7 @@ use squall_types::cluster::{TopologyName, TopologyVersion, UserName};
 use squall_types::nearest;
 
 use super::{CommandResult, Deployed, MAX_RETAINED_VERSIONS, Reply, State, Version};
-use crate::command::{Options, Rebalance, Submit};
+use crate::command::{Autoscale, Options, Rebalance, Submit};
 use crate::{EventKind, Lifecycle, Limit, Refusal, Spread, Step, Supported};
 
 /// The maximum size of a topology's description, in bytes.
@@ -158,7 +158,21 @@ impl State {
         Ok((Reply::Done, vec![what]))
     }
 
+    /// Applies an operator's rebalance. It pauses autoscaling if that would otherwise revert it.
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> CommandResult {
+        let name = &rebalance.name;
+        self.resize(rebalance)?;
+        self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?.revision = self.revision;
+        let mut events = vec![EventKind::TopologyRebalanced { name: name.clone(), evenly: rebalance.evenly }];
+        if self.overrules_autoscaling(rebalance) {
+            let pause = Autoscale { name: name.clone(), ranges: BTreeMap::new(), paused: Some(true) };
+            events.extend(self.autoscale(&pause)?.1);
+        }
+        Ok((Reply::Done, events))
+    }
+
+    /// Changes a topology's parallelism or placement, for an operator or for the autoscaler.
+    pub(super) fn resize(&mut self, rebalance: &Rebalance) -> Result<(), Refusal> {
         let name = &rebalance.name;
         let deployed = self.require_phase(name, Step::Rebalance)?;
         self.require_no_migration(name)?;
@@ -173,14 +187,13 @@ impl State {
         let deployed = self.topologies.get_mut(name).ok_or_else(|| unknown(name, None))?;
         deployed.shape = Arc::new(shape);
         deployed.parallelism = parallelism;
-        deployed.revision = self.revision;
         if let Some(slots) = rebalance.max_slots {
             deployed.options.max_slots = (slots > 0).then_some(slots);
         }
         if rebalance.evenly {
             deployed.evenly_since = Some(self.revision);
         }
-        Ok((Reply::Done, vec![EventKind::TopologyRebalanced { name: name.clone(), evenly: rebalance.evenly }]))
+        Ok(())
     }
 
     pub(super) fn kill(&mut self, name: &TopologyName, wait: Option<Duration>) -> CommandResult {
@@ -214,6 +227,7 @@ impl State {
         self.changes.remove(name);
         self.slot_history.forget(name);
         self.cells.remove(name);
+        self.scalings.remove(name);
         self.forget_upgrades(name);
         self.release_slots(name);
         for version in gone.versions() {

@@ -56,9 +56,12 @@ fn golden(file: &str, now: &str) -> String {
 
 #[test]
 fn there_is_a_sample_of_each_kind_of_command() {
-    let kinds: BTreeSet<_> =
-        [samples::all(), samples::level_6(), samples::level_7()].iter().flatten().map(samples::kind).collect();
-    assert_eq!(kinds.len(), 30);
+    let kinds: BTreeSet<_> = [samples::all(), samples::level_6(), samples::level_7(), samples::level_8()]
+        .iter()
+        .flatten()
+        .map(samples::kind)
+        .collect();
+    assert_eq!(kinds.len(), 32);
 }
 
 #[test]
@@ -77,6 +80,13 @@ fn commands_of_level_7_keep_their_encoding() {
     let mut log = Log::new();
     assert!(samples::level_7().iter().all(|command| command.level() == FeatureLevel::new(7)));
     matches_golden("commands-7.txt", samples::level_7().into_iter().map(|command| log.envelope(command)).collect());
+}
+
+#[test]
+fn commands_of_level_8_keep_their_encoding() {
+    let mut log = Log::new();
+    assert!(samples::level_8().iter().all(|command| command.level() == FeatureLevel::new(8)));
+    matches_golden("commands-8.txt", samples::level_8().into_iter().map(|command| log.envelope(command)).collect());
 }
 
 fn matches_golden(file: &str, envelopes: Vec<Envelope>) {

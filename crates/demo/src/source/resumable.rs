@@ -13,9 +13,13 @@ use super::generated::due;
 use super::generator::Generator;
 use super::{DISTINCT_POSTS, MAX_WAIT, last_watermark};
 use crate::settings::{Posts, Settings};
+use crate::wave;
 
 /// The most posts in one batch.
 const MAX_BATCH: usize = 1_024;
+/// The same for a wave, and its wait between polls. Small batches keep the lag up to date under back-pressure.
+const WAVE_BATCH: u64 = 32;
+const WAVE_WAIT: Duration = Duration::from_millis(10);
 
 /// Returns the settings for a [`Resumable`] source.
 pub fn source_settings() -> SourceSettings {
@@ -102,8 +106,14 @@ impl Source for Resumable {
             return Ok(Next::Done);
         }
         let (at, seconds) = (now.max(newest), now.since(start).as_secs_f64());
-        let (due, wait) = due(rate.map(|rate| rate / self.tasks as f64), position.emitted, seconds, MAX_BATCH);
-        let posts = due.min(MAX_BATCH as u64);
+        let (due, wait) = match self.settings.wave {
+            Some(period) => (wave::arrived(period, seconds).saturating_sub(position.emitted), WAVE_WAIT),
+            None => due(rate.map(|rate| rate / self.tasks as f64), position.emitted, seconds, MAX_BATCH),
+        };
+        let posts = due.min(if self.settings.wave.is_some() { WAVE_BATCH } else { MAX_BATCH as u64 });
+        if self.settings.wave.is_some() {
+            out.lag(*split, due - posts);
+        }
         let mut batch = RecordBatch::with_capacity(3, posts as usize);
         for _ in 0..posts {
             generator.write(seconds, &mut self.text);

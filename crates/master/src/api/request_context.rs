@@ -1,7 +1,7 @@
 //! The caller information that the middleware attaches to each request.
 
 use squall_control::Line;
-use squall_types::cluster::{RequestId, UserName};
+use squall_types::cluster::{RequestId, Role, UserName};
 
 use crate::tokens::Caller;
 
@@ -17,4 +17,11 @@ pub(crate) struct RequestContext {
     pub stale: bool,
     /// The id to use if the caller sent none. Set for calls that are routed to the leader.
     pub request: Option<RequestId>,
+}
+
+impl RequestContext {
+    /// Returns `true` if the caller may see the data that flows through topologies, as with `squall tap`.
+    pub(crate) fn sees_rows(&self) -> bool {
+        self.caller.may(Role::Operate).is_ok()
+    }
 }

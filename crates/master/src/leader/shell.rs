@@ -243,6 +243,10 @@ impl Shell {
                     Some(Event::Assessed(assessment::assess(cx.state, &view, &names, cx.cluster_time)))
                 });
             }
+            Action::Measure => {
+                let samples = self.stats.samples(Instant::now(), &core.read());
+                self.step_with(|_| Some(Event::Measured(samples)));
+            }
             Action::CollectResults(topology) => {
                 let dropped = dropped::save(&topology, &self.view());
                 self.tasks.spawn(results::collect(core, topology, dropped));
@@ -276,6 +280,7 @@ impl Shell {
             violations,
             stuck,
             blocked,
+            scaling: self.leader.scaling().clone(),
         }
     }
 }

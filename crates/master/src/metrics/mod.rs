@@ -57,6 +57,8 @@ pub struct Metrics {
     pub masters: Family<Kind, Gauge>,
     /// Workers by state, as the leader sees them.
     pub workers: Family<Kind, Gauge>,
+    /// The number of workers that the load needs, or 0 on a follower.
+    pub workers_wanted: Gauge,
     /// Topologies by state.
     pub topologies: Family<Kind, Gauge>,
     /// Executors, `placed` and `unplaced`.
@@ -102,6 +104,7 @@ impl Metrics {
             applied: Gauge::default(),
             masters: Family::default(),
             workers: Family::default(),
+            workers_wanted: Gauge::default(),
             topologies: Family::default(),
             executors: Family::default(),
             blobs: Gauge::default(),
@@ -134,6 +137,7 @@ impl Metrics {
         master.register("raft_applied", "Index of the last log entry applied on this master", self.applied.clone());
         master.register("masters", "Masters as the leader sees them, by state", self.masters.clone());
         master.register("workers", "Workers as the leader sees them, by state", self.workers.clone());
+        master.register("workers_wanted", "Workers that the load needs; 0 on a follower", self.workers_wanted.clone());
         master.register("topologies", "Topologies by state", self.topologies.clone());
         master.register("executors", "Executors, placed and unplaced", self.executors.clone());
         master.register("blobs", "Packages on this master's disk", self.blobs.clone());

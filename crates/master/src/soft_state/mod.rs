@@ -4,6 +4,7 @@ mod applied;
 mod flows;
 mod lag;
 mod progress;
+mod samples;
 mod stats;
 mod view;
 

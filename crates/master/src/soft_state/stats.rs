@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use squall_control::State;
 use squall_control::leader::SlotReports;
+use squall_control::scaling::Samples;
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use tokio::time::Instant;
@@ -77,6 +79,21 @@ impl Stats {
         versions
     }
 
+    /// Returns the counters of each topology's current version, from the slots that have recent metrics.
+    pub(crate) fn samples(&self, now: Instant, state: &State) -> Samples {
+        let mut samples = Samples::new();
+        for (slot, name) in state.slots() {
+            let Some((sample, topology)) = self.0.get(slot).zip(state.topology(name)) else { continue };
+            let is_current =
+                sample.stats.topology == name.as_str() && sample.version == topology.current().version.get();
+            if is_current && now.duration_since(sample.at) < MAX_AGE {
+                let sum = samples.entry(name.clone()).or_default();
+                super::samples::add(sum, topology.shape().checked(), slot, &sample.stats);
+            }
+        }
+        samples
+    }
+
     /// Returns the recent reports of spouts, and of components that have a problem.
     pub(crate) fn components(&self, now: Instant) -> Vec<ComponentReport> {
         let mut reports = Vec::new();
@@ -118,7 +135,10 @@ impl Stats {
             match sample.filter(|it| is_linked && now.duration_since(it.at) < MAX_AGE) {
                 Some(sample) => {
                     counted.flows.add(&sample.stats, sample.before.as_ref());
-                    counted.slots.push(sample.stats.clone());
+                    let mut stats = sample.stats.clone();
+                    // Keys are the topology's data, which the read role must not see.
+                    stats.components.iter_mut().flat_map(|it| &mut it.task_loads).for_each(|it| it.top_key.clear());
+                    counted.slots.push(stats);
                 }
                 None => {
                     let ever = sample.is_some();

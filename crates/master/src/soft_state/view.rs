@@ -1,11 +1,13 @@
 //! Snapshots of the leader's soft state, handed to its tasks and to the services.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use squall_control::Deployed;
 use squall_control::leader::planning::Blocked;
 use squall_control::leader::{SlotReports, WorkerView};
 use squall_control::plan::{Stuck, WorkerStatus};
+use squall_control::scaling::Report;
+use squall_control::{Deployed, State};
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, WorkerName};
 
@@ -32,7 +34,7 @@ pub(crate) struct CheckpointReport {
 }
 
 /// A snapshot of the leader's unreplicated state.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct View {
     pub workers: BTreeMap<WorkerName, WorkerView>,
     /// The latest slot reports.
@@ -63,6 +65,8 @@ pub(crate) struct View {
     pub stuck: Vec<Stuck>,
     /// Topologies that wait for each other's slots.
     pub blocked: Vec<Blocked>,
+    /// The latest advice on parallelism.
+    pub scaling: Arc<Report>,
 }
 
 impl View {
@@ -74,6 +78,16 @@ impl View {
     /// Returns whether the worker's daemon has a stream to this leader.
     pub(crate) fn is_connected(&self, worker: &WorkerName) -> bool {
         self.tickets.contains_key(worker)
+    }
+
+    /// Returns the number of workers that the load needs. Until that is measured, it is the number of live ones.
+    pub(crate) fn workers_wanted(&self, state: &State) -> u32 {
+        if state.topologies().values().all(Deployed::is_finished) {
+            return 1;
+        }
+        let is_complete = self.workers.values().all(|it| it.status != WorkerStatus::Unreported);
+        let measured = self.scaling.workers_wanted.filter(|_| is_complete);
+        measured.unwrap_or_else(|| u32::try_from(self.alive().max(1)).unwrap_or(u32::MAX))
     }
 
     /// Counts live workers. One that has not reconnected since an election counts until its lease expires.

@@ -10,6 +10,7 @@ mod event_time;
 mod functions;
 mod graph;
 mod paths;
+pub(crate) mod scaling;
 pub(crate) mod templates;
 mod upserts;
 mod view;
@@ -36,8 +37,8 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 10] =
-    ["params", "checkpoints", "state", "spout", "bolt", "sink", "view", "table", "function", "test"];
+const SECTIONS: [&str; 11] =
+    ["params", "checkpoints", "state", "scaling", "spout", "bolt", "sink", "view", "table", "function", "test"];
 
 /// The state of one check.
 struct Checker<'a> {
@@ -76,6 +77,7 @@ impl Pipeline {
         let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
         let functions = checker.functions(&root);
         let (components, tables, declared) = checker.components(&root);
+        scaling::check(&root, &components, declared.iter().map(String::as_str), &mut checker.reader);
         let Checker { mut reader, catalog, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
         let fixtures = fixtures::read(&scope, &mut reader.problems);
@@ -156,7 +158,8 @@ impl Checker<'_> {
         for Entry { key, span, node } in root.entries() {
             if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
                 let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
-                let name = if matches!(key.as_str(), "params" | "checkpoints" | "state") { "" } else { ".NAME" };
+                let name =
+                    if matches!(key.as_str(), "params" | "checkpoints" | "state" | "scaling") { "" } else { ".NAME" };
                 problem.help(format!("write [{key}{name}]"));
             }
         }

@@ -13,6 +13,7 @@ mod fixtures;
 #[cfg(feature = "onnx")]
 mod onnx;
 mod released;
+mod scaling;
 
 use squall_pipeline::{InvalidFile, Pipeline};
 

@@ -5,7 +5,7 @@ use squall_proto::v1;
 use squall_types::Spread;
 
 use crate::api::reporter::{FATAL_METRIC, ISSUES_METRIC};
-use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, UserSnapshot};
+use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot};
 use crate::{Severity, Traffic};
 
 /// Converts a slot's metrics. The daemon adds the slot's identity.
@@ -23,7 +23,7 @@ const LARGEST: usize = 1 << 20;
 pub(super) fn fitting(mut stats: v1::SlotStats) -> v1::SlotStats {
     if stats.encoded_len() > LARGEST {
         for component in &mut stats.components {
-            (component.counters, component.gauges) = Default::default();
+            (component.counters, component.gauges, component.task_loads) = Default::default();
             (component.histograms, component.texts, component.task_times) = Default::default();
         }
     }
@@ -96,7 +96,13 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         task_times: task_times.collect(),
         problem,
         issues: issues.collect(),
+        task_loads: status.task_loads.iter().map(task_load).collect(),
     }
+}
+
+fn task_load(it: &TaskLoad) -> v1::TaskLoad {
+    let (top_key, top_key_percent) = it.top_key.clone().unwrap_or_default();
+    v1::TaskLoad { task: it.task.get().into(), rows: it.rows, busy_ns: it.busy_ns, top_key, top_key_percent }
 }
 
 /// Truncates an error message. The slot's log has the rest.

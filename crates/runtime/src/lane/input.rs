@@ -32,6 +32,7 @@ impl BatchInput {
         self.bytes = batch.bytes();
         if !matches!(batch.mark, Some(Mark::Ended(_))) {
             chain.meet(&batch);
+            chain.nodes[0].metrics.keys.offer(&batch, chain.now_ns());
         }
         Some(batch)
     }

@@ -70,11 +70,12 @@ impl EventTimes {
     }
 }
 
-/// A component's event time and health in one slot.
+/// A component's event time, load and health in one slot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ComponentStatus {
     pub mark: Option<Mark>,
     pub task_times: Vec<(TaskId, TaskTime)>,
+    pub task_loads: Vec<super::TaskLoad>,
     pub report: Option<Report>,
     pub issues: Vec<ComponentIssue>,
 }

@@ -4,6 +4,7 @@
 //! per *run*, an uninterrupted sequence of calls to a component.
 
 mod event_time;
+mod keys;
 mod snapshot;
 mod state;
 mod user;
@@ -13,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use squall_types::Spread;
 
 pub(crate) use event_time::{ComponentStatus, EventTimes};
+pub(crate) use keys::{KeySamples, TaskLoad};
 pub use snapshot::{ComponentSnapshot, InputSnapshot, LaneSnapshot, LatencySnapshot, Snapshot, TaskSnapshot};
 pub(crate) use state::StateMetrics;
 pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserSnapshot};
@@ -117,6 +119,7 @@ pub struct TaskMetrics {
 pub struct NodeMetrics {
     tasks: Mutex<Vec<TaskMetrics>>,
     pub(crate) event_times: EventTimes,
+    pub(crate) keys: KeySamples,
     /// Rows received, by input.
     taken: Box<[std::sync::atomic::AtomicU64]>,
     blocked_ns: std::sync::atomic::AtomicU64,

@@ -12,8 +12,8 @@ use super::program::Program;
 use crate::clock::Clock;
 use crate::inbox::{Inbox, Message, Rest};
 use crate::metrics::{
-    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskMetrics, TaskSnapshot,
-    UserMetrics,
+    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskLoad, TaskMetrics,
+    TaskSnapshot, UserMetrics,
 };
 
 /// An inbox of any message type.
@@ -59,6 +59,16 @@ impl NodeEntry {
         } else {
             self.metrics.taken().collect()
         }
+    }
+
+    fn task_loads(&self, is_spout: bool) -> Vec<TaskLoad> {
+        let counts = |it: &TaskMetrics| (if is_spout { it.emitted } else { it.executed }, it.busy_ns);
+        // The lane waits for this lock, so it is released before the keys are counted.
+        let counts: Vec<_> = self.metrics.tasks().iter().map(counts).collect();
+        let tasks = self.tasks.iter().copied().zip(counts).enumerate();
+        tasks
+            .map(|(at, (task, (rows, busy_ns)))| TaskLoad { task, rows, busy_ns, top_key: self.metrics.keys.top(at) })
+            .collect()
     }
 
     /// Returns the nanoseconds that senders have waited for the lane's inbox, which count for its head only.
@@ -138,6 +148,7 @@ impl Registry {
 
     /// Adds a lane.
     pub fn add(&self, lane: LaneEntry) {
+        lane.nodes.iter().for_each(|node| node.metrics.keys.start(&self.topology, node.component));
         self.tables.write().unwrap_or_else(PoisonError::into_inner).lanes.push(Arc::new(lane));
     }
 
@@ -255,7 +266,7 @@ impl Registry {
         self.user.iter().for_each(UserMetrics::close);
     }
 
-    /// Returns each component's event time and health, in declaration order.
+    /// Returns each component's event time, load and health, in declaration order.
     pub(crate) fn statuses(&self) -> Vec<ComponentStatus> {
         let status = |user: &UserMetrics| ComponentStatus {
             report: user.report(),
@@ -268,6 +279,8 @@ impl Registry {
             let times = &node.metrics.event_times;
             marks[node.component].push(times.get());
             statuses[node.component].task_times.extend(node.tasks.iter().copied().zip(times.tasks()));
+            let is_spout = self.topology.component(node.component).kind == Kind::Spout;
+            statuses[node.component].task_loads.extend(node.task_loads(is_spout));
         }
         for (status, marks) in statuses.iter_mut().zip(marks).filter(|(_, marks)| !marks.is_empty()) {
             status.mark = Mark::combine(marks);

@@ -2,6 +2,7 @@
 
 mod attach;
 mod attachments;
+mod cpu;
 mod environment;
 mod process;
 mod program;

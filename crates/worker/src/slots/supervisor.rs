@@ -420,7 +420,10 @@ impl Supervisor {
     fn forward_stats(&self, stats: v1::SlotStats) {
         let (number, incarnation) = (self.context.number.into(), self.incarnation.get());
         let slot = Some(v1::Slot { worker: String::new(), number });
-        let _ = self.context.stats.try_send(v1::SlotStats { slot, incarnation, ..stats });
+        let cpu = super::cpu::of(self.process.pid());
+        let [cpu_ns, reader_cpu_ns] =
+            [cpu.total, cpu.readers].map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+        let _ = self.context.stats.try_send(v1::SlotStats { slot, incarnation, cpu_ns, reader_cpu_ns, ..stats });
     }
 
     fn greeted(&self) -> Event {

@@ -9,25 +9,32 @@ use squall_tests::whole::{SOON, SlotProcess, Whole, kill};
 use squall_tests::{program, until};
 
 /// The `tally` example on a cluster.
-struct Tally<'a> {
-    cluster: &'a Whole,
+pub(super) struct Tally<'a> {
+    pub cluster: &'a Whole,
     dir: PathBuf,
 }
 
 impl<'a> Tally<'a> {
-    fn new(cluster: &'a Whole) -> Self {
+    pub fn new(cluster: &'a Whole) -> Self {
         let dir = cluster.folder().join("rows");
         std::fs::create_dir(&dir).expect("the folder is writable");
         Self { cluster, dir }
     }
 
     fn try_submit(&self, checkpoints: bool, more: &[&str]) -> Output {
+        let edit = |description: &mut Value| {
+            if checkpoints {
+                description["checkpoints"] = json!({ "interval": "200ms" });
+            }
+        };
+        self.submit_edited(edit, more)
+    }
+
+    pub fn submit_edited(&self, edit: impl FnOnce(&mut Value), more: &[&str]) -> Output {
         let program = program("tally").display().to_string();
         let described = Command::new(&program).arg("--describe").output().expect("the example runs");
         let mut description: Value = serde_json::from_slice(&described.stdout).expect("it prints JSON");
-        if checkpoints {
-            description["checkpoints"] = json!({ "interval": "200ms" });
-        }
+        edit(&mut description);
         let file = self.cluster.folder().join("tally.json");
         std::fs::write(&file, description.to_string()).expect("the folder is writable");
         let (file, dir) = (file.display().to_string(), format!("dir={}", self.dir.display()));
@@ -71,7 +78,7 @@ impl<'a> Tally<'a> {
     }
 
     /// Waits until two more commits have added rows, so at least one is from after this call.
-    async fn advances(&self, after: &str) {
+    pub async fn advances(&self, after: &str) {
         let mut before = 0;
         for _ in 0..3 {
             let more = || async move {
@@ -82,7 +89,7 @@ impl<'a> Tally<'a> {
         }
     }
 
-    fn events(&self) -> String {
+    pub fn events(&self) -> String {
         String::from_utf8_lossy(&self.cluster.squall(&["events"]).stdout).into_owned()
     }
 
@@ -95,7 +102,7 @@ impl<'a> Tally<'a> {
     }
 
     /// Kills the topology, and checks that it stopped on a complete checkpoint.
-    async fn ends(&self) {
+    pub async fn ends(&self) {
         // A kill is refused until the leader has heard of the latest recovery.
         until("the kill", SOON, || async { self.cluster.json(&["kill", "tally"]) }).await;
         self.happens("topology-forgotten", 1).await;
@@ -114,7 +121,7 @@ impl Drop for Tally<'_> {
     }
 }
 
-fn succeeded(output: &Output) {
+pub(super) fn succeeded(output: &Output) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 

@@ -11,6 +11,7 @@ mod metrics;
 mod moves;
 mod restored;
 mod rolling_upgrade;
+mod scaling;
 mod secured;
 mod slot_inputs;
 mod upgrades;

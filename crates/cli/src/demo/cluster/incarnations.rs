@@ -70,6 +70,13 @@ impl Incarnations {
         spouts.map(|spout| spout.emitted).sum::<f64>().round() as u64
     }
 
+    /// Returns a component's lanes in the running processes. A blocking bolt has one for each executor.
+    pub(super) fn lanes(&self, component: &str) -> usize {
+        let running = self.reports.iter().filter(|(process, _)| !self.gone.contains(*process));
+        let parts = running.flat_map(|(_, slot)| &slot.components).filter(|it| it.component == component);
+        parts.map(|it| it.lanes as usize).sum()
+    }
+
     /// Returns notices about the processes that have exited since the last call.
     pub(super) fn news(&mut self) -> Vec<String> {
         std::mem::take(&mut self.news)

@@ -42,6 +42,8 @@ pub(super) struct Watch<'a> {
     ending: Option<(ReportTimes, Snapshot)>,
     incarnations: Incarnations,
     last: Snapshot,
+    /// The number of executors of `hashtags` that was last shown, if it scales automatically.
+    executors: Option<usize>,
     /// The fatal error that a component has reported. Only the source has any.
     pub(super) fatal: Option<String>,
 }
@@ -68,6 +70,7 @@ impl<'a> Watch<'a> {
             ending: None,
             incarnations,
             last,
+            executors: args.wave.map(|_| 1),
             fatal: None,
         }
     }
@@ -98,6 +101,7 @@ impl<'a> Watch<'a> {
                     let running_for = self.began.map_or(Duration::ZERO, |began| began.elapsed());
                     let draining = self.draining.is_some();
                     self.incarnations.news().into_iter().for_each(|news| display.note(news));
+                    self.rescaled().into_iter().for_each(|news| display.note(news));
                     let progress = Progress { snapshot: &self.last, running_for, draining };
                     *shown = display.refresh(&progress, Some(self.incarnations.rate()));
                 }
@@ -118,6 +122,15 @@ impl<'a> Watch<'a> {
                 }
             }
         }
+    }
+
+    /// Returns a notice if autoscaling has changed the number of executors since the last call.
+    fn rescaled(&mut self) -> Option<String> {
+        let (before, now) = (self.executors?, self.incarnations.lanes("hashtags"));
+        (now > 0 && now != before).then(|| {
+            self.executors = Some(now);
+            format!("hashtags was scaled from {before} to {now} executors")
+        })
     }
 
     /// Starts a drain at the first stop request. Returns `true` at a second one, which skips the wait for rows in

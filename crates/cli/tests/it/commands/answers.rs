@@ -105,6 +105,8 @@ pub fn status(mood: Mood) -> v1::StatusResponse {
         slots_running: if mood == Mood::Healthy { 2 } else { u32::from(placed > 0) },
         now_ms: 0,
         release: "0.1.0".to_owned(),
+        scaling: Vec::new(),
+        workers_wanted: if mood == Mood::Stale { 0 } else { 1 },
     }
 }
 
@@ -254,6 +256,7 @@ pub fn topology(mood: Mood) -> v1::Topology {
         }),
         moving: false,
         unapplied: Vec::new(),
+        scaling: None,
     }
 }
 
@@ -359,7 +362,7 @@ pub fn why(mood: Mood, asked: &str) -> v1::WhyResponse {
             }
         });
     }
-    v1::WhyResponse { executors, lines, stale: mood == Mood::Stale, considered }
+    v1::WhyResponse { executors, lines, stale: mood == Mood::Stale, considered, scaling: None }
 }
 
 fn considered() -> Vec<v1::Considered> {

@@ -233,6 +233,9 @@ impl Topologies for Service {
             ..v1::RebalanceResponse::default()
         })
     }
+    async fn autoscale(&self, _: Request<v1::AutoscaleRequest>) -> Answer<v1::AutoscaleResponse> {
+        self.answer(|_| v1::AutoscaleResponse { applied: Some(answers::applied()), version: 0 })
+    }
     async fn kill(&self, _: Request<v1::KillRequest>) -> Answer<v1::Applied> {
         self.applied()
     }

@@ -173,6 +173,7 @@ const fn affects_plans(what: &EventKind) -> bool {
     match what {
         EventKind::TopologySubmitted { .. }
         | EventKind::TopologyRebalanced { .. }
+        | EventKind::TopologyScaled { .. }
         | EventKind::TopologyForgotten(_)
         | EventKind::TopologyAssigned { placed: 0, unplaced: 0, .. }
         | EventKind::WorkerRegistered { .. }
@@ -202,6 +203,7 @@ const fn affects_plans(what: &EventKind) -> bool {
         | EventKind::TokenRevoked { .. }
         | EventKind::LevelRaised(_)
         | EventKind::ClockRewound { .. }
+        | EventKind::AutoscalingChanged(_)
         | EventKind::Audited(_) => false,
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of the whole state machine, in a host with ideal workers and a log that commits at once.
 
-pub(super) mod history;
+pub(crate) mod history;
+mod scaling;
 mod scenarios;
 mod swaps;
 mod workers;
@@ -64,6 +65,8 @@ struct Cluster {
     workers: BTreeMap<WorkerName, FakeWorker>,
     assessment: Assessment,
     has_input_ended: bool,
+    /// The work of the keyed bolt, if slots report metrics.
+    busy: Option<f64>,
     /// The answer to requests for results.
     results: Option<Vec<(String, Vec<u8>)>>,
     /// While set, proposals are held here instead of being committed.
@@ -96,6 +99,7 @@ impl Cluster {
                 has_problem: false,
             },
             has_input_ended: false,
+            busy: None,
             results: Some(Vec::new()),
             held: None,
             status: PlannerStatus::default(),
@@ -208,6 +212,7 @@ impl Cluster {
                 return Some(Event::Planned(Box::new(plan)));
             }
             Action::PlanEnded(_) => {}
+            Action::Measure => return Some(Event::Measured(self.samples())),
             Action::PlannerStatus(status) => self.status = status,
             Action::Assess(names) => {
                 return Some(Event::Assessed(names.into_iter().map(|name| (name, self.assessment.clone())).collect()));

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use squall_control::scaling::{Change, Decision, DecisionKind, Trial};
 use squall_control::{
-    Advance, Assign, Assignment, Audit, CellScope, Command, Line, LivenessChange, NewToken, Options, Rebalance,
-    RecoveryKind, RollbackReason, Submit, SwapCell, Target, TokenId, Unplaced, Upgrade, UpgradeStep, WorkerRecord,
+    Advance, Assign, Assignment, Audit, Autoscale, CellScope, Command, Line, LivenessChange, NewToken, Options,
+    Rebalance, RecoveryKind, RollbackReason, Scale, Submit, SwapCell, Target, TokenId, Unplaced, Upgrade, UpgradeStep,
+    WorkerRecord,
 };
 use squall_types::ComponentId;
 use squall_types::cluster::{
@@ -47,6 +49,8 @@ pub fn kind(command: &Command) -> &'static str {
         Command::RecordIncarnations { .. } => "record-lives",
         Command::SwapCell(_) => "swap-cell",
         Command::RewindClock(_) => "rewind-clock",
+        Command::Autoscale(_) => "autoscale",
+        Command::Scale(_) => "scale",
     }
 }
 
@@ -163,6 +167,27 @@ fn upgrades() -> [Command; 5] {
             incarnations: BTreeMap::from([(slot("w1", 0), SlotIncarnation::new(7))]),
         },
     ]
+}
+
+/// Returns a sample of each kind of level 8, and of each kind of decision.
+pub fn level_8() -> Vec<Command> {
+    let ranges = BTreeMap::from([("count".into(), Some("1..8".parse().unwrap())), ("words".into(), None)]);
+    let trial = Trial { component: "count".into(), before: 600, expected: 6_000 };
+    let kinds = [
+        DecisionKind::Grow(Some(trial)),
+        DecisionKind::Shrink,
+        DecisionKind::Undo,
+        DecisionKind::Spread { workers: 9 },
+        DecisionKind::Clamp,
+    ];
+    let scale = |kind| {
+        let changes = BTreeMap::from([("count".into(), Change { from: 1, to: 4 })]);
+        let decision = Decision { kind, changes, reason: Line::lossy("load 300%") };
+        let (revision, assignment) = (Revision::new(3), AssignmentVersion::new(2));
+        Command::Scale(Box::new(Scale { name: name("words"), revision, assignment, decision }))
+    };
+    let autoscale = Command::Autoscale(Autoscale { name: name("words"), ranges, paused: Some(true) });
+    [autoscale].into_iter().chain(kinds.map(scale)).collect()
 }
 
 fn assignment() -> Assignment {

@@ -189,6 +189,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         moving: false,
         unapplied: Vec::new(),
         guarantees: settings::guarantees(topology),
+        scaling: None,
     }
 }
 

@@ -68,6 +68,7 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Topologies/Activate", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Deactivate", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Rebalance", Role::Operate, Place::Leader),
+    one("/squall.v1.Topologies/Autoscale", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Kill", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Versions", Role::Read, Place::LeaderOrStale),
     one("/squall.v1.Topologies/Rollback", Role::Operate, Place::Leader),

@@ -9,7 +9,7 @@ use squall_types::codes;
 use tonic::{Request, Response, Status};
 
 use super::watch::{self, Events};
-use super::{chunks, members, read, why};
+use super::{chunks, members, read, scaling, why};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -82,8 +82,14 @@ impl Cluster for ClusterService {
     type BackupStream = chunks::Chunks<v1::BackupChunk>;
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        let stale = read::context(&request)?.stale;
-        let mut status = self.with_snapshot(stale, |known: &ClusterSnapshot<'_>| known.status()).await?;
+        let context = read::context(&request)?;
+        let (stale, sees_rows) = (context.stale, context.sees_rows());
+        let status = |known: &ClusterSnapshot<'_>| v1::StatusResponse {
+            scaling: known.view.map(|view| scaling::notable(known.state, view, sees_rows)).unwrap_or_default(),
+            workers_wanted: known.view.map_or(0, |view| view.workers_wanted(known.state)),
+            ..known.status()
+        };
+        let mut status = self.with_snapshot(stale, status).await?;
         if stale {
             // A certificate may be the reason that there is no leader.
             status.concerns.extend(crate::health::certificates::own(&self.0));
@@ -185,13 +191,14 @@ impl Cluster for ClusterService {
     }
 
     async fn why(&self, request: Request<v1::WhyRequest>) -> Result<Response<v1::WhyResponse>, Status> {
-        let stale = read::context(&request)?.stale;
+        let context = read::context(&request)?;
+        let (stale, sees_rows) = (context.stale, context.sees_rows());
         let request = request.into_inner();
         let topology: TopologyName = read::parsed("topology", &request.topology)?;
         let now = self.0.cluster_time();
         let flows =
             if stale { Flows::default() } else { self.0.leading()?.slot_metrics(Some(topology.clone())).await?.flows };
-        let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows);
+        let why = |known: &ClusterSnapshot<'_>| why::why(known, &topology, &request.executor, now, &flows, sees_rows);
         Ok(Response::new(self.with_snapshot(stale, why).await??))
     }
 

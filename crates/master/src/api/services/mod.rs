@@ -15,6 +15,7 @@ mod overrides;
 pub(crate) mod read;
 mod rebalance;
 mod rollback;
+mod scaling;
 mod state_moves;
 pub(crate) mod store;
 #[cfg(test)]

@@ -110,12 +110,33 @@ pub(super) fn parallelism(topology: &Deployed) -> impl Iterator<Item = (String, 
 
 /// Returns the description of the version that a rebalance creates to give components these sizes.
 pub(super) fn rebalanced(topology: &Deployed, rebalance: &Rebalance) -> Answer<String> {
+    let size = |running: Size, parallelism| Size { parallelism, tasks: running.tasks.max(parallelism) };
+    overridden(topology, &rebalance.parallelism, rebalance.max_slots.is_some(), size)
+}
+
+/// Returns the description of a version in which components have these task counts, and their current parallelism.
+pub(super) fn with_tasks(topology: &Deployed, tasks: &BTreeMap<ComponentId, u32>) -> Answer<String> {
+    overridden(topology, tasks, false, |running, tasks| Size { tasks, ..running })
+}
+
+/// Returns `description` with the parallelism and task count of some components changed, as if it had declared them.
+pub(super) fn resized(description: &str, sizes: impl Iterator<Item = (ComponentId, u32, u32)>) -> Answer<String> {
+    let sizes = sizes.map(|(id, parallelism, tasks)| (id, Size { parallelism, tasks })).collect();
+    rewrite(description, &sizes, &Submitted::read(description))
+}
+
+/// Returns the running description, in which `resize` has combined each component's size with its entry in `numbers`.
+fn overridden(
+    topology: &Deployed,
+    numbers: &BTreeMap<ComponentId, u32>,
+    changes_max_slots: bool,
+    resize: impl Fn(Size, u32) -> Size,
+) -> Answer<String> {
     let mut submitted = Submitted { is_rebalance: true, ..Submitted::of(topology) };
-    submitted.add(topology, rebalance.parallelism.keys(), rebalance.max_slots.is_some());
+    submitted.add(topology, numbers.keys(), changes_max_slots);
     let size = |id: &ComponentId| {
         let running = size_in(topology.shape().checked().topology(), id)?;
-        let parallelism = rebalance.parallelism.get(id).copied().unwrap_or(running.parallelism);
-        Some((id.clone(), Size { parallelism, tasks: running.tasks.max(parallelism) }))
+        Some((id.clone(), numbers.get(id).map_or(running, |number| resize(running, *number))))
     };
     rewrite(&topology.current().description, &submitted.components.keys().filter_map(size).collect(), &submitted)
 }

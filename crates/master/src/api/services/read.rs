@@ -48,7 +48,8 @@ pub(crate) fn meta(mutation: Option<v1::Mutation>, context: RequestContext) -> A
     })
 }
 
-fn few(field: &str, count: usize) -> Answer<()> {
+/// Checks that a map or a list is within [`MAX_ENTRIES`].
+pub(super) fn few(field: &str, count: usize) -> Answer<()> {
     if count <= MAX_ENTRIES {
         Ok(())
     } else {

@@ -22,20 +22,24 @@ pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submi
         asked.any(|(id, executors)| topology.tasks(id).is_some_and(|tasks| tasks < *executors))
     };
     let Some(topology) = topology.filter(|it| too_few(it)) else { return Ok(None) };
+    version(topology, overrides::rebalanced(topology, rebalance)?, rebalance.max_slots).map(Some)
+}
+
+/// Returns an update to the running program and settings, with another description and possibly another slot limit.
+pub(super) fn version(topology: &Deployed, description: String, max_slots: Option<u32>) -> Answer<Submit> {
     let current = topology.current();
-    let description = overrides::rebalanced(topology, rebalance)?;
     read::topology(&description)?;
     let mut options = topology.options().clone();
-    options.max_slots = rebalance.max_slots.or(options.max_slots).filter(|slots| *slots > 0);
-    Ok(Some(Submit {
-        name: rebalance.name.clone(),
+    options.max_slots = max_slots.or(options.max_slots).filter(|slots| *slots > 0);
+    Ok(Submit {
+        name: topology.name().clone(),
         description: description.into(),
         package: current.package,
         config: current.config.clone(),
         options,
         inactive: false,
         update: true,
-    }))
+    })
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use squall_control::leader::Verdict;
-use squall_control::{Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep};
+use squall_control::{
+    Autoscale, Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep,
+};
 use squall_daemon::redact::Redaction;
 use squall_proto::v1::{self, topologies_server::Topologies};
 use squall_types::cluster::{Revision, TopologyName, TopologyVersion, UnixMillis};
@@ -12,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
-use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, state_moves, upgrade};
+use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, scaling, state_moves, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -282,6 +284,7 @@ impl Topologies for TopologiesService {
                 moving: convert::is_moving(state, name),
                 beside: standby(state, &view, name, now),
                 unapplied: progress::unapplied(topology, &view),
+                scaling: Some(scaling::describe(state, &view, topology, context.sees_rows())),
                 ..v1::Topology::default()
             };
             (topology.clone(), progress, health::of_topologies(state, &view, now, Some(name)))
@@ -289,12 +292,12 @@ impl Topologies for TopologiesService {
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
         let show = move || {
-            let v1::Topology { moving, beside, unapplied, .. } = progress;
+            let v1::Topology { moving, beside, unapplied, scaling, .. } = progress;
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
             shown.summary = shown.summary.take().map(|summary| convert::with_issues(summary, &issues));
             shown.concerns = causes::order(None, [shown.concerns, issues].concat());
-            v1::Topology { stale, moving, beside, unapplied, ..shown }
+            v1::Topology { stale, moving, beside, unapplied, scaling, ..shown }
         };
         Ok(Response::new(self.0.env.run_blocking(show).await))
     }
@@ -318,8 +321,16 @@ impl Topologies for TopologiesService {
         let rebalance = read::rebalance(request)?;
         let name = rebalance.name.clone();
         let grown = rebalance::grown(&self.0.read(), &rebalance)?;
+        let autoscaling_paused = self.0.read().overrules_autoscaling(&rebalance);
         let outcome = match grown {
-            Some(submit) => self.submit_as(meta, submit, how).await?.0,
+            Some(submit) => {
+                let outcome = self.submit_as(meta.clone(), submit, how).await?.0;
+                if autoscaling_paused {
+                    let pause = Autoscale { name: name.clone(), ranges: [].into(), paused: Some(true) };
+                    self.0.decide(self.0.renewed(meta), Command::Autoscale(pause)).await?;
+                }
+                outcome
+            }
             None => self.0.decide(meta, Command::Rebalance(rebalance)).await?,
         };
         Ok(Response::new(v1::RebalanceResponse {
@@ -327,7 +338,27 @@ impl Topologies for TopologiesService {
             unplaced: self.unplaced(&name).await,
             version: convert::version(&outcome),
             beside: self.0.read().standby(&name).is_some(),
+            autoscaling_paused,
         }))
+    }
+
+    async fn autoscale(
+        &self,
+        request: Request<v1::AutoscaleRequest>,
+    ) -> Result<Response<v1::AutoscaleResponse>, Status> {
+        let context = read::context(&request)?;
+        let request = request.into_inner();
+        let mut meta = read::meta(request.mutation.clone(), context)?;
+        let change = scaling::change(request)?;
+        let more_tasks = scaling::with_more_tasks(&self.0.read(), &change)?;
+        let mut version = 0;
+        if let Some(submit) = more_tasks {
+            // The request's ID goes to the last command, so that a retry completes the change.
+            let first = ProposalMeta { expected: meta.expected.take(), ..self.0.renewed(meta.clone()) };
+            version = convert::version(&self.submit_as(first, submit, rebalance::how(false)).await?.0);
+        }
+        let outcome = self.0.decide(meta, Command::Autoscale(change)).await?;
+        Ok(Response::new(v1::AutoscaleResponse { applied: Some(convert::applied(&outcome)), version }))
     }
 
     async fn kill(&self, request: Request<v1::KillRequest>) -> Result<Response<v1::Applied>, Status> {

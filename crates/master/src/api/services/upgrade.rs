@@ -58,12 +58,16 @@ impl UpgradeOptions {
     }
 }
 
-/// Checks a submission's durations and platform, and carries rebalances over to it. Returns warnings for the caller.
+/// Checks a submission's durations and platform, reserves tasks for autoscaling, and carries rebalances over to it.
+/// Returns warnings for the caller.
 pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
     super::read::durations(state, &submit.description)?;
     check_platform(state, submit)?;
-    let running = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism);
-    running.map_or(Ok(Vec::new()), |running| super::overrides::carry_over(running, submit))
+    let mut warnings = super::scaling::reserve(state, submit)?;
+    if let Some(running) = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism) {
+        warnings.extend(super::overrides::carry_over(running, submit)?);
+    }
+    Ok(warnings)
 }
 
 /// Returns `true` if a new version starts alongside a running one, rather than in its place.

@@ -22,6 +22,7 @@ pub(crate) fn why(
     wanted: &str,
     now: UnixMillis,
     flows: &Flows,
+    sees_rows: bool,
 ) -> Answer<v1::WhyResponse> {
     let topology = snapshot.state.topology(name).ok_or_else(|| Fault::from(snapshot.state.unknown_topology(name)))?;
     let asked = |id: &ExecutorId| {
@@ -36,7 +37,7 @@ pub(crate) fn why(
     if topology.is_finished() {
         let line =
             format!("{name}@{} has finished: its input has ended, so it needs no slots", topology.current().version);
-        return Ok(v1::WhyResponse { executors, lines: vec![line], stale: snapshot.stale, considered: Vec::new() });
+        return Ok(v1::WhyResponse { executors, lines: vec![line], stale: snapshot.stale, ..Default::default() });
     }
     let mut lines = vec![lifecycle(topology)];
     lines.extend(issues(snapshot, name));
@@ -57,8 +58,10 @@ pub(crate) fn why(
     }
     lines.extend(snapshot.view.into_iter().flat_map(|view| components::explain(snapshot.state, view, name)));
     lines.extend(flows.waits());
+    let scaling = snapshot.view.map(|view| super::scaling::describe(snapshot.state, view, topology, sees_rows));
+    let scaling = scaling.filter(|it| !it.ranges.is_empty() || !it.advice.is_empty());
     let considered = explained.map(considered).unwrap_or_default();
-    Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, considered })
+    Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, considered, scaling })
 }
 
 /// Lists a topology's health issues, each with its consequences and its next step. A cause may be a worker's issue.

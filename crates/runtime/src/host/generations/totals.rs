@@ -61,7 +61,7 @@ impl Totals {
 fn stopped(mut it: v1::ComponentStats) -> v1::ComponentStats {
     it.lost += std::mem::take(&mut it.pending);
     (it.oldest_pending_ms, it.queued_rows, it.event_time, it.problem) = (0, 0, None, None);
-    (it.gauges, it.texts, it.task_times, it.issues) = Default::default();
+    (it.gauges, it.texts, it.task_times, it.task_loads, it.issues) = Default::default();
     it
 }
 

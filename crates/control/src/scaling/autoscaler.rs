@@ -1,0 +1,221 @@
+//! Keeps a window of samples for each topology, and derives advice and decisions from it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall_types::cluster::{AssignmentVersion, TopologyName};
+
+use super::advice::{Advice, Advisor, Analysis};
+use super::capacity::Cores;
+use super::decide::{self, Underused};
+use super::load::Load;
+use super::unit::Chains;
+use super::{Decision, Policy, Sample, Samples};
+use crate::leader::{Context, Workers};
+use crate::{Command, Deployed, Lifecycle, Scale, State, Supported};
+
+/// An overload must last through this many parts of a window.
+const PARTS: usize = 3;
+/// A window holds about this many samples at most.
+const MAX_SAMPLES: u32 = 12;
+
+/// The results of the latest measurement.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Report {
+    /// The advice for each topology.
+    pub topologies: BTreeMap<TopologyName, TopologyReport>,
+    /// The number of workers that the load needs, or `None` before the first measurement.
+    pub workers_wanted: Option<u32>,
+}
+
+/// The advice for one topology.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct TopologyReport {
+    /// The reason that there is no advice.
+    pub waiting: Option<String>,
+    /// The advice for each unit, in topological order.
+    pub advice: Vec<Advice>,
+    /// Describes a full worker and an idle one, if an even spread would help.
+    pub imbalance: Option<String>,
+}
+
+/// The unreplicated state of autoscaling. A new leader starts with an empty one, and measures a whole window first.
+#[derive(Debug, Default)]
+pub struct Autoscaler {
+    windows: BTreeMap<TopologyName, Window>,
+    report: Arc<Report>,
+}
+
+/// The samples of one topology since it was last disturbed.
+#[derive(Debug)]
+struct Window {
+    /// The assignment, the generation and the slots' incarnations. Counters are comparable while these stay the same.
+    identity: (AssignmentVersion, u64, Vec<u64>),
+    began: Duration,
+    chains: Chains,
+    samples: VecDeque<(Duration, Sample)>,
+    underused: Underused,
+    /// Whether the step before this window has been compared with its trial.
+    is_judged: bool,
+}
+
+/// A topology with a complete window.
+struct Measured<'a> {
+    topology: &'a Deployed,
+    policy: Policy,
+    load: Load,
+}
+
+impl Autoscaler {
+    /// Returns the results of the latest measurement.
+    pub const fn report(&self) -> &Arc<Report> {
+        &self.report
+    }
+
+    /// Adds a sample of each topology, and returns the decisions to propose.
+    pub fn observe(&mut self, cx: Context<'_>, workers: &Workers, mut samples: Samples) -> Vec<Command> {
+        let (mut report, mut measured, mut decisions) = (Report::default(), Vec::new(), Vec::new());
+        let mut windows = std::mem::take(&mut self.windows);
+        let mut may_shrink = true;
+        for (name, topology) in cx.state.topologies() {
+            let policy = cx.state.scaling_policy(topology);
+            if policy.is_active() && unsettled(cx.state, topology).is_none() {
+                decisions.extend(decide::clamp(topology.shape().checked(), &policy).map(|it| (topology, it)));
+            }
+            let waiting = match usable(cx.state, topology, samples.remove(name)) {
+                Ok(sample) => {
+                    let window = Window::extend(windows.remove(name), cx.now, topology, &policy, sample);
+                    let load = window.load(topology, &policy);
+                    self.windows.insert(name.clone(), window);
+                    if let Some(load) = load {
+                        measured.push(Measured { topology, policy, load });
+                        continue;
+                    }
+                    "its load is being measured".to_owned()
+                }
+                Err(reason) => reason,
+            };
+            may_shrink &= topology.lifecycle() != Lifecycle::Active || topology.is_finished();
+            let waiting = TopologyReport { waiting: Some(waiting), ..TopologyReport::default() };
+            report.topologies.insert(name.clone(), waiting);
+        }
+        let (cores, mut cores_wanted) = (Cores::new(cx.state, workers, measured.iter().map(|it| &it.load)), 0.0);
+        for it in &measured {
+            let Some(window) = self.windows.get_mut(it.topology.name()) else { continue };
+            let (analysis, imbalance, decision) = window.evaluate(cx, it, &cores);
+            cores_wanted += analysis.cores_wanted;
+            may_shrink &= !analysis.has_backlog;
+            if decisions.iter().all(|(topology, _)| topology.name() != it.topology.name()) {
+                decisions.extend(decision.map(|decision| (it.topology, decision)));
+            }
+            let advice = TopologyReport { waiting: None, advice: analysis.advice, imbalance };
+            report.topologies.insert(it.topology.name().clone(), advice);
+        }
+        report.workers_wanted = Some(cores.workers_wanted(cx.state, cores_wanted, may_shrink));
+        self.report = Arc::new(report);
+        decisions.retain(|_| cx.state.level() >= Supported::AUTOSCALING);
+        decisions.into_iter().map(|(topology, decision)| command(topology, decision)).collect()
+    }
+}
+
+fn command(topology: &Deployed, decision: Decision) -> Command {
+    let (name, revision, assignment) = (topology.name().clone(), topology.revision(), topology.parent());
+    Command::Scale(Box::new(Scale { name, revision, assignment, decision }))
+}
+
+/// Returns the reason that a topology is not running in its final shape.
+fn unsettled(state: &State, topology: &Deployed) -> Option<&'static str> {
+    if topology.is_finished() || topology.lifecycle() != Lifecycle::Active {
+        Some("it is not running")
+    } else if state.standby(topology.name()).is_some() {
+        Some("it is being updated")
+    } else if state.migration(topology.name()).is_some() || !topology.is_assignment_current() {
+        Some("its executors are moving")
+    } else {
+        None
+    }
+}
+
+/// Returns a sample of exactly the topology's slots, or the reason that it would not show the topology's load.
+fn usable(state: &State, topology: &Deployed, sample: Option<Sample>) -> Result<Sample, String> {
+    if let Some(reason) = unsettled(state, topology) {
+        return Err(reason.to_owned());
+    }
+    if topology.assignment().is_some_and(|it| !it.unplaced.is_empty()) {
+        return Err("some of its executors are not placed".to_owned());
+    }
+    let mut sample = sample.unwrap_or_default();
+    if let Some(disturbance) = sample.disturbance.take() {
+        return Err(disturbance);
+    }
+    match topology.slots().find(|slot| !sample.slots.contains_key(*slot)) {
+        Some(slot) => Err(format!("slot {slot} has no recent metrics")),
+        None => Ok(sample),
+    }
+}
+
+impl Window {
+    /// Adds a sample to a window, or starts a new one if the counters are not comparable.
+    fn extend(window: Option<Self>, now: Duration, topology: &Deployed, policy: &Policy, sample: Sample) -> Self {
+        let identity = (topology.parent(), sample.generation, sample.slots.values().map(|it| it.incarnation).collect());
+        let mut window = window.filter(|it| it.identity == identity).unwrap_or_else(|| Self {
+            identity,
+            began: now,
+            chains: Chains::of(topology.shape().checked()),
+            samples: VecDeque::new(),
+            underused: Underused::default(),
+            is_judged: false,
+        });
+        // Right after a change, queues refill and restored state is read back, which is not load.
+        let is_due = match window.samples.back() {
+            Some((last, _)) => now - *last >= policy.window / MAX_SAMPLES,
+            None => now - window.began >= policy.window / 6,
+        };
+        if is_due {
+            window.samples.push_back((now, sample));
+        }
+        while window.samples.len() > PARTS + 1 && now - window.samples[1].0 >= policy.window {
+            window.samples.pop_front();
+        }
+        window
+    }
+
+    /// Returns the load over the whole window, once that is complete.
+    fn load(&self, topology: &Deployed, policy: &Policy) -> Option<Load> {
+        let (first, last) = self.samples.front().zip(self.samples.back())?;
+        let is_complete = self.samples.len() > PARTS && last.0 - first.0 >= policy.window.mul_f64(0.95);
+        is_complete.then(|| Load::between(topology.shape().checked(), &first.1, &last.1))
+    }
+
+    fn evaluate(
+        &mut self,
+        cx: Context<'_>,
+        Measured { topology, policy, load }: &Measured<'_>,
+        cores: &Cores,
+    ) -> (Analysis, Option<String>, Option<Decision>) {
+        let (checked, record) = (topology.shape().checked(), cx.state.scaling(topology.name()));
+        let backed_off = decide::backed_off(record, cx.cluster_time);
+        let room = &|needs| cores.room(cx.state, topology, needs);
+        let advisor = Advisor { topology: checked, chains: &self.chains, policy, cores, room, backed_off: &backed_off };
+        let (whole, imbalance) = (advisor.analyze(load), cores.imbalance(topology, load));
+        self.underused.observe(cx.now, policy, &whole);
+        if !policy.is_active() {
+            return (whole, imbalance, None);
+        }
+        let undo = if self.is_judged { None } else { decide::undo(checked, policy, record, cx.cluster_time, &whole) };
+        // An undo is proposed again until it is applied, which starts a new window.
+        self.is_judged = undo.is_none();
+        let sample = |part: usize| &self.samples[(self.samples.len() - 1) * part / PARTS].1;
+        let part = |part| advisor.analyze(&Load::between(checked, sample(part), sample(part + 1)));
+        let grow = || {
+            whole.advice.iter().find(|it| decide::wants_more(policy, it))?;
+            decide::grow(topology, policy, &whole, &(0..PARTS).map(part).collect::<Vec<_>>())
+        };
+        let decision = undo
+            .or_else(|| decide::spread(record, cores.digest(), imbalance.as_deref()?))
+            .or_else(grow)
+            .or_else(|| self.underused.shrink(cx.now, checked, policy));
+        (whole, imbalance, decision)
+    }
+}

@@ -1,0 +1,145 @@
+//! Chooses the next change to a topology that scales automatically.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use squall_types::ComponentId;
+use squall_types::cluster::UnixMillis;
+use squall_types::topology::Checked;
+
+use super::advice::{Advice, Analysis, BUSY, number};
+use super::{Change, Decision, DecisionKind, HIGH, Policy, Trial};
+use crate::{Deployed, Line, Scaling};
+
+/// A step is undone if it gains less than this share of the expected throughput.
+const LEAST_GAIN: f64 = 0.1;
+/// A step is judged only within this many windows. Later, the input may have changed.
+const TRIAL_WINDOWS: u32 = 10;
+/// The time after an undo for which its components do not grow. It doubles with each recent undo.
+const BACKOFF: Duration = Duration::from_secs(600);
+
+/// Returns the components that must not grow yet, because a step was undone.
+pub(super) fn backed_off(record: &Scaling, now: UnixMillis) -> BTreeSet<ComponentId> {
+    let undone = record.decisions().iter().filter(|it| it.decision.kind == DecisionKind::Undo);
+    let undone = undone.filter(|it| it.revision > record.configured());
+    let pending = (0_u32..).zip(undone).filter(|(earlier, it)| now < it.at.plus(BACKOFF * (1_u32 << earlier)));
+    pending.flat_map(|(_, it)| it.decision.changes.keys().cloned()).collect()
+}
+
+/// Brings components that are outside their ranges back into them.
+pub(super) fn clamp(topology: &Checked, policy: &Policy) -> Option<Decision> {
+    let sizes = topology.components().iter().map(|it| (&it.id, it.parallelism));
+    decision(DecisionKind::Clamp, changes(topology, policy, sizes), "the parallelism was outside its range")
+}
+
+/// Reverts the last step if its component is still the bottleneck and hardly faster.
+pub(super) fn undo(
+    topology: &Checked,
+    policy: &Policy,
+    record: &Scaling,
+    now: UnixMillis,
+    analysis: &Analysis,
+) -> Option<Decision> {
+    let last = record.decisions().last().filter(|it| it.revision > record.configured())?;
+    let DecisionKind::Grow(Some(trial)) = &last.decision.kind else { return None };
+    let advice = analysis.advice.iter().find(|it| it.components.contains(&trial.component))?;
+    let is_current = now.since(last.at) < policy.window * TRIAL_WINDOWS
+        && last.decision.changes.get(&trial.component).is_some_and(|it| it.to == advice.executors);
+    let (before, expected) = (trial.before as f64 / 60.0, trial.expected as f64 / 60.0);
+    let has_gained = advice.rows - before >= (expected - before) * LEAST_GAIN;
+    if !is_current || has_gained || !analysis.has_backlog || advice.measured < BUSY {
+        return None;
+    }
+    let [before, after, expected] = [before, advice.rows, expected].map(number);
+    let reason = format!("the last step gained nothing: {before} rows/s before, {after} after, {expected} expected");
+    let sizes = last.decision.changes.iter().map(|(id, change)| (id, change.from));
+    decision(DecisionKind::Undo, changes(topology, policy, sizes), &reason)
+}
+
+/// Grows the units that were overloaded in each part of the window, so that a spike changes nothing.
+pub(super) fn grow(topology: &Deployed, policy: &Policy, whole: &Analysis, parts: &[Analysis]) -> Option<Decision> {
+    let mut growing = Vec::new();
+    for (unit, advice) in whole.advice.iter().enumerate().filter(|(_, it)| wants_more(policy, it)) {
+        let mut parts = parts.iter().map(|part| &part.advice[unit]);
+        if parts.clone().all(|it| it.utilization > HIGH) {
+            // The whole window understates a load that began in its first part.
+            parts.next();
+            let recent = parts.min_by_key(|it| it.recommended);
+            growing.push(recent.filter(|it| it.recommended > advice.recommended).unwrap_or(advice));
+        }
+    }
+    let worst = *growing.iter().max_by(|a, b| a.utilization.total_cmp(&b.utilization))?;
+    // Each unit was sized as if it had all the free room to itself.
+    if topology.options().hard_cpu || topology.options().hard_memory {
+        growing = vec![worst];
+    }
+    let expected = worst.demand / worst.predicted.max(1.0);
+    let trial = (whole.has_backlog && expected > worst.rows * 1.2).then(|| Trial {
+        component: worst.components[0].clone(),
+        before: (worst.rows * 60.0) as u64,
+        expected: (expected * 60.0) as u64,
+    });
+    let sizes = growing.iter().flat_map(|it| it.components.iter().map(|id| (id, it.recommended)));
+    decision(DecisionKind::Grow(trial), changes(topology.shape().checked(), policy, sizes), &worst.arithmetic())
+}
+
+/// Returns `true` if a unit scales automatically and should grow.
+pub(super) fn wants_more(policy: &Policy, advice: &Advice) -> bool {
+    advice.recommended > advice.executors && policy.ranges.contains_key(&advice.components[0])
+}
+
+/// The units whose load has stayed low: the start of that period, and the highest recommendation in it.
+#[derive(Debug, Default)]
+pub(super) struct Underused(BTreeMap<ComponentId, (Duration, Advice)>);
+
+impl Underused {
+    /// Records the latest advice, which never recommends fewer executors during a backlog.
+    pub fn observe(&mut self, now: Duration, policy: &Policy, analysis: &Analysis) {
+        let mut before = std::mem::take(&mut self.0);
+        for advice in analysis.advice.iter().filter(|it| it.recommended < it.executors) {
+            let id = &advice.components[0];
+            if policy.ranges.contains_key(id) {
+                let (since, highest) = before.remove(id).unwrap_or_else(|| (now, advice.clone()));
+                let highest = if advice.recommended >= highest.recommended { advice.clone() } else { highest };
+                self.0.insert(id.clone(), (since, highest));
+            }
+        }
+    }
+
+    /// Shrinks the units that have been underused for long enough. Idle executors look faster than busy ones, so a step
+    /// removes at most half of them.
+    pub fn shrink(&self, now: Duration, topology: &Checked, policy: &Policy) -> Option<Decision> {
+        let due = self.0.values().filter(|(since, _)| now - *since >= policy.shrink_after).map(|(_, advice)| advice);
+        let size = |advice: &Advice| advice.recommended.max(advice.executors.div_ceil(2));
+        let first = due.clone().next()?;
+        let sizes = due.flat_map(|it| it.components.iter().map(move |id| (id, size(it))));
+        let period = squall_types::duration::format(policy.shrink_after);
+        let reason = format!("the load was low for {period}; {}", first.arithmetic());
+        decision(DecisionKind::Shrink, changes(topology, policy, sizes), &reason)
+    }
+}
+
+/// Spreads the executors, unless that was already tried with the same workers.
+pub(super) fn spread(record: &Scaling, workers: u64, imbalance: &str) -> Option<Decision> {
+    let kind = DecisionKind::Spread { workers };
+    let is_new = record.decisions().iter().all(|it| it.decision.kind != kind || it.revision < record.configured());
+    is_new.then(|| Decision { kind, changes: BTreeMap::new(), reason: Line::lossy(imbalance) })
+}
+
+/// Fits each size into its component's range, and keeps those that differ from the current parallelism.
+fn changes<'a>(
+    topology: &Checked,
+    policy: &Policy,
+    sizes: impl Iterator<Item = (&'a ComponentId, u32)>,
+) -> BTreeMap<ComponentId, Change> {
+    let change = |(id, size): (&ComponentId, u32)| {
+        let component = topology.component(topology.index_of(id)?);
+        let (from, to) = (component.parallelism, policy.ranges.get(id)?.fit(size, component.tasks));
+        (from != to).then(|| (id.clone(), Change { from, to }))
+    };
+    sizes.filter_map(change).collect()
+}
+
+fn decision(kind: DecisionKind, changes: BTreeMap<ComponentId, Change>, reason: &str) -> Option<Decision> {
+    (!changes.is_empty()).then(|| Decision { kind, changes, reason: Line::lossy(reason) })
+}

@@ -1,0 +1,64 @@
+//! Estimates how much faster each component would have to run to keep up with the input.
+
+use squall_types::topology::{Checked, Kind};
+
+use super::TARGET;
+use super::load::{ComponentLoad, Load};
+
+/// A source should work off its lag in this many seconds.
+const CATCH_UP_SECONDS: f64 = 120.0;
+/// A lag is a backlog if it exceeds both this many seconds of reading and [`NEGLIGIBLE_LAG`].
+const BACKLOG_SECONDS: f64 = 2.0;
+const NEGLIGIBLE_LAG: f64 = 100.0;
+/// A component that waits for this share of its time is under back-pressure.
+pub(super) const BLOCKED: f64 = 0.1;
+
+/// Returns `true` if a source has a significant lag, or cannot emit as fast as it reads.
+pub(super) fn has_backlog(source: &ComponentLoad) -> bool {
+    source.blocked >= BLOCKED || source.lag > (source.read_rate() * BACKLOG_SECONDS).max(NEGLIGIBLE_LAG)
+}
+
+/// Returns the factor by which a source's rate must rise. `is_saturated` means that some executor has no idle time.
+pub(super) fn of_source(source: &ComponentLoad, is_saturated: bool) -> f64 {
+    let read = source.read_rate();
+    if (source.lag > 0.0 || source.lag_growth < 0.0) && read > 0.0 {
+        ((read + source.lag_growth).max(0.0) + source.lag / CATCH_UP_SECONDS) / read
+    } else if is_saturated || source.blocked >= BLOCKED {
+        // Without a lag the demand is unknown. This doubles a saturated component.
+        2.0 * TARGET
+    } else {
+        1.0
+    }
+}
+
+/// Returns the factor of every component, given those of the sources. A bolt's is the average over its input rows.
+pub(super) fn propagate(topology: &Checked, load: &Load, of_source: impl Fn(usize) -> f64) -> Vec<f64> {
+    let mut factors = vec![1.0; load.components.len()];
+    for &index in topology.topological_order() {
+        if topology.component(index).kind == Kind::Spout {
+            factors[index] = of_source(index);
+            continue;
+        }
+        let (mut wanted, mut received) = (0.0, 0.0);
+        for (input, rows) in load.components[index].inputs.iter().enumerate() {
+            if !topology.closes_cycle(index, input) {
+                wanted += rows * factors[topology.source(index, input).component];
+                received += rows;
+            }
+        }
+        if received > 0.0 {
+            factors[index] = wanted / received;
+        }
+    }
+    factors
+}
+
+/// Lowers each component's ceiling to the lowest one downstream of it, since back-pressure would enforce that.
+pub(super) fn pass_upstream(topology: &Checked, ceilings: &mut [f64]) {
+    for &index in topology.topological_order().iter().rev() {
+        for input in 0..topology.component(index).inputs.len() {
+            let from = topology.source(index, input).component;
+            ceilings[from] = ceilings[from].min(ceilings[index]);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Measures the CPU time of a slot's process. It is zero on systems without `/proc`.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+/// The unit of the times in `/proc`, which is the same on all of Linux's common architectures.
+const TICK: Duration = Duration::from_millis(10);
+/// The depth to which child processes are followed, such as a launcher and its Python interpreter.
+const MAX_DEPTH: usize = 3;
+/// The starts of the names of threads that read or decode a source's input.
+const READERS: [&str; 9] = [
+    "squall-decode",
+    "squall-file",
+    "squall-read",
+    "squall-stdin",
+    "squall-ingest",
+    "squall-http",
+    "squall-subscr",
+    "kafka-reader",
+    "broker-reader",
+];
+
+/// The CPU time of a process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct CpuTime {
+    /// All its threads and children, including those that have ended.
+    pub total: Duration,
+    /// Its running reader and decoding threads.
+    pub readers: Duration,
+}
+
+/// Reads a process's CPU time. The kernel generates these files in memory, so this does not wait for a disk.
+pub(super) fn of(pid: u32) -> CpuTime {
+    measure(Path::new("/proc"), &pid.to_string(), 0)
+}
+
+fn measure(proc: &Path, pid: &str, depth: usize) -> CpuTime {
+    let process = proc.join(pid);
+    let total = stat(&process).map(|(_, own, reaped)| own + reaped).unwrap_or_default();
+    let mut time = CpuTime { total, readers: Duration::ZERO };
+    for thread in fs::read_dir(process.join("task")).into_iter().flatten().flatten().map(|entry| entry.path()) {
+        let reader = stat(&thread).filter(|(name, ..)| READERS.iter().any(|start| name.starts_with(start)));
+        time.readers += reader.map(|(_, own, _)| own).unwrap_or_default();
+        if depth < MAX_DEPTH {
+            let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
+            time.total +=
+                children.split_whitespace().map(|child| measure(proc, child, depth + 1).total).sum::<Duration>();
+        }
+    }
+    time
+}
+
+/// Returns the name of a process or thread, its own time, and the time of the children that it has waited for.
+fn stat(folder: &Path) -> Option<(String, Duration, Duration)> {
+    let bytes = fs::read(folder.join("stat")).ok()?;
+    // A name may contain spaces and parentheses, and may be cut in the middle of a character.
+    let text = String::from_utf8_lossy(&bytes);
+    let (name, fields) = text.split_once('(')?.1.rsplit_once(')')?;
+    let mut times = fields.split_whitespace().skip(11).map(|ticks| ticks.parse().ok().map(|ticks: u32| TICK * ticks));
+    let mut user_and_system = || Some(times.next()?? + times.next()??);
+    Some((name.to_owned(), user_and_system()?, user_and_system()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_total_includes_children_and_readers_are_found_by_name() {
+        let proc = tempfile::tempdir().unwrap();
+        let write = |path: &str, name: &str, times: &str| {
+            fs::create_dir_all(proc.path().join(path)).unwrap();
+            fs::write(proc.path().join(path).join("stat"), format!("7 ({name}) S 1 7 7 0 -1 0 9 0 0 0 {times} 20 0"))
+                .unwrap();
+        };
+        write("7", "a) (b", "100 20 3 4");
+        write("7/task/7", "squall-core-0", "40 10 3 4");
+        write("7/task/8", "squall-decode", "60 10 3 4");
+        write("9", "python3", "50 0 0 0");
+        fs::write(proc.path().join("7/task/7/children"), "9 10 ").unwrap();
+        assert_eq!(measure(proc.path(), "7", 0), CpuTime { total: TICK * 177, readers: TICK * 70 });
+        assert_eq!(measure(proc.path(), "10", 0), CpuTime::default(), "it has exited");
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_running_process_has_a_name_and_times() {
+        let (name, ..) = stat(Path::new("/proc/self")).unwrap();
+        assert_eq!(name, fs::read_to_string("/proc/self/comm").unwrap().trim_end());
+    }
+}
