@@ -1,10 +1,11 @@
-//! Checks the files in `deploy/` without running them. A separate test checks that their configurations load.
+//! Checks the files in `deploy/`. A separate test checks that their configurations load.
 
 use std::fs;
 use std::path::Path;
 
 use crate::error::Error;
 use crate::shell::Cmd;
+use crate::tools;
 use crate::workspace::Metadata;
 
 /// Where units are, and what checks them.
@@ -36,4 +37,18 @@ pub fn run() -> Result<(), Error> {
         Cmd::at(analyze, &["verify", "--man=no"]).arg(&copy).run()?;
     }
     Ok(())
+}
+
+/// Builds both variants of the image around the debug binary.
+pub fn image() -> Result<(), Error> {
+    tools::image_builder()?;
+    crate::testing::build_programs()?;
+    let metadata = Metadata::read()?;
+    let script = Cmd::at(&metadata.workspace_root.join("deploy/tests/image.sh"), &[]);
+    script.arg(metadata.target_directory.join("debug/squall")).arg(tools::cache()).run()
+}
+
+/// Installs and upgrades the chart on a Kubernetes API server.
+pub fn chart() -> Result<(), Error> {
+    Cmd::at(&Metadata::read()?.workspace_root.join("deploy/tests/chart.sh"), &[]).arg(tools::kubernetes()?).run()
 }

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::steps::Steps;
 use crate::workspace::SHARED_FEATURES;
-use crate::{chaos, install, sim, tools, upgrade};
+use crate::{chaos, deploy, install, sim, tools, upgrade};
 
 /// One part of the soak.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -12,6 +12,8 @@ pub enum Step {
     Chaos,
     /// Fifty kills, freezes and partitions of a topology whose output must be exactly once.
     Checkpoints,
+    /// A tenfold step in load and a hot key, on real processes.
+    Scaling,
     /// Kills, quotas and a truncated log of a Kafka broker under the Kafka connector.
     Kafka,
     /// A million files in a followed folder.
@@ -24,6 +26,10 @@ pub enum Step {
     Bugs,
     /// Every way to install Squall, and `cargo package`.
     Install,
+    /// Both variants of the container image, built with podman.
+    Image,
+    /// The Helm chart, on a Kubernetes API server.
+    Chart,
     /// A rolling upgrade from each release.
     Upgrade,
 }
@@ -57,6 +63,12 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
             steps.skip("checkpoints", tools::NEEDS_ROOT);
         }
     }
+    if wanted(Step::Scaling) {
+        steps.run("scaling", || {
+            crate::testing::build_programs()?;
+            soak_tests("squall-tests", "workers::scaling::soak::")
+        });
+    }
     if wanted(Step::Kafka) {
         steps.run("kafka", || soak_tests("squall-connectors", "kafka::soak::"));
     }
@@ -80,6 +92,14 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("install --path", install::from_path);
         steps.run("install --git", install::from_git);
         steps.run("package", install::package);
+    }
+    let deployments = [(Step::Image, "image", deploy::image as fn() -> _), (Step::Chart, "chart", deploy::chart)];
+    for (_, name, run) in deployments.into_iter().filter(|(step, ..)| wanted(*step)) {
+        if tools::can_create_hosts()? {
+            steps.run(name, run);
+        } else {
+            steps.skip(name, tools::NEEDS_ROOT);
+        }
     }
     if wanted(Step::Upgrade) {
         steps.run("upgrade", || upgrade::RELEASES.into_iter().try_for_each(upgrade::run));

@@ -87,6 +87,23 @@ pub fn perf() -> Result<(), Error> {
     require(&Cmd::at(Path::new("perf"), &["--version"]), "linux-perf")
 }
 
+/// Ensures that the tools that build the container image are installed.
+pub fn image_builder() -> Result<(), Error> {
+    let packages = ["podman", "buildah", "crun", "debootstrap"];
+    packages.into_iter().try_for_each(|name| require(&Cmd::at(Path::new(name), &["--version"]), name))
+}
+
+/// Returns a folder with Kubernetes, etcd and Helm. They are installed once from conda-forge into the user's cache.
+pub fn kubernetes() -> Result<PathBuf, Error> {
+    let root = cache().join("kubernetes");
+    if !root.join("bin/kube-apiserver").exists() {
+        let create = Cmd::at(Path::new("micromamba"), &["create", "--yes", "--quiet", "--channel", "conda-forge"]);
+        let packages = ["kubernetes-server", "kubernetes-client", "etcd", "kubernetes-helm"];
+        create.arg("--prefix").arg(&root).args(packages).run()?;
+    }
+    Ok(root.join("bin"))
+}
+
 /// Installs a Debian package unless `probe` succeeds.
 fn require(probe: &Cmd, package: &'static str) -> Result<(), Error> {
     if probe.succeeds() {

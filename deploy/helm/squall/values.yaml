@@ -3,6 +3,10 @@ image:
   tag: "0.3.0-dev"
   pullPolicy: IfNotPresent
 
+# Read the namespace and the existing StatefulSets, to refuse values that Kubernetes would reject later or without advice.
+# Turn this off if Helm's user may not read them.
+checkCluster: true
+
 masters:
   # Use an odd number. The cluster tolerates the loss of any minority.
   replicas: 3
@@ -15,12 +19,22 @@ masters:
 
 workers:
   replicas: 3
+  # Lets a HorizontalPodAutoscaler set the number of workers, instead of `replicas`. It needs an adapter that serves the
+  # masters' metric squall_master_workers_wanted through the external metrics API.
+  autoscaling:
+    enabled: false
+    minReplicas: 2
+    maxReplicas: 10
+    # Labels that select this release's series of the metric.
+    metricLabels: {}
+    # The time for which fewer workers must have been wanted before one is removed.
+    scaleDownAfterSeconds: 600
   # Number or percentage of workers that may be evicted at once.
   maxUnavailable: 1
   # Maximum number of slots per worker.
   slots: 4
   # User that slots run as, so that they cannot read the worker's key. Requires workers to run as root with a few
-  # capabilities. If root pods are forbidden, leave this empty to run slots as the worker's user.
+  # capabilities. Under the Pod Security level `restricted`, leave this empty to run slots as the worker's user.
   slotsRunAs: squall-slots
   storage: 20Gi
   storageClass: ""

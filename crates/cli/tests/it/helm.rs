@@ -68,3 +68,27 @@ fn the_dashboard_accepts_the_names_of_the_service() {
     assert!(hosts.starts_with("\"squall.example,test-squall-master,test-squall-master."), "{hosts}");
     assert!(!manifest(&rendered, "StatefulSet", "worker").contains("SQUALL_DASHBOARD_HOSTS"));
 }
+
+#[test]
+fn each_role_restarts_when_its_own_configuration_changes() {
+    let rendered = render(&[]).unwrap();
+    let [master, worker] =
+        ["master", "worker"].map(|it| values(manifest(&rendered, "StatefulSet", it), "checksum/config"));
+    assert!(master.len() == 1 && worker.len() == 1 && master != worker, "{master:?} {worker:?}");
+    assert!(!rendered.contains("HorizontalPodAutoscaler"));
+}
+
+#[test]
+fn the_autoscaler_owns_the_number_of_workers() {
+    let on = ["workers.autoscaling.enabled=true", "workers.autoscaling.maxReplicas=4"];
+    let rendered =
+        render(&[&on[..], &["tls.secretName=all", "workers.resources.requests.cpu=1500m"]].concat()).unwrap();
+    let autoscaler = manifest(&rendered, "HorizontalPodAutoscaler", "worker");
+    assert!(values(autoscaler, "name").contains(&"squall_master_workers_wanted"), "{autoscaler}");
+    let pods = manifest(&rendered, "StatefulSet", "worker");
+    assert_eq!(values(pods, "replicas"), [""; 0]);
+    assert_eq!(values(pods.split_once("SQUALL_CAPACITY_CPU_PERCENT").unwrap().1, "value")[0], "\"150\"");
+    assert!(values(pods, "key").contains(&"test-squall-worker-3.key"), "{pods}");
+    let inverted = render(&[&on[..], &["workers.autoscaling.minReplicas=5"]].concat());
+    assert!(inverted.unwrap_err().contains("minReplicas <= maxReplicas"));
+}

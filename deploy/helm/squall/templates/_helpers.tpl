@@ -35,3 +35,37 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- fail "a role's own secret must not contain the other role's keys: for one shared secret, set only tls.secretName" -}}
 {{- end -}}
 {{- end -}}
+
+{{- /* Fails if the namespace would refuse the worker pods. Kubernetes itself only warns when it accepts the StatefulSet. */ -}}
+{{- define "squall.checkPodSecurity" -}}
+{{- if and .Values.checkCluster .Values.workers.slotsRunAs -}}
+{{- $namespace := lookup "v1" "Namespace" "" .Release.Namespace -}}
+{{- if eq (dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "" $namespace) "restricted" -}}
+{{- fail (printf "namespace %s enforces the Pod Security level restricted, which refuses workers that run slots as another user: use the level baseline, or set workers.slotsRunAs=\"\", which lets topologies read their worker's key" .Release.Namespace) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Fails if a role's values would change the volume claim template of its existing StatefulSet, which is immutable. */ -}}
+{{- define "squall.checkStorage" -}}
+{{- range dig "spec" "volumeClaimTemplates" (list) .existing -}}
+{{- $size := dig "spec" "resources" "requests" "storage" "" . -}}
+{{- $class := dig "spec" "storageClassName" "" . -}}
+{{- if or (ne (include "squall.bytes" $size) (include "squall.bytes" $.values.storage)) (ne $class ($.values.storageClass | default "")) -}}
+{{- fail (printf "%ss.storage and %ss.storageClass cannot change in place, and are now %s and %q: resize the existing claims, run `kubectl delete statefulset %s --namespace %s --cascade=orphan`, which keeps the pods and their data, and upgrade again" $.role $.role $size $class $.existing.metadata.name $.existing.metadata.namespace) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- /* Converts a quantity to bytes, because Kubernetes stores 1024Mi as 1Gi. */ -}}
+{{- define "squall.bytes" -}}
+{{- $units := dict "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) -}}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1) | int64 -}}
+{{- end -}}
+
+{{- /* Converts a CPU quantity, such as 2 or 500m, to percent of a core. */ -}}
+{{- define "squall.cpuPercent" -}}
+{{- $cpu := toString . -}}
+{{- mulf (trimSuffix "m" $cpu) (ternary 0.1 100 (hasSuffix "m" $cpu)) | ceil | int -}}
+{{- end -}}

@@ -1,6 +1,7 @@
 {{- $root := . -}}
 {{- $name := include "squall.name" . -}}
 {{- include "squall.checkTls" .Values.tls -}}
+{{- include "squall.checkPodSecurity" . -}}
 {{- range $role := list "master" "worker" }}
 {{- $values := ternary $root.Values.masters $root.Values.workers (eq $role "master") }}
 {{- $grpc := ternary 7400 7500 (eq $role "master") }}
@@ -8,6 +9,12 @@
 {{- $secret := $ownSecret | default $root.Values.tls.secretName }}
 {{- /* Running slots as another user requires root with a few capabilities. */}}
 {{- $apart := and (eq $role "worker") $root.Values.workers.slotsRunAs }}
+{{- $autoscaled := and (eq $role "worker") $root.Values.workers.autoscaling.enabled }}
+{{- $existing := dict }}
+{{- if $root.Values.checkCluster }}
+{{- $existing = lookup "apps/v1" "StatefulSet" $root.Release.Namespace (printf "%s-%s" $name $role) }}
+{{- end }}
+{{- include "squall.checkStorage" (dict "role" $role "values" $values "existing" $existing) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -16,7 +23,12 @@ metadata:
   labels: {{- include "squall.labels" $root | nindent 4 }}
 spec:
   serviceName: {{ $name }}-{{ $role }}
+  {{- if not $autoscaled }}
   replicas: {{ $values.replicas }}
+  {{- else if $existing }}
+  # Keep the autoscaler's number. Removing the field would reset it to 1.
+  replicas: {{ $existing.spec.replicas }}
+  {{- end }}
   # Start pods in parallel, because the masters wait for each other.
   podManagementPolicy: Parallel
   selector:
@@ -28,7 +40,11 @@ spec:
       labels:
         {{- include "squall.labels" $root | nindent 8 }}
         app.kubernetes.io/component: {{ $role }}
+      annotations:
+        # Daemons read their configuration once, so a change must replace the pods.
+        checksum/config: {{ $root.Files.Get (printf "files/%s.toml" $role) | sha256sum }}
     spec:
+      # On SIGTERM, a worker migrates its executors for up to 15 s, and then drains its slots.
       terminationGracePeriodSeconds: 30
       # Squall does not call the Kubernetes API, and slots run user code.
       automountServiceAccountToken: false
@@ -78,6 +94,11 @@ spec:
             - name: SQUALL_SLOTS_COUNT
               value: {{ $values.slots | quote }}
             {{- end }}
+            {{- if $autoscaled }}
+            # A worker would otherwise count the cores of its whole node, which it shares with the pods that are added.
+            - name: SQUALL_CAPACITY_CPU_PERCENT
+              value: {{ dig "resources" "requests" "cpu" "" $values | required "workers.autoscaling needs workers.resources.requests.cpu" | include "squall.cpuPercent" | quote }}
+            {{- end }}
             {{- if $apart }}
             - name: SQUALL_SLOTS_RUN_AS
               value: {{ $apart | quote }}
@@ -126,7 +147,7 @@ spec:
             items:
               - key: ca.crt
                 path: ca.crt
-              {{- range $pod := until (int $values.replicas) }}
+              {{- range $pod := until (int (ternary $root.Values.workers.autoscaling.maxReplicas $values.replicas $autoscaled)) }}
               {{- range $extension := list "crt" "key" }}
               - key: {{ $name }}-{{ $role }}-{{ $pod }}.{{ $extension }}
                 path: {{ $name }}-{{ $role }}-{{ $pod }}.{{ $extension }}
