@@ -9,6 +9,7 @@ use squall_api::model::{
     Concern, Executor, Guarantee, Master, Move, Slot, SlotStatus, Status, TopologyMetrics, TopologySummary, Upgrade,
     Worker,
 };
+use squall_api::scaling::Scaling;
 
 /// A request to sign in.
 #[derive(Deserialize, JsonSchema)]
@@ -99,6 +100,10 @@ pub(crate) struct TopologyDetail {
     pub metrics: Option<TopologyMetrics>,
     /// The component that limits throughput.
     pub bottleneck: Option<String>,
+    /// The tasks of the components that have more than one.
+    pub tasks: Vec<TaskRows>,
+    /// Null in a local run.
+    pub scaling: Option<Scaling>,
     /// Most recent first.
     pub errors: Vec<ErrorGroup>,
     pub executors: Vec<Executor>,
@@ -113,6 +118,16 @@ pub(crate) struct TopologyDetail {
     pub views: Vec<ViewSpec>,
     /// The masters have no quorum, so the data may be out of date.
     pub stale: bool,
+}
+
+/// The rows that a task receives, or emits if it belongs to a spout.
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct TaskRows {
+    pub component: String,
+    pub task: u32,
+    /// Since the task last started or moved.
+    pub rows: u64,
+    pub rows_per_s: f64,
 }
 
 /// The declared graph. It exists even when no slot reports.

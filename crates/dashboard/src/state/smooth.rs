@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use squall_api::rates::Topology;
 use squall_proto::v1;
 
+use crate::types::TaskRows;
+
 /// Rates cover about this many seconds, or the time between two bursts if that is longer.
 const SPAN_S: f64 = 10.0;
 /// A counter has stopped once it has been unchanged for twice its usual pause, plus this many seconds.
@@ -79,6 +81,8 @@ enum Counter {
     Failed,
     /// The rows from one component and stream.
     Input(String, String),
+    /// The rows of one task.
+    Task(u32),
 }
 
 fn counters(it: &v1::ComponentStats) -> impl Iterator<Item = (Counter, u64)> {
@@ -89,7 +93,7 @@ fn counters(it: &v1::ComponentStats) -> impl Iterator<Item = (Counter, u64)> {
         (Counter::Failed, it.failed + it.timed_out + it.lost),
     ];
     let inputs = it.inputs.iter().map(|input| (Counter::Input(input.from.clone(), input.stream.clone()), input.taken));
-    own.into_iter().chain(inputs)
+    own.into_iter().chain(inputs).chain(it.task_loads.iter().map(|load| (Counter::Task(load.task), load.rows)))
 }
 
 /// A topology, a component and one of its counters.
@@ -120,6 +124,17 @@ impl Smoother {
     fn rate(&self, topology: &str, component: &str, counter: Counter) -> Option<f64> {
         let meters = self.0.get(&(topology.to_owned(), component.to_owned(), counter))?;
         meters.values().filter_map(Meter::rate).reduce(|a, b| a + b)
+    }
+
+    /// Returns the rows of each task of a topology, by component and task.
+    pub fn tasks(&self, topology: &str) -> impl Iterator<Item = TaskRows> {
+        let own = self.0.range((topology.to_owned(), String::new(), Counter::Executed)..);
+        own.take_while(move |(key, _)| key.0 == topology).filter_map(|((_, component, counter), meters)| {
+            let Counter::Task(task) = counter else { return None };
+            let rows = meters.values().filter_map(|meter| meter.latest).map(|it| it.total).sum();
+            let rows_per_s = meters.values().filter_map(Meter::rate).fold(0.0, |sum, rate| sum + rate);
+            Some(TaskRows { component: component.clone(), task: *task, rows, rows_per_s })
+        })
     }
 
     /// Replaces a topology's rates with smooth ones, where those are known.
@@ -175,6 +190,19 @@ mod tests {
     #[test]
     fn a_flow_that_resumes_soon_reaches_its_rate() {
         assert_eq!(rates(120, |second| second.min(20) + second.saturating_sub(100) * 9)[103..], [900; 17]);
+    }
+
+    #[test]
+    fn each_task_has_its_own_rate() {
+        let mut smoother = Smoother::default();
+        for second in 0..3 {
+            let load = |task: u32| v1::TaskLoad { task, rows: second * u64::from(task), ..Default::default() };
+            let components = vec![v1::ComponentStats { task_loads: vec![load(1), load(9)], ..Default::default() }];
+            let slot = v1::SlotStats { at_ns: second * 1_000_000_000, components, ..Default::default() };
+            smoother.observe(&["a", "b", "c"].map(|name| v1::SlotStats { topology: name.to_owned(), ..slot.clone() }));
+        }
+        let tasks: Vec<_> = smoother.tasks("b").map(|it| (it.task, it.rows, it.rows_per_s)).collect();
+        assert_eq!(tasks, [(1, 2, 1.0), (9, 18, 9.0)]);
     }
 
     #[test]

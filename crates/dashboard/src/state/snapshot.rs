@@ -44,6 +44,8 @@ impl Snapshot {
                 sparkline: recorder.sparkline(&summary.name),
                 views: views.clone(),
             });
+            let has_several = |id: &str| graph.nodes.iter().any(|node| node.component == id && node.tasks > 1);
+            let tasks = smoother.tasks(&summary.name).filter(|it| has_several(&it.component)).collect();
             let detail = TopologyDetail {
                 at_ms,
                 summary: summary.into(),
@@ -53,6 +55,8 @@ impl Snapshot {
                 graph,
                 metrics: rates.map(TopologyMetrics::from),
                 bottleneck: rates.and_then(bottleneck).map(|component| component.id.clone()),
+                tasks,
+                scaling: topology.scaling.as_ref().map(Into::into),
                 errors: errors.groups(&summary.name),
                 executors: all(&topology.executors),
                 slots: all(&topology.slots),

@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "@playwright/test";
-import { card, test } from "./support/fixtures";
+import { card, expectAccessible, test } from "./support/fixtures";
 import { kill, reserveAddress, start, waitFor } from "./support/processes";
 
 const FLOOD = `
@@ -40,7 +40,7 @@ type = "table"
 limit = 2
 `;
 
-test("a local run charts a long range and exports CSV", async ({ page, cluster: { folder } }) => {
+test("a local run charts a long range, exports CSV and runs queries", async ({ page, cluster: { folder } }) => {
   const rows = Array.from({ length: 5000 }, (_, x) => `${x},${x % 10},plain\n`);
   writeFileSync(join(folder, "points.csv"), `x,y,label\n${rows.join("")}5000,-7,=1+1\n`);
   writeFileSync(join(folder, "curve.toml"), CURVE);
@@ -66,6 +66,21 @@ test("a local run charts a long range and exports CSV", async ({ page, cluster: 
       await card(page, "last").getByRole("button", { name: "Save as CSV" }).click();
       const csv = readFileSync(await (await download).path(), "utf8");
       expect(csv).toBe(`\ufeff"x","y","label"\r\n4999,9,"plain"\r\n5000,-7,"'=1+1"\r\n`);
+    });
+
+    await test.step("query", async () => {
+      expect(page.url()).not.toContain("token");
+      await page.getByRole("link", { name: "Query" }).click();
+      const editor = page.getByRole("textbox", { name: "SQL" });
+      await editor.fill("SELECT lable FROM points");
+      await expect(page.locator(".editor mark")).toHaveText("lable");
+      await editor.fill("SELECT count(*) AS n FROM points GROUP BY ");
+      await editor.pressSequentially("lab");
+      await expect(page.getByRole("option", { selected: true })).toHaveText("labeltext");
+      await expectAccessible(page);
+      await editor.press("Enter");
+      await expect(editor).toHaveValue(/GROUP BY label$/);
+      await expect(card(page, "Preview").getByRole("cell", { name: "5000" })).toBeVisible();
     });
   } finally {
     await kill(run);

@@ -90,6 +90,7 @@ test("a query shows its SQL, columns and stages, and its topology's file and che
     /^totalfloat/,
   ]);
   await expect(page.getByRole("link", { name: /^out: / })).toContainText("stdout sink");
+  await expect(totals.getByRole("list", { name: "Shares of 8 tasks" })).toContainText(/[1-9]\d%/);
   const stages = page.getByRole("link", { name: /^totals\.\w+: / });
   await expect(stages).toHaveCount(0);
   await page.getByRole("button", { name: "stages of totals" }).press("Enter");
@@ -144,6 +145,10 @@ test("a topology's tabs show its errors, logs, history, placement and versions",
   await expect(page).toHaveURL(/metrics\?component=priced$/);
   await expect(card(page, "Throughput").getByRole("listitem").first()).toHaveText(/^Emitted[\d.]+\/s$/);
   await expectAccessible(page);
+
+  await open(page, "Scaling");
+  await expect(card(page, "Recommended parallelism")).toContainText("Autoscaling is off");
+  await expect(card(page, "Executors over time").getByRole("listitem")).toHaveText(/^Executors\d+$/);
 
   await open(page, "Placement");
   await expect(page.getByRole("row", { name: "orders[" })).toContainText("Running");

@@ -15,6 +15,7 @@ import { useIsLocal } from "../../shell/session";
 import { SectionDetails } from "./definition";
 import { ErrorTable } from "./errors";
 import { Selection } from "./selection";
+import { TaskShares } from "./tasks";
 import { useViews, ViewContent } from "./views";
 
 type Fact = [string, ComponentChildren];
@@ -200,6 +201,7 @@ export function ComponentPanel({ detail, node }: { detail: TopologyDetail; node:
       ))}
       {section && <SectionDetails section={section} />}
       {!section && fields.length > 0 && <p class="card-body muted">Fields: {fields.join(", ")}</p>}
+      <TaskShares detail={detail} component={component} />
       {stages.length > 1 && <Stages topology={name} stages={stages} />}
       {metrics ? (
         <Measurements metrics={metrics} state={stateFacts(stages)} />

@@ -7,7 +7,7 @@ import { Chart } from "../../components/chart";
 import { Select } from "../../components/controls";
 import { Card, Empty, Loading } from "../../components/layout";
 import { FailureNotice } from "../../components/notice";
-import { compact, nanos, number, percent, rate } from "../../format";
+import { compact, nanos, percent, rate } from "../../format";
 import { setQuery } from "../../router";
 
 const POLL_MS = 2500;
@@ -22,7 +22,6 @@ interface ChartSpec {
   title: string;
   format: typeof rate;
   max?: number;
-  stepped?: boolean;
   lines: [label: string, column: Exclude<keyof History, "step_ms" | "at_ms">, color: string][];
 }
 
@@ -54,7 +53,6 @@ const CHARTS: ChartSpec[] = [
     ],
   },
   { title: "Lag", format: compact, lines: [["Lag", "lag", "--series-1"]] },
-  { title: "Executors", format: number, stepped: true, lines: [["Executors", "executors", "--series-4"]] },
 ];
 
 export function ComponentSelect({ detail, value }: { detail: TopologyDetail; value: string }) {

@@ -16,6 +16,7 @@ import { Errors } from "./errors";
 import { Metrics } from "./history";
 import { Logs } from "./logs";
 import { Placement } from "./placement";
+import { ScalingTab } from "./scaling";
 import { Summary } from "./summary";
 import { Versions } from "./versions";
 import { Views } from "./views";
@@ -44,7 +45,9 @@ function tabsOf({ detail, tab, query }: TopologyProps, local: boolean): Tab[] {
     // No slot reports checkpoints while their coordinator restarts.
     ...(detail.checkpoints || tab === "checkpoints" ? [checkpoints] : []),
   ];
+  const changes = detail.scaling?.advice.filter((it) => it.recommended !== it.executors).length;
   const onCluster = [
+    { path: "scaling", title: "Scaling", count: changes, content: <ScalingTab detail={detail} query={query} /> },
     { path: "placement", title: "Placement", content: <Placement detail={detail} /> },
     { path: "versions", title: "Versions", content: <Versions detail={detail} query={query} /> },
     { path: "logs", title: "Logs", content: <Logs detail={detail} query={query} /> },

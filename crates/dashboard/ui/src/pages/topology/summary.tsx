@@ -13,6 +13,7 @@ import { topologyHref } from "../../router";
 import { CheckpointsCard } from "./checkpoints";
 import { ComponentPanel, latencyOf, watermarkText } from "./component";
 import { Tap } from "./tap";
+import { sharesOf } from "./tasks";
 
 /** The number of components that the table has in its first frame. */
 const FIRST_ROWS = 10;
@@ -72,7 +73,8 @@ const GUARANTEE_COLUMNS: Column<Guarantee>[] = [
   { title: "Reason", cell: (it) => <Message text={sentence(it.reasons.join("; "))} />, kind: "text" },
 ];
 
-function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetrics>[] {
+function columns(detail: TopologyDetail): Column<ComponentMetrics>[] {
+  const { summary, bottleneck } = detail;
   const name = (it: ComponentMetrics) => {
     const mark = markOf(it, it.component === bottleneck);
     return (
@@ -88,6 +90,12 @@ function columns({ summary, bottleneck }: TopologyDetail): Column<ComponentMetri
   return [
     { title: "Component", cell: name, sort: (it) => it.component },
     numberColumn("Tasks", (it) => it.tasks),
+    numberColumn(
+      "Top task",
+      (it) => sharesOf(detail, it.component)?.highest,
+      percent,
+      "The busiest task's share of the rows",
+    ),
     numberColumn("Throughput", throughput, rate, "Rows that a spout emits or a bolt executes"),
     numberColumn(
       "Capacity",
