@@ -43,7 +43,8 @@ export function complete(
   const wantsTable = /\b(from|join)\s+$|\b(tumble|hop|session)\s*\(\s*$/i.test(before);
   const wantsColumn = /[\p{L}_"]\.$/u.test(before) || word.startsWith('"');
   if (/^(--|\d)/.test(word) || (word.startsWith("'") && !wantsTable)) return null;
-  if (!requested && word === "" && !wantsTable && !wantsColumn) return null;
+  const isAlias = /\bas\s+$/i.test(before);
+  if (!requested && (isAlias || (word === "" && !wantsTable && !wantsColumn))) return null;
 
   const tables = catalog.tables.map(({ name, kind, sql: insert }) => ({ label: name, detail: kind, insert }));
   const columns = (inputs.length > 0 ? inputs : catalog.tables)

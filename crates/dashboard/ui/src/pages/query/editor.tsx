@@ -50,8 +50,7 @@ function Suggestions(props: {
   useLayoutEffect(() => {
     const [at, box] = [anchor.current, list.current];
     if (!at || !box) return;
-    const room = (box.parentElement?.clientWidth ?? 0) - box.offsetWidth;
-    box.style.left = `${Math.max(0, Math.min(at.offsetLeft, room))}px`;
+    box.style.left = `clamp(0px, ${at.offsetLeft}px, 100% - ${box.offsetWidth}px)`;
     box.style.top = `${at.offsetTop + at.offsetHeight + 4}px`;
   });
   return (

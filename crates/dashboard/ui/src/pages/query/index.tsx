@@ -14,9 +14,6 @@ import { type Catalog, type QueryTable, useCatalog, useCheck, usePreview } from 
 import { quoted } from "./complete";
 import { Editor, insert } from "./editor";
 
-/** The key under which the text survives a reload or a visit to another page. */
-const DRAFT = "squall-query";
-
 function Inputs(props: { catalog: Catalog; inputs: QueryTable[]; onInsert: (text: string) => void }) {
   const { catalog, inputs, onInsert } = props;
   const tables = [...inputs, ...catalog.tables.filter(({ name }) => inputs.every((it) => it.name !== name))];
@@ -81,7 +78,9 @@ function Result({ preview, sql }: { preview: ReturnType<typeof usePreview>; sql:
 
 function Workbench({ catalog, token }: { catalog: Catalog; token: string }) {
   const area = useRef<HTMLTextAreaElement>(null);
-  const [sql, setSql] = useState(() => sessionStorage.getItem(DRAFT) ?? catalog.query);
+  // The text survives a reload or a visit to another page, but not a new run.
+  const draft = `squall-query-${token}`;
+  const [sql, setSql] = useState(() => sessionStorage.getItem(draft) ?? catalog.query);
   const [attempt, setAttempt] = useState(0);
   const [stopped, setStopped] = useState(false);
   const checked = useCheck(useDebounced(sql), attempt, token);
@@ -91,7 +90,7 @@ function Workbench({ catalog, token }: { catalog: Catalog; token: string }) {
   const change = (next: string) => {
     setSql(next);
     setStopped(false);
-    sessionStorage.setItem(DRAFT, next);
+    sessionStorage.setItem(draft, next);
   };
   const run = () => {
     setStopped(false);
@@ -147,7 +146,7 @@ export function Query({ token }: { token: string | null }) {
     <>
       <PageHeader title="Query" note="Runs on this machine, and writes to no sink" />
       {token ? (
-        <Authorized token={token} />
+        <Authorized key={token} token={token} />
       ) : (
         <div class="card">
           <Empty icon="lock" title="The query editor needs a token">
