@@ -2,6 +2,11 @@
 //!
 //! The bolt emits the net change just before each barrier. A key then has at most one removed and one added row, whatever
 //! the order in which they arrived. In a topology without barriers no such moment exists, so the bolt stores each key's rows.
+//!
+//! If a barrier is delayed, as by a source's snapshot, the changes move to the state store. The barrier then takes them
+//! out one key group at a time.
+
+use std::collections::BTreeSet;
 
 use hashbrown::HashMap;
 use squall::{
@@ -22,6 +27,9 @@ pub const BEFORE: &str = "squall.before";
 
 /// The bolt asks for a checkpoint when it holds the changes of this many keys.
 const MANY_KEYS: usize = 200_000;
+/// It moves its changes to the state store when they have this many keys, or it has received this many bytes.
+const MAX_KEYS: usize = 2 * MANY_KEYS;
+const MAX_BYTES: usize = 64 << 20;
 
 /// The form in which a reader gets an updating result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +82,8 @@ pub fn add_delivery<'a>(
         only: Vec::new(),
         positions: HashMap::new(),
         pending: Vec::new(),
+        pending_bytes: 0,
+        spilled: BTreeSet::new(),
         scratch: Vec::new(),
     });
     let inputs = inputs.iter().map(|(from, stream)| (from.as_str(), stream.as_str()));
@@ -108,6 +118,9 @@ struct DeliveryBolt {
     positions: HashMap<Box<[Value]>, usize>,
     /// The changes that have not been emitted, by key.
     pending: Vec<(KeyGroup, Box<[Value]>, Weighted)>,
+    pending_bytes: usize,
+    /// The key groups that have changes in the state store. There are none after a barrier.
+    spilled: BTreeSet<u16>,
     scratch: Vec<Value>,
 }
 
@@ -132,16 +145,55 @@ impl DeliveryBolt {
         if self.pending.is_empty() {
             return Ok(());
         }
-        self.positions.clear();
-        for (group, key, changes) in std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty()) {
+        for (group, key, changes) in self.take_pending() {
             if is_final || (self.has_key && !self.has_barriers) {
                 out.set_key_group(group);
                 self.store(&key, &changes, out)?;
             } else {
-                let copies = if self.has_key { 1 } else { changes[0].1.abs() };
-                (0..copies).for_each(|_| self.emit(newest(&changes, -1), newest(&changes, 1), out));
+                self.emit_net(&changes, out);
             }
         }
+        Ok(())
+    }
+
+    /// Emits the net change of one key between two barriers.
+    fn emit_net(&self, changes: &Weighted, out: &mut Collector<'_>) {
+        let copies = if self.has_key { 1 } else { changes[0].1.abs() };
+        (0..copies).for_each(|_| self.emit(newest(changes, -1), newest(changes, 1), out));
+    }
+
+    /// Removes the pending changes that have not cancelled out.
+    fn take_pending(&mut self) -> impl Iterator<Item = (KeyGroup, Box<[Value]>, Weighted)> + use<> {
+        self.positions.clear();
+        self.pending_bytes = 0;
+        std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty())
+    }
+
+    /// Adds the pending changes to those in the state store.
+    fn spill(&mut self, out: &mut Collector<'_>) -> Result {
+        let (state, _) = self.state.ok_or(UNPREPARED)?;
+        for (group, key, changes) in self.take_pending() {
+            out.set_key_group(group);
+            let rows = state.get_or_insert_with(out, &key, Vec::new)?;
+            changes.iter().for_each(|(row, weight)| add(rows, row, *weight));
+            self.spilled.insert(group.get());
+        }
+        Ok(())
+    }
+
+    /// Emits and removes the stored changes of one key group, together with its pending ones.
+    fn emit_spilled(&mut self, out: &mut Collector<'_>) -> Result {
+        self.spill(out)?;
+        let ((state, _), mut keys) = (self.state.ok_or(UNPREPARED)?, Vec::new());
+        let Some(group) = self.spilled.pop_first() else { return Ok(()) };
+        out.set_key_group(KeyGroup::new(group));
+        state.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
+        for key in keys {
+            if let Some(changes) = state.remove(out, &key)?.filter(|changes| !changes.is_empty()) {
+                self.emit_net(&changes, out);
+            }
+        }
+        out.flush_again();
         Ok(())
     }
 
@@ -200,17 +252,31 @@ impl Bolt for DeliveryBolt {
             self.pending.len() - 1
         });
         add(&mut self.pending[position].2, row, weight);
+        self.pending_bytes += size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>();
+        let is_full = self.pending.len() >= MAX_KEYS || self.pending_bytes >= MAX_BYTES;
+        if is_full && self.has_barriers && self.delivery != Delivery::Final && self.state.is_some() {
+            self.spill(out)?;
+        }
         Ok(())
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        if out.is_at_barrier() && !self.spilled.is_empty() {
+            return self.emit_spilled(out);
+        }
         let waits = self.has_barriers && self.delivery != Delivery::Final && !out.is_at_barrier();
         if waits { Ok(()) } else { self.deliver(out) }
     }
 
     /// All changes precede the end of input, and a reader may finish its output there.
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
-        if watermark == Timestamp::MAX { self.deliver(out) } else { Ok(()) }
+        if watermark != Timestamp::MAX {
+            return Ok(());
+        }
+        while !self.spilled.is_empty() {
+            self.emit_spilled(out)?;
+        }
+        self.deliver(out)
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use squall::testing::{CapturedRow, CompleteOptions, Completed, Mock, complete_topology};
-use squall::{CHANGE, Change, Checkpoints, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder, Value};
-use squall_operators::{CHANGES, UpsertTable, add_upsert_router, add_upserts};
+use squall::{
+    CHANGE, Change, Checkpoints, Column, DataType, Declarer, Next, Result, Spout, SpoutCollector, TopologyBuilder,
+    Value,
+};
+use squall_operators::{CHANGES, Delivery, UpsertTable, add_delivery, add_upsert_router, add_upserts};
 
 use crate::common::{fold, rejected};
 
@@ -92,4 +95,24 @@ fn a_table_without_a_key_counts_equal_rows() {
     changes.extend(vec![change(1, 5, Change::Upsert); 3]);
     changes.extend([change(1, 5, Change::Delete), change(1, 6, Change::Delete)]);
     assert_eq!(table(&run(&[], 3, &changes, CompleteOptions::new())), [(1, 5), (1, 5)]);
+}
+
+#[test]
+fn changes_that_exceed_memory_are_delivered_as_their_net_effect() {
+    // Each version of the 30 rows counts as 30 MiB, so the changes pass the delivery's limit several times.
+    let versions = ["a", "b", "c"].map(|letter| Value::from(letter.repeat(1 << 20)));
+    let upserts = versions.iter().flat_map(|text| (0..30).map(move |key| change(key, text.clone(), Change::Upsert)));
+    let changes = Vec::from_iter(upserts.chain((1..29).map(|key| change(key, Value::Null, Change::Delete))));
+    let mut builder = TopologyBuilder::new("test");
+    builder.checkpoints(Checkpoints::new(Duration::from_secs(3_600))).spout("in", || Input);
+    let table = UpsertTable::new("t", vec!["k".into(), "n".into()], vec![0]);
+    add_upsert_router(&mut builder, "route", "in", std::slice::from_ref(&table));
+    let _ = add_upserts(&mut builder, "route", &table);
+    let (inputs, columns) =
+        ([("t".to_owned(), CHANGES.to_owned())], [Column::new("k", DataType::Int), Column::new("n", DataType::Text)]);
+    let _ = add_delivery(&mut builder, "net", &inputs, (&columns[..], Some(&[0][..])), Delivery::Upserts);
+    let done = complete_topology(builder, CompleteOptions::new().mock("in", Mock::rows(changes))).expect("it runs");
+    let mut rows = crate::common::rows(&done, "net");
+    rows.sort();
+    assert!(rows == [0, 29].map(|key| vec![Value::Int(key), versions[2].clone(), false.into()]), "{} rows", rows.len());
 }

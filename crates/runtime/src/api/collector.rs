@@ -344,6 +344,12 @@ impl Collector<'_> {
         self.run.is_at_barrier
     }
 
+    /// [At a barrier](Self::is_at_barrier), asks for another `flush` once the output of this one has been sent. A bolt
+    /// can then emit more rows than fit in memory.
+    pub fn flush_again(&mut self) {
+        self.run.must_flush_again |= self.run.is_at_barrier;
+    }
+
     /// Asks for an additional checkpoint after `delay`, if the topology takes any. The caller limits its requests.
     #[doc(hidden)]
     pub fn request_checkpoint(&self, delay: std::time::Duration) {

@@ -243,6 +243,11 @@ impl<H: Head> Lane<H> {
             if self.is_stopping() || checkpoints.participant.has_failed() {
                 return false;
             }
+            if std::mem::take(&mut self.chain.run.must_flush_again) {
+                self.chain.wake();
+                self.yield_if_due().await;
+                continue;
+            }
             if self.chain.run.open_tokens == Some(0) {
                 return true;
             }

@@ -459,6 +459,10 @@ impl<H: Head> Lane<H> {
             (Mark::Barrier(_), None) => {
                 self.chain.run.is_at_barrier = true;
                 self.flush_bolts().await;
+                while std::mem::take(&mut self.chain.run.must_flush_again) {
+                    self.yield_if_due().await;
+                    self.flush_bolts().await;
+                }
                 self.chain.run.is_at_barrier = false;
                 self.forward_mark(mark).await;
             }

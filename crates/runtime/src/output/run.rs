@@ -36,6 +36,8 @@ pub struct Run {
     pub open_tokens: Option<u64>,
     /// Whether the bolts are being flushed for a checkpoint barrier.
     pub is_at_barrier: bool,
+    /// Whether a bolt has more to emit before that barrier.
+    pub must_flush_again: bool,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
     pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
     /// The number of outstanding tokens, by node and task index.
@@ -119,6 +121,7 @@ impl Run {
             behind: None,
             open_tokens: None,
             is_at_barrier: false,
+            must_flush_again: false,
             request_checkpoint: None,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),
