@@ -61,7 +61,7 @@ class Server:
         return time.perf_counter() - start
 
     def sql(self, script: str) -> str:
-        psql = [self.programs / "psql", "-XAtq", "--set=ON_ERROR_STOP=1", self.url]
+        psql = [str(self.programs / "psql"), "-XAtq", "--set=ON_ERROR_STOP=1", self.url]
         return subprocess.run(psql, input=script, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
@@ -77,7 +77,7 @@ def start_server() -> Iterator[Server]:
             shutil.chown(folder, user)
 
         def control(program: str, *args: str) -> None:
-            command = [programs / program, "-D", "data", *args]
+            command = [str(programs / program), "-D", "data", *args]
             subprocess.run(command, check=True, cwd=folder, user=user, stdout=subprocess.DEVNULL)
 
         control("initdb", "--username=postgres", "--auth=trust", "--encoding=UTF8", "--no-sync")
@@ -91,7 +91,7 @@ def start_server() -> Iterator[Server]:
 
 def follow(squall: Path, server: Server, folder: str, total: int) -> float:
     """Returns the time until a run prints `total`, and stops the run."""
-    command = [squall, "run", "bench.toml", "--state", "state"]
+    command = [str(squall), "run", "bench.toml", "--state", "state"]
     environment = os.environ | {"SQUALL_SECRET_DB": server.url}
     start = time.perf_counter()
     with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE, text=True) as run:
