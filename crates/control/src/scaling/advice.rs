@@ -157,22 +157,27 @@ impl Advisor<'_> {
             busy = 1.0;
         }
         has_backlog |= busy >= SATURATED;
+        let mut is_busy = vec![false; work.len()];
+        units.iter().for_each(|it| is_busy[it.root()] = !is_sink(it) && it.utilization(&work, it.executors) >= BUSY);
+        let queue_growth = demand::queue_growth(topology, load, &is_busy);
+        // Sources that fill queues are not held back, so their rate is the demand.
+        let is_saturated = busy >= SATURATED && queue_growth.iter().all(|growth| *growth == 0.0);
         // If no executor is busy, something else holds the sources back, such as a rate limit.
         let of_source = |index: usize| {
-            if busy >= BUSY { demand::of_source(&load.components[index], busy >= SATURATED) } else { 1.0 }
+            if busy >= BUSY { demand::of_source(&load.components[index], is_saturated) } else { 1.0 }
         };
         let advise = |unit: &Unit, factors: &[f64]| match is_sink(unit) {
             true => self.advise_sink(unit, load, has_backlog, busy),
             false => self.advise(unit, load, (&work, factors), has_backlog),
         };
-        let factors = demand::propagate(topology, load, of_source);
+        let factors = demand::propagate(topology, load, &queue_growth, of_source);
         let mut advice: Vec<_> = units.iter().map(|unit| advise(unit, &factors)).collect();
         // No component needs to be faster than the tightest limit lets the sources be.
         let mut own = vec![f64::INFINITY; work.len()];
         units.iter().zip(&advice).for_each(|(unit, advice)| own[unit.root()] = self.ceiling(unit, advice, &work));
         let mut ceilings = own.clone();
         demand::pass_upstream(topology, &mut ceilings);
-        let reachable = demand::propagate(topology, load, |index| of_source(index).min(ceilings[index]));
+        let reachable = demand::propagate(topology, load, &queue_growth, |index| of_source(index).min(ceilings[index]));
         for (unit, advice) in units.iter().zip(&mut advice) {
             let root = unit.root();
             if reachable[root] < factors[root].min(own[root]) * 0.999 {
@@ -201,7 +206,9 @@ impl Advisor<'_> {
     fn advise_sink(&self, unit: &Unit, load: &Load, has_backlog: bool, others_busy: f64) -> Advice {
         let sink = &load.components[unit.root()];
         let utilization = sink.weights.iter().copied().fold(sink.work / f64::from(unit.tasks), f64::max);
-        let is_slow = has_backlog && (sink.waiting >= BLOCKED || utilization >= HIGH && others_busy < BUSY);
+        // Senders also wait for an idle sink while it aligns a checkpoint's barriers.
+        let is_waited_for = sink.waiting >= BLOCKED && utilization >= LOW;
+        let is_slow = has_backlog && (is_waited_for || utilization >= HIGH && others_busy < BUSY);
         Advice {
             components: self.ids(unit),
             executors: unit.executors,

@@ -31,8 +31,32 @@ pub(super) fn of_source(source: &ComponentLoad, is_saturated: bool) -> f64 {
     }
 }
 
-/// Returns the factor of every component, given those of the sources. A bolt's is the average over its input rows.
-pub(super) fn propagate(topology: &Checked, load: &Load, of_source: impl Fn(usize) -> f64) -> Vec<f64> {
+/// Returns the rows per second that pile up in front of each busy bolt.
+///
+/// Queues and network buffers can hold minutes of a slow bolt's work. While they fill, its sources show no lag.
+pub(super) fn queue_growth(topology: &Checked, load: &Load, is_busy: &[bool]) -> Vec<f64> {
+    let mut unreceived: Vec<_> = load.components.iter().map(|it| it.sent).collect();
+    let edges = |index: usize| {
+        let inputs = load.components[index].inputs.iter().enumerate();
+        inputs.map(move |(input, rows)| (topology.source(index, input).component, rows))
+    };
+    (0..is_busy.len()).flat_map(edges).for_each(|(from, rows)| unreceived[from] -= rows);
+    let growth = |index: usize| {
+        let growth: f64 = edges(index).map(|(from, _)| unreceived[from].max(0.0)).sum();
+        // Slots report at different times, so a small difference means nothing.
+        if is_busy[index] && growth > load.components[index].rows * 0.05 { growth } else { 0.0 }
+    };
+    (0..is_busy.len()).map(growth).collect()
+}
+
+/// Returns the factor of every component, given those of the sources. A bolt's is the average over its input rows,
+/// raised by the growth of its queues.
+pub(super) fn propagate(
+    topology: &Checked,
+    load: &Load,
+    queue_growth: &[f64],
+    of_source: impl Fn(usize) -> f64,
+) -> Vec<f64> {
     let mut factors = vec![1.0; load.components.len()];
     for &index in topology.topological_order() {
         if topology.component(index).kind == Kind::Spout {
@@ -47,7 +71,7 @@ pub(super) fn propagate(topology: &Checked, load: &Load, of_source: impl Fn(usiz
             }
         }
         if received > 0.0 {
-            factors[index] = wanted / received;
+            factors[index] = wanted / received * (1.0 + queue_growth[index] / received);
         }
     }
     factors

@@ -21,6 +21,7 @@ pub(super) struct Load {
 pub(super) struct ComponentLoad {
     pub rows: f64,
     pub inputs: Vec<f64>,
+    pub sent: f64,
     /// The number of executors that the component keeps busy. A source's includes its reader and decoding threads.
     pub work: f64,
     /// The share of time that it waited for downstream queues, in the slot where that is highest.
@@ -70,6 +71,7 @@ impl ComponentLoad {
     fn add(&mut self, topology: &Checked, index: usize, (then, now): (&Counters, &Counters), seconds: f64) {
         let component = topology.component(index);
         self.rows += rate(now.rows, then.rows, seconds);
+        self.sent += rate(now.sent, then.sent, seconds);
         self.inputs.resize(component.inputs.len(), 0.0);
         for (sum, (now, then)) in self.inputs.iter_mut().zip(now.inputs.iter().zip(&then.inputs)) {
             *sum += rate(*now, *then, seconds);

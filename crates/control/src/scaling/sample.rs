@@ -42,6 +42,8 @@ pub struct Counters {
     pub rows: u64,
     /// Rows received on each input.
     pub inputs: Vec<u64>,
+    /// Copies of rows sent to other components.
+    pub sent: u64,
     /// Time in the component's code.
     pub busy: Duration,
     /// Time that an average lane waited for downstream queues.

@@ -38,6 +38,7 @@ fn component(it: &v1::ComponentStats) -> Counters {
     let mut counters = Counters {
         rows: if it.is_spout { it.counters.get("records").copied().unwrap_or(it.emitted) } else { it.executed },
         inputs: it.inputs.iter().map(|input| input.taken).collect(),
+        sent: it.transferred,
         busy: Duration::from_nanos(it.busy_ns),
         blocked: Duration::from_nanos(it.blocked_ns) / it.lanes.max(1),
         senders_blocked: Duration::from_nanos(it.senders_blocked_ns),

@@ -97,7 +97,7 @@ pub(crate) fn apply(pipeline: &Pipeline, checked: Checked) -> Topology {
         let has_own_size = component.common.parallelism.or(component.common.tasks).is_some();
         ranges[index] = match checked.local_parent(index).map(|parent| ranges[parent.component]) {
             // The first stage of a stateful query prepares rows in its input's lanes.
-            Some(inherited) if component.is_stateful() => inherited.or(own),
+            Some(inherited) if component.is_stateful() => inherited,
             Some(inherited) if !has_own_size => own.or(inherited),
             _ => own,
         };

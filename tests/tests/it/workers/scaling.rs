@@ -104,6 +104,8 @@ mod soak {
         let step = std::time::Instant::now();
         scaled.until("growth", |it| decisions(it, "grow") > 0).await;
         println!("first decision after {:.0?}", step.elapsed());
+        let first = &scaled.scaling().unwrap()["decisions"][0];
+        assert!(first["changes"][0]["to"].as_u64() >= Some(5), "it must cover the new rate: {first}");
         cluster.kill(&cluster.leader().await);
         let keeps_up = |it: &Value| advice(it)["utilization"].as_f64().is_some_and(|load| load < 0.9);
         let settled = scaled.until("enough executors", keeps_up).await;

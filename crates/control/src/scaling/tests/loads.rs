@@ -35,6 +35,18 @@ fn a_tenfold_step_takes_at_most_three_decisions_and_the_lag_shrinks_within_a_min
 }
 
 #[test]
+fn a_step_is_sized_at_once_even_if_buffers_hide_the_lag() {
+    let world = assert_follows_a_step(steady(Model { buffer: 1e6, ..Model::default() }, |_| {}));
+    assert!(world.made[0].decision.changes[&"work".into()].to >= 8, "{:?}", world.made);
+}
+
+#[test]
+fn waiting_for_an_idle_sink_that_aligns_barriers_does_not_stop_growth() {
+    let world = assert_follows_a_step(steady(Model { sink_aligns: true, ..Model::default() }, |_| {}));
+    assert_eq!(world.advice("sink").limit, None);
+}
+
+#[test]
 fn a_keyed_bolt_gets_a_parallelism_at_which_its_busiest_executor_keeps_up() {
     let world = assert_follows_a_step(steady(Model::default(), key_by_field));
     assert!([11, 16].contains(&world.executors(WORK)), "32 tasks: {:?}", world.made);

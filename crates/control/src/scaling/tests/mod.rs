@@ -47,6 +47,10 @@ struct Model {
     /// The bytes in a row, if the source reports its lag in bytes.
     row_bytes: Option<f64>,
     reports_lag: bool,
+    /// The rows that fit between the source and `work`, and so do not count as lag.
+    buffer: f64,
+    /// Whether senders wait for the sink because it aligns barriers.
+    sink_aligns: bool,
     /// Whether the time in `work` is CPU time.
     computes: bool,
     disturbance: Option<String>,
@@ -64,6 +68,8 @@ impl Default for Model {
             source_rate: f64::INFINITY,
             row_bytes: None,
             reports_lag: true,
+            buffer: 0.0,
+            sink_aligns: false,
             computes: false,
             disturbance: None,
         }
@@ -308,10 +314,12 @@ impl World {
         let running = 1.0 - (self.paused_until.saturating_sub(self.second) as f64 / seconds).min(1.0);
         let offered = (arrival + self.lag / seconds).min(model.source_rate);
         let rows = (offered.min(inner).min(model.sink_rate) * running * seconds).floor();
+        let buffered = self.lag.min(model.buffer);
         self.lag = (self.lag + (arrival * seconds).floor() - rows).max(0.0);
         self.peak_lag = self.peak_lag.max(self.lag);
         let is_held_back = offered > inner.min(model.sink_rate);
-        let waits_for_sink = is_held_back && model.sink_rate < inner;
+        let (read, lag) = (rows + self.lag.min(model.buffer) - buffered, (self.lag - model.buffer).max(0.0));
+        let waits_for_sink = model.sink_aligns || is_held_back && model.sink_rate < inner;
         // Calls to an overloaded service take longer, which looks like work.
         let slowdown = if is_held_back && model.service_rate == inner { by_lanes / inner } else { 1.0 };
         let (shape, at) = (self.deployed().shape().clone(), Duration::from_secs(self.second + self.step));
@@ -321,11 +329,13 @@ impl World {
             let counters = slot.components.entry(component).or_default();
             let share: f64 = shares.iter().sum();
             let cost = [model.cost[SOURCE], model.cost[WORK] * slowdown, 1.0 / model.sink_rate][component];
+            let rows = if component == SOURCE { read } else { rows };
             // Dithering keeps the fractions of rows from being lost.
             counters.rows +=
                 (rows * share + (self.second + u64::from(number) * 7).wrapping_mul(37) as f64 % 101.0 / 101.0) as u64;
             counters.inputs = if component == SOURCE { Vec::new() } else { vec![counters.rows] };
             counters.busy += time(rows * share * cost);
+            counters.sent = counters.rows;
             counters.is_sink = component == SINK;
             for (task, share) in shape.checked().tasks_of_executor(component, number).iter().zip(shares) {
                 let task = counters.tasks.entry(task).or_default();
@@ -335,8 +345,8 @@ impl World {
                     .then(|| ("hot".to_owned(), model.hot / share));
             }
             if component == SOURCE {
-                counters.blocked += time(seconds * share * f64::from(is_held_back) * 0.9);
-                counters.lag = (self.lag * unit * f64::from(model.reports_lag && number == 0)) as u64
+                counters.blocked += time(seconds * share * f64::from(is_held_back && lag > 0.0) * 0.9);
+                counters.lag = (lag * unit * f64::from(model.reports_lag && number == 0)) as u64
                     + counters.lag * u64::from(number > 0);
                 counters.arrived_bytes =
                     model.row_bytes.map(|it| counters.arrived_bytes.unwrap_or(0) + (arrival * seconds * it) as u64);

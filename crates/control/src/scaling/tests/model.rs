@@ -118,8 +118,22 @@ fn demand_is_averaged_over_a_bolts_inputs_and_does_not_go_round_a_cycle() {
     let mut load = idle(&topology);
     load.components[2].inputs = vec![300.0, 100.0, 999.0];
     load.components[3].inputs = vec![50.0];
-    let factors = demand::propagate(&topology, &load, |index| [1.0, 5.0][index]);
+    let factors = demand::propagate(&topology, &load, &[0.0; 5], |index| [1.0, 5.0][index]);
     assert_eq!(factors, [1.0, 5.0, 2.0, 2.0, 1.0]);
+}
+
+#[test]
+fn rows_that_were_sent_but_not_received_pile_up_before_the_busy_receiver() {
+    let topology = graph(&[("a", 1, &[]), ("slow", 1, &["a"]), ("quick", 1, &["a"])]);
+    let mut load = idle(&topology);
+    (load.components[1].inputs, load.components[1].rows) = (vec![100.0], 100.0);
+    (load.components[2].inputs, load.components[2].rows) = (vec![500.0], 500.0);
+    for (sent, expected) in [(1_000.0, 400.0), (602.0, 0.0), (0.0, 0.0)] {
+        load.components[0].sent = sent;
+        let growth = demand::queue_growth(&topology, &load, &[false, true, false]);
+        assert_eq!(growth, [0.0, expected, 0.0]);
+        assert_eq!(demand::propagate(&topology, &load, &growth, |_| 1.0), [1.0, 1.0 + expected / 100.0, 1.0]);
+    }
 }
 
 #[test]
