@@ -9,7 +9,7 @@ use super::capacity::Cores;
 use super::demand::{self, BLOCKED};
 use super::load::Load;
 use super::unit::{Chains, Unit};
-use super::{HIGH, LOW, Policy, TARGET};
+use super::{HIGH, LOW, Policy, Range, TARGET};
 
 /// An executor that is this busy may be holding its sources back.
 pub(super) const BUSY: f64 = 0.8;
@@ -266,7 +266,7 @@ impl Advisor<'_> {
             memory_mib: sum.memory_mib.saturating_add(it.memory_mib),
         });
         let cores = cores.min((self.room)(needs).saturating_add(unit.executors));
-        let most = unit.tasks.min(range.map_or(u32::MAX, |it| it.max())).min(cores).max(unit.executors);
+        let most = unit.tasks.min(range.map_or(u32::MAX, Range::max)).min(cores).max(unit.executors);
         let size = unit.size(work, most).max(unit.executors);
         let is_enough = |executors| unit.work(work) * unit.peak(executors) <= HIGH;
         let skew = self.skew(unit, load, work);
