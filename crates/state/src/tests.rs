@@ -235,8 +235,7 @@ fn values_that_fit_the_budget_stay_in_memory_in_little_space() {
     let (folder, mut random) = (tempfile::tempdir().unwrap(), Random(1, 0));
     let options = PoolOptions { memory: 4 << 20, folder: folder.path().to_owned(), ..PoolOptions::default() };
     let mut task = Task::new(&Pool::new(options), 0..GROUPS, &[]);
-    let keys = (0..30_000).map(|key| key * 3);
-    keys.clone().for_each(|key| task.insert(key, key.to_string()));
+    (0..30_000).map(|key| key * 3).for_each(|key| task.insert(key, key.to_string()));
     for key in (0..30_000).map(|_| random.below(30_000) * 3) {
         assert_eq!(task.get(key).unwrap(), Some(key.to_string()));
     }
@@ -341,11 +340,11 @@ fn a_prefetch_requests_all_keys_before_any_read_and_a_failed_download_is_an_erro
     }
     deliver(&sources, true);
     assert!(task.state.stored.should_prefetch());
-    let keys = (0..10).map(|key| key * 499);
+    let mut keys = (0..10).map(|key| key * 499);
     keys.clone().for_each(|key| task.state.stored.prefetch(group_of(key), &key_of(key)));
     deliver(&sources, true);
     sources.iter().for_each(|(download, _)| download.fail(squall_types::Code::new(2941), "a file is missing"));
-    assert!(keys.clone().all(|key| task.get(key).unwrap() == Some(key.to_string())));
+    assert!(keys.all(|key| task.get(key).unwrap() == Some(key.to_string())));
     let errors: Vec<_> =
         (0..5_000).filter_map(|key| task.get(key).map(|it| assert_eq!(it, Some(key.to_string()))).err()).collect();
     assert!(!errors.is_empty() && errors.iter().all(|error| error.code().number() == 2941));

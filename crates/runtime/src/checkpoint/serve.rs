@@ -79,7 +79,7 @@ impl Participant {
         let download = async {
             let error = self.downloads().run(&**self.store()).await;
             self.fail(format!("{}: cannot restore the checkpoint: {error}", error.code()));
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
