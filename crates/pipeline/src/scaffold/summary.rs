@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use squall::{Column, DataType, Runner, Value};
+use squall::{Column, DataType, Runner, Timestamp, Value};
 
 use crate::adhoc::{Session, identifier};
 use crate::document::write::{multiline, string};
@@ -46,7 +46,7 @@ impl Profile {
         let table = results.table(1);
         let (counts, times) = table.first()?.split_at(1 + labels.len());
         let mut counts = counts.iter().map(|count| count.as_i64().unwrap_or(0));
-        let micros = |index: usize| times.get(index).and_then(Value::as_timestamp).map_or(0, |time| time.micros());
+        let micros = |index: usize| times.get(index).and_then(Value::as_timestamp).map_or(0, Timestamp::micros);
         let (rows, seconds) = (counts.next()?, (micros(1) - micros(0)) / 1_000_000);
         Some(Self { rows, seconds, labels: labels.into_iter().zip(counts).collect() })
     }
