@@ -104,7 +104,7 @@ impl Retractions {
                 self.queries.insert(id, query);
             }
             Kind::View(_) => _ = self.views.insert(id),
-            Kind::Sink { reading: Some(_), .. } => {}
+            Kind::Source { .. } | Kind::Sink { reading: Some(_), .. } => {}
             Kind::Sink { connector, .. } => {
                 let schema = |input: &String| self.changed(pipeline, input).unwrap_or(&pipeline.streams[input]);
                 let (node, schemas) = (pipeline.root.get("sink")?.get(&id)?, Vec::from_iter(inputs.iter().map(schema)));
@@ -115,7 +115,6 @@ impl Retractions {
                 self.readings.extend(reading.map(|reading| (id, reading)));
             }
             Kind::Operator(operators) => operators.reading.as_ref().map(drop)?,
-            Kind::Source { .. } => {}
         }
         Some(())
     }

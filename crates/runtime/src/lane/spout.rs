@@ -64,7 +64,9 @@ impl SpoutHead {
     pub fn new(inbox: Arc<Inbox<AckBatch>>, cells: Vec<Box<dyn SpoutCell>>, control: &Control) -> Self {
         control.add_spout_lane();
         control.spout_lane_opened();
-        control.barriers.iter().for_each(|barriers| barriers.add_lane());
+        if let Some(barriers) = &control.barriers {
+            barriers.add_lane();
+        }
         Self {
             inbox,
             watermarks: Watermarks::new(cells.len()),
