@@ -42,7 +42,7 @@ impl Executor<'_> {
             let can_repeat = attempt.outcome.cause == Cause::Finished && !attempt.printer.has_printed();
             match if can_repeat { query.widen_after(&attempt.outcome)? } else { None } {
                 Some(field) => {
-                    self.note(&format!("note: `{field}` has fractions, so the query runs again with it as a float\n"))
+                    self.note(&format!("note: `{field}` has fractions, so the query runs again with it as a float\n"));
                 }
                 None => break attempt,
             }
