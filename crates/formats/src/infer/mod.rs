@@ -172,7 +172,7 @@ pub fn infer_stream(mut stream: impl Read + Send + 'static, name: &str) -> Resul
         match table::columns(&text, end, name.as_ref(), options, notes) {
             Some((columns, header)) => sample.declare_all(columns, &header),
             None => {
-                (options.format, options.fields) = (Some(Format::Text), Fields::new().with("line", FieldType::Text))
+                (options.format, options.fields) = (Some(Format::Text), Fields::new().with("line", FieldType::Text));
             }
         }
     }

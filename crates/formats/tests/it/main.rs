@@ -1,5 +1,7 @@
 //! Tests of the formats through their public API.
 
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
 #[cfg(feature = "avro")]
 mod avro;
 mod changes;
