@@ -65,8 +65,7 @@ impl Folder {
 #[track_caller]
 fn run(query: &mut AdHocQuery, has_view: bool) -> (String, squall::Outcome) {
     let (topology, _, mut results) = query.build(2, false, has_view).unwrap_or_else(|error| panic!("{error}"));
-    let mut options = Options::default();
-    options.cores = 2;
+    let options = Options { cores: 2, ..Options::default() };
     let value = |value: &Value| value.as_str().map_or_else(|| value.to_string().to_lowercase(), str::to_owned);
     let (line, mut lines) = (|row: &[Value]| Vec::from_iter(row.iter().map(value)).join(" "), Vec::new());
     let runner = Runner::new(topology.build().unwrap()).options(options).without_signals();
