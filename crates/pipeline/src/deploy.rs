@@ -272,9 +272,9 @@ impl Writer<'_> {
             for option in function.node.entries() {
                 let mut node = option.node.clone();
                 if option.key == "script" {
-                    self.attach_script(&mut node)
+                    self.attach_script(&mut node);
                 } else {
-                    self.rewrite(None, &mut node)
+                    self.rewrite(None, &mut node);
                 }
                 file += &format!("{} = {}\n", key(&option.key), inline(&node.item));
             }
@@ -314,7 +314,7 @@ impl Writer<'_> {
                 node.item = self.attach(format!("model-{id}.onnx"), Path::new(&path));
             }
             ("script", _) if component.is_some_and(|it| it.type_name == PythonOptions::TYPE) => {
-                self.attach_script(&mut node)
+                self.attach_script(&mut node);
             }
             (key @ ("command" | "files"), _) if component.is_some_and(|it| it.type_name == ShellOptions::TYPE) => {
                 let Item::Array(items) = &mut node.item else { return node };

@@ -163,7 +163,7 @@ impl PythonBolt {
                     values.chunks(self.plan.spec.output.len()).for_each(|values| match rows.tokens.get(row) {
                         Some(token) => out.emit_kept(StreamHandle::DEFAULT, token, values),
                         None => out.emit(values),
-                    })
+                    });
                 }
             }
         }
