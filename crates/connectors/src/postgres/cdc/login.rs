@@ -132,7 +132,7 @@ async fn open_socket(url: &Url, config: &Config) -> Result<(Box<dyn Socket>, Opt
     let connector = TlsConnector::from(Arc::new(url.tls.config().map_err(Fault::setup)?));
     let name = ServerName::try_from(name).map_err(|error| Fault::setup(error.to_string()))?;
     let socket = connector.connect(name, socket).await.map_err(|error| Fault {
-        is_setup: error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()),
+        is_setup: error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>()).is_some(),
         message: format!("the TLS handshake failed: {error}"),
     })?;
     let binding = socket.get_ref().1.peer_certificates().and_then(|chain| end_point_hash(chain.first()?));
