@@ -55,9 +55,10 @@ impl Sample {
             async { channel.cluster().workers(v1::WorkersRequest {}).await.map(Response::into_inner) },
             async { channel.cluster().masters(v1::MastersRequest {}).await.map(Response::into_inner) },
         );
-        let topologies = topologies?;
+        let (mut topologies, mut status) = (topologies?, status?);
+        topologies.iter_mut().filter_map(|it| it.scaling.as_mut()).chain(&mut status.scaling).for_each(hide_keys);
         let summaries = topologies.iter().filter_map(|it| it.summary.clone()).collect();
-        Ok(Self { summaries, slots, status: status?, workers: workers?.workers, masters: masters?.masters, topologies })
+        Ok(Self { summaries, slots, status, workers: workers?.workers, masters: masters?.masters, topologies })
     }
 
     fn local(run: &dyn LocalRun) -> Self {
@@ -84,6 +85,16 @@ impl Sample {
         };
         topology.summary = Some(summary.clone());
         Self { summaries: vec![summary], slots, status, topologies: vec![topology], ..Self::default() }
+    }
+}
+
+/// Removes the names of hot keys. They are the topology's data, and the read role sees every sample.
+fn hide_keys(v1::Scaling { topology, advice, .. }: &mut v1::Scaling) {
+    for advice in advice.iter_mut().filter(|it| it.limit() == v1::ScalingLimit::HotKey) {
+        advice.limit_text = format!(
+            "one task has too much of the work; group by a finer key, or aggregate in two steps. \
+             `squall why {topology}` shows its share, and names a hot key for the operate role"
+        );
     }
 }
 
@@ -141,4 +152,22 @@ fn problem(topology: &str, component: &v1::ComponentStats) -> Option<v1::Concern
         next_step: "see the terminal's output for details".to_owned(),
         consequence: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shared_sample_names_no_hot_key() {
+        let advice = |limit: v1::ScalingLimit| v1::ScalingAdvice {
+            limit: limit.into(),
+            limit_text: "alice".to_owned(),
+            ..Default::default()
+        };
+        let advice = vec![advice(v1::ScalingLimit::HotKey), advice(v1::ScalingLimit::Cores)];
+        let mut scaling = v1::Scaling { advice, ..Default::default() };
+        hide_keys(&mut scaling);
+        assert_eq!(scaling.advice.iter().map(|it| it.limit_text.contains("alice")).collect::<Vec<_>>(), [false, true]);
+    }
 }
