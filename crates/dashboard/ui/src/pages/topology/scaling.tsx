@@ -40,8 +40,8 @@ function Advice({ detail, advice }: { detail: TopologyDetail; advice: ScalingAdv
             Change from {executors} to {plural(recommended, "executor")}
           </Badge>
         )}
-        <Meter share={utilization} tone={utilization > 1 ? "red" : "accent"} />
         {recommended !== executors && <ActionButton action={action} icon="balance" nodes={detail.graph.nodes} />}
+        <Meter share={utilization} tone={utilization > 1 ? "red" : "accent"} />
       </div>
       <p class="muted">{sentence(arithmetic)}</p>
       {limit_text && <Notice tone="amber" title={<Message text={sentence(limit_text)} />} />}

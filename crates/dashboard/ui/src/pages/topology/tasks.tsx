@@ -2,7 +2,7 @@
 
 import type { TopologyDetail } from "../../api/types";
 import { Badge } from "../../components/status";
-import { compact, number, percent, plural, rate } from "../../format";
+import { compact, percent, plural, rate } from "../../format";
 
 /** The busiest task is marked once it has this many times an even share, of at least `ENOUGH_ROWS` in all. */
 const SKEWED = 1.8;
@@ -29,9 +29,7 @@ export function TaskShares({ detail, component }: { detail: TopologyDetail; comp
     <>
       <h3 class="facts-title row">
         Rows by task
-        {isSkewed && (
-          <Badge tone="amber">Skewed: one task has {number(Number(skew.toFixed(1)))} times an even share</Badge>
-        )}
+        {isSkewed && <Badge tone="amber">Skewed: {skew.toFixed(1)}× an even share</Badge>}
       </h3>
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users scroll the list by focusing it */}
       <ol class="bars shares" aria-label={`Shares of ${plural(tasks.length, "task")}`} tabIndex={0}>
