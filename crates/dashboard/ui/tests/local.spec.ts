@@ -68,6 +68,11 @@ test("a local run charts a long range, exports CSV and runs queries", async ({ p
       expect(csv).toBe(`\ufeff"x","y","label"\r\n4999,9,"plain"\r\n5000,-7,"'=1+1"\r\n`);
     });
 
+    await test.step("definition", async () => {
+      await page.getByRole("link", { name: "Definition" }).click();
+      await expect(card(page, "Topology file")).toContainText('path = "points.csv"');
+    });
+
     await test.step("query", async () => {
       expect(page.url()).not.toContain("token");
       await page.getByRole("link", { name: "Query" }).click();

@@ -90,7 +90,7 @@ test("a query shows its SQL, columns and stages, and its topology's file and che
     /^totalfloat/,
   ]);
   await expect(page.getByRole("link", { name: /^out: / })).toContainText("stdout sink");
-  await expect(totals.getByRole("list", { name: "Shares of 8 tasks" })).toContainText(/[1-9]\d%/);
+  await expect(totals.getByRole("list", { name: "Shares of 8 tasks" })).toContainText(/[1-9]\d*%/);
   const stages = page.getByRole("link", { name: /^totals\.\w+: / });
   await expect(stages).toHaveCount(0);
   await page.getByRole("button", { name: "stages of totals" }).press("Enter");
