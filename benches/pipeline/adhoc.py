@@ -62,7 +62,7 @@ def compare(options: Options, file: Path) -> tuple[list[float], list[float]]:
 
 
 def main() -> None:
-    parser = new_parser("sql", __doc__, events=11_500_000)
+    parser = new_parser("sql", __doc__, events=12_000_000)
     parser.add_argument("--rounds", metavar="N", type=positive_int, default=3, help="runs (default: %(default)s)")
     options = parse(parser)
     # A JSON record is 2.2 times as long, so both large files have about the same size.
