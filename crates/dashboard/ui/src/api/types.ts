@@ -486,6 +486,74 @@ export type Role =
   | "operate"
   | "admin";
 
+/** A topology's autoscaling settings, advice and recent decisions. */
+export interface Scaling {
+  /** The advice for each chain of components. */
+  advice: ScalingAdvice[];
+  /** The last ten decisions, oldest first. */
+  decisions: ScalingDecision[];
+  /** Names a full worker and an idle one if an even spread would help, or is empty. */
+  imbalance: string;
+  /** An operator or a rebalance has paused autoscaling. */
+  paused: boolean;
+  /** The components that scale automatically. */
+  ranges: ScalingRange[];
+  /** The topology's name. */
+  topology: string;
+  /** The reason that there is no advice now, or empty. */
+  waiting: string;
+}
+
+/** The recommended parallelism of a component, or of a chain of them. */
+export interface ScalingAdvice {
+  /** The calculation. */
+  arithmetic: string;
+  /** The components, parents first. */
+  components: string[];
+  /** The current parallelism. */
+  executors: number;
+  /** `hot_key`, `partitions`, `tasks`, `cores`, `slow_sink`, `maximum` or `no_gain`, if more executors are not enough. */
+  limit: string | null;
+  /** Describes the limit and a next step, or is empty. */
+  limit_text: string;
+  /** The recommended parallelism. */
+  recommended: number;
+  /** The share of its time that the busiest executor would need to keep up. */
+  utilization: number;
+}
+
+/** A change in a component's number of executors. */
+export interface ScalingChange {
+  /** The component. */
+  component: string;
+  /** The number before the decision. */
+  from: number;
+  /** The number after it. */
+  to: number;
+}
+
+/** An automatic change to a topology. */
+export interface ScalingDecision {
+  /** The time of the decision, in RFC 3339. */
+  at: string;
+  /** The components whose parallelism changed. */
+  changes: ScalingChange[];
+  /** `grow`, `shrink`, `undo`, `spread` or `clamp`. */
+  kind: string;
+  /** The measurements that led to the decision. */
+  reason: string;
+}
+
+/** The bounds of a component's parallelism. */
+export interface ScalingRange {
+  /** The component. */
+  component: string;
+  /** The highest parallelism. */
+  max: number;
+  /** The lowest parallelism. */
+  min: number;
+}
+
 /** A spout, bolt, sink, view or table in a topology file. */
 export interface Section {
   /** The columns that it emits or, for a sink or view, reads. */
@@ -624,6 +692,15 @@ export interface TaskProblem {
   task: number;
 }
 
+/** The rows that a task receives, or emits if it belongs to a spout. */
+export interface TaskRows {
+  component: string;
+  /** Since the task last started or moved. */
+  rows: number;
+  rows_per_s: number;
+  task: number;
+}
+
 /** A topology's graph, metrics and placement. */
 export interface TopologyDetail {
   /** The time of the sample on the server's clock, in Unix milliseconds. */
@@ -645,12 +722,16 @@ export interface TopologyDetail {
   metrics: TopologyMetrics | null;
   /** Executors are migrating. */
   moving: boolean;
+  /** Null in a local run. */
+  scaling: Scaling | null;
   slots: SlotStatus[];
   /** The masters have no quorum, so the data may be out of date. */
   stale: boolean;
   /** The time at which a killed topology stops, in RFC 3339. */
   stops_at: string | null;
   summary: TopologySummary;
+  /** The tasks of the components that have more than one. */
+  tasks: TaskRows[];
   upgrade: Upgrade | null;
   views: ViewSpec[];
 }
