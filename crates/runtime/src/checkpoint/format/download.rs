@@ -15,6 +15,9 @@ use crate::store::{Store, StoreError};
 
 /// The number of parts that are fetched at once while tasks wait for them.
 const WANTED_PARTS: usize = 4 * CONCURRENT_PARTS;
+/// A slot downloads segments of up to this total size before it starts. That takes less time than waiting for their
+/// parts one by one.
+const EAGER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 16 << 20 };
 
 /// The unfinished downloads of one slot.
 #[derive(Default)]
@@ -27,6 +30,8 @@ pub(crate) struct Downloads {
 struct Segments {
     unfinished: Vec<(Weak<Download>, Arc<Section>)>,
     is_stopped: bool,
+    /// The size of the segments that were not deferred.
+    eager_bytes: usize,
 }
 
 /// Releases the tasks that wait for a download, because nothing will finish it.
@@ -47,6 +52,16 @@ const STOPPED: &str = "the generation ended before its state was downloaded";
 impl Downloads {
     fn segments(&self) -> MutexGuard<'_, Segments> {
         self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns `true` if a segment of this size should be added. Otherwise the caller downloads it at once.
+    pub fn defers(&self, bytes: usize) -> bool {
+        let mut segments = self.segments();
+        let is_deferred = bytes > EAGER_BYTES - segments.eager_bytes;
+        if !is_deferred {
+            segments.eager_bytes += bytes;
+        }
+        is_deferred
     }
 
     /// Returns a segment whose reads wait for [`run`](Self::run).

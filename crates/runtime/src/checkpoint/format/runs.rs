@@ -19,10 +19,6 @@ use super::{CheckpointId, Downloads, Part, Section, SectionWriter};
 use crate::checkpoint::retry;
 use crate::store::{Store, StoreError};
 
-/// A task downloads segments of up to this total size before it starts. That takes less time than waiting for their
-/// parts one by one.
-const EAGER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 8 << 20 };
-
 /// Lists a task's runs. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -157,7 +153,7 @@ pub(crate) async fn load_runs(
     groups: Range<u16>,
     downloads: Option<&Downloads>,
 ) -> Result<(Vec<Run>, Horizons), StoreError> {
-    let (mut runs, mut horizons, mut eager_bytes) = (Vec::new(), Horizons::new(), EAGER_BYTES);
+    let (mut runs, mut horizons) = (Vec::new(), Horizons::new());
     for task in tasks {
         for (table, time) in &task.horizons {
             horizons.insert(*table, horizons.get(table).map_or(*time, |known| *time.max(known)));
@@ -169,13 +165,10 @@ pub(crate) async fn load_runs(
                 if !own.is_empty() && info.overlaps(&own) {
                     let segment = match (Segment::open(pool, info), downloads) {
                         (Some(segment), _) => segment,
-                        (None, Some(downloads)) if info.bytes > eager_bytes && !section.parts.is_empty() => {
+                        (None, Some(downloads)) if !section.parts.is_empty() && downloads.defers(info.bytes) => {
                             downloads.add(pool, info, section)?
                         }
-                        (None, _) => {
-                            eager_bytes = eager_bytes.saturating_sub(info.bytes);
-                            load_segment(&**store, pool, info, section).await?
-                        }
+                        (None, _) => load_segment(&**store, pool, info, section).await?,
                     };
                     segment.set_saved(section.clone());
                     segments.push(Arc::new(segment));
