@@ -245,6 +245,16 @@ fn values_that_fit_the_budget_stay_in_memory_in_little_space() {
 }
 
 #[test]
+fn large_new_values_count_before_a_checkpoint_encodes_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut task = Task::new(&pool(400_000, folder.path(), false), 0..GROUPS, &[]);
+    // These few keys would all stay decoded if they were small.
+    (0..18).for_each(|key| task.insert(key, "v".repeat(60_000)));
+    let stats = task.state.stored.stats();
+    assert!(stats.keys == 18 && stats.disk_bytes > 300_000, "{stats:?}");
+}
+
+#[test]
 fn frequent_keys_stay_cached_while_others_pass_through() {
     let folder = tempfile::tempdir().unwrap();
     let mut task = Task::new(&pool(400_000, folder.path(), false), 0..GROUPS, &[]);

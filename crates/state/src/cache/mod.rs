@@ -27,6 +27,8 @@ const RECORD_BYTES: usize = 128;
 /// Once the slots are full, one in this many misses replaces an old value. The others replace the previous miss, which
 /// is still in the CPU's cache. A frequent key thus soon has a slot, and rare keys cost no further cache misses.
 const ADMIT_EVERY: u32 = 32;
+/// The values of the first few new keys are weighed, and then one in this many. The others are assumed to be like them.
+const WEIGH_EVERY: usize = 8;
 /// The most room that the record of a new key reserves for its value.
 const MAX_EXPECTED_BYTES: usize = 256;
 
@@ -74,6 +76,9 @@ pub(crate) struct Cache<V> {
     /// The slot that the next miss replaces, unless that miss is admitted.
     passing: Option<usize>,
     misses: u32,
+    /// The number of keys that were loaded without a value, and the slot of one that has yet to be weighed.
+    new_keys: usize,
+    sample: Option<usize>,
     hand: usize,
     name: String,
     pub compact: bool,
@@ -89,7 +94,22 @@ const OCCUPIED: &str = "the slot has just been found";
 impl<V: StateValue> Cache<V> {
     pub fn new(name: &str, records: Records) -> Self {
         let (slots, free, passing, misses, hand, compact, bytes, has_changes, scratch) = Default::default();
-        Self { records, slots, free, passing, misses, hand, name: name.into(), compact, bytes, has_changes, scratch }
+        let (name, new_keys, sample) = (name.to_owned(), 0, None);
+        Self {
+            records,
+            slots,
+            free,
+            passing,
+            misses,
+            new_keys,
+            sample,
+            hand,
+            name,
+            compact,
+            bytes,
+            has_changes,
+            scratch,
+        }
     }
 
     /// Returns the slot of a stored key, which is valid until the next call, and the memory that loading it has added.
@@ -108,12 +128,16 @@ impl<V: StateValue> Cache<V> {
 
     #[inline(never)]
     fn load(&mut self, tree: &Tree, key: &[u8], lookup: &Lookup, has_room: bool) -> Result<(usize, usize)> {
-        let expected = self.scratch.len().min(MAX_EXPECTED_BYTES);
+        if let Some(slot) = self.sample.take().and_then(|sample| self.slots[sample].as_mut()) {
+            // Releasing the slot reports any error.
+            let _ = weigh(slot, (&self.name, self.compact), &mut self.scratch, &mut self.bytes);
+        }
+        let expected = self.scratch.len();
         let offset = if let Lookup::Encoded(offset) = lookup {
             tree.reads.update(|reads| reads + 1);
             *offset
         } else {
-            self.records.load(tree, key, expected)?
+            self.records.load(tree, key, expected.min(MAX_EXPECTED_BYTES))?
         };
         let place = Place { group: group_of(key), offset };
         let stored = self.records.value(place);
@@ -129,6 +153,10 @@ impl<V: StateValue> Cache<V> {
         let (number, weight) = (self.free.pop().unwrap_or(self.slots.len()), slot.weight());
         if number == self.slots.len() {
             self.slots.push(None);
+        }
+        if slot.value.is_none() {
+            self.new_keys += 1;
+            self.sample = (self.new_keys < WEIGH_EVERY || self.new_keys.is_multiple_of(WEIGH_EVERY)).then_some(number);
         }
         self.slots[number] = Some(slot);
         self.bytes += weight;
