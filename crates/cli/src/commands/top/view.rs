@@ -197,6 +197,6 @@ mod tests {
         assert_eq!(state(&[Component::default()]), "");
         let text = state(&[Component::default(), stateful]);
         let rows: Vec<Vec<_>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
-        assert_eq!(rows[1..], [["totals", "1,200", "0", "B", "0", "B", "97.5%", "0", "B"]]);
+        assert_eq!(rows[1..], [["totals", "1,200", "0", "B", "0", "B", "97.5%", "0", "B", "-"]]);
     }
 }
