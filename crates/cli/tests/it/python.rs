@@ -104,7 +104,7 @@ expect.errors = [{ raised = true }, { raised = false }]
     let folder =
         Folder::with(&[("geo.py", script), ("f.toml", pipeline), ("g.toml", &pipeline.replace("(ip)", "(1, 2)"))]);
     assert_eq!(failure(folder.command("check f.toml").env("PATH", "/nowhere")), None);
-    assert!(failure(&mut folder.command("check g.toml")).unwrap().contains("argument"));
+    assert!(failure(&mut folder.command("check g.toml")).unwrap().contains("kind(text)"));
     assert_eq!(failure(folder.command("test f.toml").env("PATH", std::env::var_os("PATH").unwrap())), None);
 }
 

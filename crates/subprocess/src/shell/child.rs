@@ -55,15 +55,15 @@ pub(super) struct Launcher {
 impl Launcher {
     /// Prepares the task's folder. `waker` is called for each message.
     pub fn new(component: &Component, place: Place<'_>, log: Logger, waker: Option<SpoutWaker>) -> io::Result<Self> {
-        let folder = tempfile::Builder::new().prefix("squall-shell-").tempdir()?;
-        let (mut command, mut has_shipped_files) = (Vec::new(), false);
-        for argument in &component.command {
-            let copy = unpack(Path::new(argument), folder.path())?;
-            has_shipped_files |= copy.is_some();
-            command.push(copy.unwrap_or_else(|| argument.into()));
-        }
+        let mut paths = component.command.iter().map(Path::new).chain(component.files.iter().map(PathBuf::as_path));
+        let has_shipped_files = paths.any(|path| attachment_name(path).is_some());
+        // The worker cleans up a slot's working folder, even if the slot is killed.
+        let parent = if has_shipped_files { std::env::current_dir()? } else { std::env::temp_dir() };
+        let folder = tempfile::Builder::new().prefix("squall-shell-").tempdir_in(parent)?;
+        let command = component.command.iter().map(|argument| unpack(Path::new(argument), folder.path()));
+        let command = command.collect::<io::Result<_>>()?;
         for file in &component.files {
-            has_shipped_files |= unpack(file, folder.path())?.is_some();
+            unpack(file, folder.path())?;
         }
         let (mut handshake, pids) = (handshake::message(component, place), folder.path().join(".pids"));
         std::fs::create_dir(&pids)?;
@@ -103,15 +103,16 @@ impl Launcher {
     }
 }
 
-/// If `path` is an attachment, puts it into `folder` under its name, and returns its path there.
-fn unpack(path: &Path, folder: &Path) -> io::Result<Option<PathBuf>> {
-    let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return Ok(None) };
-    if squall::attachment(name).as_deref() != Some(path) {
-        return Ok(None);
-    }
+fn attachment_name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str().filter(|name| squall::attachment(name).as_deref() == Some(path))
+}
+
+/// Puts an attachment into `folder` under its name, and returns its path there. Other paths are returned unchanged.
+fn unpack(path: &Path, folder: &Path) -> io::Result<PathBuf> {
+    let Some(name) = attachment_name(path) else { return Ok(path.to_owned()) };
     let copy = folder.join(name);
     if copy.exists() {
-        return Ok(Some(copy));
+        return Ok(copy);
     }
     if path.metadata()?.len() > COPIED_BYTES {
         std::os::unix::fs::symlink(path, &copy)?;
@@ -119,7 +120,7 @@ fn unpack(path: &Path, folder: &Path) -> io::Result<Option<PathBuf>> {
         std::fs::copy(path, &copy)?;
         std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o700))?;
     }
-    Ok(Some(copy))
+    Ok(copy)
 }
 
 /// Passes on a child's messages until its output ends, and writes its log messages to `log`.
