@@ -159,6 +159,17 @@ impl Operator {
         Self { add_bolt: Arc::new(move |builder, id, on_error| add(builder, id, on_error).tick(every)), ..self }
     }
 
+    /// Extends the topology's message timeout by the time for which the bolt may keep a row without acking it.
+    #[must_use]
+    pub fn holding_rows_for(self, time: Duration) -> Self {
+        let add = self.add_bolt;
+        let add_bolt: Arc<AddBolt> = Arc::new(move |builder, id, on_error| {
+            let timeout = builder.topology().message_timeout.saturating_add(time);
+            add(builder.message_timeout(timeout), id, on_error)
+        });
+        Self { add_bolt, ..self }
+    }
+
     /// Returns the columns of the operator's output.
     pub fn output(&self) -> &StreamSchema {
         &self.output

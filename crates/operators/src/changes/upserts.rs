@@ -29,12 +29,14 @@ pub struct UpsertTable {
     pub key: Vec<usize>,
     /// The handling of rows with invalid values.
     pub on_error: OnError,
+    /// Whether the source reports [`Change::Move`], so that the table's bolt must have one task.
+    pub is_single_task: bool,
 }
 
 impl UpsertTable {
     /// Describes a table whose invalid rows are rejected.
     pub fn new(id: impl Into<String>, columns: Vec<String>, key: Vec<usize>) -> Self {
-        Self { id: id.into(), columns, key, on_error: OnError::default() }
+        Self { id: id.into(), columns, key, on_error: OnError::default(), is_single_task: false }
     }
 
     /// Returns the columns by which rows are stored.
@@ -51,7 +53,8 @@ pub fn add_upsert_router(builder: &mut TopologyBuilder, id: &str, source: &str, 
     let (parallelism, tasks) = size(builder, &[(source.to_owned(), "default".to_owned())], None);
     let (tables, groups) = (Arc::<[UpsertTable]>::from(tables), builder.topology().key_groups);
     let bolt = builder.bolt(id, move || Router { tables: Arc::clone(&tables), groups, streams: Vec::new() });
-    let _ = bolt.parallelism(parallelism).tasks(tasks).local_or_shuffle(source);
+    // A shuffle would reorder the changes of a key if a rebalance separated the router from its source.
+    let _ = bolt.parallelism(parallelism).tasks(tasks).custom(source, crate::Pinned::default);
 }
 
 /// Adds the bolt that stores a table of the given [router](add_upsert_router), and emits the stream [`CHANGES`].
@@ -211,6 +214,9 @@ impl Bolt for UpsertBolt {
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        if self.table.is_single_task && context.tasks() > 1 {
+            return Err(format!("`{}` must have one task; rebalance its queries instead", self.table.id).into());
+        }
         self.rows = Some(context.value_state("rows")?.compact());
         Ok(())
     }

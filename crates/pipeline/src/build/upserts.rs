@@ -64,6 +64,7 @@ impl Builder<'_> {
         let columns = schema.columns.iter().map(|column| column.name.clone()).collect();
         let mut table = UpsertTable::new(&spout.id, columns, schema.unique_keys().next().cloned().unwrap_or_default());
         table.on_error = spout.common.on_error.into();
+        table.is_single_task = spout.is_single_task();
         table
     }
 }

@@ -9,6 +9,7 @@ use squall::{
     Bolt, BoltContext, Collector, Column, Declarer, KeyGroup, OnError, Result, StoredTimers, StreamHandle, TimeDomain,
     Timer, Timestamp, Token, Tuple, Value, ValueState,
 };
+use squall_types::Behind;
 
 use super::batch::{Crashes, Reply, next_limit};
 use super::child::{Spec, malformed};
@@ -55,6 +56,8 @@ struct Rows {
     groups: Vec<KeyGroup>,
     /// These delay the rows' acks until their results are emitted. A timer has none.
     tokens: Vec<Token>,
+    /// For each token, the state of its split if the row was behind that split's watermark.
+    behind: Vec<Option<Behind>>,
     timer: Option<Timestamp>,
 }
 
@@ -161,7 +164,12 @@ impl PythonBolt {
                 Err(reason) => self.reject(rows, row, reason, out)?,
                 Ok(values) => {
                     values.chunks(self.plan.spec.output.len()).for_each(|values| match rows.tokens.get(row) {
-                        Some(token) => out.emit_kept(StreamHandle::DEFAULT, token, values),
+                        Some(token) => {
+                            out.emit_kept(StreamHandle::DEFAULT, token, values);
+                            rows.behind[row]
+                                .into_iter()
+                                .for_each(|behind| out.mark_behind(StreamHandle::DEFAULT, behind));
+                        }
                         None => out.emit(values),
                     });
                 }
@@ -215,6 +223,8 @@ impl Bolt for PythonBolt {
         self.waiting.values.extend_from_slice(tuple.values());
         self.waiting.groups.push(out.key_group());
         self.waiting.tokens.push(out.keep());
+        // The other rows of the batch must not inherit this, nor may output that comes from a key's state.
+        self.waiting.behind.push(out.take_behind().filter(|_| self.plan.key.is_empty()));
         if self.waiting.groups.len() < self.limit { Ok(()) } else { self.flush(out) }
     }
 
@@ -233,7 +243,7 @@ impl Bolt for PythonBolt {
         let Some(key) = timers.key(timer) else { return Ok(()) };
         // Waiting rows come after the timer. It is too late for them to cancel it.
         let groups = vec![out.key_group()];
-        self.process(Rows { values: key.to_vec(), groups, tokens: Vec::new(), timer: Some(timer.at()) }, out).map(drop)
+        self.process(Rows { values: key.to_vec(), groups, timer: Some(timer.at()), ..Rows::default() }, out).map(drop)
     }
 
     fn emits_on_event_timers(&self) -> bool {

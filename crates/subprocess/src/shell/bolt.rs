@@ -12,6 +12,7 @@ use squall::{
     Bolt, BoltContext, Collector, Declarer, HealthReporter, Logger, OnError, OwnedTuple, Result, Severity, Timestamp,
     Token, Tuple,
 };
+use squall_types::Behind;
 
 use super::child::{Child, ChildError, Launcher, START_TIMEOUT};
 use super::component::{Component, RESTARTED, RESTARTED_ADVICE};
@@ -42,6 +43,7 @@ pub(super) struct ShellBolt {
 struct Pending {
     tuple: OwnedTuple,
     token: Token,
+    behind: Option<Behind>,
     since: Instant,
     has_output: bool,
     crashes: u32,
@@ -163,6 +165,8 @@ impl Task {
                 }
                 Message::Ack(id) => self.acked.extend(id.and_then(|id| self.pending.remove(&id)).map(|row| row.token)),
                 Message::Fail(id) => {
+                    // pystorm fails the tuple after its extra `sync`, so the answer is still to come.
+                    is_in_doubt = false;
                     if let Some(row) = id.and_then(|id| self.pending.remove(&id)) {
                         self.give_up(row, child.last_error.as_deref().unwrap_or("the process failed the row"), out);
                     }
@@ -182,6 +186,11 @@ impl Task {
             Ok(row) => {
                 let tokens = emit.anchors.iter().filter_map(|id| Some(&self.pending.get(id)?.token));
                 out.emit_anchored(row.stream.handle, row.to, tokens, row.values);
+                if let [id] = emit.anchors[..]
+                    && let Some(behind) = self.pending.get(&id).and_then(|it| it.behind)
+                {
+                    out.mark_behind(row.stream.handle, behind);
+                }
                 if emit.needs_tasks {
                     receivers = out.last_receivers(row.stream.handle);
                 }
@@ -290,7 +299,9 @@ impl Bolt for ShellBolt {
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         let (topology, config) = (context.topology(), context.config());
         let place = Place { topology, component: context.component(), task: context.task(), config };
-        let message_timeout = topology.map_or(Duration::ZERO, |it| it.topology().message_timeout);
+        // A pipeline must reject a row before the runtime times it out, and so has a longer message timeout.
+        let limiting = topology.filter(|_| self.component.on_error.is_none());
+        let message_timeout = limiting.map_or(Duration::ZERO, |it| it.topology().message_timeout);
         let mut task = Task {
             launcher: Launcher::new(&self.component, place, context.logger(), None)?,
             streams: Streams::new(&self.component, place, |name| context.stream(name))?,
@@ -303,7 +314,7 @@ impl Bolt for ShellBolt {
             last_id: 0,
             acked: Vec::new(),
             failure: None,
-            ack_timeout: message_timeout.max(self.component.timeout) + self.component.tick.unwrap_or_default() * 2,
+            ack_timeout: message_timeout.max(self.component.ack_timeout()),
             has_checkpoints: context.has_checkpoints(),
             last_heartbeat: Instant::now(),
             last_tick: Instant::now(),
@@ -323,7 +334,8 @@ impl Bolt for ShellBolt {
         task.outbox.tuple(task.last_id, tuple, &task.component.input);
         task.waiting += 1;
         let (tuple, since) = (tuple.to_owned(), Instant::now());
-        task.pending.insert(task.last_id, Pending { tuple, token: out.keep(), since, has_output: false, crashes: 0 });
+        let (token, behind) = (out.keep(), out.take_behind());
+        task.pending.insert(task.last_id, Pending { tuple, token, behind, since, has_output: false, crashes: 0 });
         if task.waiting >= BATCH_ROWS || task.outbox.0.len() >= BATCH_BYTES {
             task.exchange(out)?;
         }
@@ -345,12 +357,13 @@ impl Bolt for ShellBolt {
 
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         let task = self.task()?;
-        if watermark != Timestamp::MAX {
+        // The child's output must precede the watermark, also if it emits on ticks or acks late.
+        if watermark == Timestamp::MAX {
+            task.queue_tick();
+            task.exchange(out)?;
+        } else if !task.component.has_event_time {
             return Ok(());
         }
-        // The child's output must precede the end of input, also if it emits on ticks or acks late.
-        task.queue_tick();
-        task.exchange(out)?;
         while !task.pending.is_empty() {
             std::thread::sleep(POLL);
             task.poll(out)?;

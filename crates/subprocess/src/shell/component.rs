@@ -22,6 +22,8 @@ pub(super) struct Component {
     pub config: Config,
     pub tick: Option<Duration>,
     pub timeout: Duration,
+    /// Whether a bolt's output has an event time, so that no watermark may pass a tuple that it holds.
+    pub has_event_time: bool,
     /// The policy for rows that fail in a bolt. Without one, their tuples fail, as in Storm.
     pub on_error: Option<OnError>,
 }
@@ -36,7 +38,17 @@ pub(super) struct StreamSpec {
 impl Component {
     pub fn new(command: Vec<String>) -> Self {
         let (files, streams, input, config) = Default::default();
-        Self { command, files, streams, input, config, tick: None, timeout: Duration::from_secs(30), on_error: None }
+        Self {
+            command,
+            files,
+            streams,
+            input,
+            config,
+            tick: None,
+            timeout: Duration::from_secs(30),
+            has_event_time: false,
+            on_error: None,
+        }
     }
 
     pub fn declare(&self, declarer: &mut Declarer) {
@@ -51,6 +63,11 @@ impl Component {
         if let Some(on_error) = self.on_error {
             declarer.rejected(on_error);
         }
+    }
+
+    /// Returns the time for which a bolt may hold a tuple. A batching bolt acks on every second tick.
+    pub fn ack_timeout(&self) -> Duration {
+        self.timeout.saturating_add(self.tick.unwrap_or_default().saturating_mul(2))
     }
 
     /// Returns the tick interval in whole seconds, which is the protocol's unit.

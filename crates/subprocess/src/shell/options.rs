@@ -114,11 +114,15 @@ impl OperatorOptions for ShellOptions {
         let component = component(&self.command, &self.fields, &self.files, &self.config, self.timeout);
         let mut component = component.map_err(|error| OperatorError::new(error.key, error.message))?;
         OperatorError::require(self.tick.is_none_or(|it| it >= POLL), "tick", "`tick` must be at least 50ms")?;
+        let is_short = component.timeout.max(self.tick.unwrap_or_default()) <= Duration::from_secs(86_400);
+        OperatorError::require(is_short, "tick", "`tick` and `timeout` can be at most 24h")?;
         (component.tick, component.input) = (self.tick, input.schema.columns.clone());
         let output = output_schema(input.schema, self.fields.columns());
+        component.has_event_time = output.event_time.is_some();
+        let holds = component.ack_timeout();
         let make =
             move |on_error| ShellBolt::new(Arc::new(Component { on_error: Some(on_error), ..component.clone() }));
-        Ok(Operator::blocking(input, key, output, None, make).with_tick(POLL))
+        Ok(Operator::blocking(input, key, output, None, make).with_tick(POLL).holding_rows_for(holds))
     }
 }
 

@@ -161,6 +161,19 @@ impl Session {
         }
     }
 
+    /// Acks tuples in one write, because a checkpoint can cover more tuples than the child's queue holds.
+    pub fn ack_all(&mut self, ids: impl Iterator<Item = MessageId>) {
+        let (mut outbox, process) = (Outbox::default(), self.process);
+        for id in ids.filter(|id| id.process == process) {
+            outbox.command("ack", Some(&id.id));
+            self.unanswered += 1;
+        }
+        if !outbox.0.is_empty() {
+            self.send(outbox);
+            self.read();
+        }
+    }
+
     /// Sends `activate` or `deactivate`. A child that is starting is activated anyway.
     pub fn set_active(&mut self, is_active: bool) {
         if self.is_ready {

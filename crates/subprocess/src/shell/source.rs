@@ -103,7 +103,7 @@ impl Source for ShellSource {
     fn commit(&mut self, _: SplitHandle, upto: &Position) {
         let Some((session, _)) = &mut self.task else { return };
         let count = self.unacked.partition_point(|(record, _)| *record < upto.end);
-        self.unacked.drain(..count).for_each(|(_, id)| session.report("ack", &id));
+        session.ack_all(self.unacked.drain(..count).map(|(_, id)| id));
     }
 
     fn position_in_batch(&self, _: SplitHandle, end: &Position, records: usize) -> Option<Position> {

@@ -210,6 +210,27 @@ class C(Bolt):
 }
 
 #[test]
+fn a_bolt_that_survives_an_error_and_a_slow_row_emits_on_its_last_tick() {
+    let folder = tempfile::tempdir().unwrap();
+    let code = r#"
+class C(Bolt):
+    exit_on_exception, total = False, 0
+    def process(self, tup):
+        assert tup.values.n != 2
+        time.sleep(1.2 if tup.values.n == 3 else 0)
+        self.total += tup.values.n
+    def process_tick(self, tup):
+        self.emit([self.total])
+"#;
+    let options = json!({ "command": pystorm(folder.path(), "bolt.py", code), "fields": { "n": "int" }, "tick": "1h" });
+    let [output, rejected] = [(); 2].map(|()| Seen::default());
+    let topology = pipeline_bolt(options, &output, &rejected);
+    assert!(topology.topology().message_timeout > Duration::from_secs(7_200));
+    let outcome = run(topology);
+    assert_eq!((output.sorted(), rejected.sorted().len()), (vec!["34".to_owned()], 1), "{}", outcome.report());
+}
+
+#[test]
 fn a_program_that_cannot_start_fails_before_any_row_is_read() {
     let folder = tempfile::tempdir().unwrap();
     let broken = pystorm(folder.path(), "bolt.py", "class C(Bolt):\n  def initialize(self, *_): import nowhere");

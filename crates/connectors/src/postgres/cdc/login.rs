@@ -8,6 +8,7 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCR
 use postgres_protocol::message::frontend;
 use ring::digest;
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use squall::Secret;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -114,6 +115,13 @@ async fn open_socket(url: &Url, config: &Config) -> Result<(Box<dyn Socket>, Opt
     };
     let mut socket = TcpStream::connect((address.as_deref().unwrap_or(&name), port)).await.map_err(Error::from)?;
     socket.set_nodelay(true).map_err(Error::from)?;
+    // Creating a slot can wait for any time, so only keepalives reveal a server that has disappeared.
+    if config.get_keepalives() {
+        let keepalive = TcpKeepalive::new().with_time(config.get_keepalives_idle());
+        let keepalive = config.get_keepalives_interval().into_iter().fold(keepalive, TcpKeepalive::with_interval);
+        let keepalive = config.get_keepalives_retries().into_iter().fold(keepalive, TcpKeepalive::with_retries);
+        SockRef::from(&socket).set_tcp_keepalive(&keepalive).map_err(Error::from)?;
+    }
     let ssl_mode = config.get_ssl_mode();
     if ssl_mode == SslMode::Disable {
         return Ok((Box::new(socket), None));

@@ -21,6 +21,8 @@ pub(super) struct CdcSource {
     /// The names of the rows' fields.
     fields: Vec<String>,
     link: Option<Arc<Link>>,
+    /// The log position from which the source was started.
+    restored: u64,
     /// The thread comes first, so that it stops before its channel closes.
     reader: Option<(IoThread, SplitHandle, mpsc::Receiver<Chunk>)>,
 }
@@ -33,7 +35,7 @@ impl CdcSource {
             fields = (1..=plan.columns()).map(|it| format!("column{it}")).chain(["squall.spout".to_owned()]).collect();
         }
         fields.push(CHANGE.to_owned());
-        Self { plan, fields, link: None, reader: None }
+        Self { plan, fields, link: None, restored: 0, reader: None }
     }
 }
 
@@ -68,6 +70,7 @@ impl Source for CdcSource {
         // A temporary slot has ended with its connection.
         let mut from = if link.is_durable { from } else { Position::default() };
         link.announce(&from.slot);
+        self.restored = from.lsn;
         let (sender, chunks) = mpsc::channel(QUEUE);
         if from.retain(&self.plan.spouts) {
             // A removed spout has lost its rows, so the next checkpoint must not claim them even if nothing is read.
@@ -95,7 +98,10 @@ impl Source for CdcSource {
     }
 
     fn commit(&mut self, _: SplitHandle, upto: &Position) {
-        self.link.iter().for_each(|link| _ = link.confirmed.fetch_max(upto.lsn, Ordering::Relaxed));
+        // The restored position may be another server's. The reader confirms it once it has checked that.
+        if upto.lsn != self.restored {
+            self.link.iter().for_each(|link| _ = link.confirmed.fetch_max(upto.lsn, Ordering::Relaxed));
+        }
     }
 
     fn close(&mut self) {
