@@ -18,6 +18,8 @@ use crate::transform::{Row, Transformer};
 /// The bolt calls its functions when it holds this many rows, or about this many bytes.
 const MAX_ROWS: usize = 1_000;
 const MAX_BYTES: usize = 4 << 20;
+/// A row makes one call in each round, so only arguments that change between evaluations reach this limit.
+const MAX_ROUNDS: usize = 1_000;
 
 /// One executor's instance of a [`BatchFunction`]. Closures implement it.
 pub trait BatchCaller: Send + 'static {
@@ -129,7 +131,7 @@ impl CallBolt {
     /// Calls the functions until all rows can be evaluated. Each round takes every row one call further.
     fn make_calls(&mut self, rows: &[Waiting]) -> Result<BatchCalls> {
         let (mut calls, mut open) = (BatchCalls::default(), Vec::from_iter(rows));
-        loop {
+        for _ in 0..MAX_ROUNDS {
             open.retain(|row| calls.evaluate(|| self.transformer.run(&row.values, |_| Ok(()))).is_none());
             if open.is_empty() {
                 return Ok(calls);
@@ -149,6 +151,7 @@ impl CallBolt {
                 rows.iter().for_each(|row| row.token.extend());
             }
         }
+        Err("the arguments of a batch function differ between evaluations; compute them in an earlier query".into())
     }
 
     /// Emits the results of a row whose calls have all been made, or rejects it.

@@ -38,6 +38,8 @@ pub(crate) struct GroupBolt {
     latest: Latest,
     /// Set if the input has weights.
     retractable: Option<Retractable>,
+    /// Set until the first flush if the input has no weights. An earlier version may have filled these tables.
+    stale: Option<Retractable>,
 }
 
 impl Group {
@@ -76,6 +78,7 @@ impl GroupBolt {
             result,
             latest,
             retractable,
+            stale: None,
         }
     }
 
@@ -135,15 +138,14 @@ impl Bolt for GroupBolt {
         Latest::declare(&self.transformer, streams);
         self.keyed.declare::<Group>(streams, TimeDomain::Processing);
         Counts::declare(streams);
-        if self.transformer.setup().stage.reads_retractions {
-            Retractable::declare(streams);
-        }
+        Retractable::declare(streams);
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
         self.latest.prepare(context);
-        self.retractable =
-            self.transformer.setup().stage.reads_retractions.then(|| Retractable::open(context)).transpose()?;
+        let tables = Some(Retractable::open(context)?);
+        (self.retractable, self.stale) =
+            if self.transformer.setup().stage.reads_retractions { (tables, None) } else { (None, tables) };
         self.keyed.prepare(context)?;
         let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
         context.on_restore(move |old, out| {
@@ -247,6 +249,7 @@ impl Bolt for GroupBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.now = None;
+        self.stale.take().map_or(Ok(()), |stale| stale.clear(out))?;
         if let Some(ttl) = self.ttl.filter(|_| !std::mem::replace(&mut self.has_applied_ttl, true)) {
             self.apply_ttl((out.now() + ttl).micros(), out)?;
         }

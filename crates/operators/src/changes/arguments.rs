@@ -21,6 +21,14 @@ impl Arguments {
         Ok(Self(context.map_state("arguments")?.compact()))
     }
 
+    /// Removes all arguments of a key.
+    pub fn clear(self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        for (sort, _) in self.0.scan(out, key, .., usize::MAX)? {
+            self.0.remove(out, key, &sort)?;
+        }
+        Ok(())
+    }
+
     /// Adds to the copies of an argument of the call at `index`. Returns their previous number.
     pub fn add(
         self,

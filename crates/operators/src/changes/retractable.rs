@@ -32,6 +32,19 @@ impl Retractable {
         Ok(Self { groups: context.value_state("removable")?.compact(), arguments: Arguments::open(context)? })
     }
 
+    /// Removes the task's entries, which rows without weights would make stale.
+    pub fn clear(self, out: &mut Collector<'_>) -> Result {
+        let (mut keys, current) = (Vec::new(), out.key_group());
+        self.groups.for_each(out, |group, key, _| keys.push((group, key.to_vec())))?;
+        for (group, key) in keys {
+            out.set_key_group(group);
+            self.groups.remove(out, &key)?;
+            self.arguments.clear(&key, out)?;
+        }
+        out.set_key_group(current);
+        Ok(())
+    }
+
     /// Applies a change to a group's accumulators, which are `None` if it has no rows. Returns the new ones.
     ///
     /// A row and its removal come from one task, so the removal never arrives first.

@@ -201,8 +201,10 @@ impl<W: Windows> WindowBolt<W> {
             }
             Corrections::Complete | Corrections::Both => {
                 if let Found::Span(earlier) = self.history.find(out, key, (end - 1, end), |it| !it.is_reopened)?
-                    && let Some(accumulators) = earlier.accumulators.clone()
+                    && let Some(mut accumulators) = earlier.accumulators.clone()
                 {
+                    // An update may have added aggregates since the window was reopened.
+                    self.plan.aggregation.complete(&mut accumulators);
                     merge(&mut closed.accumulators, &accumulators)?;
                     self.retract(key, &Closed { start, accumulators }, end, out);
                 }

@@ -120,7 +120,12 @@ async fn fetch(
     section: Arc<Section>,
     piece: usize,
 ) -> Result<(), StoreError> {
-    let written = match retry!(section.read_piece(store, piece)) {
+    let weak = Arc::downgrade(&download);
+    drop(download);
+    let read = retry!(section.read_piece(store, piece));
+    // Clean-up may have deleted the files of a segment that a merge has replaced.
+    let Some(download) = weak.upgrade() else { return Ok(()) };
+    let written = match read {
         Ok(bytes) => download.write(piece, &bytes).map_err(local_error),
         Err(error) => Err(error).inspect_err(|_| download.report_damage()),
     };
