@@ -52,7 +52,7 @@ fn client() -> (PathBuf, TempDir) {
     let mut compile = Command::new(&python);
     compile.args(["-m", "grpc_tools.protoc"]).arg("-I").arg(&protos);
     compile.arg("--python_out").arg(generated.path()).arg("--grpc_python_out").arg(generated.path());
-    let files = ["common", "stats", "topologies", "cluster", "blobs", "worker_link"];
+    let files = ["common", "stats", "scaling", "topologies", "cluster", "blobs", "worker_link"];
     compile.args(files.map(|file| protos.join("squall/v1").join(file).with_extension("proto")));
     run("the protos don't compile", &mut compile);
     (python, generated)
