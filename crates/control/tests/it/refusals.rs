@@ -191,7 +191,7 @@ fn each_refusal_suggests_a_next_step() {
         assert!(step.len() > 15 && !step.ends_with('.'), "{refusal}: {step}");
     }
     let alive = Refusal::NotAllowedInPhase { name: name("x"), phase: Phase::Active, step: Step::Finish };
-    assert!(alive.next_step().contains("lifecycle"));
+    assert!(alive.next_step().contains("squall describe"));
 }
 
 #[test]

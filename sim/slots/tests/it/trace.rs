@@ -9,12 +9,22 @@ fn trace(seed: u64) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Returns a seed's trace, after checking that a second run gives the same one.
+fn repeatable_trace(seed: u64) -> String {
+    let (first, second) = (trace(seed), trace(seed));
+    assert!(first == second, "seed {seed}:\n{first}\n{second}");
+    assert!(first.lines().count() > 20, "{first}");
+    first
+}
+
 #[test]
 fn the_same_seed_gives_the_same_trace_to_the_byte() {
-    for seed in 1..=3 {
-        let (first, second) = (trace(seed), trace(seed));
-        assert!(first == second, "seed {seed}:\n{first}\n{second}");
-        assert!(first.lines().count() > 20, "{first}");
+    assert!(repeatable_trace(1) != trace(2));
+}
+
+mod soak {
+    #[test]
+    fn more_seeds_give_the_same_trace_to_the_byte() {
+        assert!(super::repeatable_trace(2) != super::repeatable_trace(3));
     }
-    assert!(trace(1) != trace(2));
 }
