@@ -29,13 +29,13 @@ mod soak {
         let traces: std::collections::BTreeSet<_> = (2..=5).map(super::repeatable_trace).collect();
         assert_eq!(traces.len(), 4);
     }
-}
 
-/// These seeds once made an invariant fail wrongly. In the first three, a rebalance rightly does not wait for a dead
-/// slot. In the last, a disk is lost after it has acknowledged an entry.
-#[test]
-fn seeds_that_once_failed_pass() {
-    for seed in [3_000_053, 3_000_062, 3_000_279, 3_000_326] {
-        trace(seed);
+    /// These seeds once made an invariant fail wrongly. In the first three, a rebalance rightly does not wait for a dead
+    /// slot. In the last, a disk is lost after it has acknowledged an entry.
+    #[test]
+    fn seeds_that_once_failed_pass() {
+        for seed in [3_000_053, 3_000_062, 3_000_279, 3_000_326] {
+            super::trace(seed);
+        }
     }
 }
