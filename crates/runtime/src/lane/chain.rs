@@ -190,7 +190,8 @@ impl Chain {
     /// Prepares all bolts.
     ///
     /// # Errors
-    /// The first task that can't be, with what it said.
+    /// Returns the first task that fails, with its error.
+    #[expect(clippy::result_large_err, reason = "this runs once, when the lane starts")]
     pub fn prepare(&mut self) -> Result<(), (TaskInfo, Failure)> {
         self.nodes.iter_mut().try_for_each(|node| node.prepare(&self.run.clock))
     }

@@ -173,7 +173,8 @@ impl Node {
     /// Prepares all tasks.
     ///
     /// # Errors
-    /// The first task that can't be, with what it said.
+    /// Returns the first task that fails, with its error.
+    #[expect(clippy::result_large_err, reason = "this runs once, when the lane starts")]
     pub fn prepare(&mut self, clock: &Clock) -> Result<(), (TaskInfo, Failure)> {
         for task in 0..self.tasks.len() {
             let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics).and_then(|rejecter| {
