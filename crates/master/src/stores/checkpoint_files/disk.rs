@@ -33,6 +33,8 @@ const MIN_FILE_BYTES: u64 = 64 << 10;
 const SPARE_FILES: u64 = 16;
 /// Limits writes, so that they leave disk bandwidth for the Raft log.
 const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+/// The number of intact files that one step of a scrub reads.
+const SCRUB_FILES: usize = 4;
 
 /// File sizes by topology and name.
 type Index = BTreeMap<TopologyName, BTreeMap<String, u64>>;
@@ -88,6 +90,23 @@ impl Disk {
             index.iter().map(|(topology, files)| (topology.clone(), files.keys().cloned().collect())).collect()
         };
         self.blocking(move |folder| folder.with_index(names)).await
+    }
+
+    /// Verifies the next few files in `queue`, which is refilled when it is empty. A damaged or missing file is no longer
+    /// listed afterwards, so another master or the topology replaces it.
+    pub(super) async fn scrub(&self, queue: &mut Vec<(TopologyName, String)>) -> Answer<()> {
+        if queue.is_empty() {
+            for (topology, names) in self.inventory().await? {
+                queue.extend(names.into_iter().map(|name| (topology.clone(), name)));
+            }
+        }
+        let mut intact = 0;
+        while intact < SCRUB_FILES
+            && let Some((topology, name)) = queue.pop()
+        {
+            intact += usize::from(self.access(&topology, Kind::Get(name)).await?.data.is_some());
+        }
+        Ok(())
     }
 
     /// Deletes files of a topology that no longer exists, and its folder if no others have been written since.
@@ -301,6 +320,22 @@ mod tests {
         assert_eq!(list(&disk).await, ["empty", "intact"]);
         disk.remove(topology(), list(&disk).await).await.unwrap();
         assert!(!folder.exists() && disk.inventory().await.unwrap().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_scrub_finds_damaged_and_missing_files_that_nothing_reads() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, mut queue) = (Disk::new(dir.path(), 1 << 20), Vec::new());
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            put(&disk, name, 100).await.unwrap();
+        }
+        let folder = disk.0.of(&topology());
+        fs::write(folder.join("a"), [7; 108]).unwrap();
+        fs::remove_file(folder.join("f")).unwrap();
+        disk.scrub(&mut queue).await.unwrap();
+        assert_eq!(list(&disk).await, ["a", "b", "c", "d", "e"]);
+        disk.scrub(&mut queue).await.unwrap();
+        assert_eq!(list(&disk).await, ["b", "c", "d", "e"]);
     }
 
     #[tokio::test]

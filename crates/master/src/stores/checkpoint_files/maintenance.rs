@@ -1,4 +1,5 @@
-//! Copies the checkpoint files that this master lacks, and deletes those of topologies that no longer exist.
+//! Verifies this master's checkpoint files, copies those that it lacks, and deletes those of topologies that no longer
+//! exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +19,12 @@ const ROUND: Duration = Duration::from_secs(3);
 
 /// Runs on every master until it stops.
 pub(crate) async fn maintain(core: Arc<Core>) {
-    let mut missing = BTreeMap::new();
+    let (mut missing, mut unverified) = (BTreeMap::new(), Vec::new());
     loop {
         tokio::time::sleep(ROUND).await;
-        if let Err(fault) = round(&core, &mut missing).await {
+        // Checkpoints can share a file for months, and only a restore on another machine would read it.
+        let scrubbed = core.checkpoint_files.scrub(&mut unverified).await;
+        if let Err(fault) = round(&core, &mut missing).await.and(scrubbed) {
             tracing::warn!(code = %fault.code(), "cannot maintain checkpoint files: {}", fault.failure().cause);
         }
     }
