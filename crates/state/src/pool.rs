@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Once};
+
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::disk::Disk;
 use crate::error::{DISK_FULL, StoredError};
@@ -166,6 +168,7 @@ impl Pool {
 
     /// Creates an empty file, and returns its name if it has one.
     pub(crate) fn create(&self) -> io::Result<(File, Option<String>)> {
+        raise_file_limit();
         let mut folder = fs::DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut folder, 0o700);
@@ -179,6 +182,7 @@ impl Pool {
 
     /// Opens a kept file. The name comes from a checkpoint, so it is checked first.
     pub(crate) fn open(&self, name: &str) -> Option<File> {
+        raise_file_limit();
         let is_valid = name.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         self.options.keep_as.filter(|_| is_valid).and_then(|_| File::open(self.path(name)).ok())
     }
@@ -192,6 +196,18 @@ impl Pool {
         let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         if is_full { StoredError::new(DISK_FULL, cause) } else { StoredError::io(cause) }
     }
+}
+
+/// Raises the process's soft limit of open files to the hard one. Each segment on disk keeps its file open, so many
+/// tasks or a large state exceed the usual limit of 1,024.
+fn raise_file_limit() {
+    static RAISED: Once = Once::new();
+    RAISED.call_once(|| {
+        let mut limit = getrlimit(Resource::Nofile);
+        limit.current = limit.maximum;
+        // If the system refuses, opening too many files reports the limit.
+        let _ = setrlimit(Resource::Nofile, limit);
+    });
 }
 
 /// Memory that counts against a pool's budget until it is dropped.

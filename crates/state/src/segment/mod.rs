@@ -19,6 +19,7 @@ mod write;
 use std::any::Any;
 use std::borrow::Cow;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
@@ -87,7 +88,8 @@ impl Local {
         let mut bytes = vec![0; range.len()];
         self.file.read_exact_at(&mut bytes, range.start as u64).map_err(|error| {
             self.pool.sweep(|_| false);
-            self.pool.io_error("read", &error)
+            let is_truncated = error.kind() == ErrorKind::UnexpectedEof;
+            if is_truncated { StoredError::damaged() } else { self.pool.io_error("read", &error) }
         })?;
         Ok(bytes)
     }
