@@ -77,7 +77,23 @@ impl Store {
             self.tree.wait_for_room()?;
             self.write_records()?;
         }
+        self.preload()?;
         self.usage.credit = credit;
+        Ok(())
+    }
+
+    /// Moves restored values to the caches ahead of their use, if the store's share of the budget has room for all.
+    fn preload(&mut self) -> Result {
+        if !self.caches().any(|cache| cache.records().wants_preload()) {
+            return Ok(());
+        }
+        let (_, memory, disk) = self.tree.size();
+        let fits = (memory + disk).max(self.cache_bytes()) < self.tree.pool.cache_bytes();
+        // A scan would wait for pieces that no row needs yet.
+        if fits && self.tree.download_bytes() == 0 {
+            ordered(&mut self.tables).into_iter().try_for_each(|records| records.preload(&self.tree))?;
+            self.report();
+        }
         Ok(())
     }
 

@@ -195,7 +195,7 @@ impl Store {
 
     fn expect_uncached_keys(&mut self) {
         let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
-        caches.for_each(|cache| cache.records_mut().is_complete = false);
+        caches.for_each(|cache| cache.records_mut().expect_uncached_keys());
     }
 
     /// Returns the current statistics.

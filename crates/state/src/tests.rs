@@ -313,6 +313,22 @@ fn checkpoint(folder: &Path) -> Vec<SavedRun> {
 }
 
 #[test]
+fn restored_values_are_preloaded_if_they_fit_and_replace_no_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let saved = checkpoint(folder.path());
+    for (memory, fits) in [(1 << 30, true), (400_000, false)] {
+        let mut task = Task::new(&pool(memory, folder.path(), false), 0..GROUPS, &saved);
+        task.insert(4_997, "changed".to_owned());
+        task.values.remove(&mut (&mut task.state.stored, group_of(4_991)), &key_of(4_991)).unwrap();
+        assert!((0..2_000).all(|key| task.get(key).unwrap() == Some(key.to_string())));
+        assert_eq!(task.state.stored.caches().all(|cache| cache.records().is_complete), fits);
+        let values = [4_991, 4_997, 4_999, 5_000].map(|key| task.get(key).unwrap());
+        assert_eq!(values, [None, Some("changed".into()), Some("4999".into()), None]);
+        assert_eq!(task.state.stored.stats().keys, 4_999);
+    }
+}
+
+#[test]
 fn a_task_reads_and_saves_before_its_download_ends() {
     let (folder, (wake, woken)) = (tempfile::tempdir().unwrap(), channel());
     let (saved, pool) = (checkpoint(folder.path()), pool(1 << 30, folder.path(), true));

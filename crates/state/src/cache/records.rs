@@ -4,8 +4,12 @@ use foldhash::fast::FixedState;
 
 use super::shard::{Offset, Place, Shard};
 use crate::error::Result;
-use crate::key::{HEADER, group_of, header};
+use crate::key::{HEADER, group_of, header, table_of};
 use crate::tree::{Batch, Tree};
+
+/// Each value that a lookup reads from the tree lets this many be preloaded. A scan reads them in about the time of
+/// the lookup, so preloading at most doubles the time of a task's reads.
+const PRELOADS_PER_READ: isize = 16;
 
 /// The result of a lookup.
 pub(super) enum Lookup {
@@ -27,12 +31,62 @@ pub(crate) struct Records {
     pub added_keys: i64,
     /// `true` while the tree has no key that is not cached, so that a new key needs no read.
     pub is_complete: bool,
+    /// The next key group to preload. `None` once all are loaded, or a record has been evicted.
+    next_preload: Option<u16>,
+    /// The number of entries that may be preloaded now.
+    preload_credit: isize,
 }
 
 impl Records {
     pub fn new(table: u32, seed: u64, is_complete: bool) -> Self {
         let (hasher, shards, places) = (FixedState::with_seed(seed), Vec::new(), Vec::new());
-        Self { table, hasher, shards, places, bytes: 0, dirty_bytes: 0, added_keys: 0, is_complete }
+        Self {
+            table,
+            hasher,
+            shards,
+            places,
+            bytes: 0,
+            dirty_bytes: 0,
+            added_keys: 0,
+            is_complete,
+            next_preload: (!is_complete).then_some(0),
+            preload_credit: 0,
+        }
+    }
+
+    /// Records that the tree has received keys from a checkpoint or another task.
+    pub fn expect_uncached_keys(&mut self) {
+        (self.is_complete, self.next_preload) = (false, Some(0));
+    }
+
+    /// Returns `true` if [`preload`](Self::preload) would read the tree.
+    pub fn wants_preload(&self) -> bool {
+        self.next_preload.is_some() && self.preload_credit > 0
+    }
+
+    /// Caches the tree's values by whole key groups, in proportion to the lookups that have needed the tree.
+    pub fn preload(&mut self, tree: &Tree) -> Result {
+        while let Some(group) = self.next_preload.filter(|_| self.preload_credit > 0) {
+            let (table, mut next, mut entries) = (self.table, None, 0);
+            let prefix = header(group, table);
+            self.change(group, |shard, hasher, _| {
+                tree.scan(&prefix, None, &mut |key, value| {
+                    let Some(own) = key.strip_prefix(prefix.as_slice()) else {
+                        next = group_of(key).checked_add(u16::from(table_of(key) > table));
+                        return Ok(false);
+                    };
+                    entries += 1;
+                    // A cached record is at least as new as the tree's entry.
+                    if value.is_some() && shard.find(hasher, own).is_none() {
+                        shard.insert(hasher, own, value, 0);
+                    }
+                    Ok(true)
+                })
+            })?;
+            self.preload_credit -= entries;
+            (self.next_preload, self.is_complete) = (next, next.is_none());
+        }
+        Ok(())
     }
 
     /// Returns a bound above all cached key groups.
@@ -98,7 +152,11 @@ impl Records {
                 Ok(())
             })?;
         }
-        Ok(loaded.unwrap_or_else(|| insert(None)))
+        let offset = loaded.unwrap_or_else(|| insert(None));
+        if loaded.is_some() && self.next_preload.is_some() {
+            self.preload_credit += PRELOADS_PER_READ;
+        }
+        Ok(offset)
     }
 
     pub(super) fn value(&self, place: Place) -> Option<&[u8]> {
@@ -166,7 +224,9 @@ impl Records {
             }
             has_evicted
         });
-        self.is_complete &= !has_evicted;
+        if has_evicted {
+            (self.is_complete, self.next_preload) = (false, None);
+        }
         self.added_keys -= batch.keys() - keys;
         bytes.saturating_sub(self.bytes)
     }
