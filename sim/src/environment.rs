@@ -15,7 +15,7 @@ use turmoil::net::TcpListener;
 
 use crate::blob_disk::SimBlobDisk;
 use crate::disk::SimDisk;
-use crate::net::Breaks;
+use crate::net::ConnectionBreaker;
 use crate::plant::Bug;
 
 /// Small limits, so that a run has many snapshots, and a master that is down for a few seconds needs one.
@@ -53,7 +53,7 @@ impl Random for ProcessRng {
     }
 }
 
-impl Network for Breaks {
+impl Network for ConnectionBreaker {
     fn bind(&self, address: SocketAddr) -> BoxFuture<io::Result<(SocketAddr, Incoming)>> {
         let breaks = self.clone();
         Box::pin(async move {
@@ -100,7 +100,7 @@ impl Disks for Drives {
 /// A simulated machine for a master.
 #[derive(Clone)]
 pub struct Machine {
-    pub breaks: Breaks,
+    pub breaks: ConnectionBreaker,
     pub watch: Watch,
     pub log: SimDisk,
     pub packages: SimBlobDisk,

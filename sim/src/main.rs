@@ -9,6 +9,7 @@ mod cli;
 mod clients;
 mod disk;
 mod environment;
+mod frozen_clock;
 mod invariants;
 mod many;
 mod master;
@@ -18,7 +19,6 @@ mod plant;
 mod report;
 mod run;
 mod scenario;
-mod stillness;
 mod trace;
 mod workers;
 

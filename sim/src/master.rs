@@ -12,8 +12,8 @@ use squall_types::cluster::Revision;
 
 use crate::blob_disk::SimBlobDisk;
 use crate::environment::{Machine, Watch};
-use crate::invariants::{Fresh, Seen};
-use crate::net::Breaks;
+use crate::invariants::{Seen, StateChanges};
+use crate::net::ConnectionBreaker;
 use crate::network;
 use crate::plant::Bug;
 use crate::scenario::Scenario;
@@ -48,7 +48,7 @@ struct CurrentProcess {
 
 impl Site {
     /// Creates the hosts of all masters, with empty disks.
-    pub fn all(scenario: &Scenario, breaks: &Breaks, plant: Bug) -> Vec<Self> {
+    pub fn all(scenario: &Scenario, breaks: &ConnectionBreaker, plant: Bug) -> Vec<Self> {
         let seeded_rng = Rng::new(scenario.seed).fork(100);
         let new = |place: usize| {
             let seeded_rng = seeded_rng.fork(place as u64);
@@ -201,12 +201,12 @@ impl Site {
 }
 
 /// Returns the changes to a state after the revision `looked`.
-fn fresh(state: &State, looked: Revision) -> Fresh {
+fn fresh(state: &State, looked: Revision) -> StateChanges {
     let revision = state.revision().get();
     let events = state.events_since(looked.next()).map(|events| events.cloned().collect());
     let assignment =
         |topology: &squall_control::Deployed| topology.assignment().map(|it| (topology.name().clone(), it.clone()));
-    Fresh {
+    StateChanges {
         revision,
         digest: revision.is_multiple_of(HASHED).then(|| state.digest()),
         events: events.unwrap_or_default(),

@@ -1,7 +1,7 @@
 //! Adapts the simulated network to tonic's servers and channels.
 //!
-//! Simulated TCP never retransmits, so a connection that loses a segment hangs forever. [`Breaks`] closes such
-//! connections once the network has recovered.
+//! Simulated TCP never retransmits, so a connection that loses a segment hangs forever. [`ConnectionBreaker`]
+//! closes such connections once the network has recovered.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,18 +22,18 @@ const SILENCE: Duration = Duration::from_secs(1);
 
 /// Breaks connections. Clones share their state.
 #[derive(Clone, Debug)]
-pub struct Breaks(watch::Sender<Broken>);
+pub struct ConnectionBreaker(watch::Sender<Broken>);
 
 /// The number of breaks between each pair of hosts.
 type Broken = BTreeMap<(IpAddr, IpAddr), u64>;
 
-impl Default for Breaks {
+impl Default for ConnectionBreaker {
     fn default() -> Self {
         Self(watch::Sender::new(Broken::new()))
     }
 }
 
-impl Breaks {
+impl ConnectionBreaker {
     /// Breaks all connections between two hosts, at both ends.
     pub fn between(&self, one: IpAddr, other: IpAddr) {
         self.0.send_modify(|broken| *broken.entry(pair(one, other)).or_default() += 1);
@@ -172,7 +172,7 @@ mod tests {
         let mut sim = turmoil::Builder::new().rng_seed(7).build();
         sim.host("a", serve);
         sim.client("b", async {
-            let mut client = FormationClient::new(Breaks::default().channel("a:7400"));
+            let mut client = FormationClient::new(ConnectionBreaker::default().channel("a:7400"));
             let identity = client.identify(wire::IdentifyRequest::default()).await?.into_inner();
             assert_eq!(identity.name, "a");
             Ok(())
@@ -182,12 +182,12 @@ mod tests {
 
     async fn serve() -> turmoil::Result {
         let server = Server::builder().add_service(FormationServer::new(Identifies));
-        Ok(server.serve_with_incoming(Breaks::default().listen(7400).await?).await?)
+        Ok(server.serve_with_incoming(ConnectionBreaker::default().listen(7400).await?).await?)
     }
 
     #[test]
     fn a_broken_connection_returns_an_error_and_a_new_one_works() {
-        let breaks = Breaks::default();
+        let breaks = ConnectionBreaker::default();
         let mut sim = turmoil::Builder::new().rng_seed(7).build();
         sim.host("a", serve);
         let ends = ["a", "b"].map(|host| sim.lookup(host));

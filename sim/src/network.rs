@@ -5,7 +5,7 @@ use std::time::Duration;
 use squall_tests::Rng;
 use turmoil::Sim;
 
-use crate::net::Breaks;
+use crate::net::ConnectionBreaker;
 use crate::scenario::{Fault, Kind, Scenario};
 
 /// Pairs of hosts that cannot reach each other.
@@ -33,7 +33,7 @@ pub struct Network {
     masters: usize,
     workers: usize,
     latency: Duration,
-    breaks: Breaks,
+    breaks: ConnectionBreaker,
     now: Vec<Active>,
 }
 
@@ -50,7 +50,7 @@ struct Active {
 
 impl Network {
     /// Creates a network without faults.
-    pub fn new(scenario: &Scenario, breaks: Breaks) -> Self {
+    pub fn new(scenario: &Scenario, breaks: ConnectionBreaker) -> Self {
         let Scenario { masters, workers, latency, .. } = *scenario;
         Self { masters, workers, latency, breaks, now: Vec::new() }
     }

@@ -3,13 +3,13 @@
 const MS: u64 = 1_000_000;
 
 /// Decides how long a task waits after a panic. The first restart is immediate. Later delays start at
-/// [`FIRST_NS`](Self::FIRST_NS) and double up to [`MAX_NS`](Self::MAX_NS). Running for [`CALM_NS`](Self::CALM_NS)
-/// without a panic resets the delay.
+/// [`FIRST_NS`](Self::FIRST_NS) and double up to [`MAX_NS`](Self::MAX_NS). Running for
+/// [`RESET_AFTER_NS`](Self::RESET_AFTER_NS) without a panic resets the delay.
 #[derive(Clone, Debug, Default)]
 pub struct RestartPolicy {
     delay_ns: u64,
     /// The time at which the delay resets, or `None` before the first panic.
-    calm_at_ns: Option<u64>,
+    reset_at_ns: Option<u64>,
 }
 
 impl RestartPolicy {
@@ -18,15 +18,15 @@ impl RestartPolicy {
     /// The longest delay: 1 s.
     pub const MAX_NS: u64 = 1_000 * MS;
     /// The time after a restart at which earlier panics are forgotten: 10 s.
-    pub const CALM_NS: u64 = 10_000 * MS;
+    pub const RESET_AFTER_NS: u64 = 10_000 * MS;
 
     /// Records a panic, and returns the nanoseconds to wait before the restart.
     pub fn after_panic(&mut self, now_ns: u64) -> u64 {
-        self.delay_ns = match self.calm_at_ns {
+        self.delay_ns = match self.reset_at_ns {
             Some(calm_at) if now_ns < calm_at => (self.delay_ns * 2).clamp(Self::FIRST_NS, Self::MAX_NS),
             _ => 0,
         };
-        self.calm_at_ns = Some(now_ns.saturating_add(self.delay_ns).saturating_add(Self::CALM_NS));
+        self.reset_at_ns = Some(now_ns.saturating_add(self.delay_ns).saturating_add(Self::RESET_AFTER_NS));
         self.delay_ns
     }
 }
@@ -56,15 +56,15 @@ mod tests {
     fn a_calm_period_after_a_restart_resets_the_delay() {
         let mut policy = RestartPolicy::default();
         let (_, restarted) = crash_loop(&mut policy, 5 * MS, 6);
-        assert_eq!(policy.after_panic(restarted + RestartPolicy::CALM_NS), 0);
-        assert_eq!(policy.after_panic(restarted + RestartPolicy::CALM_NS + 1), RestartPolicy::FIRST_NS);
+        assert_eq!(policy.after_panic(restarted + RestartPolicy::RESET_AFTER_NS), 0);
+        assert_eq!(policy.after_panic(restarted + RestartPolicy::RESET_AFTER_NS + 1), RestartPolicy::FIRST_NS);
     }
 
     #[test]
     fn a_calm_period_one_nanosecond_too_short_does_not_reset_the_delay() {
         let mut policy = RestartPolicy::default();
         let (_, restarted) = crash_loop(&mut policy, 5 * MS, 6);
-        assert_eq!(policy.after_panic(restarted + RestartPolicy::CALM_NS - 1), 320 * MS);
+        assert_eq!(policy.after_panic(restarted + RestartPolicy::RESET_AFTER_NS - 1), 320 * MS);
     }
 
     #[test]

@@ -106,7 +106,7 @@ mod tests {
         })
     }
 
-    fn nth_of_ours(key: u64, step: usize) -> u64 {
+    fn nth_generated(key: u64, step: usize) -> u64 {
         let mut ids = EdgeIds::new(key);
         (0..=step).fold(EdgeId::ZERO, |_, _| ids.next()).to_bits()
     }
@@ -123,7 +123,7 @@ mod tests {
     fn generators_with_neighbouring_keys_never_cancel() {
         for first in [1, 4, 1 << 32, u64::MAX - KEYS] {
             for step in [0, 1, 2, 100] {
-                assert!(!some_cancel(first, step, nth_of_ours), "keys from {first}, step {step}");
+                assert!(!some_cancel(first, step, nth_generated), "keys from {first}, step {step}");
             }
         }
     }

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use squall_types::KeyGroup;
-use squall_types::topology::groups_dealt;
+use squall_types::topology::key_groups_of_task;
 
 /// Assigns one component's key groups to its tasks, in contiguous ranges whose sizes differ by at most one.
 ///
@@ -21,7 +21,7 @@ impl KeyGroups {
     /// own none.
     pub fn new(groups: u16, tasks: u16) -> Self {
         let (groups, tasks) = (groups.max(1), tasks.max(1));
-        let owners = (0..tasks).flat_map(|task| groups_dealt(groups, tasks, task).map(move |_| task)).collect();
+        let owners = (0..tasks).flat_map(|task| key_groups_of_task(groups, tasks, task).map(move |_| task)).collect();
         Self { owners, tasks }
     }
 
@@ -67,7 +67,11 @@ impl KeyGroups {
 
     /// Returns the groups that a task owns. The range is empty for an unknown task.
     pub fn groups_of(&self, task: u16) -> Range<u16> {
-        if task < self.tasks { groups_dealt(self.groups(), self.tasks, task) } else { self.groups()..self.groups() }
+        if task < self.tasks {
+            key_groups_of_task(self.groups(), self.tasks, task)
+        } else {
+            self.groups()..self.groups()
+        }
     }
 }
 

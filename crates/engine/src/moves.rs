@@ -31,7 +31,7 @@ impl Moves {
             Step::Switch => (&other, placement),
         };
         let (was_local, is_local) = (locals(topology, before), locals(topology, after));
-        let restarted = remade(topology, &was_local, &is_local);
+        let restarted = rebuilt_components(topology, &was_local, &is_local);
         let is_restarted =
             |executor: &ExecutorId| topology.component_of(executor.first).is_some_and(|it| restarted[it]);
         let missing = |from: &Placement, to: &Placement| {
@@ -70,7 +70,7 @@ impl Moves {
     }
 
     /// Returns `true` if any executor leaves a slot.
-    pub fn gives(&self, slot: &SlotId) -> bool {
+    pub fn has_departures(&self, slot: &SlotId) -> bool {
         self.leaving.contains_key(slot)
     }
 
@@ -90,7 +90,7 @@ impl Moves {
     }
 
     /// Returns `true` if any task moves from `from` to `to`.
-    pub fn hands(&self, from: &SlotId, to: &SlotId) -> bool {
+    pub fn moves_between(&self, from: &SlotId, to: &SlotId) -> bool {
         let tasks = self.leaving.get(from).into_iter().flatten().flat_map(|executor| executor.tasks());
         tasks.into_iter().any(|task| self.new_owner(task) == Some(to))
     }
@@ -128,7 +128,7 @@ pub fn locals(topology: &Checked, placement: &Placement) -> Vec<bool> {
 }
 
 /// Returns, for each component, whether its lanes are rebuilt because an edge changes between local and remote.
-fn remade(topology: &Checked, was: &[bool], is: &[bool]) -> Vec<bool> {
+fn rebuilt_components(topology: &Checked, was: &[bool], is: &[bool]) -> Vec<bool> {
     let mut restarted = vec![false; was.len()];
     let parent = |component: usize| topology.source(component, 0).component;
     for component in (0..was.len()).filter(|it| was[*it] != is[*it]) {

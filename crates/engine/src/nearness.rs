@@ -37,7 +37,7 @@ pub fn are_zones_apart(placement: &Placement, from: &SlotId, to: &SlotId) -> boo
 
 /// Returns the positions of the tasks among which an edge balances its rows. `tasks` holds the distance of each
 /// reachable one. A local edge uses those in the slot, local-or-shuffle the nearest, and any other all of them.
-pub fn dealt_to(grouping: &Grouping, local: bool, tasks: &[Option<Nearness>]) -> Vec<u16> {
+pub fn balanced_tasks(grouping: &Grouping, local: bool, tasks: &[Option<Nearness>]) -> Vec<u16> {
     let farthest = match grouping {
         _ if local => Some(Nearness::Slot),
         Grouping::LocalOrShuffle => tasks.iter().flatten().min().copied(),
@@ -82,18 +82,18 @@ mod tests {
     #[test]
     fn local_or_shuffle_takes_the_nearest_and_a_shuffle_all_that_can_be_reached() {
         let tasks = [Some(Cluster), None, Some(Worker), Some(Zone), Some(Worker)];
-        assert_eq!(dealt_to(&Grouping::LocalOrShuffle, false, &tasks), [2, 4]);
-        assert_eq!(dealt_to(&Grouping::Shuffle, false, &tasks), [0, 2, 3, 4]);
-        assert_eq!(dealt_to(&Grouping::None, false, &tasks), [0, 2, 3, 4]);
-        assert_eq!(dealt_to(&Grouping::LocalOrShuffle, false, &tasks[..2]), [0]);
-        assert_eq!(dealt_to(&Grouping::LocalOrShuffle, false, &[Some(Slot), Some(Worker)]), [0]);
+        assert_eq!(balanced_tasks(&Grouping::LocalOrShuffle, false, &tasks), [2, 4]);
+        assert_eq!(balanced_tasks(&Grouping::Shuffle, false, &tasks), [0, 2, 3, 4]);
+        assert_eq!(balanced_tasks(&Grouping::None, false, &tasks), [0, 2, 3, 4]);
+        assert_eq!(balanced_tasks(&Grouping::LocalOrShuffle, false, &tasks[..2]), [0]);
+        assert_eq!(balanced_tasks(&Grouping::LocalOrShuffle, false, &[Some(Slot), Some(Worker)]), [0]);
     }
 
     #[test]
     fn a_local_edge_never_leaves_its_slot() {
         for grouping in [Grouping::LocalOrShuffle, Grouping::Shuffle, Grouping::None] {
-            assert_eq!(dealt_to(&grouping, true, &[Some(Worker), Some(Slot), None, Some(Slot)]), [1, 3]);
-            assert_eq!(dealt_to(&grouping, true, &[Some(Worker)]), [0u16; 0]);
+            assert_eq!(balanced_tasks(&grouping, true, &[Some(Worker), Some(Slot), None, Some(Slot)]), [1, 3]);
+            assert_eq!(balanced_tasks(&grouping, true, &[Some(Worker)]), [0u16; 0]);
         }
     }
 }

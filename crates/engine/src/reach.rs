@@ -15,11 +15,11 @@ impl Reach {
     /// Computes the reachability of a topology.
     pub fn new(topology: &Checked) -> Self {
         let components = topology.components();
-        let takers = |component: usize| {
+        let subscribers = |component: usize| {
             let streams = components[component].streams.iter();
             streams.flat_map(|stream| topology.consumers(component, &stream.id)).map(|input| input.component).collect()
         };
-        let direct: Vec<BTreeSet<usize>> = (0..components.len()).map(takers).collect();
+        let direct: Vec<BTreeSet<usize>> = (0..components.len()).map(subscribers).collect();
         let all = (0..components.len()).map(|component| spread(&direct, component)).collect();
         Self { direct, all }
     }

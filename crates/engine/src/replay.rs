@@ -16,7 +16,7 @@ use isolation::Isolation;
 const SOLO_LOSSES: u32 = 2;
 
 /// The maximum retry delay while draining.
-const HURRIED_NS: u64 = 1_000_000_000;
+const MAX_DRAIN_DELAY_NS: u64 = 1_000_000_000;
 
 /// The retry policy for failed rows: exponential backoff with jitter.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -198,7 +198,7 @@ impl<Row> ReplayQueue<Row> {
 
     /// Prepares for shutdown: waiting rows become due now, and later failures within a second, whatever the policy.
     pub fn retry_now(&mut self, now_ns: u64) {
-        self.longest_ns = HURRIED_NS;
+        self.longest_ns = MAX_DRAIN_DELAY_NS;
         self.isolation.retry_now();
         let waiting = std::mem::take(&mut self.waiting);
         for (due_ns, id) in waiting {

@@ -49,13 +49,13 @@ pub struct Run {
 /// turns. A full receiver is skipped while another has space. If all are full, the sender waits for the one that will
 /// have space first.
 #[derive(Clone, Debug)]
-pub struct Dealer {
+pub struct Shuffler {
     target: usize,
     left: u32,
     targets: usize,
 }
 
-impl Dealer {
+impl Shuffler {
     /// Creates a balancer for `targets` receivers, treating 0 as 1. With equal loads, the first run goes to receiver 0.
     pub fn new(targets: usize) -> Self {
         Self::starting_at(targets, 0)

@@ -21,7 +21,7 @@ pub struct Succession {
     /// The incarnation of each source slot.
     source_slots: BTreeMap<SlotId, SourceSlot>,
     /// For each receiving lane, the tasks of which it must still be notified, by source slot.
-    owed: BTreeMap<u16, BTreeMap<SlotId, BTreeSet<TaskId>>>,
+    pending: BTreeMap<u16, BTreeMap<SlotId, BTreeSet<TaskId>>>,
     /// Tasks that this slot has released, and tasks whose source process has died.
     over: BTreeSet<TaskId>,
     /// The notifications already made.
@@ -40,10 +40,10 @@ impl Succession {
     /// Records which migrating tasks send to a lane. Call it again when more tasks leave.
     pub fn takes(&mut self, lane: u16, of: impl Fn(TaskId) -> bool) {
         let notified = &self.notified;
-        let owed = |task: &TaskId| of(*task) && !notified.contains(&(lane, *task));
-        let taken = |tasks: &BTreeSet<TaskId>| tasks.iter().copied().filter(owed).collect::<BTreeSet<_>>();
-        let owed = self.leave.iter().map(|(slot, tasks)| (slot.clone(), taken(tasks)));
-        self.owed.insert(lane, owed.filter(|(_, tasks)| !tasks.is_empty()).collect());
+        let pending = |task: &TaskId| of(*task) && !notified.contains(&(lane, *task));
+        let taken = |tasks: &BTreeSet<TaskId>| tasks.iter().copied().filter(pending).collect::<BTreeSet<_>>();
+        let pending = self.leave.iter().map(|(slot, tasks)| (slot.clone(), taken(tasks)));
+        self.pending.insert(lane, pending.filter(|(_, tasks)| !tasks.is_empty()).collect());
     }
 
     /// Records that this slot has released a task, so its lanes have all the task's rows.
@@ -64,22 +64,22 @@ impl Succession {
             }
         }
         let mut due = Vec::new();
-        for (lane, owed) in &mut self.owed {
-            for (slot, tasks) in owed.iter_mut() {
+        for (lane, pending) in &mut self.pending {
+            for (slot, tasks) in pending.iter_mut() {
                 let all = ended(*lane, slot);
                 due.extend(tasks.extract_if(.., |task| all || self.over.contains(task)).map(|task| (*lane, task)));
             }
-            owed.retain(|_, tasks| !tasks.is_empty());
+            pending.retain(|_, tasks| !tasks.is_empty());
         }
-        self.owed.retain(|_, owed| !owed.is_empty());
+        self.pending.retain(|_, pending| !pending.is_empty());
         self.notified.extend(&due);
         due
     }
 
     /// Returns all remaining notifications, at the end of the migration.
     pub fn rest(&mut self) -> Vec<(u16, TaskId)> {
-        let owed = std::mem::take(&mut self.owed).into_iter();
-        owed.flat_map(|(lane, owed)| owed.into_values().flatten().map(move |task| (lane, task))).collect()
+        let pending = std::mem::take(&mut self.pending).into_iter();
+        pending.flat_map(|(lane, pending)| pending.into_values().flatten().map(move |task| (lane, task))).collect()
     }
 }
 

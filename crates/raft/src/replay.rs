@@ -7,7 +7,7 @@ use crate::error::StopReason;
 use crate::host::change;
 use crate::machine::StateMachine;
 use crate::members::Members;
-use crate::store::{self, Contents, Flaw, StorageError};
+use crate::store::{self, Contents, Corruption, StorageError};
 use crate::wire::entry_from_store;
 
 /// The state at the end of a replayed log.
@@ -40,7 +40,7 @@ pub fn replay<M: StateMachine>(contents: &Contents, machine: &mut M) -> Result<O
     let mut members = image.members;
     let mut last = start;
     for entry in log.entries.iter().filter(|entry| entry.index > start.get()) {
-        let damaged = || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: Flaw::Content });
+        let damaged = || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: Corruption::Content });
         let entry = entry_from_store(entry.clone()).ok_or_else(damaged)?;
         last = Revision::new(entry.index);
         match entry.get_entry_type() {

@@ -8,7 +8,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     let name = fold(name)?;
     candidates
         .into_iter()
-        .filter_map(|candidate| Some((closeness(&name, &fold(candidate)?)?, candidate)))
+        .filter_map(|candidate| Some((typo_distance(&name, &fold(candidate)?)?, candidate)))
         .min_by_key(|&(distance, _)| distance)
         .map(|(_, candidate)| candidate)
 }
@@ -18,7 +18,7 @@ fn fold(name: &str) -> Option<String> {
 }
 
 /// Returns the edit distance, or `None` if it is too large for a typo. Swapping adjacent characters is one edit.
-fn closeness(a: &str, b: &str) -> Option<usize> {
+fn typo_distance(a: &str, b: &str) -> Option<usize> {
     let (a_len, b_len) = (a.chars().count(), b.chars().count());
     let longer = a_len.max(b_len);
     let limit = (longer.max(3) / 3).min(longer.saturating_sub(1));
@@ -99,8 +99,8 @@ mod tests {
     #[test]
     fn the_longest_name_that_is_compared_is_found() {
         let name = "a".repeat(LONGEST);
-        let slipped = format!("{}b", &name[1..]);
-        assert_eq!(nearest(&slipped, [name.as_str()]), Some(name.as_str()));
+        let with_typo = format!("{}b", &name[1..]);
+        assert_eq!(nearest(&with_typo, [name.as_str()]), Some(name.as_str()));
     }
 
     proptest! {
@@ -125,8 +125,8 @@ mod tests {
         #[test]
         fn a_single_typo_is_always_found(name in "[a-z]{3,12}", at in 0usize..12, other in "[a-z]") {
             let at = at % name.len();
-            let slipped = format!("{}{}{}", &name[..at], other, &name[at + 1..]);
-            prop_assert_eq!(nearest(&slipped, [name.as_str()]), Some(name.as_str()));
+            let with_typo = format!("{}{}{}", &name[..at], other, &name[at + 1..]);
+            prop_assert_eq!(nearest(&with_typo, [name.as_str()]), Some(name.as_str()));
         }
     }
 }

@@ -84,7 +84,7 @@ impl Kind {
     ];
 
     /// Returns the shortest and longest duration, in milliseconds.
-    const fn lasts(self) -> (u64, u64) {
+    const fn duration_range(self) -> (u64, u64) {
         match self {
             Self::DaemonKilled | Self::TaskKilledTwice => (300, 4_000),
             Self::MachineDies | Self::MachineWiped | Self::Isolated | Self::CutFromMasters => (1_000, 9_000),
@@ -118,7 +118,7 @@ pub fn scenario(random: &SeededRng) -> Vec<Fault> {
 
 fn fault(random: &SeededRng) -> Fault {
     let kind = Kind::ALL[usize::try_from(random.below(Kind::ALL.len() as u64)).unwrap_or(0)];
-    let (least, most) = kind.lasts();
+    let (least, most) = kind.duration_range();
     let begins = FROM + random.below(HEALED - FROM - 1_000);
     let ends = (begins + least + random.below(most - least)).min(HEALED);
     Fault {
@@ -136,7 +136,7 @@ pub struct TimedCrash {
     pub strikes: CrashPoint,
     /// The number of simulation steps to wait once the change has reached that step.
     pub waits: u64,
-    pub lasts: Duration,
+    pub duration_range: Duration,
     pub hits: [u64; 3],
 }
 
@@ -177,7 +177,7 @@ pub fn timed_crash(seed: u64, random: &SeededRng) -> TimedCrash {
         begins: Duration::from_millis(FROM + random.below(HEALED - FROM - 15_000)),
         strikes: CrashPoint::of(seed),
         waits: random.below(4),
-        lasts: Duration::from_millis(300 + random.below(6_000)),
+        duration_range: Duration::from_millis(300 + random.below(6_000)),
         hits: [random.roll(), random.roll(), random.roll()],
     }
 }

@@ -13,7 +13,7 @@ use squall_runtime::store::Bytes;
 use squall_runtime::transport::memory::Network;
 use squall_runtime::transport::{
     Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Hello, Inbound, Incoming, Lost, Outbound, Outgoing,
-    Sent, Session, StateResponse, Taking, Transport, Welcome,
+    Sent, Session, StateDownload, StateResponse, Transport, Welcome,
 };
 use squall_types::cluster::{Refusal, SlotId, SlotIncarnation};
 use squall_types::{Batch, Value};
@@ -141,7 +141,11 @@ impl Transport for Dialler {
         .boxed()
     }
 
-    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>> {
+    fn take<'a>(
+        &'a self,
+        address: &'a str,
+        ask: &'a Ask,
+    ) -> BoxFuture<'a, Result<Box<dyn StateDownload>, ConnectError>> {
         async move {
             tokio::time::sleep(self.lines.latency()).await;
             self.inner.take(address, ask).await

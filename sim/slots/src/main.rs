@@ -12,6 +12,8 @@ mod checkpoints;
 #[path = "../../src/cli.rs"]
 mod cli;
 mod fault;
+#[path = "../../src/frozen_clock.rs"]
+mod frozen_clock;
 mod lines;
 mod machine;
 mod many;
@@ -22,8 +24,6 @@ mod plant;
 mod process;
 mod random;
 mod slow;
-#[path = "../../src/stillness.rs"]
-mod stillness;
 mod topology;
 mod world;
 

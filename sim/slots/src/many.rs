@@ -23,7 +23,7 @@ pub struct Report {
     /// The kinds of fault that occurred.
     pub kinds: Vec<String>,
     /// The crash during a migration or upgrade, if one occurred.
-    pub struck: Option<String>,
+    pub crash_point: Option<String>,
     /// The number of faults.
     pub faults: usize,
     /// The numbers of emitted, acked and failed roots.
@@ -34,9 +34,9 @@ pub struct Report {
 impl Report {
     pub fn of(seed: u64, outcome: &Outcome) -> Self {
         let kinds = outcome.kinds.iter().map(|kind| format!("{kind:?}")).collect();
-        let struck = outcome.struck.map(|it| it.to_string());
+        let crash_point = outcome.crash_point.map(|it| it.to_string());
         let Outcome { faults, roots, violation, .. } = outcome;
-        Self { seed, kinds, struck, faults: *faults, roots: *roots, violation: violation.clone() }
+        Self { seed, kinds, crash_point, faults: *faults, roots: *roots, violation: violation.clone() }
     }
 
     /// Encodes the report as one line.
@@ -49,7 +49,7 @@ impl Report {
         let nothing = || Self {
             seed,
             kinds: Vec::new(),
-            struck: None,
+            crash_point: None,
             faults: 0,
             roots: (0, 0, 0),
             violation: Some(format!("it ended without a word: {}", words.join(" "))),
@@ -127,8 +127,8 @@ fn judge(reports: &[Report]) -> Vec<String> {
     if reports.len() >= ENOUGH {
         wrong.extend(Kind::ALL.iter().filter(|kind| !seen(kind)).map(|kind| format!("no seed had the fault {kind:?}")));
         let strikes: BTreeSet<String> = reports.iter().map(|it| CrashPoint::of(it.seed).to_string()).collect();
-        let struck = |strike: &String| reports.iter().any(|it| it.struck.as_ref() == Some(strike));
-        wrong.extend(strikes.iter().filter(|it| !struck(it)).map(|it| format!("no seed had {it}")));
+        let was_hit = |strike: &String| reports.iter().any(|it| it.crash_point.as_ref() == Some(strike));
+        wrong.extend(strikes.iter().filter(|it| !was_hit(it)).map(|it| format!("no seed had {it}")));
     }
     wrong
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use squall_proto::{internal, v1};
-use squall_runtime::host::{Part, Setup, SlotController, Turn, Wanted};
+use squall_runtime::host::{ControllerChange, Part, Setup, SlotController, Wanted};
 use squall_runtime::{Membership, Options, Slot, SlotActivity};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, Placement, SlotId, SlotIncarnation, TopologyVersion,
@@ -141,11 +141,11 @@ impl Host {
             let over = tokio::select! {
                 biased;
                 next_event = self.controller.next() => match self.controller.take(next_event) {
-                    Ok(Some(Turn::Runs { acceptor, .. })) => {
+                    Ok(Some(ControllerChange::Runs { acceptor, .. })) => {
                         acceptor.into_iter().for_each(|listener| self.lines().listen(&self.address, self.number, listener));
                         false
                     }
-                    Ok(Some(Turn::Ended(_))) => true,
+                    Ok(Some(ControllerChange::Ended(_))) => true,
                     Ok(None) => false,
                     Err(error) => {
                         self.seen.borrow_mut().failure = Some(error.to_string());

@@ -36,7 +36,7 @@ pub const STEP: Duration = Duration::from_millis(5);
 /// The time at which spouts end. By then, everything has recovered from the faults.
 const ENDS: u64 = HEALED + 15_000;
 /// The time by which all slots must be idle.
-const RESTS: u64 = ENDS + 30_000;
+const IDLE_BY: u64 = ENDS + 30_000;
 /// The time for which a fault justifies moving executors off the affected machine or slot.
 const FAULT_GRACE: Duration = Duration::from_secs(12);
 /// The highest latency, normally and on a slow network.
@@ -55,7 +55,7 @@ pub struct Outcome {
     pub trace: String,
     pub kinds: BTreeSet<Kind>,
     /// The crash during a migration or upgrade, if one occurred.
-    pub struck: Option<CrashPoint>,
+    pub crash_point: Option<CrashPoint>,
     pub faults: usize,
     pub roots: (u64, u64, u64),
     pub violation: Option<String>,
@@ -77,7 +77,7 @@ pub struct World {
     active_faults: Vec<Fault>,
     kinds: BTreeSet<Kind>,
     timed_crash: Option<TimedCrash>,
-    struck: Option<CrashPoint>,
+    crash_point: Option<CrashPoint>,
     down: BTreeSet<WorkerName>,
     cut_from_masters: BTreeSet<WorkerName>,
     isolated: BTreeSet<WorkerName>,
@@ -127,7 +127,7 @@ impl World {
         Self {
             faults: scenario(&random),
             timed_crash: Some(timed_crash(seed, &random)),
-            struck: None,
+            crash_point: None,
             machines: (0..count).map(machine).collect(),
             oracle,
             audit,
@@ -169,8 +169,8 @@ impl World {
         if let Some(what) = &violation {
             self.note(now, format_args!("violated: {what}"));
         }
-        let (trace, kinds, struck) = (std::mem::take(&mut self.trace), self.kinds, self.struck);
-        Outcome { trace, kinds, struck, faults, roots, violation }
+        let (trace, kinds, crash_point) = (std::mem::take(&mut self.trace), self.kinds, self.crash_point);
+        Outcome { trace, kinds, crash_point, faults, roots, violation }
     }
 
     fn note(&mut self, at: Duration, what: std::fmt::Arguments<'_>) {
@@ -182,7 +182,7 @@ impl World {
     fn step(&mut self, now: Duration) -> bool {
         let ms = u64::try_from(now.as_millis()).unwrap_or(0);
         self.play(now);
-        self.excuse(now);
+        self.record_affected(now);
         let hung = self.hung_addresses();
         for machine in self.machines.iter_mut().filter(|it| !self.down.contains(&it.name)) {
             machine.step(now);
@@ -234,12 +234,12 @@ impl World {
     /// Injects the seed's crash once a migration or upgrade reaches its step, and starts such changes until one does.
     fn inject_timed_crash(&mut self, now: Duration, ms: u64) {
         let Some(mut timed_crash) = self.timed_crash.take_if(|it| it.begins <= now) else { return };
-        let TimedCrash { strikes: CrashPoint { dies, at }, lasts, hits, .. } = timed_crash;
+        let TimedCrash { strikes: CrashPoint { dies, at }, duration_range, hits, .. } = timed_crash;
         match self.operator.moment(self.masters.state()) {
             Some(now_at) if now_at == at && timed_crash.waits == 0 => {
                 self.note(now, format_args!("{at:?}"));
-                self.struck = Some(timed_crash.strikes);
-                let ends = (now + lasts).min(Duration::from_millis(HEALED));
+                self.crash_point = Some(timed_crash.strikes);
+                let ends = (now + duration_range).min(Duration::from_millis(HEALED));
                 return self.strike(now, Fault { kind: dies, begins: now, ends, hits });
             }
             Some(now_at) if now_at == at => timed_crash.waits -= 1,
@@ -438,7 +438,7 @@ impl World {
     }
 
     /// Records the machines and slots that a fault currently affects.
-    fn excuse(&mut self, now: Duration) {
+    fn record_affected(&mut self, now: Duration) {
         let cut = self.cut.iter().flat_map(|(one, other)| [one, other]);
         let workers = self.masters.state().workers().iter();
         let drained = workers.filter(|(_, worker)| worker.admin == Admin::Draining).map(|(name, _)| name);
@@ -526,7 +526,7 @@ impl World {
             self.oracle.accounts(&activities.iter().map(|(process, _, lost)| (*process, *lost)).collect());
             return true;
         }
-        if ms > RESTS {
+        if ms > IDLE_BY {
             self.oracle.violated(format!(
                 "not all rests long after all was well: {}; {}",
                 self.busy_slots().join("; "),

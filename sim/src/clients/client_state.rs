@@ -52,7 +52,7 @@ impl ClientState {
     }
 
     /// Marks a job as completed.
-    pub fn did(&self, job: Job) {
+    pub fn complete_job(&self, job: Job) {
         self.jobs.borrow_mut().pop_front();
         self.done.borrow_mut().push(job);
     }

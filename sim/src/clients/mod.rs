@@ -18,24 +18,29 @@ use tonic::transport::Channel;
 pub use self::client_state::{ClientState, Job};
 use crate::environment::now;
 use crate::master::{PORT, Site};
-use crate::net::Breaks;
+use crate::net::ConnectionBreaker;
 use crate::network;
 use crate::run::COMMANDS;
 use crate::scenario::{SPAN, Scenario};
 
 /// The timeout of a client's call.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// The client number of the read checker, which is above all others.
 const STALE_READER: u32 = 100;
 
 /// Returns channels to all masters.
-fn channels(masters: usize, breaks: &Breaks) -> Vec<Channel> {
+fn channels(masters: usize, breaks: &ConnectionBreaker) -> Vec<Channel> {
     (0..masters).map(|place| breaks.channel(&network::address(&network::master(place), PORT))).collect()
 }
 
 /// Runs all clients and the operator forever.
-pub async fn run(scenario: Scenario, breaks: Breaks, sites: Vec<Site>, client_state: ClientState) -> turmoil::Result {
+pub async fn run(
+    scenario: Scenario,
+    breaks: ConnectionBreaker,
+    sites: Vec<Site>,
+    client_state: ClientState,
+) -> turmoil::Result {
     let topologies: Vec<_> = (0..scenario.topologies).map(|number| format!("t-{number}")).collect();
     let (values, rng) = (Values::default(), Rng::new(scenario.seed).fork(2));
     // The clients share connections, because idle ones cost more simulation time than busy ones.
@@ -44,7 +49,7 @@ pub async fn run(scenario: Scenario, breaks: Breaks, sites: Vec<Site>, client_st
     for number in 0..scenario.clients {
         let number = u32::try_from(number).expect("a handful");
         let rng = rng.fork(u64::from(number));
-        let client = Client::new(channels(), rng.fork(1), PATIENCE, now);
+        let client = Client::new(channels(), rng.fork(1), CALL_TIMEOUT, now);
         let worker =
             Worker::new(client, number, rng.fork(2), topologies.clone(), values.clone(), client_state.recorder.clone());
         tokio::task::spawn_local(work(worker, rng.fork(3), client_state.clone()));

@@ -38,7 +38,7 @@ impl Operator {
             let Some(job) = self.client_state.next() else { continue };
             // After an error or a timeout, the job is retried on a random master.
             if let Ok(Ok(true)) = tokio::time::timeout(CALL, self.carry_out(&job)).await {
-                self.client_state.did(job);
+                self.client_state.complete_job(job);
             }
         }
     }

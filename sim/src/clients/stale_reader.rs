@@ -7,7 +7,7 @@ use squall_tests::client::{Asked, Client};
 use squall_tests::linear::{Answer, Recorder, Request};
 use tonic::transport::Channel;
 
-use super::{ClientState, PATIENCE, SPAN};
+use super::{CALL_TIMEOUT, ClientState, SPAN};
 use crate::environment::now;
 
 /// The topology that only this client changes.
@@ -19,7 +19,7 @@ const QUICK: Duration = Duration::from_millis(400);
 /// client for each master.
 pub async fn run(masters: Vec<Channel>, mut rng: Rng, number: u32, client_state: ClientState) {
     let record = client_state.recorder.clone();
-    let mut writer = Client::new(masters.clone(), rng.fork(1), PATIENCE, now);
+    let mut writer = Client::new(masters.clone(), rng.fork(1), CALL_TIMEOUT, now);
     let mut readers: Vec<_> =
         masters.into_iter().map(|master| Client::new(vec![master], rng.fork(2), QUICK, now)).collect();
     let mut there = false;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use squall_control::Event;
 
-use super::{Fresh, Violation};
+use super::{StateChanges, Violation};
 
 #[derive(Debug, Default)]
 pub struct Agreement {
@@ -16,7 +16,7 @@ pub struct Agreement {
 
 impl Agreement {
     /// Checks one master's new state.
-    pub fn see(&mut self, master: usize, fresh: &Fresh) -> Result<(), Violation> {
+    pub fn see(&mut self, master: usize, fresh: &StateChanges) -> Result<(), Violation> {
         if let Some(digest) = fresh.digest {
             let revision = fresh.revision;
             let (other, first) = *self.digests.entry(revision).or_insert((digest, master));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use squall_control::{Assignment, EventKind, UpgradeStep};
 use squall_types::cluster::{AssignmentVersion, TopologyName};
 
-use super::{Fresh, Violation};
+use super::{StateChanges, Violation};
 
 /// Each assignment has the previous one as its parent, none is skipped, and none ever changes.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ pub struct Chain {
 
 impl Chain {
     /// Checks one master's new state.
-    pub fn see(&mut self, master: usize, fresh: &Fresh) -> Result<(), Violation> {
+    pub fn see(&mut self, master: usize, fresh: &StateChanges) -> Result<(), Violation> {
         for event in fresh.events.iter().filter(|event| event.revision.get() > self.read) {
             match &event.what {
                 EventKind::TopologyAssigned { name, version, .. } | EventKind::TopologyMoving { name, version, .. } => {

@@ -44,12 +44,12 @@ pub struct Seen {
     /// The workers' statuses, if it is the leader.
     pub workers: Option<BTreeMap<WorkerName, WorkerStatus>>,
     /// The changes to its state since the last snapshot, if there are any.
-    pub fresh: Option<Fresh>,
+    pub fresh: Option<StateChanges>,
 }
 
 /// The changes to a master's state since it was last inspected.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Fresh {
+pub struct StateChanges {
     pub revision: u64,
     /// The hash of the whole state, if it was computed.
     pub digest: Option<u64>,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use squall_control::{Advance, EventKind};
 use squall_types::cluster::{AssignmentVersion, SlotId, TopologyName};
 
-use super::{Fresh, Violation};
+use super::{StateChanges, Violation};
 
 /// No executor starts in its new slot before all slots have reported that they are ready.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ impl Steps {
     }
 
     /// Checks one master's new state.
-    pub fn see(&self, fresh: &Fresh) -> Result<(), Violation> {
+    pub fn see(&self, fresh: &StateChanges) -> Result<(), Violation> {
         for event in &fresh.events {
             let EventKind::TopologyMoving { name, version, to: Some(Advance::Switch), .. } = &event.what else {
                 continue;

@@ -9,7 +9,7 @@ use squall_types::cluster::{AssignmentVersion, ExecutorId, Revision, Step, Topol
 use super::*;
 
 fn seen(master: usize, term: u64, applied: u64, digest: u64) -> Seen {
-    let fresh = Fresh { revision: applied, digest: Some(digest), ..Fresh::default() };
+    let fresh = StateChanges { revision: applied, digest: Some(digest), ..StateChanges::default() };
     let raft_id = master as u64 + 1;
     Seen {
         master,
@@ -41,7 +41,10 @@ fn assigned(revision: u64, version: u64) -> Event {
 }
 
 fn with(master: usize, applied: u64, events: Vec<Event>) -> Seen {
-    Seen { fresh: Some(Fresh { revision: applied, events, ..Fresh::default() }), ..seen(master, 1, applied, 0) }
+    Seen {
+        fresh: Some(StateChanges { revision: applied, events, ..StateChanges::default() }),
+        ..seen(master, 1, applied, 0)
+    }
 }
 
 #[test]
@@ -122,7 +125,10 @@ fn a_skipped_assignment_or_a_wrong_parent_is_detected() {
     };
     let with = |master, it: Arc<Assignment>| {
         let assignments = vec![("t".parse().unwrap(), it)];
-        Seen { fresh: Some(Fresh { revision: 5, assignments, ..Fresh::default() }), ..seen(master, 1, 5, 0) }
+        Seen {
+            fresh: Some(StateChanges { revision: 5, assignments, ..StateChanges::default() }),
+            ..seen(master, 1, 5, 0)
+        }
     };
     assert_eq!(violation(&[with(0, assignment(2, 1)), with(1, assignment(2, 1))]), "");
     assert!(violation(&[with(0, assignment(1, 1))]).contains("as its parent"));
@@ -177,12 +183,12 @@ fn a_migration_that_switches_before_all_slots_are_ready_is_detected() {
     let (version, to) = (AssignmentVersion::new(6), Some(Advance::Switch));
     let switched = event(9, EventKind::TopologyMoving { name: name.clone(), version, executors: 1, to });
     let change = Migration { step: Step::Switch, other: Arc::new(assignment(5, 0)) };
-    let fresh = Fresh {
+    let fresh = StateChanges {
         revision: 9,
         events: vec![switched],
         assignments: vec![(name.clone(), Arc::new(assignment(6, 1)))],
         changes: vec![(name.clone(), change)],
-        ..Fresh::default()
+        ..StateChanges::default()
     };
     let seen = Seen { fresh: Some(fresh), ..seen(0, 1, 9, 0) };
     let mut invariants = Invariants::default();

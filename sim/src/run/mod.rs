@@ -15,7 +15,7 @@ use turmoil::Sim;
 use crate::clients::{self, ClientState};
 use crate::invariants::{self, Durable, Invariants, Seen, Violation};
 use crate::master::Site;
-use crate::net::Breaks;
+use crate::net::ConnectionBreaker;
 use crate::network::{self, Network};
 use crate::plant::Bug;
 use crate::scenario::{Fault, Kind, SPAN, Scenario};
@@ -82,7 +82,7 @@ struct World {
     invariants: Invariants,
     durable: Durable,
     /// The revision up to which the copies of packages have been checked.
-    shelved: u64,
+    packages_checked_at: u64,
     trace: Trace,
     kinds: BTreeSet<Kind>,
     faults: usize,
@@ -103,7 +103,7 @@ struct World {
 
 impl World {
     fn new(scenario: Scenario, plant: Bug) -> Self {
-        let breaks = Breaks::default();
+        let breaks = ConnectionBreaker::default();
         let mut sim = turmoil::Builder::new()
             .rng_seed(scenario.seed)
             .epoch(UNIX_EPOCH + Duration::from_secs(1_800_000_000))
@@ -141,7 +141,7 @@ impl World {
             scenario,
             invariants: Invariants::default(),
             durable: Durable::default(),
-            shelved: 0,
+            packages_checked_at: 0,
             trace: Trace::default(),
             kinds: BTreeSet::new(),
             faults: 0,
@@ -231,8 +231,8 @@ impl World {
         };
         // All masters have the same state at one revision, so the newest suffices.
         let newest = masters.iter().filter_map(|seen| seen.fresh.as_ref()).max_by_key(|fresh| fresh.revision);
-        let Some(fresh) = newest.filter(|fresh| fresh.revision > self.shelved) else { return Ok(()) };
-        self.shelved = fresh.revision;
+        let Some(fresh) = newest.filter(|fresh| fresh.revision > self.packages_checked_at) else { return Ok(()) };
+        self.packages_checked_at = fresh.revision;
         invariants::packages(&fresh.packages, keeps)
     }
 

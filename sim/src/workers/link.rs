@@ -90,8 +90,8 @@ impl Link {
     }
 
     /// Reports a probe's result.
-    async fn report(&self, up: &mpsc::Sender<v1::WorkerMessage>, asked: Asked) -> Option<()> {
-        let Asked { id, worker, answered } = asked;
+    async fn report(&self, up: &mpsc::Sender<v1::WorkerMessage>, asked: ProbeOutcome) -> Option<()> {
+        let ProbeOutcome { id, worker, answered } = asked;
         up.send(worker_message(Up::ProbeResult(v1::ProbeResult { id, answered: answered.is_some() }))).await.ok()?;
         let leader_term = *self.worker_host.leader_terms.borrow();
         if let (Some(worker), Some(answered), Some(term)) = (worker, answered, leader_term) {
@@ -122,20 +122,20 @@ async fn next(down: &mut Streaming<v1::MasterMessage>, until: Instant) -> Option
 }
 
 /// A probe's result.
-struct Asked {
+struct ProbeOutcome {
     id: u64,
     worker: Option<WorkerName>,
     /// The time of the answer, if there was one.
     answered: Option<Duration>,
 }
 
-async fn ask(worker_host: WorkerHost, probe: v1::Probe) -> Asked {
+async fn ask(worker_host: WorkerHost, probe: v1::Probe) -> ProbeOutcome {
     let v1::Probe { id, address, timeout_ms, .. } = probe;
     let worker = address.split(':').next().and_then(|host| host.parse().ok());
     let mut client = HealthClient::new(worker_host.breaks.channel(&address));
     let asked = tokio::time::timeout(Duration::from_millis(timeout_ms), client.check(HealthCheckRequest::default()));
     let answered = matches!(asked.await, Ok(Ok(_)));
-    Asked { id, worker, answered: answered.then(|| turmoil::sim_elapsed().unwrap_or_default()) }
+    ProbeOutcome { id, worker, answered: answered.then(|| turmoil::sim_elapsed().unwrap_or_default()) }
 }
 
 fn worker_message(kind: Up) -> v1::WorkerMessage {

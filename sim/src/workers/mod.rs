@@ -17,10 +17,10 @@ use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
 use self::link::Link;
-use self::pulse::Pulse;
+use self::pulse::ProbeResponder;
 use self::slots::Slots;
 use crate::invariants::ProbeReport;
-use crate::net::Breaks;
+use crate::net::ConnectionBreaker;
 use crate::network;
 use crate::scenario::Scenario;
 
@@ -36,7 +36,7 @@ pub type LeaderTerms = watch::Receiver<Option<u64>>;
 pub struct WorkerHost {
     number: usize,
     masters: usize,
-    breaks: Breaks,
+    breaks: ConnectionBreaker,
     leader_terms: LeaderTerms,
     now: Arc<Mutex<CurrentProcess>>,
     /// Whether the daemon answers probes. Slots answer as long as the machine runs.
@@ -55,7 +55,7 @@ struct CurrentProcess {
 
 impl WorkerHost {
     /// Creates all workers of a scenario.
-    pub fn all(scenario: &Scenario, breaks: &Breaks, leader_terms: &LeaderTerms) -> Vec<Self> {
+    pub fn all(scenario: &Scenario, breaks: &ConnectionBreaker, leader_terms: &LeaderTerms) -> Vec<Self> {
         let seeded_rng = Rng::new(scenario.seed).fork(200);
         let new = |number: usize| Self {
             number,
@@ -120,7 +120,7 @@ impl WorkerHost {
     }
 
     async fn answer(&self, port: u16, runs: watch::Receiver<bool>) -> turmoil::Result {
-        let server = Server::builder().add_service(HealthServer::new(Pulse(runs)));
+        let server = Server::builder().add_service(HealthServer::new(ProbeResponder(runs)));
         tokio::spawn(server.serve_with_incoming(self.breaks.listen(port).await?));
         Ok(())
     }

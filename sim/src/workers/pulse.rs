@@ -7,12 +7,12 @@ use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 /// Answers while the process runs. A hung process does not answer, although its machine accepts connections.
-pub struct Pulse(pub watch::Receiver<bool>);
+pub struct ProbeResponder(pub watch::Receiver<bool>);
 
 type Never = futures_util::stream::Pending<Result<HealthCheckResponse, Status>>;
 
 #[tonic::async_trait]
-impl Health for Pulse {
+impl Health for ProbeResponder {
     type WatchStream = Never;
 
     async fn check(&self, _: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {

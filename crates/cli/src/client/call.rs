@@ -23,7 +23,7 @@ use crate::error::{CliError, Fault};
 
 /// How long to retry masters that refuse connections or have no cluster. It is short, so that a missing cluster is
 /// reported quickly.
-const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_PERIOD: Duration = Duration::from_secs(2);
 
 /// The time that one connection attempt gets before the next master is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -213,13 +213,13 @@ impl Client {
             };
             deadline.broke();
             let timeout = if last_error.as_ref().is_some_and(Retryable::is_without_cluster) {
-                timeout.min(PATIENCE)
+                timeout.min(RETRY_PERIOD)
             } else {
                 timeout
             };
             let pause = backoff.delay();
             let over = deadline.left(timeout) <= pause;
-            if !reached && (over || start.elapsed() >= PATIENCE.min(self.timeout)) {
+            if !reached && (over || start.elapsed() >= RETRY_PERIOD.min(self.timeout)) {
                 let tried: Vec<_> = self.addresses.iter().map(ToString::to_string).collect();
                 return Err(CliError::NoMaster { tried: tried.join(", "), source: last_error.map(Into::into) });
             }

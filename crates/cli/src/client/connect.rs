@@ -16,8 +16,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The keep-alive interval and timeout. They detect a hung master well before the request's deadline, and tolerate a
 /// slow one.
-const SILENCE: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(3);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection that adds the token and the deadline to each request.
 pub type Link = InterceptedService<Channel, Bearer>;
@@ -62,8 +62,8 @@ impl Interceptor for Bearer {
 pub async fn connect(connector: &Connector, address: &HostPort) -> Result<Channel, tonic::transport::Error> {
     // The connector handles TLS, so tonic sees plain HTTP.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .http2_keep_alive_interval(SILENCE)
-        .keep_alive_timeout(PATIENCE)
+        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let (connector, address) = (connector.clone(), address.clone());
     let connector = tower::service_fn(move |_| {

@@ -21,15 +21,15 @@ struct Reached {
     at: Instant,
     most: u64,
     /// The size of the transfer, if known.
-    whole: Option<u64>,
+    total_bytes: Option<u64>,
     /// Whether all bytes are sent, and only replication remains.
-    rests: bool,
+    is_replicating: bool,
 }
 
 impl Deadline {
-    /// Starts the deadline of a transfer of `whole` bytes, if the size is known.
-    pub fn new(whole: Option<u64>) -> Self {
-        let reached = Reached { at: Instant::now(), most: 0, whole, rests: false };
+    /// Starts the deadline of a transfer of `total_bytes` bytes, if the size is known.
+    pub fn new(total_bytes: Option<u64>) -> Self {
+        let reached = Reached { at: Instant::now(), most: 0, total_bytes, is_replicating: false };
         Self { reached: watch::Sender::new(reached), moves: true }
     }
 
@@ -44,13 +44,13 @@ impl Deadline {
             if offset > reached.most {
                 (reached.at, reached.most) = (Instant::now(), offset);
             }
-            reached.rests = reached.whole == Some(offset);
+            reached.is_replicating = reached.total_bytes == Some(offset);
         });
     }
 
     /// Records a failed attempt, after which the sent bytes may not have arrived.
     pub fn broke(&self) {
-        self.reached.send_modify(|reached| reached.rests = false);
+        self.reached.send_modify(|reached| reached.is_replicating = false);
     }
 
     /// Returns the time that a master has to answer, or `None` for a transfer.
@@ -60,8 +60,8 @@ impl Deadline {
 
     /// Returns the remaining time, counting `limit` from the last progress.
     pub fn left(&self, limit: Duration) -> Duration {
-        let Reached { at, rests, .. } = *self.reached.borrow();
-        let limit = if rests { limit.max(REPLICATION_TIMEOUT) } else { limit };
+        let Reached { at, is_replicating, .. } = *self.reached.borrow();
+        let limit = if is_replicating { limit.max(REPLICATION_TIMEOUT) } else { limit };
         limit.saturating_sub(at.elapsed())
     }
 

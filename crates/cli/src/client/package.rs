@@ -126,7 +126,7 @@ pub fn describe(program: &Path, args: &[String]) -> Result<String, CliError> {
     let described = serde_json::from_slice(&output.stdout);
     let mut description: Value =
         described.map_err(|error| failed("the output is not valid JSON".to_owned(), Some(error.into())))?;
-    forget_machine(&mut description);
+    remove_chained_flags(&mut description);
     Ok(description.to_string())
 }
 
@@ -140,7 +140,7 @@ fn foreign_platform(program: &Path) -> Option<String> {
 }
 
 /// Removes the `chained` flags, which depend on this machine's cores.
-pub fn forget_machine(description: &mut Value) {
+pub fn remove_chained_flags(description: &mut Value) {
     let components = description.get_mut("components").and_then(Value::as_array_mut).into_iter().flatten();
     let inputs = components.filter_map(|component| component.get_mut("inputs")?.as_array_mut()).flatten();
     for input in inputs {
@@ -161,7 +161,7 @@ mod tests {
         let mut description = json!({"components": [
             {"id": "a", "inputs": [{"from": "s", "chained": true}, {"from": "t"}]}, {"id": "s"}, 7
         ]});
-        forget_machine(&mut description);
+        remove_chained_flags(&mut description);
         assert_eq!(
             description,
             json!({"components": [{"id": "a", "inputs": [{"from": "s"}, {"from": "t"}]}, {"id": "s"}, 7]})

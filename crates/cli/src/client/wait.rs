@@ -14,8 +14,8 @@ use super::session::Session;
 use crate::error::CliError;
 use crate::output::topology_state;
 
-const EVERY: Duration = Duration::from_millis(200);
-const PATIENCE: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// For this long after a submission, earlier failures are ignored.
 const EARLY: Duration = Duration::from_secs(2);
 
@@ -33,7 +33,7 @@ pub struct WaitArgs {
 impl WaitArgs {
     /// Returns the timeout of `--wait` for an operation whose expected duration is `lasting`.
     pub fn patience(&self, lasting: Duration) -> Duration {
-        self.wait_timeout.unwrap_or(PATIENCE + lasting)
+        self.wait_timeout.unwrap_or(DEFAULT_TIMEOUT + lasting)
     }
 }
 
@@ -48,7 +48,7 @@ pub async fn until<F: Future<Output = Result<Option<Unmet>, CliError>>>(
             let what = if achievable { format!("{what}, after {}", duration::format(patience)) } else { what };
             return Err(CliError::NotYet { what, next });
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

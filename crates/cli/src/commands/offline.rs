@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use squall_control::{Counts, Line};
 use squall_master::config::MasterConfig;
-use squall_master::offline::{Answers, Begun, Offline, Other, Survey};
+use squall_master::offline::{Answers, EpochStarted, Offline, Other, Survey};
 use squall_master::{Env, Secured};
 use squall_types::cluster::BlobId;
 
@@ -78,7 +78,7 @@ fn with(
 }
 
 /// Prints the remaining steps.
-fn advise(begun: &Begun) {
+fn advise(begun: &EpochStarted) {
     if !begun.missing.is_empty() {
         eprintln!(
             "this master is missing {} package(s): after starting it, upload each with `squall blobs put PROGRAM`",
@@ -112,7 +112,7 @@ fn kept(path: Option<&Path>) -> String {
     path.map_or_else(String::new, |path| format!("old log     {}\n", path.display()))
 }
 
-impl View for Begun {
+impl View for EpochStarted {
     fn text(&self, wide: bool) -> String {
         let missing: String = self.missing.iter().map(|id| format!("missing     package {id}\n")).collect();
         format!(

@@ -146,7 +146,7 @@ async fn revoke(id: &str, session: &mut Session) -> Result<ExitCode, CliError> {
 }
 
 /// The time to wait for a running master to create the token.
-const MADE: Duration = Duration::from_secs(5);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requests a token through a master's data directory.
 pub fn bootstrap(args: &BootstrapArgs, output: Output) -> Result<ExitCode, CliError> {
@@ -156,7 +156,7 @@ pub fn bootstrap(args: &BootstrapArgs, output: Output) -> Result<ExitCode, CliEr
     let wanted = Wanted::new(args.user.clone(), &secret, random.number());
     let path = wanted::file(&config.data_dir);
     wanted.ask(&config.data_dir).map_err(|source| CliError::File { what: "write", path: path.clone(), source })?;
-    let made = (0..MADE.as_millis() / 100).any(|_| {
+    let made = (0..TOKEN_TIMEOUT.as_millis() / 100).any(|_| {
         std::thread::sleep(Duration::from_millis(100));
         !path.exists()
     });

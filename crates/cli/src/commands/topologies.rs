@@ -330,7 +330,7 @@ impl Rebalanced {
             what += &format!(" as version {version}, which has more tasks");
         }
         if *beside && !self.waited {
-            what += &beside_the_other(name);
+            what += &standby_label(name);
         }
         if self.answer.autoscaling_paused {
             what += &format!("; autoscaling is paused until `squall autoscale {name} --resume`");
@@ -353,7 +353,7 @@ impl View for Rebalanced {
     }
 }
 
-fn beside_the_other(name: &str) -> String {
+fn standby_label(name: &str) -> String {
     format!("; it is starting alongside the current version; run `squall describe {name}` to see progress")
 }
 
@@ -465,7 +465,7 @@ impl View for Submitted {
         let v1::SubmitResponse { name, version, beside, .. } = &self.answer;
         let mut what = format!("{name} is {} as version {version}", self.how);
         if *beside && !self.waited {
-            what += &beside_the_other(name);
+            what += &standby_label(name);
         }
         if !self.has_program {
             what += "; it has no binary, so it is placed but does not run";

@@ -31,8 +31,8 @@ pub fn run(args: &Args, flags: &SettingsFlags) -> Result<ExitCode, CliError> {
         return cluster::describe(args);
     }
     let called = client::settings(flags)?;
-    let is_asked_for = called.named || args.masters.is_some() || args.workers.is_some();
-    if !is_asked_for && args.path().is_some_and(|path| is_piped(path)) {
+    let wants_cluster = called.named || args.masters.is_some() || args.workers.is_some();
+    if !wants_cluster && args.path().is_some_and(|path| is_piped(path)) {
         crate::output::write_stderr("the input is a pipe, so the demo runs in this process without a cluster\n");
         return Ok(local::run(args)?);
     }

@@ -43,10 +43,10 @@ pub fn ago(at: u64, now: UnixMillis) -> String {
     if at == 0 {
         return "-".to_owned();
     }
-    lasting(now.since(UnixMillis::new(at)).as_secs())
+    format_seconds(now.since(UnixMillis::new(at)).as_secs())
 }
 
-fn lasting(seconds: u64) -> String {
+fn format_seconds(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3_600 => format!("{}m", seconds / 60),
@@ -59,7 +59,7 @@ fn lasting(seconds: u64) -> String {
 pub fn silence(millis: u64) -> String {
     match millis {
         0..60_000 => format!("{}.{}s", millis / 1_000, millis % 1_000 / 100),
-        _ => lasting(millis / 1_000),
+        _ => format_seconds(millis / 1_000),
     }
 }
 

@@ -319,12 +319,12 @@ impl Detector {
     /// Records a probe result. A success counts from any prober, but a failure counts only from a live worker.
     fn probed(&mut self, at: Duration, id: ProbeId, answered: bool) -> Vec<Effect> {
         let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
-        let credible = match &by {
+        let is_trusted = match &by {
             Prober::Leader => false,
             Prober::Worker(name) => self.status(name) == Some(WorkerStatus::Open),
         };
         if let Some(monitor) = self.monitors.get_mut(&worker) {
-            match (answered, credible) {
+            match (answered, is_trusted) {
                 (true, _) => monitor.probe_succeeded(at, target),
                 (false, true) => monitor.probe_failed(target),
                 (false, false) => {}

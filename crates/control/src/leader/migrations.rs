@@ -51,7 +51,7 @@ struct MigrationView<'a> {
 struct SlotProgress {
     incarnation: u64,
     /// The newest assignment that the slot knows, or zero while its process is stopping.
-    knows: AssignmentVersion,
+    known_version: AssignmentVersion,
     done: AssignmentVersion,
     transferred: u64,
     lifecycle_busy: bool,
@@ -60,9 +60,9 @@ struct SlotProgress {
 impl SlotProgress {
     fn of(report: &SlotReport) -> Self {
         let SlotReport { incarnation, done_version: done, transferred, lifecycle_busy, .. } = *report;
-        let knows =
+        let known_version =
             if report.state == SlotState::Stopping { AssignmentVersion::ZERO } else { report.assignment_version };
-        Self { incarnation, knows, done, transferred, lifecycle_busy }
+        Self { incarnation, known_version, done, transferred, lifecycle_busy }
     }
 }
 
@@ -112,7 +112,7 @@ impl Migrations {
                 let mut has_failed = *killed;
                 for slot in slots.iter().copied() {
                     has_failed |= is_lost(slot);
-                    let Some(it) = report(slot).filter(|it| it.incarnation > 0 && it.knows >= version) else {
+                    let Some(it) = report(slot).filter(|it| it.incarnation > 0 && it.known_version >= version) else {
                         continue;
                     };
                     has_failed |=
@@ -215,9 +215,9 @@ mod tests {
             let change = Migration { step: self.step, other: Arc::new(other) };
             let report = |slot: &SlotId| {
                 let (incarnation, done, transferred) = *self.reports.get(&slot.number)?;
-                let knows = if self.unaware.contains(&slot.number) { 4 } else { 5 };
-                let (knows, done) = (AssignmentVersion::new(knows), AssignmentVersion::new(done));
-                Some(SlotProgress { incarnation, knows, done, transferred, lifecycle_busy: self.busy })
+                let known_version = if self.unaware.contains(&slot.number) { 4 } else { 5 };
+                let (known_version, done) = (AssignmentVersion::new(known_version), AssignmentVersion::new(done));
+                Some(SlotProgress { incarnation, known_version, done, transferred, lifecycle_busy: self.busy })
             };
             let lost = |slot: &SlotId| self.lost.contains(&slot.number);
             let view = MigrationView {
@@ -303,7 +303,7 @@ mod tests {
             state: SlotState::Stopping,
             ..Default::default()
         };
-        assert_eq!(SlotProgress::of(&ending).knows, AssignmentVersion::ZERO);
+        assert_eq!(SlotProgress::of(&ending).known_version, AssignmentVersion::ZERO);
     }
 
     #[test]
@@ -331,7 +331,7 @@ mod tests {
             let report = |slot: &SlotId| {
                 Some(SlotProgress {
                     incarnation: 1,
-                    knows: now.version,
+                    known_version: now.version,
                     done: done(slot),
                     transferred: 0,
                     lifecycle_busy: false,

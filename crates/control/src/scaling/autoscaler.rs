@@ -57,7 +57,7 @@ struct Window {
     samples: VecDeque<(Duration, Sample)>,
     underused: Underused,
     /// Whether the result of the previous scaling step has been checked against its expected gain.
-    is_judged: bool,
+    is_evaluated: bool,
 }
 
 /// A topology with a complete window.
@@ -165,7 +165,7 @@ impl Window {
             chains: Chains::of(topology.shape().checked()),
             samples: VecDeque::new(),
             underused: Underused::default(),
-            is_judged: false,
+            is_evaluated: false,
         });
         // Right after a change, queues refill and restored state is read back, which is not load.
         let is_due = match window.samples.back() {
@@ -203,9 +203,9 @@ impl Window {
         if !policy.is_active() {
             return (whole, imbalance, None);
         }
-        let hold = if self.is_judged { None } else { decide::hold(policy, record, cx.cluster_time, &whole) };
+        let hold = if self.is_evaluated { None } else { decide::hold(policy, record, cx.cluster_time, &whole) };
         // Stay unjudged while there is a hold, so that it is proposed again until it is applied.
-        self.is_judged = hold.is_none();
+        self.is_evaluated = hold.is_none();
         let sample = |part: usize| &self.samples[(self.samples.len() - 1) * part / PARTS].1;
         let part = |part| advisor.analyze(&Load::between(checked, sample(part), sample(part + 1)));
         let grow = || {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use squall_types::topology::{Checked, Grouping, Kind, deal};
+use squall_types::topology::{Checked, Grouping, Kind, executor_task_range};
 
 use super::load::Load;
 use super::{Policy, TARGET};
@@ -101,7 +101,7 @@ impl Unit {
         }
         let tasks = self.shares.len() as u32;
         let of_executor = |executor| {
-            let positions = deal(tasks, executors, executor);
+            let positions = executor_task_range(tasks, executors, executor);
             self.shares[positions.start as usize..positions.end as usize].iter().sum::<f64>()
         };
         (0..executors).map(of_executor).fold(0.0, f64::max)

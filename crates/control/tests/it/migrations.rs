@@ -287,14 +287,14 @@ fn an_invalid_plan_starts_no_migration() {
     type Corrupt = fn(&mut Assignment);
     let log = two();
     let fine = |log: &Log| both(log, &slot("w2", 0), &slot("w2", 1));
-    let spoilt: [(Corrupt, Code); 5] = [
+    let corruptions: [(Corrupt, Code); 5] = [
         (|it| it.parent = AssignmentVersion::ZERO, codes::STALE_ASSIGNMENT),
         (|it| it.version = it.version.next(), codes::ASSIGNMENT_MISFIT),
         (|it| it.topology = it.topology.next(), codes::ASSIGNMENT_MISFIT),
         (|it| drop(it.places.pop_first()), codes::ASSIGNMENT_MISFIT),
         (|it| it.places.values_mut().for_each(|to| *to = slot("w2", 4)), codes::ASSIGNMENT_MISFIT),
     ];
-    for (corrupt, code) in spoilt {
+    for (corrupt, code) in corruptions {
         let mut log = Log { state: log.state.clone(), ..log };
         let mut assign = fine(&log);
         assign.assignments.values_mut().next_back().iter_mut().for_each(|it| corrupt(it));

@@ -74,7 +74,7 @@ pub enum MaterialError {
     },
     /// The certificate is not signed by a trusted CA.
     #[error("{} is not signed by a CA in {}", cert.display(), ca.display())]
-    Stranger {
+    Untrusted {
         /// The certificate's file.
         cert: PathBuf,
         /// The CA file.
@@ -134,7 +134,7 @@ impl MaterialError {
             Self::Malformed { .. } | Self::NoIdentity { .. } | Self::Rejected { .. } => codes::CERT_MALFORMED,
             Self::KeyMismatch { .. } => codes::CERT_KEY_MISMATCH,
             Self::Expired { .. } => codes::CERT_EXPIRED,
-            Self::Stranger { .. } => codes::CERT_UNKNOWN_CA,
+            Self::Untrusted { .. } => codes::CERT_UNKNOWN_CA,
             Self::WrongHost { .. } => codes::CERT_WRONG_HOST,
             Self::WrongKind { .. } | Self::MissingUsage { .. } | Self::OtherIdentity { .. } => codes::CERT_WRONG_KIND,
         }
@@ -150,7 +150,9 @@ impl MaterialError {
             Self::OtherIdentity { .. } => "install this daemon's own certificate, or restart it to change its identity",
             Self::KeyMismatch { .. } => "use the key that was issued with the certificate",
             Self::Expired { .. } => "renew the certificate with `squall certs issue`, or correct this machine's clock",
-            Self::Stranger { .. } => "use the ca.crt that signed the certificate, or reissue it with this cluster's CA",
+            Self::Untrusted { .. } => {
+                "use the ca.crt that signed the certificate, or reissue it with this cluster's CA"
+            }
             Self::WrongHost { .. } => {
                 "reissue the certificate with `squall certs issue … --host`, or set `advertise` to a host that it \
                  covers"
@@ -186,7 +188,7 @@ impl Material {
                 CertificateError::UnknownIssuer
                 | CertificateError::BadSignature
                 | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
-            ) => MaterialError::Stranger { cert: files.cert.clone(), ca: files.ca.clone() },
+            ) => MaterialError::Untrusted { cert: files.cert.clone(), ca: files.ca.clone() },
             source => MaterialError::Rejected { path: files.cert.clone(), source },
         })?;
         // During a rotation, the file also holds a CA that this certificate does not depend on.

@@ -134,7 +134,7 @@ impl Generator {
             let away = (seconds - (burst + 1.0) * BURST_SECONDS).abs() / BURST_SECONDS;
             let share = BURST_SHARE * (1.0 - away);
             if draw < share {
-                return self.bursting(burst);
+                return self.burst_tag(burst);
             }
             draw -= share;
         }
@@ -143,7 +143,7 @@ impl Generator {
     }
 
     /// Returns the tag of a burst, which is never one of the frequent tags.
-    fn bursting(&self, burst: f64) -> usize {
+    fn burst_tag(&self, burst: f64) -> usize {
         KNOWN.len() + Random(self.seed ^ burst.to_bits()).below(self.tags.len() - KNOWN.len())
     }
 }
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_burst_briefly_lifts_a_rare_tag_to_the_top_in_all_streams() {
-        let burst = Generator::new(1, 0).bursting(3.0);
+        let burst = Generator::new(1, 0).burst_tag(3.0);
         let tag = Generator::new(1, 0).tags[burst].to_lowercase();
         let share = |stream, from| {
             let posts = posts(1, stream, from, 10_000);

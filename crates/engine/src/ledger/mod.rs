@@ -302,7 +302,7 @@ impl<Id: Default> Ledger<Id> {
 
     #[inline]
     fn relieve(&mut self) {
-        if self.ring.is_swollen() {
+        if self.ring.is_too_sparse() {
             self.evict();
         }
     }
@@ -311,7 +311,7 @@ impl<Id: Default> Ledger<Id> {
     #[cold]
     #[inline(never)]
     fn evict(&mut self) {
-        while self.ring.is_swollen()
+        while self.ring.is_too_sparse()
             && let Some((sequence, entry)) = self.ring.pop_oldest()
         {
             let deadline_ns = self.deadline(entry.emitted_ns);

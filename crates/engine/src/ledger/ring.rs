@@ -74,7 +74,7 @@ impl<Id: Default> Ring<Id> {
     /// Returns `true` if the ring is too long for its pending roots, so that the oldest should be evicted. A push never
     /// causes this.
     #[inline]
-    pub fn is_swollen(&self) -> bool {
+    pub fn is_too_sparse(&self) -> bool {
         self.len() > SLACK_FACTOR * self.pending + SLACK
     }
 

@@ -16,11 +16,11 @@ fn full(queued_rows: u32, row_cost_ns: u32) -> Load {
 
 /// Returns the target of a new run, given these loads.
 fn choice(loads: &[Load]) -> usize {
-    Dealer::new(loads.len()).take_run(1, |target| loads[target]).target
+    Shuffler::new(loads.len()).take_run(1, |target| loads[target]).target
 }
 
 fn run_length(row_cost_ns: u32) -> u32 {
-    Dealer::new(1).take_run(u32::MAX, |_| load(0, row_cost_ns)).rows
+    Shuffler::new(1).take_run(u32::MAX, |_| load(0, row_cost_ns)).rows
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn a_run_continues_across_calls_without_reading_the_load_again() {
         asked.set(asked.get() + 1);
         load(0, 1_000)
     };
-    let mut dealer = Dealer::new(3);
+    let mut dealer = Shuffler::new(3);
     let runs: Vec<_> = [30, 60, 30, 100].map(|wanted| dealer.take_run(wanted, ask)).into();
     let run = |target, rows| Run { target, rows };
     assert_eq!(runs, [run(0, 30), run(0, 60), run(0, 10), run(1, 100)]);
@@ -52,22 +52,22 @@ fn a_run_continues_across_calls_without_reading_the_load_again() {
 
 #[test]
 fn a_request_for_no_rows_gets_an_empty_run() {
-    let mut dealer = Dealer::new(2);
+    let mut dealer = Shuffler::new(2);
     assert_eq!(dealer.take_run(0, |_| load(0, 1_000)), Run { target: 0, rows: 0 });
     assert_eq!(dealer.take_run(500, |_| load(0, 1_000)), Run { target: 0, rows: 100 });
 }
 
 #[test]
 fn equal_receivers_take_turns_exactly_when_runs_are_one_row() {
-    let mut dealer = Dealer::new(3);
+    let mut dealer = Shuffler::new(3);
     let targets: Vec<_> = (0..9).map(|_| dealer.take_run(5, |_| load(4, 200_000)).target).collect();
     assert_eq!(targets, [0, 1, 2, 0, 1, 2, 0, 1, 2]);
 }
 
 #[test]
 fn a_run_ended_by_a_flush_makes_low_rates_take_turns_row_by_row() {
-    let mut dealer = Dealer::new(3);
-    let deal = |dealer: &mut Dealer| {
+    let mut dealer = Shuffler::new(3);
+    let deal = |dealer: &mut Shuffler| {
         let run = dealer.take_run(1, |_| load(0, 100));
         dealer.end_run();
         run.target
@@ -77,7 +77,7 @@ fn a_run_ended_by_a_flush_makes_low_rates_take_turns_row_by_row() {
 
 #[test]
 fn senders_can_start_at_different_receivers() {
-    let first = |first| Dealer::starting_at(3, first).take_run(1, |_| load(0, 100)).target;
+    let first = |first| Shuffler::starting_at(3, first).take_run(1, |_| load(0, 100)).target;
     assert_eq!([0, 1, 2, 3, 7].map(first), [0, 1, 2, 0, 1]);
 }
 
@@ -110,12 +110,12 @@ fn the_longest_queue_of_the_slowest_rows_does_not_overflow() {
 
 #[test]
 fn a_count_of_zero_receivers_is_treated_as_one() {
-    assert_eq!(Dealer::new(0).take_run(1, |_| load(0, 0)), Run { target: 0, rows: 1 });
+    assert_eq!(Shuffler::new(0).take_run(1, |_| load(0, 0)), Run { target: 0, rows: 1 });
 }
 
 /// Receivers with bounded inboxes behind one sender, in steps of 10 µs.
 struct Simulation {
-    dealer: Dealer,
+    dealer: Shuffler,
     receivers: Vec<Receiver>,
     /// Rows assigned to a full receiver, for which the sender waits.
     held: Option<Run>,
@@ -135,7 +135,7 @@ const STEP_NS: u64 = 10_000;
 impl Simulation {
     fn new(costs: &[u64]) -> Self {
         let receivers = costs.iter().map(|&cost_ns| Receiver { cost_ns, queued: 0, credit_ns: 0, done: 0 }).collect();
-        Self { dealer: Dealer::new(costs.len()), receivers, held: None }
+        Self { dealer: Shuffler::new(costs.len()), receivers, held: None }
     }
 
     /// Sends up to `rows` rows, until the sender must wait.
@@ -239,7 +239,7 @@ proptest! {
         first: usize,
         steps in prop::collection::vec((1..400u32, prop::collection::vec(any_load(), 6), any::<bool>()), 1..50),
     ) {
-        let mut dealer = Dealer::starting_at(targets, first);
+        let mut dealer = Shuffler::starting_at(targets, first);
         for (wanted, loads, flush) in steps {
             let run = dealer.take_run(wanted, |target| loads[target]);
             prop_assert!(run.target < targets);

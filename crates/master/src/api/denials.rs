@@ -70,9 +70,9 @@ impl Denials {
 
 impl Buffer {
     fn take(&mut self, now: UnixMillis, denial: Denial) {
-        let made_up = now.since(self.since).as_secs() / REFILL_INTERVAL.as_secs();
-        if made_up > 0 {
-            self.taken = self.taken.saturating_sub(made_up);
+        let refills = now.since(self.since).as_secs() / REFILL_INTERVAL.as_secs();
+        if refills > 0 {
+            self.taken = self.taken.saturating_sub(refills);
             self.since = now;
         }
         self.recent.retain(|_, at| now.since(*at) < REPEAT_INTERVAL);

@@ -96,7 +96,7 @@ pub(crate) enum Waiting {
     Seed { at: String },
     /// A cluster exists, and this disk is not a member: the master is new, or has lost its disk.
     #[error("{at} belongs to cluster {cluster}, but this master is not a member")]
-    Stranger {
+    NotAMember {
         /// The master that reported the cluster.
         at: String,
         cluster: ClusterId,
@@ -121,10 +121,10 @@ impl Waiting {
             Self::NotListed => "add this master's advertised address to the list on every master".to_owned(),
             Self::Twice { .. } => "list each master once".to_owned(),
             Self::Namesakes { .. } => "give each master a unique name".to_owned(),
-            Self::Stranger { lost: Some(name), .. } => {
+            Self::NotAMember { lost: Some(name), .. } => {
                 format!("if this master has lost its disk: squall masters replace {name}")
             }
-            Self::Stranger { address, lost: None, .. } => format!("to add this master: squall masters add {address}"),
+            Self::NotAMember { address, lost: None, .. } => format!("to add this master: squall masters add {address}"),
             Self::TwoClusters { .. } => "list masters of one cluster only".to_owned(),
         }
     }
@@ -199,7 +199,7 @@ impl Formation {
             let seed = || Decision::Wait(Waiting::Seed { at: at.clone() });
             return Some(if decided { Decision::Join(cluster) } else { seed() });
         }
-        Some(Decision::Wait(Waiting::Stranger {
+        Some(Decision::Wait(Waiting::NotAMember {
             at: at.clone(),
             cluster,
             address: self.address.clone(),

@@ -66,8 +66,8 @@ fn values_are_accepted_as_other_tools_write_them() {
     assert_eq!((config.log.level, config.log.format, config.insecure), (LogLevel::Info, LogFormat::Json, true));
     assert_eq!(config.limits.message, Size::mib(512));
     assert_eq!((config.workers.heartbeat.as_millis(), config.workers.dead_after.as_secs()), (1_500, 90));
-    let homeless = refused(file, &[], &[]);
-    assert!(homeless.len() == 1 && homeless[0].contains("cannot expand `~`"), "{homeless:?}");
+    let without_home = refused(file, &[], &[]);
+    assert!(without_home.len() == 1 && without_home[0].contains("cannot expand `~`"), "{without_home:?}");
 }
 
 #[test]
@@ -253,8 +253,8 @@ fn the_default_data_directory_depends_on_the_user_and_the_service() {
     assert_eq!(place(true, &[("STATE_DIRECTORY", "/var/lib/squall-a")]).unwrap(), "/var/lib/squall-a");
     assert_eq!(place(false, &[("HOME", "")]), None);
 
-    let homeless = load::<MasterConfig>(&Layers::default(), None).unwrap_err();
-    assert_eq!(homeless.iter().map(|error| error.code().to_string()).collect::<Vec<_>>(), ["SQ6007"]);
+    let without_home = load::<MasterConfig>(&Layers::default(), None).unwrap_err();
+    assert_eq!(without_home.iter().map(|error| error.code().to_string()).collect::<Vec<_>>(), ["SQ6007"]);
     let with_flag = Layers { flags: vec![("data_dir".into(), "/d".into())], ..Layers::default() };
     assert_eq!(load::<MasterConfig>(&with_flag, None).unwrap().config.data_dir(), Path::new("/d"));
 }

@@ -45,15 +45,15 @@ pub(crate) struct ClusterSnapshot<'a> {
 const FAR_BEHIND: u64 = 5_000;
 
 /// Returns the issues of all topologies, or of one, apart from failing processes and unplaced executors.
-pub(crate) fn of_topologies(
+pub(crate) fn topology_issues(
     state: &State,
     view: &View,
     now: UnixMillis,
     only: Option<&TopologyName>,
 ) -> Vec<v1::Concern> {
     let is_selected = |name: &str| only.is_none_or(|only| only.as_str() == name);
-    let of_slots = view.concerns.values().flatten().filter(|it| topology_of(it).is_some_and(is_selected));
-    let mut concerns: Vec<_> = of_slots.cloned().collect();
+    let slot_issues = view.concerns.values().flatten().filter(|it| topology_of(it).is_some_and(is_selected));
+    let mut concerns: Vec<_> = slot_issues.cloned().collect();
     concerns.extend(components::concerns(state, view, only));
     concerns.extend(progress::tuples(state, view, only));
     for topology in state.topologies().values().filter(|it| is_selected(it.name().as_str())) {
@@ -127,7 +127,7 @@ impl ClusterSnapshot<'_> {
     }
 
     /// Reports slots whose process keeps failing or cannot start, and the workers' own issues.
-    fn of_slots(&self) -> Vec<v1::Concern> {
+    fn slot_issues(&self) -> Vec<v1::Concern> {
         let Some(view) = self.view else { return Vec::new() };
         // Slots of one version that fail with the same error share an issue.
         let mut seen = BTreeSet::new();
@@ -147,14 +147,15 @@ impl ClusterSnapshot<'_> {
             }
             Some(concern)
         };
-        let of_workers = view.concerns.values().flatten().filter(|it| topology_of(it).is_none());
-        self.slots().filter_map(failing).chain(of_workers.cloned()).collect()
+        let worker_issues = view.concerns.values().flatten().filter(|it| topology_of(it).is_none());
+        self.slots().filter_map(failing).chain(worker_issues.cloned()).collect()
     }
 
     /// Reports the issues of running topologies, changes that workers do not apply, and wrong clocks.
-    fn of_progress(&self) -> Vec<v1::Concern> {
+    fn progress_issues(&self) -> Vec<v1::Concern> {
         let Some(view) = self.view else { return recent(self.state, self.now, None) };
-        [of_topologies(self.state, view, self.now, None), progress::workers_behind(view), view.clocks.clone()].concat()
+        [topology_issues(self.state, view, self.now, None), progress::workers_behind(view), view.clocks.clone()]
+            .concat()
     }
 
     pub(crate) fn masters(&self) -> v1::MastersResponse {
@@ -191,17 +192,17 @@ impl ClusterSnapshot<'_> {
 
     /// Returns all health issues: the most severe first, and each cause before its consequences.
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
-        let mut concerns = self.of_masters();
+        let mut concerns = self.master_issues();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
-        concerns.extend(self.of_workers());
-        concerns.extend(self.of_slots());
-        concerns.extend(self.of_progress());
-        concerns.extend(self.of_executors());
+        concerns.extend(self.worker_issues());
+        concerns.extend(self.slot_issues());
+        concerns.extend(self.progress_issues());
+        concerns.extend(self.executor_issues());
         concerns.extend(self.state.topologies().values().filter_map(without_program));
-        concerns.extend(self.of_lost_blobs());
-        concerns.extend(self.of_blobs());
-        concerns.extend(self.of_plans());
-        concerns.extend(self.of_drains());
+        concerns.extend(self.lost_blob_issues());
+        concerns.extend(self.blob_issues());
+        concerns.extend(self.plan_issues());
+        concerns.extend(self.drain_issues());
         causes::order(Some(self.state), concerns)
     }
 
@@ -217,10 +218,10 @@ impl ClusterSnapshot<'_> {
         Some(self.raft.commit.get().saturating_sub(progress.matched.get()))
     }
 
-    fn of_masters(&self) -> Vec<v1::Concern> {
+    fn master_issues(&self) -> Vec<v1::Concern> {
         let mut concerns = Vec::new();
         if self.raft.role == Role::Removed {
-            concerns.push(self.of_removed_master());
+            concerns.push(self.removed_master_issue());
         } else if self.stale || self.raft.leader.is_none() {
             let cause =
                 "the masters have no leader: changes and rescheduling are unavailable; running topologies continue";
@@ -273,7 +274,7 @@ impl ClusterSnapshot<'_> {
         concerns
     }
 
-    fn of_removed_master(&self) -> v1::Concern {
+    fn removed_master_issue(&self) -> v1::Concern {
         let MasterIdentity { name, address, .. } = self.me;
         let cause =
             "this master is no longer a member of its cluster: it was removed, or the cluster was recovered without it";
@@ -284,7 +285,7 @@ impl ClusterSnapshot<'_> {
         red(format!("master {name}"), codes::MASTER_REMOVED, cause, next_step)
     }
 
-    fn of_workers(&self) -> Vec<v1::Concern> {
+    fn worker_issues(&self) -> Vec<v1::Concern> {
         let Some(view) = self.view else { return Vec::new() };
         let concern = |(name, seen): (&WorkerName, &WorkerView)| {
             let in_use = self.state.slots_on(name).next().is_some();
@@ -328,7 +329,7 @@ impl ClusterSnapshot<'_> {
     }
 
     /// Reports unplaced executors, with one issue for each topology and reason.
-    fn of_executors(&self) -> Vec<v1::Concern> {
+    fn executor_issues(&self) -> Vec<v1::Concern> {
         let mut concerns = Vec::new();
         for topology in self.state.topologies().values() {
             let Some(assignment) = topology.assignment() else { continue };
@@ -352,7 +353,7 @@ impl ClusterSnapshot<'_> {
     }
 
     /// Reports packages that no master has. This follows a restore, because backups contain no packages.
-    fn of_lost_blobs(&self) -> Vec<v1::Concern> {
+    fn lost_blob_issues(&self) -> Vec<v1::Concern> {
         let needed = self.state.lost_blobs().filter_map(|(id, blob)| Some((id, blob.used_by.first()?)));
         let concern = |(id, (name, version)): (squall_types::cluster::BlobId, &(TopologyName, TopologyVersion))| {
             let cause = format!("no master has package {}, which {name}@{version} needs", id.short());
@@ -362,7 +363,7 @@ impl ClusterSnapshot<'_> {
         needed.map(concern).collect()
     }
 
-    fn of_blobs(&self) -> Vec<v1::Concern> {
+    fn blob_issues(&self) -> Vec<v1::Concern> {
         let held = self.state.blobs().len() - self.state.lost_blobs().count();
         let concern = |(id, member): (&RaftId, &squall_control::Member)| {
             let missing = self.state.missing_blobs(*id).count();
@@ -381,7 +382,7 @@ impl ClusterSnapshot<'_> {
     }
 
     /// Reports each reason why a draining worker cannot be emptied.
-    fn of_drains(&self) -> Vec<v1::Concern> {
+    fn drain_issues(&self) -> Vec<v1::Concern> {
         let stuck = self.view.map_or(&[][..], |view| &view.stuck);
         let mut counts: BTreeMap<(&WorkerName, String), usize> = BTreeMap::new();
         for it in stuck {
@@ -396,7 +397,7 @@ impl ClusterSnapshot<'_> {
         counts.into_iter().map(concern).collect()
     }
 
-    fn of_plans(&self) -> Vec<v1::Concern> {
+    fn plan_issues(&self) -> Vec<v1::Concern> {
         let violations = self.view.map_or(&[][..], |view| &view.violations);
         let concern = |rule: &String| {
             let cause = format!("a plan was rejected because it violates a placement rule: {rule}");

@@ -90,7 +90,7 @@ fn a_topology_without_recent_metrics_of_its_current_process_is_not_green() {
         (View { reported: SlotReports::default(), ..well }, "its worker has not started it yet"),
         (View::default(), "no leader has heard from its worker"),
     ] {
-        let concerns = of_topologies(&history.state, &view, history.now, None);
+        let concerns = topology_issues(&history.state, &view, history.now, None);
         let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &view.reported);
         assert_eq!(convert::with_issues(summary, &concerns).health(), v1::Health::Amber, "{reason}");
         assert_eq!(concerns[0].cause, format!("slot w1/0 sends no metrics, so its state is unknown: {reason}"));
@@ -109,7 +109,7 @@ fn the_issue_of_a_slot_is_listed_once_and_counts_for_its_topology() {
     seen.concerns.insert(worker("w1"), vec![issue]);
     let expected = concern(v1::Health::Amber, "worker w1", "SQ8032");
     assert_eq!(health_issues(&history, &leading(&voters(1)), Some(&seen), false), [expected]);
-    let concerns = of_topologies(&history.state, &seen, history.now, Some(&topology("words")));
+    let concerns = topology_issues(&history.state, &seen, history.now, Some(&topology("words")));
     let summary = convert::summary(history.state.topology(&topology("words")).unwrap(), &seen.reported);
     assert_eq!(convert::with_issues(summary, &concerns).health(), v1::Health::Amber);
 }
@@ -285,7 +285,7 @@ fn a_topology_that_waits_for_another_ones_slot_is_amber() {
     history.submits("words", None);
     let blocked = vec![Blocked { topology: topology("words"), slot: slot("w1", 0), holder: topology("other") }];
     let view = View { blocked, ..View::default() };
-    let issues = |name| of_topologies(&history.state, &view, history.now, Some(&topology(name)));
+    let issues = |name| topology_issues(&history.state, &view, history.now, Some(&topology(name)));
     let [issue] = &issues("words")[..] else { panic!("expected one issue") };
     assert_eq!(issue.health(), v1::Health::Amber);
     assert!(issue.cause.contains("topology other holds slot w1/0") && issue.next_step.contains("worker w1"));

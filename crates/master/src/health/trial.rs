@@ -39,8 +39,8 @@ pub(crate) fn judge(state: &State, view: &View, name: &TopologyName, now: UnixMi
     let was_failing =
         before.components.iter().any(|(name, it)| it.is_spout && baseline(before, name, TUPLES) >= 1.0 - MARGIN);
     // Also excuse a version whose checkpoint is held for rejected records, because that delays all acks.
-    let is_excused = was_failing || old.has_checkpoints() && rejects_more(before, after);
-    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !is_excused)) {
+    let is_exempt = was_failing || old.has_checkpoints() && rejects_more(before, after);
+    if let Some(reason) = worse(before, after).or_else(|| blocked(new, after).filter(|_| !is_exempt)) {
         return Verdict::Worse(reason);
     }
     let is_steady = |slot: &SlotId| {

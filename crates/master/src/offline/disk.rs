@@ -32,7 +32,7 @@ pub(super) fn existing(offline: &Offline<'_>) -> Result<Option<OfflineDisk>, Off
 /// Opens the disk, and creates an empty log if it has none.
 pub(super) fn create(offline: &Offline<'_>) -> Result<OfflineDisk, OfflineError> {
     let data_dir = &offline.config.data_dir;
-    let failed = |source| OfflineError::NotMade { data_dir: data_dir.clone(), source };
+    let failed = |source| OfflineError::CreateDir { data_dir: data_dir.clone(), source };
     std::fs::create_dir_all(data_dir).map_err(failed)?;
     let disk = open(offline)?;
     File::open(data_dir).and_then(|folder| folder.sync_all()).map_err(failed)?;

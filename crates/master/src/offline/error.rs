@@ -52,7 +52,7 @@ pub enum OfflineError {
     },
     /// The data directory cannot be created.
     #[error("cannot create {}", data_dir.display())]
-    NotMade {
+    CreateDir {
         /// The data directory.
         data_dir: PathBuf,
         /// The I/O error.
@@ -98,7 +98,7 @@ impl OfflineError {
             Self::NothingToRecover { .. } => codes::NOTHING_TO_RECOVER,
             Self::ClusterAlive { .. } => codes::CLUSTER_LIVES,
             Self::OtherCluster { .. } => codes::OTHER_CLUSTER,
-            Self::NotMade { .. } | Self::NotKept { .. } => codes::STORE_FAILED,
+            Self::CreateDir { .. } | Self::NotKept { .. } => codes::STORE_FAILED,
             Self::Disk(error) => error.code(),
             Self::Log(reason) => reason.code(),
             Self::Packages(error) => error.code(),
@@ -124,7 +124,7 @@ impl OfflineError {
                  replace NAME`; to restore a backup, stop all masters first"
             ),
             Self::OtherCluster { .. } => "correct the list of masters, or use that cluster's disk or backup".to_owned(),
-            Self::NotMade { .. } | Self::NotKept { .. } => {
+            Self::CreateDir { .. } | Self::NotKept { .. } => {
                 "check the directory's permissions and the free disk space".to_owned()
             }
             Self::Disk(error) => error.next_step().to_owned(),

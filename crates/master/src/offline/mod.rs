@@ -37,7 +37,7 @@ pub struct Offline<'a> {
 
 /// The result of starting a new cluster epoch on a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Begun {
+pub struct EpochStarted {
     /// The cluster.
     pub cluster: ClusterId,
     /// The cluster's new epoch.
@@ -89,7 +89,7 @@ impl Offline<'_> {
     /// # Errors
     /// Fails if the backup cannot be read, if the disk has a cluster, is in use or is damaged, or if the cluster has a
     /// leader.
-    pub async fn restore(&self, backup: &[u8]) -> Result<Begun, OfflineError> {
+    pub async fn restore(&self, backup: &[u8]) -> Result<EpochStarted, OfflineError> {
         let state = State::decode(backup, Supported::newest()).map_err(OfflineError::NotABackup)?;
         let there = disk::existing(self)?;
         if let Some(there) = &there {
@@ -120,7 +120,7 @@ impl Offline<'_> {
     ///
     /// # Errors
     /// Fails as [`survey`](Self::survey) does, or if the disk cannot be written.
-    pub async fn recover(&self) -> Result<Begun, OfflineError> {
+    pub async fn recover(&self) -> Result<EpochStarted, OfflineError> {
         let (found, _) = self.look().await?;
         let kept = found.disk.back_up(self)?;
         let mut begun = self.begin(found, RecoveryKind::Recovered).await?;
@@ -152,13 +152,13 @@ impl Offline<'_> {
     }
 
     /// Replaces the disk's log with the initial state of the new epoch.
-    async fn begin(&self, found: Found, by: RecoveryKind) -> Result<Begun, OfflineError> {
+    async fn begin(&self, found: Found, by: RecoveryKind) -> Result<EpochStarted, OfflineError> {
         let Found { disk, members: before, term, state, latest_epoch } = found;
         let (name, address) = (self.name(), self.address());
         let id = RaftId::new(self.env.random.number() | 1).expect("an odd number is not 0");
         let packages = packages(self, &state).await?;
         let known_until = state.now();
-        let birth = NewEpoch {
+        let new_epoch = NewEpoch {
             by,
             at: self.env.clock.now(),
             random: u128::from_le_bytes(self.env.random.bytes()),
@@ -168,11 +168,11 @@ impl Offline<'_> {
             packages: packages.here,
             latest_epoch,
         };
-        let state = state.into_new_epoch(birth);
+        let state = state.into_new_epoch(new_epoch);
         let identity = squall_raft::Identity { name: name.clone(), id, cluster: Some(state.cluster()) };
         let members = before.replaced_by(Member { id, name: name.clone(), address: address.clone() });
         disk.write(&recovery_batch(identity, members, state.encode(), state.revision(), term))?;
-        Ok(Begun {
+        Ok(EpochStarted {
             cluster: state.cluster(),
             epoch: state.epoch(),
             revision: state.revision(),

@@ -113,11 +113,11 @@ impl Flows {
 
     /// Describes each edge with back-pressure, one line each.
     pub(crate) fn waits(&self) -> Vec<String> {
-        let pairs = self.0.iter().flat_map(|(name, from)| self.takers(name).map(move |to| (name, from, to)));
+        let pairs = self.0.iter().flat_map(|(name, from)| self.consumers(name).map(move |to| (name, from, to)));
         pairs.filter_map(|(name, from, (taker, to))| from.waits_for(name, taker, to)).collect()
     }
 
-    fn takers(&self, name: &str) -> impl Iterator<Item = (&String, &Flow)> {
+    fn consumers(&self, name: &str) -> impl Iterator<Item = (&String, &Flow)> {
         self.0.iter().filter(move |(_, it)| it.from.contains(name))
     }
 }

@@ -2,7 +2,7 @@
 
 use squall_control::{Line, State, Supported};
 use squall_master::config::MasterConfig;
-use squall_master::offline::{Answers, Begun, Offline, OfflineError, Survey};
+use squall_master::offline::{Answers, EpochStarted, Offline, OfflineError, Survey};
 use squall_master::{Env, Secured};
 use squall_proto::{Failure, v1};
 use squall_types::codes;
@@ -20,7 +20,7 @@ async fn offline<T>(
     within(work(Offline { config, secured: &secured, env: &env, actor, origin })).await
 }
 
-async fn restore(config: &MasterConfig, backup: &[u8]) -> Result<Begun, OfflineError> {
+async fn restore(config: &MasterConfig, backup: &[u8]) -> Result<EpochStarted, OfflineError> {
     offline(config, async |offline| offline.restore(backup).await).await
 }
 
@@ -28,7 +28,7 @@ async fn survey(config: &MasterConfig) -> Result<Survey, OfflineError> {
     offline(config, async |offline| offline.survey().await).await
 }
 
-async fn recover(config: &MasterConfig) -> Result<Begun, OfflineError> {
+async fn recover(config: &MasterConfig) -> Result<EpochStarted, OfflineError> {
     offline(config, async |offline| offline.recover().await).await
 }
 

@@ -175,7 +175,7 @@ impl<M: StateMachine> Host<M> {
         machine.restore(index, &image.state).map_err(StopReason::Machine)?;
         machine.members_changed(index, &image.members);
         let damaged =
-            || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: store::Flaw::Content });
+            || StopReason::Storage(StorageError::Damaged { what: "the Raft log", flaw: store::Corruption::Content });
         let log = Log::restored(log).map_err(|_| damaged())?;
         Self::with(id, cluster, log, machine, Arc::new(image.members), retention, seed)
     }

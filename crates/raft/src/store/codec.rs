@@ -10,10 +10,10 @@ const CHECKSUM_BYTES: usize = 8;
 
 /// A kind of corruption in stored data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Flaw {
+pub enum Corruption {
     /// The record is truncated.
     #[error("truncated record")]
-    Short,
+    Truncated,
     /// The checksum does not match.
     #[error("checksum mismatch")]
     Checksum,
@@ -50,7 +50,7 @@ pub(super) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     with_checksum(bytes.expect("records are plain data, which postcard can always write"))
 }
 
-/// Returns a record that this release refuses as [`Flaw::Newer`].
+/// Returns a record that this release refuses as [`Corruption::Newer`].
 pub(super) fn newer_format_marker() -> Vec<u8> {
     with_checksum(vec![FORMAT + 1])
 }
@@ -60,18 +60,18 @@ fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Flaw> {
-    let (record, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Flaw::Short)?;
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Corruption> {
+    let (record, sum) = bytes.split_last_chunk::<CHECKSUM_BYTES>().ok_or(Corruption::Truncated)?;
     if xxh3_64(record) != u64::from_le_bytes(*sum) {
-        return Err(Flaw::Checksum);
+        return Err(Corruption::Checksum);
     }
-    let (&format, record) = record.split_first().ok_or(Flaw::Short)?;
+    let (&format, record) = record.split_first().ok_or(Corruption::Truncated)?;
     if format > FORMAT {
-        return Err(Flaw::Newer(format));
+        return Err(Corruption::Newer(format));
     }
     match postcard::take_from_bytes(record) {
         Ok((record, [])) => Ok(record),
-        _ => Err(Flaw::Content),
+        _ => Err(Corruption::Content),
     }
 }
 
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_distinguished_from_corruption() {
-        assert_eq!(decode::<Entry>(&newer_format_marker()), Err(Flaw::Newer(FORMAT + 1)));
+        assert_eq!(decode::<Entry>(&newer_format_marker()), Err(Corruption::Newer(FORMAT + 1)));
     }
 
     proptest! {

@@ -5,7 +5,7 @@ use std::io;
 use squall_types::cluster::MasterName;
 use squall_types::{Code, codes};
 
-use super::codec::Flaw;
+use super::codec::Corruption;
 
 /// An error that makes a master's Raft storage unusable.
 #[derive(Debug, thiserror::Error)]
@@ -17,7 +17,7 @@ pub enum StorageError {
         what: &'static str,
         /// The kind of corruption.
         #[source]
-        flaw: Flaw,
+        flaw: Corruption,
     },
     /// The data belongs to another master.
     #[error("the data directory belongs to master {found}, not {expected}")]
@@ -59,7 +59,7 @@ impl StorageError {
     /// Returns the stable error code.
     pub const fn code(&self) -> Code {
         match self {
-            Self::Damaged { flaw: Flaw::Newer(_), .. } | Self::Newer { .. } => codes::STORE_NEWER,
+            Self::Damaged { flaw: Corruption::Newer(_), .. } | Self::Newer { .. } => codes::STORE_NEWER,
             Self::Damaged { .. } => codes::STORE_DAMAGED,
             Self::OtherMaster { .. } => codes::STORE_OF_ANOTHER_MASTER,
             Self::Full(_) => codes::STORE_FULL,
@@ -72,7 +72,7 @@ impl StorageError {
     /// Returns advice for the operator.
     pub const fn next_step(&self) -> &'static str {
         match self {
-            Self::Damaged { flaw: Flaw::Newer(_), .. } | Self::Newer { .. } => {
+            Self::Damaged { flaw: Corruption::Newer(_), .. } | Self::Newer { .. } => {
                 "run the release that wrote the directory, or a newer one; this data cannot be downgraded"
             }
             Self::Damaged { .. } => REPLACE,
@@ -102,7 +102,7 @@ impl StorageError {
     pub(super) fn from_redb(error: impl Into<redb::Error>) -> Self {
         match error.into() {
             redb::Error::Io(error) => Self::from_io(error),
-            redb::Error::Corrupted(_) => Self::Damaged { what: "the Raft log", flaw: Flaw::Database },
+            redb::Error::Corrupted(_) => Self::Damaged { what: "the Raft log", flaw: Corruption::Database },
             redb::Error::DatabaseAlreadyOpen => Self::InUse,
             redb::Error::UpgradeRequired(found) => {
                 Self::Newer { found: u64::from(found), known: u64::from(super::codec::FORMAT) }

@@ -10,7 +10,7 @@ mod writer;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{ClusterId, MasterName, RaftId, Revision, Term};
 
-pub use self::codec::Flaw;
+pub use self::codec::Corruption;
 pub use self::error::StorageError;
 pub use self::redb::RedbDisk;
 pub use self::writer::{Pause, Writer};
@@ -219,22 +219,22 @@ impl Log {
         let is_consecutive =
             self.entries.windows(2).all(|pair| pair[1].index == pair[0].index + 1 && pair[1].term >= pair[0].term);
         if !is_consecutive {
-            return damaged(codec::Flaw::Gap);
+            return damaged(codec::Corruption::Gap);
         }
         let first = self.entries.first().map_or(self.snapshot.index + 1, |entry| entry.index);
         let last = self.entries.last().map_or(self.snapshot.index, |entry| entry.index);
         let reaches = first <= self.snapshot.index + 1 && self.snapshot.index <= last;
         if !reaches || self.snapshot.index == 0 {
-            return damaged(codec::Flaw::Gap);
+            return damaged(codec::Corruption::Gap);
         }
         if !self.snapshot.conf.is_valid() {
-            return damaged(codec::Flaw::Content);
+            return damaged(codec::Corruption::Content);
         }
         if self.hard.commit < self.snapshot.index || self.hard.commit > last {
-            return damaged(codec::Flaw::Commit { commit: self.hard.commit, last });
+            return damaged(codec::Corruption::Commit { commit: self.hard.commit, last });
         }
         if self.entries.last().is_some_and(|entry| entry.term > self.hard.term) {
-            return damaged(codec::Flaw::Term);
+            return damaged(codec::Corruption::Term);
         }
         Ok(())
     }

@@ -123,7 +123,7 @@ impl Collector<'_> {
     }
 
     fn anchor_to<'t>(&mut self, stream: StreamHandle, index: usize, tokens: impl IntoIterator<Item = &'t Token>) {
-        if !self.outputs.has_takers(stream) {
+        if !self.outputs.has_subscribers(stream) {
             return;
         }
         let mut anchors = Vec::new();

@@ -63,7 +63,7 @@ impl Fencing {
     }
 
     /// Records the latest assignment version. Not called for assignments that migrate tasks away.
-    pub(crate) fn knows(&self, version: u64) {
+    pub(crate) fn record_version(&self, version: u64) {
         self.process.version.fetch_max(version, Ordering::AcqRel);
     }
 }
@@ -75,7 +75,7 @@ mod tests {
     fn token(version: u64, incarnation: u64) -> FencingToken {
         let fencing = Fencing::default();
         fencing.set_incarnation(incarnation);
-        fencing.knows(version);
+        fencing.record_version(version);
         fencing.token()
     }
 
@@ -92,19 +92,19 @@ mod tests {
     fn a_migrated_task_has_the_greater_token_even_before_its_assignment_arrives() {
         let (source_slot, taker) = (Fencing::default(), Fencing::default());
         source_slot.set_incarnation(900);
-        source_slot.knows(4);
+        source_slot.record_version(4);
         taker.set_incarnation(2);
-        taker.knows(3);
+        taker.record_version(3);
         assert!(taker.since(5).token() > source_slot.token());
-        taker.knows(6);
+        taker.record_version(6);
         assert_eq!(taker.since(5).token(), taker.token(), "the change is over");
     }
 
     #[test]
     fn a_token_never_decreases() {
         let fencing = Fencing::default();
-        fencing.knows(5);
-        fencing.knows(4);
+        fencing.record_version(5);
+        fencing.record_version(4);
         fencing.set_incarnation(2);
         assert_eq!(fencing.token(), token(5, 2));
     }

@@ -173,12 +173,12 @@ impl LateRows {
         reason: &str,
     ) {
         let reason = format!("the row is late: {reason}");
-        if out.watermark_floor().is_none() && !out.is_behind() && !out.outputs.has_takers(self.stream) {
+        if out.watermark_floor().is_none() && !out.is_behind() && !out.outputs.has_subscribers(self.stream) {
             return out.reject_row(fields, row, reason);
         }
         let rejects = out.outputs.rejects.first().filter(|(rejecter, _)| rejecter.on_error() == OnError::Reject);
         let streams = [self.stream].into_iter().chain(rejects.map(|(_, stream)| *stream));
-        let read = { streams }.find(|stream| out.outputs.has_takers(*stream));
+        let read = { streams }.find(|stream| out.outputs.has_subscribers(*stream));
         if !self.tally.record(at, out.row_watermark(), out.run.behind, read.is_some()) {
             return out.fail();
         }

@@ -140,7 +140,7 @@ impl<Id> SpoutCollector<'_, Id> {
 
     /// Returns `true` if the stream has a subscriber.
     pub(crate) fn has_readers(&self, stream: StreamHandle) -> bool {
-        matches!(&self.sink, Sink::Lane(lane) if lane.outputs.has_takers(stream))
+        matches!(&self.sink, Sink::Lane(lane) if lane.outputs.has_subscribers(stream))
     }
 
     #[inline]

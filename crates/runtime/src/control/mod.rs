@@ -205,7 +205,7 @@ impl Control {
     }
 
     /// Registers a lane to be woken on every change.
-    pub fn enlist(&self, lane: Arc<dyn Notify>) {
+    pub fn register_lane(&self, lane: Arc<dyn Notify>) {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner).push(lane);
     }
 

@@ -20,7 +20,7 @@ use super::orders::Orders;
 use super::port::Port;
 use super::service::Attached;
 use super::store::{Call, Relay};
-use super::{Build, Ended, HostError, LiveSlot, Setup, Turn, stats};
+use super::{Build, ControllerChange, Ended, HostError, LiveSlot, Setup, stats};
 use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
 use crate::{Membership, Monitor, Options, Slot, Traffic};
@@ -182,14 +182,14 @@ impl<'a> Control<'a> {
                 self.relay.disconnect();
             }
             Event::Controller(next_event) => match self.controller.take(next_event)? {
-                Some(Turn::Runs { acceptor, monitor }) => {
+                Some(ControllerChange::Runs { acceptor, monitor }) => {
                     self.live.set(monitor.clone());
                     self.monitor = Some(monitor);
                     if let (Some(port), Some(acceptor)) = (&self.port, acceptor) {
                         port.set_acceptor(acceptor);
                     }
                 }
-                Some(Turn::Ended(ended)) => {
+                Some(ControllerChange::Ended(ended)) => {
                     if ended == Ended::Hung {
                         self.send_beat();
                     }

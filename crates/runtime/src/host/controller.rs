@@ -12,7 +12,7 @@ use squall_proto::{internal, v1};
 use squall_types::cluster::{AssignmentVersion, Placement, Revision};
 
 use super::generations::{self, Generations, Setup};
-use super::{Ended, Part, Turn, Wanted};
+use super::{ControllerChange, Ended, Part, Wanted};
 use crate::health::{Health, Issue, Stage};
 use crate::transport::Acceptor;
 use crate::{Applied, DeliveryStats, Misread, Slot, StartError};
@@ -242,10 +242,10 @@ impl SlotController {
     ///
     /// # Errors
     /// Fails if the topology cannot start or apply a placement.
-    pub fn take(&mut self, next_event: ControllerEvent) -> Result<Option<Turn>, StartError> {
+    pub fn take(&mut self, next_event: ControllerEvent) -> Result<Option<ControllerChange>, StartError> {
         match next_event.0 {
             Event::Started(started) => return Ok(Some(self.started(started?))),
-            Event::Applied(slot, applied) => return Ok(self.applied(slot, applied?).map(Turn::Ended)),
+            Event::Applied(slot, applied) => return Ok(self.applied(slot, applied?).map(ControllerChange::Ended)),
             Event::Finished => {
                 tracing::info!("all spouts are done");
                 if let State::Running { spouts, .. } = &mut self.state {
@@ -264,7 +264,11 @@ impl SlotController {
             }
             Event::Upgraded(result) => self.upgrade.done(result),
             Event::Stopped(stats) => {
-                return Ok(Some(Turn::Ended(if stats.hung.is_empty() { Ended::Whole } else { Ended::Hung })));
+                return Ok(Some(ControllerChange::Ended(if stats.hung.is_empty() {
+                    Ended::Whole
+                } else {
+                    Ended::Hung
+                })));
             }
         }
         Ok(None)
@@ -293,7 +297,7 @@ impl SlotController {
         }
     }
 
-    fn started(&mut self, slot: Box<Slot>) -> Turn {
+    fn started(&mut self, slot: Box<Slot>) -> ControllerChange {
         tracing::info!("running");
         let (acceptor, monitor, spouts) = (slot.acceptor(), slot.monitor(), Spouts::of(&slot));
         if let State::Starting { placement, .. } = &self.state {
@@ -304,7 +308,7 @@ impl SlotController {
             // Applies the orders that arrived while components were being prepared.
             None => self.follow(),
         }
-        Turn::Runs { acceptor, monitor }
+        ControllerChange::Runs { acceptor, monitor }
     }
 
     fn applied(&mut self, slot: Box<Slot>, applied: Applied) -> Option<Ended> {

@@ -33,7 +33,7 @@ pub use desired::{Part, Wanted};
 pub use error::{HostError, Misfit};
 pub use generations::Setup;
 pub use live::LiveSlot;
-pub use outcome::{Ended, Turn};
+pub use outcome::{ControllerChange, Ended};
 
 use crate::Program;
 use control::Control;

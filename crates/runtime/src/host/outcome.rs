@@ -15,7 +15,7 @@ pub enum Ended {
 }
 
 /// A change that the controller reports to its caller.
-pub enum Turn {
+pub enum ControllerChange {
     /// The topology has started.
     Runs {
         /// The acceptor for peer connections.

@@ -175,7 +175,7 @@ impl Chain {
 
     /// Counts a batch's rows and looks up its sender. Call this once for each batch, before any other method gets it.
     #[inline]
-    pub fn meet(&mut self, batch: &Batch) {
+    pub fn begin_batch(&mut self, batch: &Batch) {
         self.nodes[0].metrics.take_rows(batch.input, batch.rows);
         let intake = &mut self.intakes[usize::from(batch.input)];
         if usize::from(batch.sender) >= intake.senders.len() {
@@ -183,7 +183,7 @@ impl Chain {
         }
     }
 
-    /// Returns the tasks of a sender that [`meet`](Self::meet) has looked up.
+    /// Returns the tasks of a sender that [`begin_batch`](Self::begin_batch) has looked up.
     pub fn senders(&self, input: u16, sender: u16) -> &[TaskId] {
         &self.intakes[usize::from(input)].senders[usize::from(sender)]
     }
@@ -588,7 +588,7 @@ impl Chain {
     }
 
     /// Returns `true` if all bolt tasks have moved away.
-    pub fn is_deserted(&self) -> bool {
+    pub fn has_no_tasks(&self) -> bool {
         self.nodes.iter().all(|node| node.tasks.iter().all(TaskCell::is_gone))
     }
 

@@ -9,7 +9,7 @@ use squall_engine::groups::KeyGroups;
 use squall_engine::hash::key_hash;
 use squall_engine::state::{StateStore, TimeDomain};
 use squall_state::{StoredError, TaskState};
-use squall_types::topology::{Checked, Keying, groups_dealt};
+use squall_types::topology::{Checked, Keying, key_groups_of_task};
 use squall_types::{Code, Mark, TaskId, Timestamp, Value};
 
 use super::StartError;
@@ -161,7 +161,7 @@ impl<H: Head> Lane<H> {
             }
             let (task, (component, position)) = (cell.info.task, checkpoints.locate(cell.info.task));
             let groups = KeyGroups::new(topology.topology().key_groups, topology.tasks_of(component).count());
-            let own = groups_dealt(groups.groups(), groups.tasks(), position);
+            let own = key_groups_of_task(groups.groups(), groups.tasks(), position);
             let group_of = |key: &[Value]| {
                 let group = groups.group_of(key_hash(key, &Vec::from_iter((0_u16..).take(key.len()))));
                 own.contains(&group.get()).then_some(group)

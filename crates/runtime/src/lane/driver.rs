@@ -543,6 +543,6 @@ impl<H: Head> Lane<H> {
         self.chain.take_returns();
         self.send(FlushPolicy::All).await;
         tasks.into_iter().for_each(|task| self.transfer.mailbox.report(LaneEvent::Released(task)));
-        head_is_gone && self.chain.is_deserted()
+        head_is_gone && self.chain.has_no_tasks()
     }
 }

@@ -31,7 +31,7 @@ impl BatchInput {
         let batch = self.inbox.take()?;
         self.bytes = batch.bytes();
         if !matches!(batch.mark, Some(Mark::Ended(_))) {
-            chain.meet(&batch);
+            chain.begin_batch(&batch);
             chain.nodes[0].metrics.keys.offer(&batch, chain.now_ns());
         }
         Some(batch)

@@ -514,9 +514,9 @@ impl Node {
 }
 
 /// A placeholder for the bolt of a task that has moved away.
-struct Gone;
+struct MovedBolt;
 
-impl Bolt for Gone {
+impl Bolt for MovedBolt {
     fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> crate::api::Result {
         Err(Failure::from("the task runs elsewhere"))
     }
@@ -530,7 +530,7 @@ impl Node {
         self.restarting -= usize::from(cell.restart_at.take().is_some());
         cell.gone = true;
         cell.state.clear();
-        let bolt = std::mem::replace(&mut cell.bolt, Box::new(Gone));
+        let bolt = std::mem::replace(&mut cell.bolt, Box::new(MovedBolt));
         // Dropping the bolt also runs user code.
         let dropped = catch_unwind(AssertUnwindSafe(|| drop(bolt)));
         for panic in [ended.err(), dropped.err()].into_iter().flatten() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_engine::nearness::Nearness;
-use squall_engine::shuffle::Dealer;
+use squall_engine::shuffle::Shuffler;
 use squall_state::{Pool, PoolOptions, TaskState};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::{Fields, Grouping, Keying, NotKeyed};
@@ -216,7 +216,7 @@ impl Notify for Woken {
 #[test]
 fn a_cycle_holds_spouts_above_its_limit_and_wakes_them_once_it_is_half_empty() {
     let (control, woken) = (Control::new(10), Arc::new(Woken(AtomicU64::new(0))));
-    control.enlist(woken.clone());
+    control.register_lane(woken.clone());
     for (rows, held, wakes) in
         [(10, false, 0), (1, true, 0), (-5, true, 0), (-1, false, 1), (-5, false, 1), (11, true, 1)]
     {
@@ -228,7 +228,7 @@ fn a_cycle_holds_spouts_above_its_limit_and_wakes_them_once_it_is_half_empty() {
 #[test]
 fn a_full_disk_holds_spouts_and_is_an_issue_until_it_has_room() {
     let (control, woken) = (Control::new(10), Arc::new(Woken(AtomicU64::new(0))));
-    control.enlist(woken.clone());
+    control.register_lane(woken.clone());
     control.set_full_disk(Some("no space in /data"));
     assert!(control.holds_spouts() && control.health.issues()[0].cause.ends_with("has room: no space in /data"));
     control.set_full_disk(None);
@@ -324,7 +324,7 @@ async fn a_barrier_leaves_a_chain_behind_the_rows_before_it_once_every_sender_ha
         Clock::system(),
     );
     let control = Arc::new(Control::new(1));
-    control.enlist(inbox.clone());
+    control.register_lane(inbox.clone());
     control.set_phase(Phase::Active);
     let mailbox = Arc::new(Mailbox::new(LaneNumber(0), inbox.clone(), tokio::sync::mpsc::unbounded_channel().0));
     let marks = Marks::new(vec![Some(WatermarkSources { lanes: 2, tasks: Vec::new() })]);
@@ -386,7 +386,7 @@ fn rows_for_an_unplaced_task_wait_until_it_is_placed() {
 fn a_shuffle_redistributes_the_buffered_rows_of_a_lost_task() {
     let (one, two) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
     let both = routing(&[(2, &one, 0), (3, &two, 0)]);
-    let mut outputs = outputs_over(edge_to(&both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
+    let mut outputs = outputs_over(edge_to(&both, Router::Shuffle(Shuffler::new(1)), &[2, 3]));
     let (mut acks, _) = acks();
     append(&mut outputs, 6);
     outputs.route(1, &mut acks, false, |_, _| ());
@@ -411,7 +411,7 @@ fn a_shuffle_diverts_rows_from_a_full_inbox_but_not_their_mark() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let (one, two) = (small(), small());
     let both = routing(&[(2, &one, 0), (3, &two, 7)]);
-    let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
+    let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Shuffler::new(1)), &[2, 3]));
     let emit = |outputs: &mut Outputs, rows: usize| {
         append(outputs, rows);
         outputs.route(1, &mut acks().0, false, |_, _| ());
@@ -442,7 +442,7 @@ fn a_sender_is_woken_only_when_a_waiting_batch_fits() {
     let small = || Arc::new(Inbox::new(Bound { rows: 4, ..Bound::DEFAULT }));
     let inboxes = [small(), small()];
     let both = routing(&[(2, &inboxes[0], 0), (3, &inboxes[1], 0)]);
-    let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Dealer::new(1)), &[2, 3]));
+    let mut outputs = outputs_over(edge_of(&[1, 4], &both, Router::Shuffle(Shuffler::new(1)), &[2, 3]));
     for _ in 0..3 {
         append(&mut outputs, 2);
         outputs.route(1, &mut acks().0, false, |_, _| ());
@@ -466,7 +466,7 @@ fn a_sender_is_woken_only_when_a_waiting_batch_fits() {
 fn buffered_rows_are_sent_when_a_second_receiver_is_added() {
     let (one, two) = (Arc::new(Inbox::new(Bound::DEFAULT)), Arc::new(Inbox::new(Bound::DEFAULT)));
     let alone = routing(&[(2, &one, 0)]);
-    let mut outputs = outputs_over(edge_to(&alone, Router::Shuffle(Dealer::new(1)), &[2, 3]));
+    let mut outputs = outputs_over(edge_to(&alone, Router::Shuffle(Shuffler::new(1)), &[2, 3]));
     let (mut acks, _) = acks();
     append(&mut outputs, 3);
     let mut copies = 0;

@@ -119,7 +119,7 @@ impl<S: Spout> ThreadedSpout<S> {
         Self { make, owner, link, rest: None, ids: Vec::new(), drains: false }
     }
 
-    fn take_made(&mut self) -> Option<(CallOutput<S::Id>, usize)> {
+    fn take_output(&mut self) -> Option<(CallOutput<S::Id>, usize)> {
         if let Some(rest) = self.rest.take() {
             return Some(rest);
         }
@@ -162,7 +162,7 @@ impl<S: Spout> Spout for ThreadedSpout<S> {
 
     fn next(&mut self, out: &mut SpoutCollector<'_, S::Id>) -> Result<Next> {
         self.link.lock().capacity = out.room;
-        let Some((mut made, mut row)) = self.take_made() else {
+        let Some((mut made, mut row)) = self.take_output() else {
             return Ok(match self.owner.metrics.thread_since() {
                 _ if !self.drains => Next::Wait,
                 Some(since_ns) if out.clock.now_ns().saturating_sub(since_ns) >= BLOCKED_NS => Next::Done,

@@ -47,9 +47,9 @@ struct Sample {
 
 /// Text that refuses to grow beyond [`LONGEST`], so that formatting a large key stops early.
 #[derive(Default)]
-struct Short(String);
+struct BoundedText(String);
 
-impl fmt::Write for Short {
+impl fmt::Write for BoundedText {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let fits = &text[..text.floor_char_boundary(LONGEST - self.0.len())];
         self.0.push_str(fits);
@@ -85,7 +85,7 @@ impl KeySamples {
         let Some(positions) = positions.filter(|it| !it.is_empty()) else { return };
         // Pick a pseudo-random row, because a fixed one would be biased if keys arrive in a pattern.
         let row = (now_ns.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % batch.rows as usize;
-        let mut key = Short::default();
+        let mut key = BoundedText::default();
         let mut values = positions.iter().filter_map(|position| batch.row(row).get(*position)).enumerate();
         // An error means that the key was cut short.
         let _ = values.try_for_each(|(index, value)| write!(key, "{}{value:?}", if index == 0 { "" } else { ", " }));

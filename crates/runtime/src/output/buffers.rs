@@ -102,7 +102,7 @@ pub struct Chosen {
 /// # Panics
 /// Panics if a chosen target does not exist, or the numbers of values or anchors do not match the rows.
 #[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
-pub fn deal<const SINGLE: bool, const TRACKED: bool>(
+pub fn distribute<const SINGLE: bool, const TRACKED: bool>(
     values: &mut Vec<Value>,
     width: usize,
     anchors: &[Anchor],
@@ -112,16 +112,16 @@ pub fn deal<const SINGLE: bool, const TRACKED: bool>(
     let width = if SINGLE { 1 } else { width };
     assert_eq!(values.len(), width * chosen.len(), "each row has its values");
     assert!(!TRACKED || anchors.len() == chosen.len(), "each row has its anchor");
-    targets.iter_mut().for_each(|target| target.dealt = 0);
-    chosen.iter().for_each(|to| targets[usize::from(to.target)].dealt += 1);
-    for Target { batch, dealt, .. } in &mut *targets {
-        let rows = *dealt as usize;
+    targets.iter_mut().for_each(|target| target.assigned_rows = 0);
+    chosen.iter().for_each(|to| targets[usize::from(to.target)].assigned_rows += 1);
+    for Target { batch, assigned_rows, .. } in &mut *targets {
+        let rows = *assigned_rows as usize;
         make_room(&mut batch.values, rows * width);
         make_room(&mut batch.routes, rows);
         if TRACKED {
             make_room(&mut batch.anchors, rows);
         }
-        batch.rows += *dealt;
+        batch.rows += *assigned_rows;
     }
     // SAFETY: a length of 0 is within the capacity and needs no initialised values. The loop below takes ownership of
     // all values.
@@ -210,7 +210,7 @@ mod tests {
         (values, (1..=count as u64).map(anchor).collect())
     }
 
-    fn deal_any(
+    fn distribute_any(
         width: usize,
         tracked: bool,
         values: &mut Vec<Value>,
@@ -219,10 +219,10 @@ mod tests {
         all: &mut [Target],
     ) {
         match (width, tracked) {
-            (1, false) => deal::<true, false>(values, 1, &[], to, all),
-            (1, true) => deal::<true, true>(values, 1, anchors, to, all),
-            (_, false) => deal::<false, false>(values, width, &[], to, all),
-            (_, true) => deal::<false, true>(values, width, anchors, to, all),
+            (1, false) => distribute::<true, false>(values, 1, &[], to, all),
+            (1, true) => distribute::<true, true>(values, 1, anchors, to, all),
+            (_, false) => distribute::<false, false>(values, width, &[], to, all),
+            (_, true) => distribute::<false, true>(values, width, anchors, to, all),
         }
     }
 
@@ -232,7 +232,7 @@ mod tests {
             chosen in proptest::collection::vec((0_u16..5, any::<u16>()), 0..60),
             (width, tracked, runs) in (0_usize..4, any::<bool>(), 1_usize..4),
         ) {
-            let (mut dealt, mut pushed) = (targets(5), targets(5));
+            let (mut distributed, mut pushed) = (targets(5), targets(5));
             let mut buffer = Vec::new();
             for _ in 0..runs {
                 let (values, anchors) = rows(chosen.len(), width);
@@ -244,14 +244,14 @@ mod tests {
                     target.push(tracked.then(|| anchors[row]), Some(to.route));
                 }
                 buffer.extend(values);
-                deal_any(width, tracked, &mut buffer, &anchors, &to, &mut dealt);
+                distribute_any(width, tracked, &mut buffer, &anchors, &to, &mut distributed);
                 prop_assert!(buffer.is_empty());
             }
-            for (Target { batch: dealt, .. }, Target { batch: pushed, .. }) in dealt.iter().zip(&pushed) {
-                prop_assert_eq!(dealt.rows, pushed.rows);
-                prop_assert_eq!(&dealt.values, &pushed.values);
-                prop_assert_eq!(&dealt.anchors, &pushed.anchors);
-                prop_assert_eq!(&dealt.routes, &pushed.routes);
+            for (Target { batch: distributed, .. }, Target { batch: pushed, .. }) in distributed.iter().zip(&pushed) {
+                prop_assert_eq!(distributed.rows, pushed.rows);
+                prop_assert_eq!(&distributed.values, &pushed.values);
+                prop_assert_eq!(&distributed.anchors, &pushed.anchors);
+                prop_assert_eq!(&distributed.routes, &pushed.routes);
             }
         }
     }
@@ -261,7 +261,7 @@ mod tests {
         let (items, mut values) = counted(10);
         let mut all = targets(2);
         let chosen: Vec<_> = (0..10).map(|row| Chosen { target: row % 2, route: Route::FIRST }).collect();
-        deal::<true, false>(&mut values, 1, &[], &chosen, &mut all);
+        distribute::<true, false>(&mut values, 1, &[], &chosen, &mut all);
         assert_eq!(Arc::strong_count(&items), 11);
         drop(all);
         assert_eq!(Arc::strong_count(&items), 1);
@@ -270,14 +270,14 @@ mod tests {
     #[test]
     #[should_panic(expected = "each row has its values")]
     fn rows_without_values_are_refused() {
-        deal::<true, false>(&mut vec![], 1, &[], &[Chosen { target: 0, route: Route::FIRST }], &mut targets(1));
+        distribute::<true, false>(&mut vec![], 1, &[], &[Chosen { target: 0, route: Route::FIRST }], &mut targets(1));
     }
 
     #[test]
     #[should_panic(expected = "index out of bounds")]
     fn a_target_that_does_not_exist_is_refused_before_anything_is_moved() {
         let chosen = [Chosen { target: 1, route: Route::FIRST }];
-        deal::<true, false>(&mut vec![Value::Null], 1, &[], &chosen, &mut targets(1));
+        distribute::<true, false>(&mut vec![Value::Null], 1, &[], &chosen, &mut targets(1));
     }
 
     #[test]

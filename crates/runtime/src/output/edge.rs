@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use squall_engine::nearness::dealt_to;
-use squall_engine::shuffle::{Dealer, Load};
+use squall_engine::nearness::balanced_tasks;
+use squall_engine::shuffle::{Load, Shuffler};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::Grouping;
 use squall_types::{Batch, KeyGroup, Mark, Route, TaskId, Value};
@@ -190,7 +190,7 @@ impl Edge {
             return (0..number(tasks.len())).collect();
         }
         let near: Vec<_> = tasks.iter().map(|task| routing.to(*task).map(|way| way.nearness)).collect();
-        let among = dealt_to(grouping, routing.is_local(*component), &near);
+        let among = balanced_tasks(grouping, routing.is_local(*component), &near);
         // If no task has a route, rows wait until one does.
         if among.is_empty() { vec![0] } else { among }
     }
@@ -223,7 +223,7 @@ impl Edge {
         // Never reset this flag, because waiting rows may already have routes, and sending a route is always valid.
         self.routed |= self.router.is_keyed() || self.subscribed.sources.len() > 1 || shared;
         if let Router::Shuffle(dealer) = &mut self.router {
-            *dealer = Dealer::starting_at(receivers.len(), usize::from(self.subscribed.lane.0) % receivers.len());
+            *dealer = Shuffler::starting_at(receivers.len(), usize::from(self.subscribed.lane.0) % receivers.len());
         }
         self.by_group = self.router.groups().map_or_else(Box::default, |groups| {
             let chosen = |group| {

@@ -116,13 +116,13 @@ impl Heads {
     #[cold]
     fn settle_each(&mut self, acks: &mut AckOut) {
         self.failed.sort_by_key(|(head, _)| *head);
-        let fate = |head: u32| {
+        let outcome_of = |head: u32| {
             let first = self.failed.partition_point(|(of, _)| *of < head);
             self.failed.get(first).filter(|(of, _)| *of == head).map(|(_, error)| error)
         };
         let firsts = self.anchors.iter().enumerate().map(|(head, anchor)| (head as u32, *anchor));
         for (head, anchor) in firsts.chain(self.more.iter().copied()) {
-            match fate(head) {
+            match outcome_of(head) {
                 Some(error) => acks.fail(anchor.root, error.clone()),
                 None => acks.ack(anchor),
             }

@@ -121,11 +121,11 @@ impl OutStream {
 
     /// Counts the rows that go to chained bolts as sent.
     fn count_chained(&self, count: &mut impl FnMut(u16, u64)) {
-        let takers = self.chained.len() as u64;
-        if takers > 0 && self.sources.is_empty() {
-            count(0, takers * u64::from(self.rows));
-        } else if takers > 0 {
-            self.sources.iter().for_each(|source| count(*source, takers));
+        let subscribers = self.chained.len() as u64;
+        if subscribers > 0 && self.sources.is_empty() {
+            count(0, subscribers * u64::from(self.rows));
+        } else if subscribers > 0 {
+            self.sources.iter().for_each(|source| count(*source, subscribers));
         }
     }
 
@@ -409,7 +409,7 @@ impl Outputs {
     }
 
     /// Returns `true` if the stream has a subscriber.
-    pub fn has_takers(&self, handle: StreamHandle) -> bool {
+    pub fn has_subscribers(&self, handle: StreamHandle) -> bool {
         let takes = |stream: &OutStream| !stream.chained.is_empty() || !stream.edges.is_empty();
         self.streams.get(handle.index()).is_some_and(takes)
     }

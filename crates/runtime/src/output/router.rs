@@ -2,7 +2,7 @@
 
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::hash::key_hash;
-use squall_engine::shuffle::Dealer;
+use squall_engine::shuffle::Shuffler;
 use squall_types::{KeyGroup, TaskId, Value};
 
 /// A user-defined grouping that chooses the receiving tasks of each row.
@@ -27,7 +27,7 @@ pub trait CustomGrouping: Send {
 /// The way in which an edge selects a row's receiver.
 pub enum Router {
     /// Sends runs of rows to tasks chosen by load.
-    Shuffle(Dealer),
+    Shuffle(Shuffler),
     /// Sends each row to the owner of its key group.
     Fields {
         /// The positions of the key fields.

@@ -9,7 +9,7 @@ use squall_engine::hash::{key_hash, value_hash};
 use squall_types::{Anchor, Behind, KeyGroup, Route, Value};
 
 use super::acks::AckOut;
-use super::buffers::{Chosen, Moving, deal};
+use super::buffers::{Chosen, Moving, distribute};
 use super::edge::Edge;
 use super::outputs::OutStream;
 use super::router::Router;
@@ -158,7 +158,7 @@ fn move_rows<const TRACKED: bool, const SINGLE: bool>(
             targets[usize::from(to.target)].batch.heap_bytes += bytes;
         }
     }
-    deal::<SINGLE, TRACKED>(values, width, if TRACKED { &anchors[..rows] } else { &[] }, chosen, targets);
+    distribute::<SINGLE, TRACKED>(values, width, if TRACKED { &anchors[..rows] } else { &[] }, chosen, targets);
 }
 
 /// Moves rows in runs, each run to one task.

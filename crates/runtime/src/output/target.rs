@@ -111,7 +111,7 @@ pub struct Target {
     pub batch: Batch,
     pub since_ns: u64,
     /// The number of the current run's rows for this target, counted before any is moved.
-    pub dealt: u32,
+    pub assigned_rows: u32,
     /// The consumer's input. It is copied into each batch, like the sender's number and the row width below.
     pub input: u16,
     pub sender: u16,
@@ -137,7 +137,7 @@ impl Target {
             inbox,
             batch: Batch::default(),
             since_ns: u64::MAX,
-            dealt: 0,
+            assigned_rows: 0,
             input,
             sender,
             width,

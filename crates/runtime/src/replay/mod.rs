@@ -53,7 +53,7 @@ pub struct Replay<S: Spout> {
     called_by_ns: u64,
     ids: Vec<Option<S::Id>>,
     emits: Emits,
-    made: Vec<Made<S::Id>>,
+    made: Vec<EmittedRow<S::Id>>,
     /// The number of abandoned rows.
     given_up: u64,
     /// Set while draining. It holds the time at which the inner spout is due, in case the drain is cancelled.
@@ -82,7 +82,7 @@ struct Kept<Id> {
 }
 
 /// A row that the inner spout has just emitted.
-struct Made<Id> {
+struct EmittedRow<Id> {
     stream: StreamHandle,
     /// The receiver of a direct emit.
     to: Option<TaskId>,
@@ -211,7 +211,7 @@ impl<S: Spout> Replay<S> {
             if values.len() != schema.fields().len() {
                 return Err(EmitError::wrong_width(schema, values.len()).into());
             }
-            self.made.push(Made { stream, to, values, id });
+            self.made.push(EmittedRow { stream, to, values, id });
         }
         Ok(())
     }
@@ -219,7 +219,7 @@ impl<S: Spout> Replay<S> {
     fn keep(&mut self, out: &mut SpoutCollector<'_, ReplayId>) {
         let tracked = self.is_tracked();
         let instance = self.inner.instance();
-        for Made { stream, to, values, id } in self.made.drain(..) {
+        for EmittedRow { stream, to, values, id } in self.made.drain(..) {
             if !tracked {
                 out.emit_row_to(stream, to, Vec::from(values), None);
                 continue;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use squall_engine::edges::EdgeIds;
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::plan::Place as LanePlace;
-use squall_engine::shuffle::Dealer;
+use squall_engine::shuffle::Shuffler;
 use squall_state::{Pool, TaskState};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::{Component, Config, Execution, Grouping, Input, Kind};
@@ -117,7 +117,7 @@ impl Assembler {
         lanes
             .iter()
             .map(|lane| {
-                self.control.enlist(lane.mailbox.clone());
+                self.control.register_lane(lane.mailbox.clone());
                 let (future, entry) = self.lane(lane, starting)?;
                 Ok((Assembled { place: lane.plan.place, future }, entry))
             })
@@ -351,7 +351,9 @@ impl Assembler {
             key.iter().map(|name| number(all.position(name).expect("validation has found the field"))).collect()
         };
         Ok(match &input.grouping {
-            Grouping::Shuffle | Grouping::None | Grouping::LocalOrShuffle => Router::Shuffle(Dealer::new(tasks.len())),
+            Grouping::Shuffle | Grouping::None | Grouping::LocalOrShuffle => {
+                Router::Shuffle(Shuffler::new(tasks.len()))
+            }
             Grouping::Fields(key) => Router::Fields { positions: positions(key), groups: groups() },
             Grouping::PartialKey(key) => {
                 Router::PartialKey { positions: positions(key), choice: PartialKey::new(groups()) }

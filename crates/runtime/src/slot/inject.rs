@@ -54,7 +54,7 @@ pub(crate) fn advance(by: Duration) {
     let _ = tokio::time::advance(by).now_or_never();
 }
 
-fn suffer(instead: Option<InjectedFault>) -> Result {
+fn apply_fault(instead: Option<InjectedFault>) -> Result {
     match instead {
         Some(InjectedFault::Panic) => panic!("injected panic"),
         Some(InjectedFault::Fail) => Err(Failure::from("injected failure")),
@@ -80,7 +80,7 @@ impl Bolt for Faulty {
             Some(delay) => std::thread::sleep(delay),
             None => {}
         }
-        suffer(fault.instead)?;
+        apply_fault(fault.instead)?;
         self.inner.execute(tuple, out)
     }
 
@@ -133,7 +133,7 @@ impl DynAsyncBolt for FaultyAsync {
             if let Some(delay) = fault.delay {
                 tokio::time::sleep(delay).await;
             }
-            suffer(fault.instead)?;
+            apply_fault(fault.instead)?;
             self.inner.execute(tuple, out).await
         })
     }

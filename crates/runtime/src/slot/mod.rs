@@ -60,7 +60,7 @@ pub enum Applied {
     /// The placement was ignored, because the slot knows a newer one.
     Older,
     /// The placement was ignored, because the slot is standalone.
-    Alone,
+    Standalone,
     /// The placement moves executors away without a migration, so the slot must restart with those that it keeps.
     Restart,
 }
@@ -82,8 +82,8 @@ impl SlotActivity {
     /// Returns `true` if nothing was in flight in or between the slots from one set of samples to the next.
     pub fn at_rest(before: &[Self], after: &[Self]) -> bool {
         let rested = |samples: &[Self]| samples.iter().all(|it| it.rests && it.pending == 0);
-        let sent: u64 = after.iter().map(|it| it.traffic.parcels_sent).sum();
-        let received: u64 = after.iter().map(|it| it.traffic.parcels_received).sum();
+        let sent: u64 = after.iter().map(|it| it.traffic.messages_sent).sum();
+        let received: u64 = after.iter().map(|it| it.traffic.messages_received).sum();
         rested(before) && before == after && sent == received
     }
 }
@@ -225,12 +225,12 @@ impl Slot {
         let mut pool = LanePool::new(program, options, routing, health)?;
         let id_space = membership.id_space(seed, placement.version);
         pool.control.fencing.set_incarnation(membership.incarnation.get());
-        pool.control.fencing.knows(placement.version.get());
+        pool.control.fencing.record_version(placement.version.get());
         let shared = (pool.control.clone(), pool.shared_routes.clone());
         let common =
             Common::new(topology.clone(), options.bound, pool.clock, shared, lanes, membership.fence(), events);
         let placement = placement.clone();
-        let peers = Peers::meet(Arc::new(common), membership, options, seed, lane_events).await;
+        let peers = Peers::connect_peers(Arc::new(common), membership, options, seed, lane_events).await;
         pool.add(&made, id_space).await?;
         pool.control.set_phase(options.phase());
         let mut slot = Self { pool, peers: Some(peers) };
@@ -252,12 +252,12 @@ impl Slot {
     /// # Errors
     /// Fails if a component cannot be prepared or a thread cannot be spawned. The slot is then stopped.
     pub async fn apply(&mut self, placement: Placement) -> Result<Applied, StartError> {
-        let Some(peers) = &mut self.peers else { return Ok(Applied::Alone) };
+        let Some(peers) = &mut self.peers else { return Ok(Applied::Standalone) };
         let (version, prepares) = (placement.version, placement.step() == Some(Step::Prepare));
         let prepared = peers.prepare(&placement);
         // A slot that gives up tasks keeps its old fencing token, so that their new owners have a higher one.
         if prepared.is_ok() && !peers.releases_tasks() {
-            self.pool.control.fencing.knows(version.get());
+            self.pool.control.fencing.record_version(version.get());
         }
         match prepared {
             Err(otherwise) => return Ok(otherwise),
@@ -341,7 +341,7 @@ impl Slot {
     /// The future then waits up to 2 s for the slot to become idle, since ticks may keep it busy. It does not borrow
     /// the slot.
     pub fn close_spouts(&self) -> impl Future<Output = ()> + use<> {
-        const RESTS: Duration = Duration::from_secs(2);
+        const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
         self.pool.control.close_spouts(true);
         let (control, registry) = (self.pool.control.clone(), self.pool.registry.clone());
         let common = self.peers.as_ref().map(|peers| peers.common.clone());
@@ -352,7 +352,7 @@ impl Slot {
                 give_up();
                 control.spouts_closed().await;
             }
-            if tokio::time::timeout(RESTS, at_rest(&registry, common.as_deref())).await.is_err() {
+            if tokio::time::timeout(IDLE_TIMEOUT, at_rest(&registry, common.as_deref())).await.is_err() {
                 give_up();
             }
         }

@@ -93,7 +93,7 @@ impl LaneEntry {
 
 /// A component's totals from lanes that have ended.
 #[derive(Clone, Default)]
-struct Past {
+struct RetiredTotals {
     total: TaskMetrics,
     /// The number of rows taken from each input.
     taken: Vec<u64>,
@@ -101,7 +101,7 @@ struct Past {
     blocked_ns: u64,
 }
 
-impl Past {
+impl RetiredTotals {
     fn add(&mut self, node: &NodeEntry, inbox: &dyn AnyInbox) {
         for task in node.metrics.tasks().iter() {
             self.total.add(task);
@@ -121,7 +121,7 @@ impl Past {
 struct Tables {
     lanes: Vec<Arc<LaneEntry>>,
     /// The totals of lanes that have ended, by component.
-    past: Vec<Past>,
+    past: Vec<RetiredTotals>,
 }
 
 /// The metrics of all lanes. Ended lanes stay in the totals.
@@ -136,7 +136,7 @@ pub struct Registry {
 impl Registry {
     /// Creates a registry without lanes.
     pub fn new(program: &Program, clock: Clock, user: &[UserMetrics]) -> Self {
-        let past = vec![Past::default(); program.topology.components().len()];
+        let past = vec![RetiredTotals::default(); program.topology.components().len()];
         let tables = RwLock::new(Tables { lanes: Vec::new(), past });
         Self { topology: program.topology.clone(), clock, user: user.to_vec(), tables }
     }

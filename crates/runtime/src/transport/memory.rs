@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 
 use super::{
     Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Handed, Hello, Inbound, Incoming, Lost, Outbound,
-    Outgoing, Sent, Session, StateResponse, Taking, Transport, Welcome,
+    Outgoing, Sent, Session, StateDownload, StateResponse, Transport, Welcome,
 };
 
 /// The maximum number of messages in flight on a channel.
@@ -147,11 +147,15 @@ impl Transport for Endpoint {
         async move { self.dial(address, hello) }.boxed()
     }
 
-    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>> {
+    fn take<'a>(
+        &'a self,
+        address: &'a str,
+        ask: &'a Ask,
+    ) -> BoxFuture<'a, Result<Box<dyn StateDownload>, ConnectError>> {
         async move {
             let acceptor = self.acceptor(address)?;
             let state_response = acceptor.give(ask).map_err(ConnectError::Refused)?;
-            Ok(Box::new(StateStream(state_response)) as Box<dyn Taking>)
+            Ok(Box::new(StateStream(state_response)) as Box<dyn StateDownload>)
         }
         .boxed()
     }
@@ -179,7 +183,7 @@ impl Transport for Endpoint {
 /// A stream of state from a slot of another version.
 struct StateStream(StateResponse);
 
-impl Taking for StateStream {
+impl StateDownload for StateStream {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Handed>, Lost>> {
         async move { self.0.next().await.map_err(|_| Lost) }.boxed()
     }

@@ -195,7 +195,7 @@ pub struct Ask {
 }
 
 /// The response to an [`Ask`].
-pub trait Taking: Send {
+pub trait StateDownload: Send {
     /// Returns the next part, or `None` at the end.
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Handed>, Lost>>;
 }
@@ -344,7 +344,11 @@ pub trait Transport: Send + Sync + 'static {
     ///
     /// # Errors
     /// Fails if the slot is unreachable or refuses.
-    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>>;
+    fn take<'a>(
+        &'a self,
+        address: &'a str,
+        ask: &'a Ask,
+    ) -> BoxFuture<'a, Result<Box<dyn StateDownload>, ConnectError>>;
 
     /// Opens a control session with a slot, which receives `invitation` with it.
     ///

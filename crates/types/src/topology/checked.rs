@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::graph::{self, Edges};
-use super::tasks::{Tasks, deal, dealt_to};
+use super::tasks::{Tasks, executor_of_task, executor_task_range};
 use super::{Checkpoints, Component, Kind, Topology};
 use crate::cluster::ExecutorId;
 use crate::{ComponentId, StreamId, TaskId};
@@ -122,7 +122,7 @@ impl Checked {
     /// Returns the tasks of one of a component's executors, which are numbered from 0.
     pub fn tasks_of_executor(&self, component: usize, executor: u32) -> Tasks {
         let tasks = self.tasks[component];
-        let dealt = deal(u32::from(tasks.count()), self.component(component).parallelism, executor);
+        let dealt = executor_task_range(u32::from(tasks.count()), self.component(component).parallelism, executor);
         tasks.slice(dealt)
     }
 
@@ -138,7 +138,7 @@ impl Checked {
         let component = self.component_of(task)?;
         let tasks = self.tasks[component];
         let position = tasks.position(task)?;
-        Some(dealt_to(u32::from(tasks.count()), self.component(component).parallelism, u32::from(position)))
+        Some(executor_of_task(u32::from(tasks.count()), self.component(component).parallelism, u32::from(position)))
     }
 
     /// Returns the stream that feeds an input.

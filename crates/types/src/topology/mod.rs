@@ -34,4 +34,4 @@ pub use names::Named;
 pub use overrides::NoSuchComponent;
 pub use problem::{Invalid, Name, Problem, Subscription};
 pub use tables::{Entry, Form, Tables};
-pub use tasks::{Tasks, deal, dealt_to, groups_dealt};
+pub use tasks::{Tasks, executor_of_task, executor_task_range, key_groups_of_task};

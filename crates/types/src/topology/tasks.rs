@@ -75,14 +75,14 @@ impl Tasks {
 
 /// Returns the positions of an executor's tasks. Executors get consecutive ranges whose lengths differ by at most one,
 /// with the longer ones first. `executor` must be below `executors`.
-pub fn deal(tasks: u32, executors: u32, executor: u32) -> Range<u32> {
+pub fn executor_task_range(tasks: u32, executors: u32, executor: u32) -> Range<u32> {
     let (share, longer) = (tasks / executors, tasks % executors);
     let start = |executor: u32| executor * share + executor.min(longer);
     start(executor)..start(executor + 1)
 }
 
-/// Returns the executor to which [`deal`] assigns the task at `position`, which must be below `tasks`.
-pub fn dealt_to(tasks: u32, executors: u32, position: u32) -> u32 {
+/// Returns the executor to which [`executor_task_range`] assigns the task at `position`, which must be below `tasks`.
+pub fn executor_of_task(tasks: u32, executors: u32, position: u32) -> u32 {
     let (share, longer) = (tasks / executors, tasks % executors);
     let in_longer = longer * (share + 1);
     if position < in_longer { position / (share + 1) } else { longer + (position - in_longer) / share }
@@ -90,7 +90,7 @@ pub fn dealt_to(tasks: u32, executors: u32, position: u32) -> u32 {
 
 /// Returns the key groups of the task at `position`. Tasks get consecutive ranges whose lengths differ by at most one.
 /// `tasks` must not be 0.
-pub fn groups_dealt(groups: u16, tasks: u16, position: u16) -> Range<u16> {
+pub fn key_groups_of_task(groups: u16, tasks: u16, position: u16) -> Range<u16> {
     let start = |position: u32| (position * u32::from(groups) / u32::from(tasks)) as u16;
     start(u32::from(position))..start(u32::from(position) + 1)
 }
@@ -103,13 +103,13 @@ mod tests {
 
     #[test]
     fn the_first_executors_get_the_extra_tasks() {
-        let dealt: Vec<_> = (0..3).map(|executor| deal(8, 3, executor)).collect();
+        let dealt: Vec<_> = (0..3).map(|executor| executor_task_range(8, 3, executor)).collect();
         assert_eq!(dealt, [0..3, 3..6, 6..8]);
     }
 
     #[test]
     fn equal_counts_give_each_executor_one_task() {
-        assert!((0..65_535).all(|executor| deal(65_535, 65_535, executor) == (executor..executor + 1)));
+        assert!((0..65_535).all(|executor| executor_task_range(65_535, 65_535, executor) == (executor..executor + 1)));
     }
 
     #[test]
@@ -128,11 +128,11 @@ mod tests {
             let executors = executors.min(tasks);
             let mut next = 0;
             for executor in 0..executors {
-                let dealt = deal(tasks, executors, executor);
+                let dealt = executor_task_range(tasks, executors, executor);
                 prop_assert_eq!(dealt.start, next);
                 prop_assert!(dealt.len() == (tasks / executors) as usize || dealt.len() == tasks.div_ceil(executors) as usize);
                 for position in [dealt.start, dealt.end - 1] {
-                    prop_assert_eq!(dealt_to(tasks, executors, position), executor);
+                    prop_assert_eq!(executor_of_task(tasks, executors, position), executor);
                 }
                 next = dealt.end;
             }

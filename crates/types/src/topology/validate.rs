@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::checked::Source;
 use super::names::{Named, is_legal, is_reserved};
 use super::problem::Name;
-use super::validate_input::Wired;
+use super::validate_input::BoltInput;
 use super::{Checked, Component, Execution, Grouping, Input, Invalid, Kind, Problem, StreamDecl, Topology};
 use crate::ComponentId;
 
@@ -152,13 +152,13 @@ impl<'a> Check<'a> {
             Kind::Bolt => {
                 self.find(component.inputs.is_empty(), || Problem::BoltWithoutInputs(id()));
                 for (index, input) in component.inputs.iter().enumerate() {
-                    self.input(&component.inputs[..index], Wired { to: component, input });
+                    self.input(&component.inputs[..index], BoltInput { to: component, input });
                 }
             }
         }
     }
 
-    fn input(&mut self, earlier: &[Input], wired: Wired<'_>) {
+    fn input(&mut self, earlier: &[Input], wired: BoltInput<'_>) {
         let input = wired.input;
         let same = |other: &Input| {
             other.from == input.from && other.stream == input.stream && other.grouping == input.grouping
@@ -182,7 +182,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks the parts of a grouping that do not depend on its stream.
-    fn key_itself(&mut self, wired: Wired<'_>) {
+    fn key_itself(&mut self, wired: BoltInput<'_>) {
         let grouping = &wired.input.grouping;
         self.find(matches!(grouping, Grouping::Custom(name) if name.is_empty()), || wired.unnamed());
         let Some(key) = grouping.key() else { return };
@@ -193,7 +193,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn source(&mut self, wired: Wired<'_>) -> Option<Source> {
+    fn source(&mut self, wired: BoltInput<'_>) -> Option<Source> {
         let input = wired.input;
         let Some(&component) = self.by_id.get(&input.from) else {
             self.problems.push(wired.unknown_component(self.topology));

@@ -8,12 +8,12 @@ use crate::nearest;
 
 /// An input and its bolt.
 #[derive(Clone, Copy)]
-pub(super) struct Wired<'a> {
+pub(super) struct BoltInput<'a> {
     pub to: &'a Component,
     pub input: &'a Input,
 }
 
-impl Wired<'_> {
+impl BoltInput<'_> {
     fn at(self) -> Subscription {
         Subscription { component: self.to.id.clone(), from: self.input.from.clone(), stream: self.input.stream.clone() }
     }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use squall_proto::internal::Phase;
 use squall_types::cluster::SlotId;
 
-use super::{RESTS, World};
+use super::{IDLE_BY, World};
 use crate::checkpoints::{Audit, Crash, Trap};
 use crate::fault::{Fault, HEALED, Kind};
 
 /// The time by which all output must be committed. Workers back off for up to 30 s after repeated kills.
-const COMMITTED: u64 = RESTS + 30_000;
+const COMMITTED: u64 = IDLE_BY + 30_000;
 
 impl World {
     /// Runs one step. Returns `true` once the run is over.
@@ -19,7 +19,7 @@ impl World {
         audit.set_offline(self.machines.iter().filter(is_offline).map(|it| it.name.clone()).collect());
         for (slot, trap) in audit.take_triggered() {
             self.note(now, format_args!("{slot}: {:?} at {:?}", trap.crash, trap.point));
-            self.spring(now, &slot, trap.crash);
+            self.trigger_trap(now, &slot, trap.crash);
         }
         if ms <= HEALED || !ms.is_multiple_of(100) {
             return false;
@@ -35,7 +35,7 @@ impl World {
         false
     }
 
-    fn spring(&mut self, now: Duration, slot: &SlotId, crash: Crash) {
+    fn trigger_trap(&mut self, now: Duration, slot: &SlotId, crash: Crash) {
         let victim = match crash {
             Crash::Error => None,
             Crash::Kill | Crash::Zombie => Some(slot.clone()),

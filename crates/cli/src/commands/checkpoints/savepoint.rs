@@ -20,7 +20,7 @@ use crate::output::{View, size, utc, write_stderr};
 
 const POLL: Duration = Duration::from_millis(200);
 /// The time to wait for a checkpoint, in addition to the intervals.
-const PATIENCE: Duration = Duration::from_secs(30);
+const CHECKPOINT_GRACE: Duration = Duration::from_secs(30);
 /// A topology with a newer checkpoint than this is not yet reported as stalled.
 const STALLED_AFTER_MS: u64 = 3_000;
 /// A topology extends its interval to at most this many times a checkpoint's duration.
@@ -99,7 +99,7 @@ async fn hold(source: &Source, args: &SavepointArgs, session: &mut Session) -> R
 fn patience(interval: Duration, head: Option<&Head>) -> Duration {
     let slowest = head.into_iter().flat_map(Head::retained).map(|checkpoint| checkpoint.duration_ms).max();
     let stretched = Duration::from_millis(slowest.unwrap_or(0).saturating_mul(MAX_STRETCH));
-    PATIENCE.saturating_add(interval.max(stretched).saturating_mul(4))
+    CHECKPOINT_GRACE.saturating_add(interval.max(stretched).saturating_mul(4))
 }
 
 /// Returns checkpoint `wanted`, or else the newest from number `oldest` on. Returns `None` until its output is committed.

@@ -15,7 +15,7 @@ use crate::output::{View, utc};
 
 /// The most entries that are shown of one table.
 const LIMIT: usize = 100;
-const PATIENCE: Duration = Duration::from_secs(120);
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `squall state`.
 #[derive(clap::Args)]
@@ -40,7 +40,7 @@ pub async fn run(args: &StateArgs, session: &mut Session) -> Result<ExitCode, Cl
         let manifest = Manifest::read(source.store.clone(), &checkpoint).await?;
         manifest.inspect(&source.store, &args.bolt, &key, LIMIT + 1).await
     };
-    let read = tokio::time::timeout(PATIENCE, read).await;
+    let read = tokio::time::timeout(READ_TIMEOUT, read).await;
     // Ignore errors, because a hold expires after an hour.
     let _ = hold.release().await;
     let tables = read.map_err(|_| no_checkpoint("the checkpoint store does not answer"))?;

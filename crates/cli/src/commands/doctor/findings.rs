@@ -86,10 +86,10 @@ pub fn room(path: &str, free: u64, all: u64) -> Finding {
 pub fn clock(master: &str, offset_ms: i64, round_ms: u64) -> Finding {
     let what = format!("clock against {master}");
     let found = format!("{offset_ms:+} ms ± {} ms", round_ms / 2);
-    let surely = offset_ms.unsigned_abs().saturating_sub(round_ms / 2);
+    let min_offset = offset_ms.unsigned_abs().saturating_sub(round_ms / 2);
     let next =
         "synchronise both clocks with NTP (chrony, systemd-timesyncd): certificates, tokens and events depend on them";
-    match surely {
+    match min_offset {
         30_000.. => Finding::wrong(Grade::Red, what, found, next),
         500.. => Finding::wrong(Grade::Amber, what, found, next),
         _ => Finding::green(what, found),

@@ -20,7 +20,7 @@ use crate::output::{View as _, write_on};
 /// The polling interval until every slot has reported twice.
 const AGAIN: Duration = Duration::from_millis(250);
 /// The longest time that `--once` waits for two reports from every slot. Slots report once a second.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a response.
 pub(super) const LARGEST: usize = 256 << 20;
 
@@ -42,7 +42,7 @@ pub async fn run(args: &TopArgs, session: &mut Session) -> Result<ExitCode, CliE
     let mut history = History::default();
     let started = Instant::now();
     let mut silent = poll_stats(args, session, &mut history).await?;
-    while !history.is_complete() && started.elapsed() < PATIENCE {
+    while !history.is_complete() && started.elapsed() < REPORTS_TIMEOUT {
         sleep(AGAIN).await;
         silent = poll_stats(args, session, &mut history).await?;
     }

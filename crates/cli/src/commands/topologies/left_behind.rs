@@ -11,7 +11,7 @@ use crate::client::Session;
 use crate::commands::top::LARGEST;
 
 /// Metrics that take longer must not delay the kill.
-const PATIENCE: Duration = Duration::from_secs(3);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns a warning for each source that reports something in its metrics.
 pub async fn warnings(session: &mut Session, name: &str) -> Vec<String> {
@@ -19,7 +19,9 @@ pub async fn warnings(session: &mut Session, name: &str) -> Vec<String> {
         let request = v1::StatsRequest { topology: name.to_owned() };
         async move { TopologiesClient::new(link).max_decoding_message_size(LARGEST).stats(request).await }
     };
-    let Ok(Ok(stats)) = tokio::time::timeout(PATIENCE, session.client.ask(call)).await else { return Vec::new() };
+    let Ok(Ok(stats)) = tokio::time::timeout(METRICS_TIMEOUT, session.client.ask(call)).await else {
+        return Vec::new();
+    };
     let components = stats.slots.iter().flat_map(|slot| &slot.components);
     let texts = BTreeSet::from_iter(components.filter_map(|it| it.texts.get(LEFT_BEHIND)).filter(|it| !it.is_empty()));
     texts.into_iter().map(|text| format!("{name} leaves behind {text}")).collect()

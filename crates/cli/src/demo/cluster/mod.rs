@@ -20,7 +20,7 @@ use self::temporary::TemporaryCluster;
 use self::watch::Watch;
 use super::args::Args;
 use super::display::Display;
-use crate::client::package::{Package, forget_machine};
+use crate::client::package::{Package, remove_chained_flags};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{self, Client, Session, upload};
 use crate::error::{CliError, DemoError};
@@ -60,7 +60,7 @@ fn description(args: &Args, settings: &Settings) -> Result<String, CliError> {
     let settings = settings.clone().ending(args.end());
     let program = trending(&settings, shape).build().map_err(DemoError::Topology)?;
     let mut description = squall::describe(&program, shape.parallelism as usize);
-    forget_machine(&mut description);
+    remove_chained_flags(&mut description);
     Ok(description.to_string())
 }
 

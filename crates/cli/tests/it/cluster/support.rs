@@ -102,7 +102,7 @@ pub fn ran(command: &mut Command) -> (i32, String, String) {
     (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
 }
 
-fn obeyed(slot: &v1::DesiredSlot) -> v1::SlotReport {
+fn report_for(slot: &v1::DesiredSlot) -> v1::SlotReport {
     v1::SlotReport {
         number: slot.number,
         topology: slot.topology.clone(),
@@ -163,7 +163,7 @@ impl Worker {
                             Up_::ProbeResult(v1::ProbeResult { id: probe.id, answered: false })
                         }
                         Ok(Some(v1::MasterMessage { kind: Some(Down::Desired(desired)) })) => {
-                            slots = desired.slots.iter().map(obeyed).collect();
+                            slots = desired.slots.iter().map(report_for).collect();
                             revision = desired.revision;
                             beat(&slots, revision)
                         }

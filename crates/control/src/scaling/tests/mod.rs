@@ -128,7 +128,7 @@ fn submission(edit: impl FnOnce(&mut Value)) -> Submit {
 
 /// An applied decision, with the second and the lag at which it was made.
 #[derive(Debug)]
-struct Made {
+struct AppliedDecision {
     second: u64,
     lag: f64,
     decision: Decision,
@@ -147,7 +147,7 @@ struct World {
     lag: f64,
     peak_lag: f64,
     sample: Sample,
-    made: Vec<Made>,
+    made: Vec<AppliedDecision>,
 }
 
 impl World {
@@ -233,7 +233,7 @@ impl World {
     }
 
     fn kinds(&self) -> Vec<&'static str> {
-        let name = |made: &Made| match made.decision.kind {
+        let name = |made: &AppliedDecision| match made.decision.kind {
             DecisionKind::Grow(_) => "grow",
             DecisionKind::Shrink => "shrink",
             DecisionKind::Undo => "undo",
@@ -253,7 +253,11 @@ impl World {
         for elapsed in (0..seconds).step_by(self.step as usize) {
             for command in self.advance(rate(elapsed as f64)) {
                 let Command::Scale(scale) = &command else { panic!("not a decision: {command:?}") };
-                self.made.push(Made { second: self.second, lag: self.lag, decision: scale.decision.clone() });
+                self.made.push(AppliedDecision {
+                    second: self.second,
+                    lag: self.lag,
+                    decision: scale.decision.clone(),
+                });
                 self.apply(command);
             }
         }

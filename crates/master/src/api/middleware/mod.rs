@@ -178,8 +178,8 @@ impl Middleware {
             security: self.security,
         };
         // Only a master is trusted to report a call's original address.
-        let believed = !self.security.tls || matches!(identity, Ok(Some(Identity::Master(_))));
-        let first = header(FORWARDED).filter(|_| believed).map(str::to_owned);
+        let is_trusted = !self.security.tls || matches!(identity, Ok(Some(Identity::Master(_))));
+        let first = header(FORWARDED).filter(|_| is_trusted).map(str::to_owned);
         let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
         let origin = origin(first.or(address));
         let admitted = match core {

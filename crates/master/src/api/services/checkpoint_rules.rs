@@ -16,8 +16,8 @@ use crate::api::fault::{Answer, Fault};
 pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
 
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.
-pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: UpgradeOptions) -> Answer<()> {
-    let old = state.topology(name).filter(|_| how.update);
+pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: UpgradeOptions) -> Answer<()> {
+    let old = state.topology(name).filter(|_| options.update);
     let description = match (to, old) {
         (Target::Submitted(submit), _) => &submit.description,
         (Target::Earlier(version), Some(old)) => &old.earlier_version(*version)?.description,
@@ -32,8 +32,8 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, how: Upgrad
         return Err(Fault::field("description", problem));
     }
     let Some(old) = old else { return Ok(()) };
-    keeps_store(name, old, &new, how)?;
-    if !how.in_place && cannot_read(&new, old.shape().checked()) {
+    keeps_store(name, old, &new, options)?;
+    if !options.in_place && cannot_read(&new, old.shape().checked()) {
         let cause =
             format!("that version of {name} was built with Squall 0.2, which cannot read the current checkpoints");
         let next_step = "build it with this release, or submit it from a savepoint of the pre-upgrade checkpoint";
@@ -108,9 +108,9 @@ pub(super) fn has_checkpoints(old: &Deployed, to: &Target) -> bool {
     description.is_some_and(|it| read::topology(it).is_ok_and(|new| new.checkpoints.is_some()))
 }
 
-fn keeps_store(name: &TopologyName, old: &Deployed, new: &Checked, how: UpgradeOptions) -> Answer<()> {
+fn keeps_store(name: &TopologyName, old: &Deployed, new: &Checked, options: UpgradeOptions) -> Answer<()> {
     let (cause, next_step) = match (location(old.shape().checked()), location(new)) {
-        (_, None) if !how.in_place => (
+        (_, None) if !options.in_place => (
             format!("topology {name} has checkpoints and the new version does not, so it cannot take over the state"),
             "turn checkpoints on, or use --in-place to start with empty state and the source positions from before \
              checkpoints were turned on"
@@ -170,8 +170,8 @@ mod tests {
     }
 
     fn refusal(history: &History, submit: Submit, in_place: bool) -> Option<Code> {
-        let how = UpgradeOptions::back(in_place);
-        admit(&history.state, &topology("words"), &Target::Submitted(submit), how).err().map(|fault| fault.code())
+        let options = UpgradeOptions::back(in_place);
+        admit(&history.state, &topology("words"), &Target::Submitted(submit), options).err().map(|fault| fault.code())
     }
 
     fn masters() -> Value {

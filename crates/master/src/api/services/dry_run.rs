@@ -46,8 +46,8 @@ fn planned(
     }
     let (mut in_place, mut costs) = (Vec::new(), Vec::new());
     let version = version_of(state, &what)?;
-    version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.how))?;
-    if let Some(it) = version.as_ref().filter(|it| it.how.update)
+    version.iter().try_for_each(|it| checkpoint_rules::admit(state, &it.name, &it.to, it.options))?;
+    if let Some(it) = version.as_ref().filter(|it| it.options.update)
         && let Some(old) = enabling::predecessor(state, &it.name, &it.to)
     {
         // Only check for a refusal here. The preview lists lost state separately.
@@ -55,10 +55,10 @@ fn planned(
     }
     costs.extend(version.as_ref().and_then(|it| checkpoint_rules::one_way(state, &it.name, &it.to)));
     let command = match version {
-        Some(it) if upgrade::is_blue_green(state, &it.name, it.has_program, it.how) => {
-            let standby_period = if costs.is_empty() { it.how.standby_period } else { std::time::Duration::ZERO };
+        Some(it) if upgrade::is_blue_green(state, &it.name, it.has_program, it.options) => {
+            let standby_period = if costs.is_empty() { it.options.standby_period } else { std::time::Duration::ZERO };
             let mut response =
-                upgraded(state, view, &UpgradeOptions { standby_period, ..it.how }.to(it.name, it.to), at)?;
+                upgraded(state, view, &UpgradeOptions { standby_period, ..it.options }.to(it.name, it.to), at)?;
             response.costs.extend(costs);
             return Ok(response);
         }
@@ -114,12 +114,12 @@ struct Versioned {
     name: TopologyName,
     to: Target,
     has_program: bool,
-    how: UpgradeOptions,
+    options: UpgradeOptions,
 }
 
 impl Versioned {
-    fn submitted(submit: Submit, has_program: bool, how: UpgradeOptions) -> Self {
-        Self { name: submit.name.clone(), to: Target::Submitted(submit), has_program, how }
+    fn submitted(submit: Submit, has_program: bool, options: UpgradeOptions) -> Self {
+        Self { name: submit.name.clone(), to: Target::Submitted(submit), has_program, options }
     }
 
     /// Returns the command that deploys the version in place of the current one.
@@ -136,27 +136,27 @@ impl Versioned {
 fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
     match what {
         What::Submit(header) => {
-            let how = UpgradeOptions::of(header.options.as_ref());
+            let options = UpgradeOptions::of(header.options.as_ref());
             let has_program = !header.package.is_empty();
             let (mut submit, _) = read::submit(header.clone())?;
             read::attachments(state, &submit.description)?;
-            upgrade::prepare(state, &mut submit, how)?;
+            upgrade::prepare(state, &mut submit, options)?;
             // The package and attachments are not uploaded for a plan, so leave them out.
             let mut description = read::checked(read::topology(&submit.description)?)?.describe();
             Platform::of(&submit.description).into_iter().flatten().for_each(|it| it.add_to(&mut description));
             let description = description.to_string().into();
-            Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, how)))
+            Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, options)))
         }
         What::Rebalance(request) => {
-            let how = rebalance::how(request.in_place);
-            let grown = rebalance::grown(state, &read::rebalance(request.clone())?)?;
-            Ok(grown.map(|submit| Versioned::submitted(submit, true, how)))
+            let options = rebalance::upgrade_options(request.in_place);
+            let grown = rebalance::with_enough_tasks(state, &read::rebalance(request.clone())?)?;
+            Ok(grown.map(|submit| Versioned::submitted(submit, true, options)))
         }
         What::Rollback(request) => {
             let (name, to) = read::earlier(request)?;
             let has_program = upgrade::has_package(state, &name, to);
             let (to, _) = rollback::target(state, &name, to, request.reset_parallelism)?;
-            Ok(Some(Versioned { name, to, has_program, how: UpgradeOptions::back(request.in_place) }))
+            Ok(Some(Versioned { name, to, has_program, options: UpgradeOptions::back(request.in_place) }))
         }
         What::Kill(_) | What::Drain(_) => Ok(None),
     }
@@ -164,7 +164,7 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
 
 /// Lists the keyed state that an update in place would lose.
 fn lost_in_place(state: &State, version: &Versioned) -> Vec<v1::StateMove> {
-    let topology = state.topology(&version.name).filter(|_| version.how.update);
+    let topology = state.topology(&version.name).filter(|_| version.options.update);
     topology
         .map_or_else(Vec::new, |it| state_moves::lost(it, "the old processes stop first, so the state starts empty"))
 }

@@ -200,7 +200,7 @@ mod tests {
     use squall_control::{Command, Options};
 
     use super::*;
-    use crate::api::services::rebalance::grown;
+    use crate::api::services::rebalance::with_enough_tasks;
     use crate::testing::{History, blob, topology};
 
     fn deployed(history: &History) -> &Deployed {
@@ -232,7 +232,7 @@ mod tests {
         history.done(Command::Submit(Box::new(version(&history, parallelism, tasks))));
         let parallelism = [("count".into(), 6)].into();
         let rebalance = Rebalance { name: topology("words"), parallelism, max_slots: Some(2), evenly: false };
-        let grown = grown(&history.state, &rebalance).unwrap();
+        let grown = with_enough_tasks(&history.state, &rebalance).unwrap();
         history.done(grown.map_or(Command::Rebalance(rebalance), |it| Command::Submit(Box::new(it))));
         history
     }

@@ -10,12 +10,12 @@ use crate::api::fault::Answer;
 
 /// Returns the options for a version with more tasks. It runs the same program, so the old version needs no standby
 /// period.
-pub(crate) const fn how(in_place: bool) -> UpgradeOptions {
+pub(crate) const fn upgrade_options(in_place: bool) -> UpgradeOptions {
     UpgradeOptions { update: true, in_place, standby_period: Duration::ZERO, reset_parallelism: false }
 }
 
 /// Returns a version with enough tasks for a rebalance, or `None` if the current one has enough or has no program.
-pub(crate) fn grown(state: &State, rebalance: &Rebalance) -> Answer<Option<Submit>> {
+pub(crate) fn with_enough_tasks(state: &State, rebalance: &Rebalance) -> Answer<Option<Submit>> {
     let topology = state.topology(&rebalance.name).filter(|it| it.current().package.is_some());
     let too_few = |topology: &Deployed| {
         let mut asked = rebalance.parallelism.iter();
@@ -60,20 +60,20 @@ mod tests {
         history.stores(blob(1), &[1]);
         history.submits("words", Some(blob(1)));
         let tasks = |history: &History| history.state.topology(&topology("words")).unwrap().tasks(&"count".into());
-        let grows = |history: &History, executors| grown(&history.state, &to(executors)).unwrap();
+        let grows = |history: &History, executors| with_enough_tasks(&history.state, &to(executors)).unwrap();
         assert_eq!(grows(&history, 1), None);
         let submit = grows(&history, 4).unwrap();
         history.done(Command::Submit(Box::new(submit)));
         assert_eq!(tasks(&history), Some(4));
         history.done(Command::Rebalance(to(1)));
         assert_eq!((tasks(&history), grows(&history, 4)), (Some(4), None), "tasks stay for a version's life");
-        assert!(grown(&history.state, &to(1_000)).is_err(), "there are 128 key groups");
+        assert!(with_enough_tasks(&history.state, &to(1_000)).is_err(), "there are 128 key groups");
     }
 
     #[test]
     fn a_topology_without_a_program_gets_its_tasks_at_once() {
         let mut history = History::new(1);
         history.submits("words", None);
-        assert!(grown(&history.state, &to(64)).unwrap().is_none());
+        assert!(with_enough_tasks(&history.state, &to(64)).unwrap().is_none());
     }
 }

@@ -5,7 +5,7 @@ use squall_control::{Assignment, Deployed, State};
 use squall_proto::v1;
 use squall_types::TaskId;
 use squall_types::cluster::{SlotId, TopologyName};
-use squall_types::topology::{Keying, groups_dealt};
+use squall_types::topology::{Keying, key_groups_of_task};
 
 use crate::api::convert::count;
 
@@ -94,7 +94,7 @@ pub(crate) fn moved(before: &State, after: &State, name: &TopologyName, goal: &A
         let (before, after) = (tasks(old), tasks(new));
         let size = |position: usize| {
             let number = |it: usize| u16::try_from(it).unwrap_or(u16::MAX);
-            groups_dealt(new.shape().checked().topology().key_groups, number(after.len()), number(position)).len()
+            key_groups_of_task(new.shape().checked().topology().key_groups, number(after.len()), number(position)).len()
         };
         let elsewhere = (0..after.len()).filter(|it| {
             let place = place(now, before[*it]);

@@ -61,13 +61,13 @@ impl TopologiesService {
         &self,
         meta: ProposalMeta,
         submit: Submit,
-        how: upgrade::UpgradeOptions,
+        options: upgrade::UpgradeOptions,
     ) -> Answer<(Outcome, Vec<String>)> {
         let (name, has_package) = (submit.name.clone(), submit.package.is_some());
         let to = Target::Submitted(submit);
-        self.admit(&meta, &name, &to, how)?;
-        let is_blue_green = upgrade::is_blue_green(&self.0.read(), &name, has_package, how);
-        self.deploy(meta, &name, to, how, is_blue_green).await
+        self.admit(&meta, &name, &to, options)?;
+        let is_blue_green = upgrade::is_blue_green(&self.0.read(), &name, has_package, options);
+        self.deploy(meta, &name, to, options, is_blue_green).await
     }
 
     /// Starts a version alongside the current one or in its place. Returns the outcome, and warnings about lost state.
@@ -76,20 +76,23 @@ impl TopologiesService {
         meta: ProposalMeta,
         name: &TopologyName,
         to: Target,
-        mut how: upgrade::UpgradeOptions,
+        mut options: upgrade::UpgradeOptions,
         is_blue_green: bool,
     ) -> Answer<(Outcome, Vec<String>)> {
-        let Enabling { mark, losses, mut warnings } =
-            if how.update { self.enabling(&meta, name, &to, is_blue_green).await? } else { Enabling::default() };
+        let Enabling { mark, losses, mut warnings } = if options.update {
+            self.plan_enabling_checkpoints(&meta, name, &to, is_blue_green).await?
+        } else {
+            Enabling::default()
+        };
         if let Some(warning) = checkpoint_rules::one_way(&self.0.read(), name, &to) {
-            how.standby_period = std::time::Duration::ZERO;
+            options.standby_period = std::time::Duration::ZERO;
             warnings.push(warning);
         }
         if let Some(mark) = mark {
             self.0.decide(self.0.own(), mark).await?;
         }
         let outcome = match to {
-            to if is_blue_green => upgrade::begin(&self.0, meta, how.to(name.clone(), to)).await?,
+            to if is_blue_green => upgrade::begin(&self.0, meta, options.to(name.clone(), to)).await?,
             Target::Earlier(to) => self.0.decide(meta, Command::Rollback { name: name.clone(), to }).await?,
             Target::Submitted(submit) => self.0.decide(meta, Command::Submit(Box::new(submit))).await?,
         };
@@ -104,7 +107,7 @@ impl TopologiesService {
     }
 
     /// Plans the extra work of an update that turns checkpoints on, unless the request has already been answered.
-    async fn enabling(
+    async fn plan_enabling_checkpoints(
         &self,
         meta: &ProposalMeta,
         name: &TopologyName,
@@ -123,13 +126,19 @@ impl TopologiesService {
     }
 
     /// Applies the rules for checkpoints to a new version, unless the request has already been answered.
-    fn admit(&self, meta: &ProposalMeta, name: &TopologyName, to: &Target, how: upgrade::UpgradeOptions) -> Answer<()> {
+    fn admit(
+        &self,
+        meta: &ProposalMeta,
+        name: &TopologyName,
+        to: &Target,
+        options: upgrade::UpgradeOptions,
+    ) -> Answer<()> {
         let now = self.0.cluster_time();
         let state = self.0.read();
         if matches!(state.answered(meta.request, now), Ok(Some(_))) {
             return Ok(());
         }
-        checkpoint_rules::admit(&state, name, to, how)
+        checkpoint_rules::admit(&state, name, to, options)
     }
 
     /// Waits for the planner, and returns the executors that it left unplaced.
@@ -235,16 +244,16 @@ impl Topologies for TopologiesService {
         let mut parts = packages::Parts::new(request.into_inner());
         let header = parts.header().await?;
         let meta = read::meta(header.mutation.clone(), context)?;
-        let how = upgrade::UpgradeOptions::of(header.options.as_ref());
+        let options = upgrade::UpgradeOptions::of(header.options.as_ref());
         let (mut submit, size) = read::submit(header)?;
         read::attachments(&self.0.read(), &submit.description)?;
-        let warnings = upgrade::prepare(&self.0.read(), &mut submit, how)?;
+        let warnings = upgrade::prepare(&self.0.read(), &mut submit, options)?;
         if let Some(id) = submit.package {
             let by = ProposalMeta { actor: meta.actor.clone(), origin: meta.origin.clone(), ..self.0.own() };
             packages::put_if_missing(&self.0, by, id, size, &mut parts).await?;
         }
         let name = submit.name.clone();
-        let (outcome, lost) = self.submit_as(meta, submit, how).await?;
+        let (outcome, lost) = self.submit_as(meta, submit, options).await?;
         Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
     }
 
@@ -267,7 +276,7 @@ impl Topologies for TopologiesService {
         };
         let now = self.0.cluster_time();
         let state = self.0.read();
-        let issues = health::of_topologies(&state, &view, now, None);
+        let issues = health::topology_issues(&state, &view, now, None);
         let summary = |topology: &Deployed| convert::with_issues(convert::summary(topology, &view.reported), &issues);
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
@@ -289,7 +298,7 @@ impl Topologies for TopologiesService {
                 scaling: Some(scaling::describe(state, &view, topology, context.sees_rows())),
                 ..v1::Topology::default()
             };
-            (topology.clone(), progress, health::of_topologies(state, &view, now, Some(name)))
+            (topology.clone(), progress, health::topology_issues(state, &view, now, Some(name)))
         };
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
@@ -319,14 +328,14 @@ impl Topologies for TopologiesService {
         let context = read::context(&request)?;
         let request = request.into_inner();
         let meta = read::meta(request.mutation.clone(), context)?;
-        let how = rebalance::how(request.in_place);
+        let options = rebalance::upgrade_options(request.in_place);
         let rebalance = read::rebalance(request)?;
         let name = rebalance.name.clone();
-        let grown = rebalance::grown(&self.0.read(), &rebalance)?;
+        let grown = rebalance::with_enough_tasks(&self.0.read(), &rebalance)?;
         let autoscaling_paused = self.0.read().overrules_autoscaling(&rebalance);
         let outcome = match grown {
             Some(submit) => {
-                let outcome = self.submit_as(meta.clone(), submit, how).await?.0;
+                let outcome = self.submit_as(meta.clone(), submit, options).await?.0;
                 if autoscaling_paused {
                     let pause = Autoscale { name: name.clone(), ranges: [].into(), paused: Some(true) };
                     self.0.decide(self.0.renewed(meta), Command::Autoscale(pause)).await?;
@@ -357,7 +366,7 @@ impl Topologies for TopologiesService {
         if let Some(submit) = more_tasks {
             // The request's ID goes to the last command, so that a retry completes the change.
             let first = ProposalMeta { expected: meta.expected.take(), ..self.0.renewed(meta.clone()) };
-            version = convert::version(&self.submit_as(first, submit, rebalance::how(false)).await?.0);
+            version = convert::version(&self.submit_as(first, submit, rebalance::upgrade_options(false)).await?.0);
         }
         let outcome = self.0.decide(meta, Command::Autoscale(change)).await?;
         Ok(Response::new(v1::AutoscaleResponse { applied: Some(convert::applied(&outcome)), version }))
@@ -397,14 +406,14 @@ impl Topologies for TopologiesService {
         if let Some(undone) = undone {
             return Ok(self.undo(meta, &name, request, undone).await?);
         }
-        let how = upgrade::UpgradeOptions::back(request.in_place);
-        self.admit(&meta, &name, &Target::Earlier(to), how)?;
+        let options = upgrade::UpgradeOptions::back(request.in_place);
+        self.admit(&meta, &name, &Target::Earlier(to), options)?;
         let (is_blue_green, (target, warnings)) = {
             let state = self.0.read();
-            let is_blue_green = upgrade::is_blue_green(&state, &name, upgrade::has_package(&state, &name, to), how);
+            let is_blue_green = upgrade::is_blue_green(&state, &name, upgrade::has_package(&state, &name, to), options);
             (is_blue_green, rollback::target(&state, &name, to, request.reset_parallelism)?)
         };
-        let (outcome, lost) = self.deploy(meta, &name, target, how, is_blue_green).await?;
+        let (outcome, lost) = self.deploy(meta, &name, target, options, is_blue_green).await?;
         Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
     }
 

@@ -60,20 +60,20 @@ impl UpgradeOptions {
 
 /// Checks a submission's durations and platform, reserves tasks for autoscaling, and carries rebalances over to it.
 /// Returns warnings for the caller.
-pub(crate) fn prepare(state: &State, submit: &mut Submit, how: UpgradeOptions) -> Answer<Vec<String>> {
+pub(crate) fn prepare(state: &State, submit: &mut Submit, options: UpgradeOptions) -> Answer<Vec<String>> {
     super::read::durations(state, &submit.description)?;
     check_platform(state, submit)?;
     let mut warnings = super::scaling::reserve(state, submit)?;
-    if let Some(running) = state.topology(&submit.name).filter(|_| how.update && !how.reset_parallelism) {
+    if let Some(running) = state.topology(&submit.name).filter(|_| options.update && !options.reset_parallelism) {
         warnings.extend(super::overrides::carry_over(running, submit)?);
     }
     Ok(warnings)
 }
 
 /// Returns `true` if a new version starts alongside a running one, rather than in its place.
-pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: bool, how: UpgradeOptions) -> bool {
+pub(crate) fn is_blue_green(state: &State, name: &TopologyName, has_package: bool, options: UpgradeOptions) -> bool {
     let runs = state.topology(name).is_some_and(|it| it.current().package.is_some() && it.slots().next().is_some());
-    how.update && !how.in_place && has_package && runs && state.level() >= Supported::UPGRADES
+    options.update && !options.in_place && has_package && runs && state.level() >= Supported::UPGRADES
 }
 
 /// Returns `true` if the target version of a rollback has a program.

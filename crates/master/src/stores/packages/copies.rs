@@ -62,7 +62,7 @@ async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<Raf
 }
 
 /// Like [`ensure_replicated`], and also renews the package's retention, because the caller is about to refer to it.
-pub(super) async fn known(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
+pub(super) async fn renew(core: &Arc<Core>, id: BlobId) -> Answer<Option<u64>> {
     let Some(size) = ensure_replicated(core, id).await? else { return Ok(None) };
     let command = Command::StoreBlob { id, size, held_by: BTreeSet::new() };
     core.decide(core.own(), command).await.map(|_| Some(size))

@@ -37,7 +37,7 @@ impl Blobs for BlobsService {
         let mut parts = Parts::new(request.into_inner());
         let header = parts.header().await?;
         let id: BlobId = read::parsed("header.id", &header.id)?;
-        if let Some(size) = copies::known(&self.0, id).await? {
+        if let Some(size) = copies::renew(&self.0, id).await? {
             return Ok(Response::new(v1::PutBlobResponse { id: id.to_string(), size, received: size }));
         }
         // Check this first, because the received size is stable only while no upload is in progress.

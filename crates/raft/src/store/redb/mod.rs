@@ -11,7 +11,7 @@ use std::sync::Once;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, TableError};
 use squall_types::cluster::MasterName;
 
-use super::codec::{self, Flaw};
+use super::codec::{self, Corruption};
 use super::{Batch, Contents, Disk, Entry, HardState, Identity, Log, Snapshot, StorageError};
 
 /// Small, frequently written records.
@@ -46,7 +46,7 @@ impl Drop for RedbDisk {
 
 /// Runs `work`, and reports a panic as a corrupt file.
 fn catch_corruption<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, StorageError> {
-    without_panic(work).unwrap_or(Err(StorageError::Damaged { what: "the log file", flaw: Flaw::Database }))
+    without_panic(work).unwrap_or(Err(StorageError::Damaged { what: "the log file", flaw: Corruption::Database }))
 }
 
 impl RedbDisk {
@@ -96,7 +96,7 @@ impl RedbDisk {
             Err(error) => return Err(StorageError::from_redb(error)),
         };
         let term_before: Option<u64> = get(&meta, TERM_BEFORE, "the Raft log")?;
-        let missing = |what| StorageError::Damaged { what, flaw: Flaw::Missing };
+        let missing = |what| StorageError::Damaged { what, flaw: Corruption::Missing };
         if identity.is_none() {
             return Err(missing("the identity"));
         }
@@ -195,7 +195,7 @@ fn check_magic(path: &Path) -> Result<(), StorageError> {
     if start.is_empty() || start.starts_with(&MAGIC) {
         Ok(())
     } else {
-        Err(StorageError::Damaged { what: "the log file", flaw: Flaw::Database })
+        Err(StorageError::Damaged { what: "the log file", flaw: Corruption::Database })
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
 use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
-use squall_types::topology::{Checked, Keying, groups_dealt};
+use squall_types::topology::{Checked, Keying, key_groups_of_task};
 
 use super::envelope::FORMAT;
 use super::fit::ComponentEntry;
@@ -149,9 +149,9 @@ impl Manifest {
         let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
         let is_keyed =
             matches!(topology.keying(component), Keying::Keyed { fields: 1.. } | Keying::PartialKeyed { .. });
-        let groups = groups_dealt(self.key_groups, count, index);
+        let groups = key_groups_of_task(self.key_groups, count, index);
         self.tasks_of(name).iter().filter(move |task| {
-            let old = groups_dealt(self.key_groups, before, task.index);
+            let old = key_groups_of_task(self.key_groups, before, task.index);
             if before == count {
                 task.index == index
             } else {
@@ -164,7 +164,7 @@ impl Manifest {
     pub fn inherited_groups(&self, topology: &Checked, component: usize, index: u16) -> Range<u16> {
         let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
         let is_same = self.components.iter().any(|old| old.name == name && old.tasks == count);
-        if is_same { 0..u16::MAX } else { groups_dealt(self.key_groups, count, index) }
+        if is_same { 0..u16::MAX } else { key_groups_of_task(self.key_groups, count, index) }
     }
 
     /// Returns a reader of the key groups that belong to task `index` of a component of `topology`.
@@ -181,7 +181,7 @@ impl Manifest {
         if self.components.iter().any(|old| old.name == name && old.tasks == count) {
             return SectionReader::over(store, saved.filter(|task| task.index == index).map(|task| &task.state), None);
         }
-        let groups = groups_dealt(topology.topology().key_groups, count, index);
+        let groups = key_groups_of_task(topology.topology().key_groups, count, index);
         let sections = saved.map(|task| &task.state).filter(|section| section.overlaps(&groups));
         SectionReader::over(store, sections, Some(groups.clone()))
     }

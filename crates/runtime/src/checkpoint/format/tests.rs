@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use proptest::prelude::*;
 use squall_types::topology::{
-    Checked, Component, Entry, Fields, Form, Grouping, Input, Kind, StreamDecl, Topology, groups_dealt,
+    Checked, Component, Entry, Fields, Form, Grouping, Input, Kind, StreamDecl, Topology, key_groups_of_task,
 };
 use squall_types::{KeyGroup, StreamId, TaskId, codes};
 
@@ -42,7 +42,7 @@ pub(crate) async fn sample(store: &dyn Store, id: CheckpointId) -> Manifest {
     let mut tasks = vec![TaskEntry { component: "words".to_owned(), splits, ..TaskEntry::default() }];
     for index in 0..2 {
         let mut state = SectionWriter::new(id, TaskId::new(index + 2), SectionKind::State);
-        groups_dealt(GROUPS, 2, index).for_each(|group| state.push(KeyGroup::new(group), &record(group)));
+        key_groups_of_task(GROUPS, 2, index).for_each(|group| state.push(KeyGroup::new(group), &record(group)));
         let mut staged = SectionWriter::new(id, TaskId::new(index + 2), SectionKind::Staged);
         staged.push(KeyGroup::NONE, b"rows");
         let (state, staged) = (upload(store, state).await, upload(store, staged).await);
@@ -75,7 +75,7 @@ pub(crate) async fn assert_restores(store: &Arc<dyn Store>, manifest: &Manifest,
     assert_eq!(manifest.check(&topology).unwrap(), Vec::<String>::new());
     assert_eq!(manifest.tasks_of("words")[0].splits["a.jsonl"].position, "42");
     for index in 0..tasks {
-        let expected: Vec<_> = groups_dealt(GROUPS, tasks, index).map(|group| (group, record(group))).collect();
+        let expected: Vec<_> = key_groups_of_task(GROUPS, tasks, index).map(|group| (group, record(group))).collect();
         let restored = read_all(manifest.read_state(store.clone(), &topology, 1, index)).await.unwrap();
         assert!(restored == expected, "task {index} of {tasks}");
     }

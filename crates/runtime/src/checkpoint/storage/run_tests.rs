@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use squall_state::{Pool, PoolOptions, ValueState};
-use squall_types::topology::groups_dealt;
+use squall_types::topology::key_groups_of_task;
 use squall_types::{KeyGroup, TaskId, Value, codes};
 
 use super::*;
@@ -39,7 +39,7 @@ async fn start(storage: &Storage, count: u16) -> Result<(Claim, Vec<Task>), Stor
     let (topology, pool) = (topology(count.into(), |_| {}), Pool::new(PoolOptions::default()));
     let (claim, mut tasks) = (storage.claim(&topology, 0).await.unwrap(), Vec::new());
     for index in 0..count {
-        let (mut state, groups) = (squall_state::Store::new(pool.clone(), 1), groups_dealt(8, count, index));
+        let (mut state, groups) = (squall_state::Store::new(pool.clone(), 1), key_groups_of_task(8, count, index));
         let saved = claim.restored().into_iter().flat_map(|manifest| manifest.predecessors(&topology, 1, index));
         let (runs, horizons) =
             load_runs(storage.store(), &pool, saved.map(|it| &it.runs).collect(), groups.clone(), None).await?;

@@ -31,7 +31,7 @@ fn same_layout(one: &Placement, other: &Placement) -> bool {
 
 /// The work of a slot that is not coordinating a generation yet.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Duty<'a> {
+pub(super) enum Role<'a> {
     /// Another slot coordinates, or this version is not to run.
     Idle,
     /// Start a generation.
@@ -41,7 +41,7 @@ pub(super) enum Duty<'a> {
     Trial(Revision, &'a [(SlotId, String)]),
 }
 
-impl<'a> Duty<'a> {
+impl<'a> Role<'a> {
     /// Returns the duty of slot `own`, which has completed the upgrade steps up to `upgraded`.
     pub(super) fn of(wanted: &'a Wanted, own: &SlotId, upgraded: Revision) -> Self {
         match &wanted.part {
@@ -129,7 +129,7 @@ pub(super) mod tests {
     #[test]
     fn only_the_slot_with_task_one_coordinates_until_its_version_has_closed() {
         let runs = |part, own, upgraded| {
-            Duty::of(&wanted(placement(1, &[0, 1]), part), &slot(own), Revision::new(upgraded)) == Duty::Run
+            Role::of(&wanted(placement(1, &[0, 1]), part), &slot(own), Revision::new(upgraded)) == Role::Run
         };
         assert!(runs(None, 0, 9) && !runs(None, 1, 0));
         assert!(runs(Some(Part::Close(STEP)), 0, 6) && !runs(Some(Part::Close(STEP)), 0, 7));
@@ -139,11 +139,11 @@ pub(super) mod tests {
     #[test]
     fn a_new_version_only_tests_its_restore_before_the_switch() {
         let waiting = wanted(moving(Step::Prepare, &[], &[2, 3]), None);
-        assert_eq!(Duty::of(&waiting, &slot(2), Revision::ZERO), Duty::Idle);
+        assert_eq!(Role::of(&waiting, &slot(2), Revision::ZERO), Role::Idle);
         let taking = Wanted { part: Some(Part::Take(STEP, Vec::new())), ..waiting };
-        assert_eq!(Duty::of(&taking, &slot(2), Revision::ZERO), Duty::Trial(STEP, &[]));
-        assert_eq!(Duty::of(&taking, &slot(3), Revision::ZERO), Duty::Idle);
-        assert_eq!(Duty::of(&taking, &slot(2), STEP), Duty::Idle);
+        assert_eq!(Role::of(&taking, &slot(2), Revision::ZERO), Role::Trial(STEP, &[]));
+        assert_eq!(Role::of(&taking, &slot(3), Revision::ZERO), Role::Idle);
+        assert_eq!(Role::of(&taking, &slot(2), STEP), Role::Idle);
     }
 
     #[test]

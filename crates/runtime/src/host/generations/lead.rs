@@ -13,10 +13,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::duty::{self, Duty, Verdict};
+use super::duty::{self, Role, Verdict};
 use super::gate::Gate;
 use super::held::{self, Held};
-use super::messages::{Down, Start, Up};
+use super::messages::{Start, ToCoordinator, ToMember};
 use super::slot_sessions::{Receivers, Senders, gather};
 use super::status::{Failure, Origin, Status};
 use super::{Context, takeover};
@@ -74,9 +74,9 @@ impl Lead {
             // cause another final checkpoint.
             killed_at = if let Some(Part::Rest(step)) = wanted.part { killed_at.or(Some(step)) } else { None };
             let has_ended = killed_at.is_some_and(|step| step <= upgraded);
-            let duty = if has_ended { Duty::Idle } else { Duty::of(&wanted, own, upgraded) };
+            let duty = if has_ended { Role::Idle } else { Role::of(&wanted, own, upgraded) };
             self.status.send_modify(|status| {
-                (status.done, status.leads) = (wanted.placement.version, duty == Duty::Run);
+                (status.done, status.leads) = (wanted.placement.version, duty == Role::Run);
                 status.misread.clear();
             });
             let is_closing = matches!(wanted.part, Some(Part::Close(_)));
@@ -85,12 +85,12 @@ impl Lead {
             let gives_up = give_up_at.is_some_and(|at| at <= Instant::now())
                 || is_closing && self.status.borrow().failures().count >= FAILING;
             let pause = match duty {
-                Duty::Run if !gives_up => self.run_generation(&wanted, &mut orders, give_up_at).await,
-                Duty::Run | Duty::Idle => {
+                Role::Run if !gives_up => self.run_generation(&wanted, &mut orders, give_up_at).await,
+                Role::Run | Role::Idle => {
                     self.complete(wanted.part.as_ref().map(Part::step));
                     None
                 }
-                Duty::Trial(step, source_slots) => tokio::select! {
+                Role::Trial(step, source_slots) => tokio::select! {
                     biased;
                     () = changed(&mut orders, None) => Some(Duration::ZERO),
                     tried = self.trial(&wanted.placement, (step, source_slots), &mut taken_over) => self.judge(step, tried),
@@ -187,7 +187,7 @@ impl Lead {
         let (Started { claim, senders, mut receivers, on_trial }, setup) = (started, &self.context.setup);
         let (generation, placement) = (Generation::of(&claim), layout.clone());
         let start = Start { generation, placement, trial: false, reports_rejections: on_trial };
-        senders.broadcast(&Down::Start(Box::new(start))).await;
+        senders.broadcast(&ToMember::Start(Box::new(start))).await;
         let (reporter, reports) = mpsc::channel(Session::CAPACITY);
         let (commanders, commands) = layout.slots.iter().map(|_| mpsc::channel(Session::CAPACITY)).unzip();
         let coordinator = Coordinator::new(claim, setup.program.topology(), commanders, reports);
@@ -202,7 +202,7 @@ impl Lead {
             if matches!(coordinator.run().await?, Ended::Finished) {
                 // Keep the generation running, so that the slots still serve their metrics. A lost slot is restored as
                 // usual.
-                senders.broadcast(&Down::Finished).await;
+                senders.broadcast(&ToMember::Finished).await;
                 stopped.cancelled().await;
             }
             Ok::<_, Failure>(())
@@ -214,7 +214,7 @@ impl Lead {
             ended = work => ended?,
             () = senders.forward(commands) => {}
         }
-        senders.broadcast(&Down::End).await;
+        senders.broadcast(&ToMember::End).await;
         // Continue after the timeout. A slot that closes late delays only its own part in the next generation.
         let _ = timeout(CLOSING, receivers.closed()).await;
         Ok(Outcome::AtRest)
@@ -267,18 +267,18 @@ impl Lead {
             let reports: Vec<_> = tokio::select! {
                 biased;
                 message = receivers.next() => match message {
-                    Ok((index, Up::Report(report))) => {
+                    Ok((index, ToCoordinator::Report(report))) => {
                         if matches!(report, Report::Ready) {
                             starting.remove(&index);
                             show(&starting);
                         }
                         held.filter(index, report).into_iter().collect()
                     }
-                    Ok((index, Up::Rejected)) if held.begin() => {
+                    Ok((index, ToCoordinator::Rejected)) if held.begin() => {
                         vec![(index, Report::Waiting { cause: held::CAUSE.to_owned(), indirect: false })]
                     }
-                    Ok((_, Up::Rejected)) => continue,
-                    Ok((_, Up::Leaving)) => {
+                    Ok((_, ToCoordinator::Rejected)) => continue,
+                    Ok((_, ToCoordinator::Leaving)) => {
                         stop();
                         continue;
                     }
@@ -316,9 +316,9 @@ impl Lead {
             trial: true,
             reports_rejections: false,
         };
-        senders.broadcast(&Down::Start(Box::new(start))).await;
+        senders.broadcast(&ToMember::Start(Box::new(start))).await;
         while starting > 0 {
-            starting -= usize::from(matches!(receivers.next().await?, (_, Up::Report(Report::Ready))));
+            starting -= usize::from(matches!(receivers.next().await?, (_, ToCoordinator::Report(Report::Ready))));
         }
         Ok(())
     }

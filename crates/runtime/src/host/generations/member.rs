@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::gate::{Admitted, Gate};
-use super::messages::{Down, Start, Up, encode, receive};
+use super::messages::{Start, ToCoordinator, ToMember, encode, receive};
 use super::totals::Totals;
 use super::{Context, held};
 use crate::checkpoint::{Participant, Report};
 use crate::health::Stage;
-use crate::host::{Ended, HostError, Turn};
+use crate::host::{ControllerChange, Ended, HostError};
 use crate::transport::Session;
 use crate::{Membership, Monitor, Slot};
 
@@ -118,7 +118,7 @@ impl Member {
         }
     }
 
-    pub(super) fn take(&mut self, event: Event) -> Option<Turn> {
+    pub(super) fn take(&mut self, event: Event) -> Option<ControllerChange> {
         match event {
             Event::Joined(slot) => {
                 let monitor = slot.monitor();
@@ -126,7 +126,7 @@ impl Member {
                 self.totals.begin(monitor.clone());
                 self.slot = Some(slot);
                 self.set_active(self.active);
-                return Some(Turn::Runs { acceptor: None, monitor });
+                return Some(ControllerChange::Runs { acceptor: None, monitor });
             }
             Event::Admitted(_) if self.leaving.is_cancelled() => {}
             Event::Admitted(admitted) => {
@@ -140,11 +140,11 @@ impl Member {
                 self.totals.end();
                 if !stopped {
                     tracing::error!("a component did not stop in time, so the process exits and is started again");
-                    return Some(Turn::Ended(Ended::Hung));
+                    return Some(ControllerChange::Ended(Ended::Hung));
                 }
             }
         }
-        self.advance().map(Turn::Ended)
+        self.advance().map(ControllerChange::Ended)
     }
 
     /// Stops the process, after a last checkpoint if `drain` allows one. Returns `None` if that takes time.
@@ -213,7 +213,7 @@ impl Run {
     /// Relays between the session and the slot. Returns the session if the coordinator asked for a clean shutdown.
     async fn serve(self, admitted: Admitted) -> Option<Session> {
         let Admitted { session: Session { sender, mut receiver }, coordinator: _live } = admitted;
-        let Down::Start(start) = receive(&mut receiver).await? else { return None };
+        let ToMember::Start(start) = receive(&mut receiver).await? else { return None };
         let participant = Participant::new(self.context.storage.store().clone(), start.generation.clone());
         let (commands, received) = mpsc::channel(Session::CAPACITY);
         let (reporter, mut reports) = mpsc::channel(Session::CAPACITY);
@@ -225,15 +225,15 @@ impl Run {
                     let monitor = self.on_trial.get().filter(|_| matches!(report, Report::Saved { .. }));
                     if let Some(rejections) = monitor.map(held::rejections).filter(|count| *count > reported) {
                         reported = rejections;
-                        let _ = sender.send(encode(&Up::Rejected)).await;
+                        let _ = sender.send(encode(&ToCoordinator::Rejected)).await;
                     }
                     // Ignore errors, because a failed session also ends `run_commands`.
-                    let _ = sender.send(encode(&Up::Report(report))).await;
+                    let _ = sender.send(encode(&ToCoordinator::Report(report))).await;
                 }
             };
             let leave = async {
                 self.leaving.cancelled().await;
-                sender.send(encode(&Up::Leaving)).await
+                sender.send(encode(&ToCoordinator::Leaving)).await
             };
             let _ = tokio::join!(join, participant.serve(received, reporter.clone()), report, leave);
             pending::<()>().await;
@@ -241,13 +241,13 @@ impl Run {
         let run_commands = async {
             loop {
                 match receive(&mut receiver).await? {
-                    Down::Command(command) => {
+                    ToMember::Command(command) => {
                         self.progress.send_if_modified(|it| std::mem::replace(it, Progress::Running) != *it);
                         commands.send(command).await.ok()?;
                     }
-                    Down::Finished => _ = self.progress.send_replace(Progress::Finished),
-                    Down::End => return Some(()),
-                    Down::Start(_) => return None,
+                    ToMember::Finished => _ = self.progress.send_replace(Progress::Finished),
+                    ToMember::End => return Some(()),
+                    ToMember::Start(_) => return None,
                 }
             }
         };

@@ -22,7 +22,7 @@ pub(super) struct Invitation {
 
 /// A message from the coordinator.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Down {
+pub(super) enum ToMember {
     /// The first message: restore this generation's state and connect to the other slots.
     Start(Box<Start>),
     Command(Command),
@@ -39,13 +39,13 @@ pub(super) struct Start {
     pub placement: Placement,
     /// Only tests the restore. The slot connects to no peer and is never started.
     pub trial: bool,
-    /// The version may still be rolled back, so the slot sends [`Up::Rejected`].
+    /// The version may still be rolled back, so the slot sends [`ToCoordinator::Rejected`].
     pub reports_rejections: bool,
 }
 
 /// A message to the coordinator.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Up {
+pub(super) enum ToCoordinator {
     Report(Report),
     /// The slot's process is stopping and asks for a last checkpoint.
     Leaving,

@@ -27,7 +27,7 @@ use futures_util::future::LocalBoxFuture;
 use squall_proto::{internal, v1};
 use tokio::sync::watch;
 
-use super::{Ended, Turn, Wanted};
+use super::{ControllerChange, Ended, Wanted};
 use crate::Slot;
 use crate::health::{Health, Issue};
 use crate::transport::Acceptor;
@@ -101,7 +101,7 @@ impl Generations {
         }
     }
 
-    pub(super) fn take(&mut self, event: Event) -> Option<Turn> {
+    pub(super) fn take(&mut self, event: Event) -> Option<ControllerChange> {
         let turn = self.member.take(event.0?);
         self.is_up |= self.member.progress() != Progress::Starting;
         turn

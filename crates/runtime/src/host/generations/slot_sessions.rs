@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Context;
 use super::gate::Gate;
-use super::messages::{Down, Invitation, Up, encode, receive};
+use super::messages::{Invitation, ToCoordinator, ToMember, encode, receive};
 use super::status::Failure;
 use crate::checkpoint::{Command, Report};
 use crate::transport::{Acceptor as _, ConnectError, Session};
@@ -88,7 +88,7 @@ fn root_cause(mut error: &dyn Error) -> String {
 
 impl Senders {
     /// Sends a message to all slots. A failed session is reported by its receiver.
-    pub(super) async fn broadcast(&self, message: &Down) {
+    pub(super) async fn broadcast(&self, message: &ToMember) {
         let message = encode(message);
         join_all(self.0.iter().map(|sender| sender.send(message.clone()))).await;
     }
@@ -97,7 +97,7 @@ impl Senders {
     pub(super) async fn forward(&self, commands: Vec<mpsc::Receiver<Command>>) {
         let forward = async |sender: &mpsc::Sender<Bytes>, mut commands: mpsc::Receiver<Command>| {
             while let Some(command) = commands.recv().await {
-                let _ = sender.send(encode(&Down::Command(command))).await;
+                let _ = sender.send(encode(&ToMember::Command(command))).await;
             }
         };
         join_all(self.0.iter().zip(commands).map(|(sender, commands)| forward(sender, commands))).await;
@@ -107,12 +107,12 @@ impl Senders {
 
 impl Receivers {
     /// Returns the next message with its slot's index, or the failure that ends the generation. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<(usize, Up), Failure> {
-        let messages = self.0.iter_mut().map(|(_, receiver)| receive::<Up>(receiver).boxed_local());
+    pub(super) async fn next(&mut self) -> Result<(usize, ToCoordinator), Failure> {
+        let messages = self.0.iter_mut().map(|(_, receiver)| receive::<ToCoordinator>(receiver).boxed_local());
         let (message, index) = select_all(messages).map(|(message, index, _)| (message, index)).await;
         let slot = &self.0[index].0;
         match message {
-            Some(Up::Report(Report::Failed { cause })) => Err(Failure::in_slot(slot, &cause)),
+            Some(ToCoordinator::Report(Report::Failed { cause })) => Err(Failure::in_slot(slot, &cause)),
             Some(message) => Ok((index, message)),
             None => Err(Failure::slot_lost(slot)),
         }

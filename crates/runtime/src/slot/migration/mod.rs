@@ -202,11 +202,11 @@ impl Migration {
     /// Ends the migration, even if it is incomplete here. Any source slot that has not sent its state by now is gone.
     fn finish(&mut self, peers: &mut PeerMap, missed: bool) {
         self.notify_all_left();
-        let gives = match &self.progress {
+        let has_departures = match &self.progress {
             Progress::Switching(switching) => !switching.handover.has_let_go(),
-            Progress::None | Progress::Preparing { .. } => missed && self.planned().gives(&self.own()),
+            Progress::None | Progress::Preparing { .. } => missed && self.planned().has_departures(&self.own()),
         };
-        if gives {
+        if has_departures {
             // The slot has not released its leaving tasks, so they now run both here and in their new slots.
             self.common.mark_left_behind();
         }
@@ -359,12 +359,13 @@ impl Migration {
         let lanes = common.lanes();
         let (own, incarnations) = common.incarnations();
         // If both ends of an edge are rebuilt, a new lane gets no rows from old lanes, and need not wait for them.
-        let hears_no_old = |lane: LaneNumber| {
+        let has_no_old_senders = |lane: LaneNumber| {
             let parted = |lane: &Arc<LocalLane>| moves.parted().get(lane.head().component).copied().unwrap_or(false);
             lanes.get(lane).is_some_and(|lane| lane.prepared >= switching.since && parted(lane))
         };
-        let ended =
-            |lane: u16, from: &SlotId| common.has_flushed(from, LaneNumber(lane)) || hears_no_old(LaneNumber(lane));
+        let ended = |lane: u16, from: &SlotId| {
+            common.has_flushed(from, LaneNumber(lane)) || has_no_old_senders(LaneNumber(lane))
+        };
         let due = switching.succession.due(ended, |slot| incarnation_of(slot, &own, &incarnations));
         notify_of_left(&lanes, due);
     }
@@ -453,7 +454,7 @@ impl Migration {
         // Tasks that were reassigned because this slot was considered lost have not been released. They keep sending
         // until the slot restarts.
         let is_lost = !moves.leaving(&own).is_subset(&switching.planned.leaving(&own));
-        let all_left = switching.lanes.is_empty() && moves.gives(&own) && !is_lost;
+        let all_left = switching.lanes.is_empty() && moves.has_departures(&own) && !is_lost;
         for (slot, remote) in peers {
             for lane in remote.link.iter_mut().flat_map(|link| &mut link.lanes) {
                 let old = lane.lane.prepared < switching.since
@@ -516,7 +517,7 @@ impl Migration {
         }
         // The step is complete only once the last rows from all leaving lanes have arrived here.
         if self.common.shared_routes.is_followed(switching.routing)
-            && self.common.all_flushed(|slot| self.moves.gives(slot))
+            && self.common.all_flushed(|slot| self.moves.has_departures(slot))
         {
             self.common.done.send_replace(version);
         }

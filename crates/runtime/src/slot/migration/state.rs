@@ -31,7 +31,7 @@ impl Migration {
 
     /// Sends one of a task's key groups, or its end marker, to the task's new slot.
     pub(super) fn send_state(&mut self, peers: &PeerMap, task: TaskId, what: Option<(KeyGroup, Bytes)>) {
-        self.common.counts.hands();
+        self.common.counts.record_state_part();
         let own = self.own();
         let Some(to) = self.moves.new_owner(task).cloned() else { return };
         if let Progress::Switching(switching) = &mut self.progress {

@@ -49,7 +49,7 @@ impl StateIn {
     }
 
     fn part(&mut self, handed: Handed) -> Result<(), Refusal> {
-        self.common.counts.hands();
+        self.common.counts.record_state_part();
         let Handed { task, group, part, bytes, .. } = handed;
         match part {
             Part::LastOfTask => self.common.post(|mail| mail.handed.push((task, None))),

@@ -32,7 +32,7 @@ struct Recipient {
 }
 
 /// The result of one request for state.
-enum Asked {
+enum FetchOutcome {
     All,
     Again,
 }
@@ -53,8 +53,8 @@ pub async fn inherit(
             let ask = ask(&common, &membership, &recipient, (step, slot));
             loop {
                 match fetch(&membership, address, &ask, &recipient).await {
-                    Ok(Asked::All) => break,
-                    Ok(Asked::Again) => tokio::time::sleep(AGAIN).await,
+                    Ok(FetchOutcome::All) => break,
+                    Ok(FetchOutcome::Again) => tokio::time::sleep(AGAIN).await,
                     Err(misread) => return Err(misread),
                 }
             }
@@ -98,17 +98,22 @@ fn ask(common: &Common, membership: &Membership, recipient: &Recipient, (step, s
 }
 
 /// Fetches one task's state from one slot. A group that arrives twice replaces the earlier copy.
-async fn fetch(membership: &Membership, address: &str, ask: &Ask, recipient: &Recipient) -> Result<Asked, Misread> {
+async fn fetch(
+    membership: &Membership,
+    address: &str,
+    ask: &Ask,
+    recipient: &Recipient,
+) -> Result<FetchOutcome, Misread> {
     let mut taking = match membership.transport.take(address, ask).await {
         Ok(taking) => taking,
-        Err(ConnectError::Unreachable(_) | ConnectError::Refused(_)) => return Ok(Asked::Again),
+        Err(ConnectError::Unreachable(_) | ConnectError::Refused(_)) => return Ok(FetchOutcome::Again),
     };
     let mut parts = BTreeMap::<(TaskId, KeyGroup), BytesMut>::new();
     loop {
         let handed = match taking.next().await {
             Ok(Some(handed)) => handed,
-            Ok(None) => return Ok(Asked::All),
-            Err(Lost) => return Ok(Asked::Again),
+            Ok(None) => return Ok(FetchOutcome::All),
+            Err(Lost) => return Ok(FetchOutcome::Again),
         };
         let whole = parts.entry((handed.task, handed.group)).or_default();
         whole.extend_from_slice(&handed.bytes);

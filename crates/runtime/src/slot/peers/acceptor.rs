@@ -28,7 +28,7 @@ impl PeerAcceptor {
     fn let_in(&self, hello: &Hello) -> Result<Welcome, Refusal> {
         self.open()?;
         self.0.check_generation(hello)?;
-        self.0.comes(&hello.from);
+        self.0.record_hello(&hello.from);
         let from = Identity {
             cluster: hello.cluster,
             topology: hello.topology.clone(),

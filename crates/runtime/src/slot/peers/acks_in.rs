@@ -40,7 +40,7 @@ impl AcksIn {
         self.check_admission()?;
         match message {
             Incoming::Placement(placement) => self.common.receive_placement(placement).await,
-            Incoming::Acks(batch) => self.deal(batch),
+            Incoming::Acks(batch) => self.distribute(batch),
             Incoming::Left(left) => self.report_loss(left)?,
             Incoming::Ended(Ended { version, what: Ending::Lanes }) => {
                 self.common.shown(version).await;
@@ -67,7 +67,7 @@ impl AcksIn {
         Ok(())
     }
 
-    fn deal(&mut self, batch: AckBatch) {
+    fn distribute(&mut self, batch: AckBatch) {
         let lanes = self.common.lanes();
         let count = (lanes.iter().count(), lanes.count());
         if count != self.lanes {
@@ -109,7 +109,7 @@ impl Inbound for AcksIn {
 impl Drop for AcksIn {
     fn drop(&mut self) {
         self.pause();
-        self.channel.into_iter().for_each(|channel| _ = self.common.shuts(channel));
+        self.channel.into_iter().for_each(|channel| _ = self.common.close_channel(channel));
         // Closing an unused channel loses no acks. An emptied slot's process may exit after the next migration has
         // named that slot again.
         if !self.common.close_unused_acks(&self.from.from, self.from.incarnation) {

@@ -34,9 +34,9 @@ pub struct Traffic {
     /// Rows that were queued or not yet accepted when their peer was lost, and rows too large for any frame.
     pub rows_lost: u64,
     /// Messages of any kind that flow control has accepted.
-    pub parcels_sent: u64,
+    pub messages_sent: u64,
     /// Messages of any kind that were received and delivered.
-    pub parcels_received: u64,
+    pub messages_received: u64,
     /// Peers and streams that were refused or disconnected.
     pub refused: u64,
     /// The number of times that a peer or its connection was lost.
@@ -49,8 +49,8 @@ pub struct Counts {
     rows_sent: AtomicU64,
     rows_received: AtomicU64,
     rows_lost: AtomicU64,
-    parcels_sent: AtomicU64,
-    parcels_received: AtomicU64,
+    messages_sent: AtomicU64,
+    messages_received: AtomicU64,
     refused: AtomicU64,
     slots_lost: AtomicU64,
     handed: AtomicU64,
@@ -59,7 +59,7 @@ pub struct Counts {
 impl Counts {
     /// Counts a message before it is sent, because the receiver may count it at once.
     pub fn sends(&self) {
-        self.parcels_sent.fetch_add(1, Ordering::AcqRel);
+        self.messages_sent.fetch_add(1, Ordering::AcqRel);
     }
 
     pub fn rows_sent(&self, rows: usize) {
@@ -68,12 +68,12 @@ impl Counts {
 
     /// Corrects the count for a message that was split into `message_count` messages.
     pub fn sent_as(&self, message_count: u32) {
-        self.parcels_sent.fetch_add(u64::from(message_count).wrapping_sub(1), Ordering::AcqRel);
+        self.messages_sent.fetch_add(u64::from(message_count).wrapping_sub(1), Ordering::AcqRel);
     }
 
     pub fn received(&self, rows: usize) {
         self.rows_received.fetch_add(rows as u64, Ordering::Relaxed);
-        self.parcels_received.fetch_add(1, Ordering::AcqRel);
+        self.messages_received.fetch_add(1, Ordering::AcqRel);
     }
 
     pub fn rows_lost(&self, rows: usize) {
@@ -81,7 +81,7 @@ impl Counts {
     }
 
     /// Counts a part of a task's state that was sent or received.
-    pub fn hands(&self) {
+    pub fn record_state_part(&self) {
         self.handed.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -95,13 +95,13 @@ impl Counts {
 
     pub fn read(&self) -> Traffic {
         // Reading the received count first ensures that every message counted as received is also counted as sent.
-        let parcels_received = self.parcels_received.load(Ordering::Acquire);
+        let messages_received = self.messages_received.load(Ordering::Acquire);
         Traffic {
             rows_sent: self.rows_sent.load(Ordering::Relaxed),
             rows_received: self.rows_received.load(Ordering::Relaxed),
             rows_lost: self.rows_lost.load(Ordering::Relaxed),
-            parcels_sent: self.parcels_sent.load(Ordering::Acquire),
-            parcels_received,
+            messages_sent: self.messages_sent.load(Ordering::Acquire),
+            messages_received,
             refused: self.refused.load(Ordering::Relaxed),
             slots_lost: self.slots_lost.load(Ordering::Relaxed),
         }
@@ -293,7 +293,7 @@ impl Common {
     }
 
     /// Records a peer's hello. If it has no channel here, it is a new connection.
-    pub fn comes(&self, slot: &SlotId) {
+    pub fn record_hello(&self, slot: &SlotId) {
         if !lock(&self.inlets).open.values().any(|open| open.from == *slot) {
             lock(&self.fence).parts_from(slot);
         }
@@ -314,10 +314,10 @@ impl Common {
 
     /// Updates the fence, which makes admitted peers be checked again.
     pub fn update_fence<T>(&self, update: impl FnOnce(&mut Fence) -> T) -> T {
-        let taught = update(&mut lock(&self.fence));
+        let result = update(&mut lock(&self.fence));
         self.fence_version.fetch_add(1, Ordering::AcqRel);
         self.fence_changed.notify_waiters();
-        taught
+        result
     }
 
     /// Returns a number that changes with each update of the fence.
@@ -469,7 +469,7 @@ impl Common {
     }
 
     /// Removes a channel that has ended or is lost. Returns `true` if its lane needs an end marker after its last row.
-    pub fn shuts(&self, number: u64) -> bool {
+    pub fn close_channel(&self, number: u64) -> bool {
         let mut inlets = lock(&self.inlets);
         let lane = inlets.open.remove(&number).and_then(|open| open.lane);
         lane.is_some_and(|lane| inlets.closing.contains(&lane))
@@ -535,7 +535,7 @@ impl Common {
             moved = moved.wrapping_add(rest.pushed);
         }
         let traffic = self.counts.read();
-        Some(moved.wrapping_add(traffic.parcels_sent).wrapping_add(traffic.parcels_received))
+        Some(moved.wrapping_add(traffic.messages_sent).wrapping_add(traffic.messages_received))
     }
 
     /// Releases all lanes that wait for a peer, because this slot is ending.

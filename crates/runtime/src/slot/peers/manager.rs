@@ -151,8 +151,8 @@ impl PeerManager {
         ready.into_iter().for_each(|version| self.migration.lanes_ready(version));
         handed.into_iter().for_each(|(task, group)| self.migration.receive_state(task, group));
         for (slot, incarnation) in seen {
-            let outlived = |link: &Link| link.incarnation < incarnation;
-            if self.peers.get(&slot).and_then(|remote| remote.link.as_ref()).is_some_and(outlived) {
+            let is_stale = |link: &Link| link.incarnation < incarnation;
+            if self.peers.get(&slot).and_then(|remote| remote.link.as_ref()).is_some_and(is_stale) {
                 self.leave(&slot);
             }
         }
@@ -217,8 +217,8 @@ impl PeerManager {
             let wanted = wanted_of(&self.common, &here, &self.common.components_of(slot), &stays);
             let link = remote.link.as_ref();
             let acks = wants_acks(&self.common, &here, slot) && !link.is_some_and(|link| link.acks);
-            let hands = self.migration.moves.hands(&own.slot, slot);
-            let state = hands && !link.is_some_and(|link| link.state);
+            let moves_state = self.migration.moves.moves_between(&own.slot, slot);
+            let state = moves_state && !link.is_some_and(|link| link.state);
             let address = remote.link.as_ref().map(|link| &link.address).or(peer.address.as_ref());
             let address = address.or(remote.reached_at.as_ref());
             remote.retry_at = None;
@@ -325,7 +325,7 @@ impl PeerManager {
                 (slot, epoch)
             }));
         }
-        let hands = reached.state.is_some();
+        let moves_state = reached.state.is_some();
         if let Some(outbound) = reached.state {
             link.state = true;
             let channel = Channelled::new(outbound, self.common.clone(), reached.version);
@@ -350,7 +350,7 @@ impl PeerManager {
             link.lanes.push(LinkLane { lane, inbox, carrier, ended: [false; 2] });
         }
         remote.lost = false;
-        if hands {
+        if moves_state {
             // State sent on an earlier channel may never have arrived.
             self.migration.resend_state(&self.peers, slot);
         }

@@ -116,11 +116,11 @@ pub(super) struct Peers {
 }
 
 /// The lanes to start, the resulting set of all lanes, and the new lanes' id space.
-type Fresh = (Vec<Arc<LocalLane>>, Lanes, IdSpace);
+type NewLanes = (Vec<Arc<LocalLane>>, Lanes, IdSpace);
 
 impl Peers {
     /// Starts connecting to the peers, and returns once the lanes have their routes.
-    pub async fn meet(
+    pub async fn connect_peers(
         common: Arc<Common>,
         membership: Membership,
         options: &Options,
@@ -158,7 +158,7 @@ impl Peers {
     ///
     /// # Errors
     /// Fails if the placement is outdated, or cannot be applied without a restart.
-    pub fn prepare(&mut self, placement: &Placement) -> Result<Option<Fresh>, Applied> {
+    pub fn prepare(&mut self, placement: &Placement) -> Result<Option<NewLanes>, Applied> {
         if self.common.ask(|fence| placement.version < fence.placement().version) {
             return Err(Applied::Older);
         }
@@ -186,20 +186,20 @@ impl Peers {
             (Some(Step::Switch), coming) => {
                 let planned = self.planned.get_or_insert_with(|| leaving.clone());
                 let is_lost = runs.intersection(&leaving).any(|executor| !planned.contains(executor));
-                let comes = |(_, coming): &(_, BTreeSet<ExecutorId>)| coming.is_subset(&arriving);
+                let is_arriving = |(_, coming): &(_, BTreeSet<ExecutorId>)| coming.is_subset(&arriving);
                 runs.retain(|executor| !leaving.contains(executor));
                 self.left.extend(leaving);
                 // A restart is needed if executors were moved away because this slot was considered lost, or if
                 // executors that left return because their target was lost.
-                if is_lost || !coming.as_ref().is_none_or(comes) || !self.left.is_disjoint(&settled) {
+                if is_lost || !coming.as_ref().is_none_or(is_arriving) || !self.left.is_disjoint(&settled) {
                     return Err(Applied::Restart);
                 }
                 self.coming = coming;
             }
             (_, coming) => {
-                let came =
+                let arrivals =
                     coming.filter(|(version, _)| self.common.has_carried_out() || self.common.carried_out(*version));
-                runs.extend(came.into_iter().flat_map(|(_, coming)| coming));
+                runs.extend(arrivals.into_iter().flat_map(|(_, coming)| coming));
                 self.left.clear();
                 self.planned = placement.step().map(|_| leaving);
             }
@@ -293,9 +293,9 @@ impl Peers {
     /// If all executors have moved away, waits up to two seconds until the peers have stopped sending here. A peer that
     /// did not know yet would treat this slot as lost, and fail every root that can reach it.
     pub async fn parted(&self) {
-        const PATIENCE: Duration = Duration::from_secs(2);
+        const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
         const POLL_INTERVAL: Duration = Duration::from_millis(5);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
         while self.runs_nothing() && self.common.is_sent_to() && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -40,10 +40,10 @@ pub(super) fn covers(
     let is_wanted =
         |task: &TaskId| common.topology.component_of(*task).is_some_and(|component| wanted.contains(&component));
     let preparing = (placement.step() == Some(Step::Prepare)).then_some(placement.version);
-    let has = |task: TaskId, comes: bool| {
+    let has = |task: TaskId, is_arriving: bool| {
         let counts = |lane: &RemoteLane| match preparing {
-            Some(version) => (lane.prepared == version) == comes,
-            None => !comes || lane.prepared != AssignmentVersion::ZERO,
+            Some(version) => (lane.prepared == version) == is_arriving,
+            None => !is_arriving || lane.prepared != AssignmentVersion::ZERO,
         };
         link.lanes.iter().any(|it| it.lane.tasks.contains(&task) && counts(&it.lane))
     };
@@ -67,7 +67,7 @@ pub fn reaches_all(common: &Common, peers: &PeerMap, moves: &Moves) -> bool {
         let stays = |component| routing.is_local(component) && (moves.is_empty() || moves.stays_local(component));
         let wanted = wanted_of(common, &here, &common.components_of(slot), &stays);
         let acks = wants_acks(common, &here, slot);
-        let state = moves.hands(&own, slot);
+        let state = moves.moves_between(&own, slot);
         let reached = |link: &Link| {
             (link.acks || !acks) && (link.state || !state) && covers(link, (slot, &placement), &wanted, (common, moves))
         };

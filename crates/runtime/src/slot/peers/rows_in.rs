@@ -16,7 +16,7 @@ use crate::slot::lanes::{Inlet, LocalLane};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Introduction};
 
 /// How long to wait for a newer assignment before refusing a sender that the current one does not allow.
-const PATIENCE: Duration = Duration::from_secs(5);
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A sending lane that has introduced itself.
 struct Sender {
@@ -87,7 +87,7 @@ impl RowsIn {
                 self.check_admission()?;
                 self.common.receive_placement(placement).await;
             }
-            Incoming::Introduction(introduction) => self.meet(introduction).await?,
+            Incoming::Introduction(introduction) => self.handle_hello(introduction).await?,
             Incoming::Rows(batch) => return self.rows(batch).await,
             Incoming::Ended(Ended { version, what }) => {
                 self.common.shown(version).await;
@@ -103,7 +103,7 @@ impl RowsIn {
         Ok(())
     }
 
-    async fn meet(&mut self, introduction: Introduction) -> Result<(), Refusal> {
+    async fn handle_hello(&mut self, introduction: Introduction) -> Result<(), Refusal> {
         let Introduction { input, lane, tasks } = introduction;
         if usize::from(input) >= self.inputs.len() || tasks.is_empty() {
             return Err(Refusal::Malformed);
@@ -141,7 +141,7 @@ impl RowsIn {
             }
         };
         let version = self.common.ask(|fence| fence.placement().version);
-        tokio::time::timeout(PATIENCE, admitted).await.unwrap_or(Err(Refusal::NotOwner { version }))
+        tokio::time::timeout(ASSIGNMENT_TIMEOUT, admitted).await.unwrap_or(Err(Refusal::NotOwner { version }))
     }
 
     async fn rows(&mut self, mut batch: Batch) -> Result<(), Refusal> {
@@ -247,7 +247,7 @@ impl Drop for RowsIn {
         self.common.lose_peer(&self.from.from);
         self.inbox.wake_receiver();
         // Rows sent before the loss have either arrived, or will be failed by their sender.
-        if self.common.shuts(self.channel) {
+        if self.common.close_channel(self.channel) {
             self.end();
         }
     }

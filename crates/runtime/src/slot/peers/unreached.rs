@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::transport::ConnectError;
 
 /// A peer is reported after it has been unreachable for this long. A dead one is replaced sooner.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// The time since which each peer has been unreachable, and the last error.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Unreached {
 
     /// Describes the peers that have been unreachable for long, each with its address and error.
     pub fn describe(&self, now: Instant) -> Vec<String> {
-        let long = self.0.values().filter(|(since, _)| now.saturating_duration_since(*since) >= PATIENCE);
+        let long = self.0.values().filter(|(since, _)| now.saturating_duration_since(*since) >= REPORT_AFTER);
         long.map(|(_, why)| why.clone()).collect()
     }
 }
@@ -56,11 +56,11 @@ mod tests {
         let timeout = ConnectError::Unreachable(Box::new(std::io::Error::other("timed out")));
         let refusal = ConnectError::Refused(Refusal::NotYet { version: AssignmentVersion::new(1) });
         unreached.fails(began, &slot, "h:1", &refusal);
-        unreached.fails(began + PATIENCE / 2, &slot, "h:2", &timeout);
-        assert_eq!(unreached.describe(began + PATIENCE / 2), [""; 0]);
-        assert_eq!(unreached.describe(began + PATIENCE), [format!("{slot} at h:2 (timed out)")]);
+        unreached.fails(began + REPORT_AFTER / 2, &slot, "h:2", &timeout);
+        assert_eq!(unreached.describe(began + REPORT_AFTER / 2), [""; 0]);
+        assert_eq!(unreached.describe(began + REPORT_AFTER), [format!("{slot} at h:2 (timed out)")]);
         unreached.forget(&slot);
         unreached.fails(began, &slot, "h:2", &ConnectError::Refused(Refusal::NoSuchLane));
-        assert_eq!(unreached.describe(began + PATIENCE), [""; 0]);
+        assert_eq!(unreached.describe(began + REPORT_AFTER), [""; 0]);
     }
 }

@@ -17,7 +17,7 @@ use super::dial::dial;
 use super::security::Security;
 use super::serve::Tracked;
 use super::settings::Settings;
-use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Session, Taking, Transport};
+use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Session, StateDownload, Transport};
 
 /// A transport that reaches other slots over gRPC.
 ///
@@ -62,7 +62,11 @@ impl Transport for GrpcTransport {
         self.reach(address, hello, compress).boxed()
     }
 
-    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> BoxFuture<'a, Result<Box<dyn Taking>, ConnectError>> {
+    fn take<'a>(
+        &'a self,
+        address: &'a str,
+        ask: &'a Ask,
+    ) -> BoxFuture<'a, Result<Box<dyn StateDownload>, ConnectError>> {
         async move { self.connection(address, &ask.hello, false).await?.take(ask).await }.boxed()
     }
 

@@ -29,7 +29,7 @@ use super::queue::queue;
 use super::settings::Settings;
 use super::{CHANNEL, SEND, control, convert};
 use crate::transport::{
-    Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Session, Taking, Welcome,
+    Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Session, StateDownload, Welcome,
 };
 use crate::wire;
 
@@ -72,7 +72,7 @@ impl GrpcConnection {
     }
 
     /// Requests the keyed state of a slot of another version. This connection needs no hello.
-    pub(super) async fn take(self, ask: &Ask) -> Result<Box<dyn Taking>, ConnectError> {
+    pub(super) async fn take(self, ask: &Ask) -> Result<Box<dyn StateDownload>, ConnectError> {
         let mut peers = PeersClient::with_origin(Caller(self.send.clone()), Uri::from_static(ORIGIN));
         let asking = async { peers.take(convert::ask(ask)).await.map_err(refused) };
         let frames = self.answer(asking).await?.into_inner();
@@ -124,7 +124,7 @@ struct Taken {
     _connection: GrpcConnection,
 }
 
-impl Taking for Taken {
+impl StateDownload for Taken {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Handed>, Lost>> {
         async move {
             match self.frames.message().await {

@@ -30,7 +30,7 @@ mod tests;
 
 pub use client::GrpcTransport;
 pub use pinned::{Credential, Known, fingerprint};
-pub use security::{Belongs, Security, Tls};
+pub use security::{Security, SlotMatcher, Tls};
 pub use serve::serve;
 pub use service::services;
 pub use settings::Settings;

@@ -17,7 +17,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 pub(super) const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// Tests whether a verified certificate belongs to a slot.
-pub type Belongs = dyn Fn(&CertificateDer<'_>, &SlotId) -> bool + Send + Sync;
+pub type SlotMatcher = dyn Fn(&CertificateDer<'_>, &SlotId) -> bool + Send + Sync;
 
 /// The security mode of connections.
 #[derive(Clone)]
@@ -36,7 +36,7 @@ pub struct Tls {
     /// The server configuration.
     pub server: Arc<ServerConfig>,
     /// Maps certificates to slots.
-    pub belongs: Arc<Belongs>,
+    pub belongs: Arc<SlotMatcher>,
 }
 
 impl Security {

@@ -127,7 +127,7 @@ impl Port {
             .keep_alive_timeout(settings.patience);
         let connection = builder.serve_connection(TokioIo::new(line), service);
         tokio::pin!(connection);
-        let outstayed = async {
+        let deadline_passed = async {
             tokio::time::sleep(HELLO_TIMEOUT).await;
             if known.is_known() {
                 std::future::pending::<()>().await;
@@ -135,7 +135,7 @@ impl Port {
         };
         tokio::select! {
             ended = &mut connection => Ok(ended?),
-            () = outstayed => Err("timed out waiting for Hello".into()),
+            () = deadline_passed => Err("timed out waiting for Hello".into()),
         }
     }
 }

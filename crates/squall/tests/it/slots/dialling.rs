@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use squall::{Program, Slot, TopologyBuilder};
 use squall_runtime::store::Bytes;
 use squall_runtime::transport::memory::Network;
-use squall_runtime::transport::{Ask, ConnectError, Dialled, Hello, Session, Taking, Transport};
+use squall_runtime::transport::{Ask, ConnectError, Dialled, Hello, Session, StateDownload, Transport};
 use squall_runtime::{Applied, Membership};
 use squall_types::cluster::{ClusterId, Placement, SlotId, SlotIncarnation, TopologyName};
 
@@ -39,7 +39,7 @@ impl Transport for Compressed {
         Box::pin(std::future::ready(Err(ConnectError::Unreachable("nobody".into()))))
     }
 
-    fn take<'a>(&'a self, _: &'a str, _: &'a Ask) -> Reaching<'a, Box<dyn Taking>> {
+    fn take<'a>(&'a self, _: &'a str, _: &'a Ask) -> Reaching<'a, Box<dyn StateDownload>> {
         Box::pin(std::future::ready(Err(ConnectError::Unreachable("nobody".into()))))
     }
 
@@ -84,7 +84,7 @@ impl Transport for Silent {
         }
     }
 
-    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> Reaching<'a, Box<dyn Taking>> {
+    fn take<'a>(&'a self, address: &'a str, ask: &'a Ask) -> Reaching<'a, Box<dyn StateDownload>> {
         self.others.take(address, ask)
     }
 

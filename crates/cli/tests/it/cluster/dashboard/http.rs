@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server's address, and the headers to send to it.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl Api {
 
     pub fn request(&self, method: &str, path: &str, body: &str) -> Response {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let headers: String = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         let request = format!("{method} {path} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
         stream.write_all(request.as_bytes()).unwrap();
@@ -60,7 +60,7 @@ impl Api {
     /// Waits for a matching event, and reconnects as the UI does.
     #[track_caller]
     pub fn watch(&self, path: &str, name: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.get(path).find(name, &is_wanted) {
                 Ok(data) => return data,
@@ -84,7 +84,7 @@ impl Response {
     /// Reads events up to a matching one. Returns the `failure` event if the stream ends first.
     #[track_caller]
     pub fn find(&mut self, name: &str, is_wanted: impl Fn(&Value) -> bool) -> Result<Value, Value> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let (mut event, mut last) = (String::new(), Value::Null);
         for line in (&mut self.body).lines().map(Result::unwrap) {
             assert!(Instant::now() < deadline, "no matching {name} event; the last was {last}");

@@ -119,7 +119,7 @@ pub async fn carry_state(mut channel: Channelled, waiting: Arc<ForState>) {
                 if channel.send(Outgoing::State(&Handed { bytes, part, ..handed.clone() })).await.is_err() {
                     return;
                 }
-                channel.common.counts.hands();
+                channel.common.counts.record_state_part();
                 if left.is_empty() {
                     break;
                 }

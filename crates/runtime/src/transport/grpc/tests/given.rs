@@ -7,14 +7,14 @@ use squall_types::{KeyGroup, TaskId};
 use super::fake::{Slot, hello, transport};
 use super::soon;
 use crate::transport::Copied;
-use crate::transport::{Ask, ConnectError, Handed, Lost, Part, Taking, Transport as _};
+use crate::transport::{Ask, ConnectError, Handed, Lost, Part, StateDownload, Transport as _};
 
 fn ask() -> Ask {
     let (component, place) = ("count".into(), (2, 5));
     Ask { hello: hello(), step: Revision::new(9), component, place, groups: 10..20 }
 }
 
-async fn rest(taking: &mut Box<dyn Taking>) -> Result<Vec<Handed>, Lost> {
+async fn rest(taking: &mut Box<dyn StateDownload>) -> Result<Vec<Handed>, Lost> {
     let mut all = Vec::new();
     while let Some(handed) = soon(taking.next()).await? {
         all.push(handed);

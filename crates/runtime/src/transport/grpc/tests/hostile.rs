@@ -18,7 +18,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Sends the output of `more` until the other end closes the connection.
-async fn annoy(address: SocketAddr, first: &[u8], mut more: impl FnMut(u32) -> Vec<u8>) {
+async fn flood(address: SocketAddr, first: &[u8], mut more: impl FnMut(u32) -> Vec<u8>) {
     let stream = TcpStream::connect(address).await.unwrap();
     let (mut from, mut to) = stream.into_split();
     let writing = async {
@@ -55,7 +55,7 @@ async fn harmless(first: &[u8], more: impl FnMut(u32) -> Vec<u8>) {
             peer.comes(LANES[0]).await;
         }
     };
-    tokio::join!(good, annoy(address, first, more));
+    tokio::join!(good, flood(address, first, more));
     send(&mut lane, &rows(1, 1)).await;
     peer.comes(LANES[0]).await;
 }

@@ -13,9 +13,9 @@ mod refused;
 use std::time::Duration;
 
 /// The deadline of each wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(20);
+const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Waits for a future, and panics on a timeout.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, what).await.expect("it takes too long")
+    tokio::time::timeout(DEADLINE, what).await.expect("it takes too long")
 }

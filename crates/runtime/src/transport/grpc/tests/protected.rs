@@ -33,7 +33,7 @@ impl Own {
 }
 
 fn transport_of(security: Security) -> GrpcTransport {
-    GrpcTransport::new(Settings { reach: super::PATIENCE, ..Settings::DEFAULT }, security, Handle::current())
+    GrpcTransport::new(Settings { reach: super::DEADLINE, ..Settings::DEFAULT }, security, Handle::current())
 }
 
 /// Returns a transport for connections that must fail. A failed TLS handshake is retried until the timeout.

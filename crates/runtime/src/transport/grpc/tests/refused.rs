@@ -79,12 +79,12 @@ async fn a_refused_message_ends_only_its_channel() {
 }
 
 /// A client that uses only the generated protobuf code.
-struct Stranger {
+struct RawClient {
     peers: PeersClient<tonic::transport::Channel>,
     tuples: TuplesClient<tonic::transport::Channel>,
 }
 
-impl Stranger {
+impl RawClient {
     async fn at(address: SocketAddr) -> Self {
         let channel = soon(Endpoint::from_shared(format!("http://{address}")).unwrap().connect()).await.unwrap();
         let tuples = TuplesClient::new(channel.clone()).max_encoding_message_size(usize::MAX);
@@ -105,7 +105,7 @@ impl Stranger {
 #[tokio::test]
 async fn a_plain_grpc_client_works_but_must_say_hello_first() {
     let mut peer = Slot::start().await;
-    let mut stranger = Stranger::at(peer.address).await;
+    let mut stranger = RawClient::at(peer.address).await;
     let barrier = || [&[1, 1, 8][..], &[0; 29]].concat();
     let refused = stranger.send("0", vec![barrier()]).await.unwrap_err();
     assert_eq!(
@@ -127,7 +127,7 @@ async fn a_plain_grpc_client_works_but_must_say_hello_first() {
 async fn a_malformed_frame_ends_only_its_stream_with_a_code() {
     let mut peer = Slot::start().await;
     let mut good = open(&connect(peer.address).await, LANES[1]).await;
-    let mut stranger = Stranger::at(peer.address).await;
+    let mut stranger = RawClient::at(peer.address).await;
     soon(stranger.peers.greet(convert::hello(&hello(), false))).await.unwrap();
     let acks = || vec![1, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let packed = || vec![1, 5, 0, 0, 200, 0, 0, 0, 0x1f, 7, 1, 0, 0xae, 0x60, 7, 7, 7, 7, 7, 7];
