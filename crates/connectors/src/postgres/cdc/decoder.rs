@@ -2,6 +2,10 @@
 //!
 //! The decoder outlives connections. The server sends an interrupted transaction again from its start, so the decoder
 //! skips the changes that it has already taken.
+//!
+//! A restore from a backup or a failover can replace the end of the server's log, which positions alone do not show.
+//! A stream therefore starts at the last decoded transaction, unless the slot has passed it. The server must repeat
+//! that transaction, and have no other before the decoder's position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use squall::{Change, RecordBatch, Value};
 
 use super::pgoutput::{Message, Relation};
 use super::plan::{Plan, Spout};
-use super::position::{RELOAD, retyped_column};
+use super::position::{CommitId, RELOAD, retyped_column};
 use super::publication::Published;
 use super::table::{ColumnType, missing_column};
 use super::text::{self, Cell};
@@ -25,11 +29,18 @@ const MAX_BYTES: usize = 1 << 20;
 
 /// The transaction or snapshot that has been partly decoded.
 struct Transaction {
-    /// The position of its commit record, or 0 for a snapshot.
-    commit: u64,
+    /// The default for a snapshot.
+    commit: CommitId,
     /// The number of changes that have been decoded, and the number that this connection has received.
     decoded: u64,
     received: u64,
+}
+
+/// The progress of the server in repeating the last decoded transaction.
+#[derive(Clone, Copy)]
+enum Repeat {
+    Awaited,
+    Begun,
 }
 
 /// For each spout of a table: its index, and the position of each field in the table's changes.
@@ -115,12 +126,14 @@ pub(super) struct Decoder {
     transaction: Option<Transaction>,
     /// The position after the last whole transaction.
     lsn: u64,
+    last: CommitId,
+    repeat: Option<Repeat>,
     /// The position of the last batch, or `None` if that ended inside a transaction.
     taken: Option<u64>,
 }
 
 impl Decoder {
-    pub fn new(plan: Arc<Plan>, lsn: u64) -> Self {
+    pub fn new(plan: Arc<Plan>, lsn: u64, last: CommitId) -> Self {
         let (columns, has_index) = (plan.columns(), plan.spouts.len() > 1);
         let batch = RecordBatch::new(columns + usize::from(has_index) + 1);
         let rows = Rows { batch, row: Vec::new(), columns, has_index };
@@ -133,13 +146,26 @@ impl Decoder {
             needs_snapshot: false,
             transaction: None,
             lsn,
+            last,
+            repeat: None,
             taken: Some(lsn),
         }
     }
 
-    /// Returns the position from which the stream must continue.
+    /// Returns the position before which all transactions have been decoded.
     pub fn lsn(&self) -> u64 {
         self.lsn
+    }
+
+    /// Returns the last whole transaction, or the snapshot.
+    pub fn last(&self) -> CommitId {
+        self.last
+    }
+
+    /// Prepares for the stream of a slot that is at `confirmed`. Returns the position at which it must start.
+    pub fn begin_stream(&mut self, confirmed: u64) -> u64 {
+        self.repeat = (self.last.time.is_some() && self.last.lsn >= confirmed).then_some(Repeat::Awaited);
+        self.last.lsn.max(confirmed)
     }
 
     /// Returns `true` if the stream cannot continue without a new snapshot.
@@ -154,7 +180,7 @@ impl Decoder {
 
     /// Begins a snapshot, which replaces all earlier rows.
     pub fn begin_snapshot(&mut self) {
-        self.transaction = Some(Transaction { commit: 0, decoded: 0, received: 0 });
+        self.transaction = Some(Transaction { commit: CommitId::default(), decoded: 0, received: 0 });
         self.needs_snapshot = false;
         for (index, spout) in self.plan.spouts.iter().enumerate() {
             self.rows.push(index, spout, std::iter::empty(), Change::Truncate);
@@ -168,11 +194,16 @@ impl Decoder {
 
     /// Ends a snapshot that has all transactions before `lsn`.
     pub fn end_snapshot(&mut self, lsn: u64) {
-        (self.transaction, self.lsn) = (None, lsn);
+        (self.transaction, self.lsn, self.last) = (None, lsn, CommitId { lsn, time: None });
     }
 
     /// Decodes a message. After an error, the message has had no effect.
     pub fn apply(&mut self, message: Message<'_>) -> Result<(), Fault> {
+        if let Some(repeat) = self.repeat
+            && !matches!(message, Message::Relation(_))
+        {
+            return self.skip_repeated(repeat, &message);
+        }
         if self.described.is_some() {
             match &message {
                 Message::Row { table, .. } => self.check_partition(*table)?,
@@ -187,19 +218,35 @@ impl Decoder {
                 self.relations.insert(relation.table, self.readers(&relation));
                 self.described = Some(relation);
             }
+            (Message::Begin(commit), _) if commit.lsn < self.lsn => return Err(replaced_log()),
             (Message::Begin(commit), None) => self.transaction = Some(Transaction { commit, decoded: 0, received: 0 }),
             (Message::Begin(commit), Some(interrupted)) if interrupted.commit == commit => interrupted.received = 0,
-            (Message::Begin(_), Some(_)) => {
-                return Err(Fault::setup(format!("the server no longer has a transaction that it sent; {RELOAD}")));
-            }
+            (Message::Begin(_), Some(_)) => return Err(replaced_log()),
             (_, None) => return Err(Error::malformed().into()),
-            (Message::Commit(lsn), Some(_)) => (self.transaction, self.lsn) = (None, lsn),
+            (Message::Commit(lsn), Some(transaction)) => {
+                (self.lsn, self.last) = (lsn, transaction.commit);
+                self.transaction = None;
+            }
             (_, Some(transaction)) if transaction.received < transaction.decoded => transaction.received += 1,
             (change, Some(transaction)) => {
                 decode(change, &self.plan.spouts, &self.relations, &mut self.rows)?;
                 (transaction.decoded, transaction.received) = (transaction.decoded + 1, transaction.received + 1);
             }
         }
+        Ok(())
+    }
+
+    /// Discards a message that does not follow the last decoded transaction. Fails if the server lacks that one.
+    #[cold]
+    fn skip_repeated(&mut self, repeat: Repeat, message: &Message<'_>) -> Result<(), Fault> {
+        self.repeat = match (repeat, message) {
+            (Repeat::Awaited, Message::Begin(commit)) if *commit == self.last => Some(Repeat::Begun),
+            (Repeat::Awaited, Message::Keepalive(lsn)) if *lsn <= self.last.lsn => Some(Repeat::Awaited),
+            (Repeat::Awaited, _) => return Err(replaced_log()),
+            (Repeat::Begun, Message::Commit(_)) => None,
+            (Repeat::Begun, _) => Some(Repeat::Begun),
+        };
+        self.described = None;
         Ok(())
     }
 
@@ -261,6 +308,12 @@ impl Decoder {
     }
 }
 
+fn replaced_log() -> Fault {
+    Fault::setup(format!(
+        "the server's log differs from the one that was read, as after a restore from a backup or a failover; {RELOAD}"
+    ))
+}
+
 /// Fails unless the changes of a table identify the spout's rows.
 fn check_identity(spout: &Spout, relation: &Relation, name: &str) -> Result<(), String> {
     let identity = relation.columns.iter().filter(|it| it.is_identity).map(|it| it.name.as_str());
@@ -318,7 +371,12 @@ mod tests {
         Decoder::new(
             Arc::new(Plan { topology, url, password: None, slot: None, publication: None, spouts: vec![spout] }),
             5,
+            CommitId { lsn: 5, time: None },
         )
+    }
+
+    fn begin(lsn: u64, time: u64) -> Message<'static> {
+        Message::Begin(CommitId { lsn, time: Some(time) })
     }
 
     fn connect(decoder: &mut Decoder, type_id: u32) {
@@ -335,7 +393,7 @@ mod tests {
         let table = Table { id: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys, partitions: None };
         decoder.connect(vec![Published { table, columns: vec![column], membership: String::new() }]);
         let columns = vec![RelationColumn { name: "n".into(), is_identity: true, type_id, type_modifier: -1 }];
-        decoder.apply(Message::Begin(10)).unwrap();
+        decoder.apply(begin(10, 1)).unwrap();
         decoder.apply(Message::Relation(Relation { table: 1, has_full_identity: true, columns })).unwrap();
     }
 
@@ -360,6 +418,41 @@ mod tests {
         assert_eq!(decoder.take().1, Some(11));
         decoder.apply(Message::Keepalive(20)).unwrap();
         assert!(decoder.is_ready() && decoder.lsn() == 20);
+    }
+
+    /// Returns a decoder that has taken one transaction, and has then been idle until position 20.
+    fn idle_decoder() -> Decoder {
+        let mut decoder = decoder();
+        connect(&mut decoder, 23);
+        for message in [insert(1), Message::Commit(11), Message::Keepalive(20)] {
+            decoder.apply(message).unwrap();
+        }
+        assert_eq!(decoder.take().0.len(), 1);
+        decoder
+    }
+
+    #[test]
+    fn the_last_transaction_is_requested_again_and_skipped() {
+        let mut decoder = idle_decoder();
+        assert_eq!(decoder.begin_stream(5), 10);
+        decoder.apply(Message::Keepalive(10)).unwrap();
+        connect(&mut decoder, 23);
+        for message in [insert(1), Message::Commit(11), begin(20, 2), insert(2), Message::Commit(21)] {
+            decoder.apply(message).unwrap();
+        }
+        let (batch, lsn) = decoder.take();
+        assert_eq!((Vec::from_iter(batch.rows().map(|row| row[0].as_i64().unwrap())), lsn), (vec![2], Some(21)));
+    }
+
+    #[test]
+    fn a_replaced_log_is_an_error() {
+        for (confirmed, message) in
+            [(5, begin(10, 2)), (5, begin(30, 2)), (5, Message::Keepalive(11)), (11, begin(15, 2))]
+        {
+            let mut decoder = idle_decoder();
+            decoder.begin_stream(confirmed);
+            assert!(decoder.apply(message).unwrap_err().message.contains("log differs"));
+        }
     }
 
     #[test]

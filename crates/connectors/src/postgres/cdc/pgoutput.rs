@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::position::CommitId;
 use super::text::Cell;
 use super::wire::{Cursor, Error};
 
@@ -28,8 +29,8 @@ pub(super) struct Relation {
 pub(super) enum Message<'a> {
     /// The server has sent all transactions that committed before this position.
     Keepalive(u64),
-    /// A transaction begins, whose commit record is at this position.
-    Begin(u64),
+    /// A transaction begins.
+    Begin(CommitId),
     /// The transaction ends. The position is the end of its commit record.
     Commit(u64),
     Relation(Relation),
@@ -56,7 +57,7 @@ impl<'a> Message<'a> {
             _ => return Err(Error::malformed()),
         }
         Ok(match body.u8()? {
-            b'B' => Self::Begin(body.u64()?),
+            b'B' => Self::Begin(CommitId { lsn: body.u64()?, time: Some(body.u64()?) }),
             b'C' => Self::Commit(body.bytes(9).and_then(|_| body.u64())?),
             b'R' => Self::Relation(relation(&mut body)?),
             b'I' | b'U' | b'D' => {

@@ -46,6 +46,15 @@ impl Loaded {
     }
 }
 
+/// Identifies a transaction, even among those of a server that has lost the end of its log and written it again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CommitId {
+    /// The position of the commit record, or of a snapshot.
+    pub lsn: u64,
+    /// The time of the commit by the server's clock, or `None` for a snapshot.
+    pub time: Option<u64>,
+}
+
 /// A place between two transactions. The default is the place before the snapshot. Checkpoints store this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
@@ -54,6 +63,8 @@ pub(super) struct Position {
     pub slot: String,
     /// All transactions that committed before this position have been emitted.
     pub lsn: u64,
+    /// The last of those transactions, or the snapshot if none has followed it.
+    pub last: CommitId,
     pub tables: Vec<Loaded>,
 }
 
@@ -131,7 +142,7 @@ mod tests {
     #[test]
     fn the_stored_form_of_a_position_is_stable() {
         let stored = concat!(
-            r#"{"system":"7","slot":"s","lsn":5,"#,
+            r#"{"system":"7","slot":"s","lsn":5,"last":{"lsn":3,"time":4},"#,
             r#""tables":[{"spout":"f","table":1,"membership":"m","columns":"c","partitions":9}]}"#
         );
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Position>(stored).unwrap()).unwrap(), stored);
@@ -140,7 +151,7 @@ mod tests {
 
     #[test]
     fn every_gap_in_the_log_is_an_error() {
-        let position = Position { system: "7".into(), slot: "s".into(), lsn: 50, tables: Vec::new() };
+        let position = Position { system: "7".into(), slot: "s".into(), lsn: 50, ..Position::default() };
         let check = |system, lsn, slot: Option<(u64, bool)>| {
             let slot = slot.map(|(confirmed, is_lost)| Slot { confirmed, is_lost });
             position.check_log(&Server { system, lsn, slot }).err().unwrap_or_default()

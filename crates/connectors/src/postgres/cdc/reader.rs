@@ -90,7 +90,7 @@ pub(super) struct Reader {
     plan: Arc<Plan>,
     link: Arc<Link>,
     chunks: mpsc::Sender<Chunk>,
-    /// The place that the decoder has reached, except for its `lsn`.
+    /// The place that the decoder has reached, except for its `lsn` and `last`.
     position: Position,
     /// The position of the restored checkpoint, which the previous run may not have confirmed.
     restored: u64,
@@ -99,11 +99,14 @@ pub(super) struct Reader {
     backoff: Backoff,
     /// The slot's position when the current stream began, if one is open.
     streams_from: Option<u64>,
+    /// Whether the stream has reached the decoder's position, which shows that the server's log is the one that was
+    /// read. The slot stays where it is until then, so that a later connection can repeat the check.
+    is_verified: bool,
 }
 
 impl Reader {
     pub fn new(plan: Arc<Plan>, link: Arc<Link>, chunks: mpsc::Sender<Chunk>, position: Position) -> Self {
-        let decoder = Decoder::new(Arc::clone(&plan), position.lsn);
+        let decoder = Decoder::new(Arc::clone(&plan), position.lsn, position.last);
         let backoff = jittered(Duration::from_millis(100), Duration::from_secs(5));
         Self {
             plan,
@@ -115,6 +118,7 @@ impl Reader {
             progress: (0, 0),
             backoff,
             streams_from: None,
+            is_verified: false,
         }
     }
 
@@ -172,7 +176,7 @@ impl Reader {
                 self.load(client, &setup.tables, snapshot).await?;
             }
             let (system, slot) = (setup.system.clone(), setup.slot.clone());
-            self.position = Position { system, slot, lsn: 0, tables: tables.clone() };
+            self.position = Position { system, slot, tables: tables.clone(), ..Position::default() };
             self.stream(client, &setup).await
         };
         tokio::select! {
@@ -280,7 +284,7 @@ impl Reader {
     async fn stream(&mut self, client: &mut Client, setup: &Setup) -> Result<Infallible, Fault> {
         // The next connection's checks decide whether an error from the server needs an operator.
         let lost = |error: Error| Fault::outage(error.message);
-        let start = self.decoder.lsn();
+        let (start, decoded) = (self.decoder.begin_stream(setup.confirmed), self.decoder.lsn());
         let command = format!(
             "START_REPLICATION SLOT {} LOGICAL {} (proto_version '1', publication_names {})",
             quote(&setup.slot),
@@ -288,8 +292,8 @@ impl Reader {
             literal(&quote(&setup.publication))
         );
         client.start_copy(&command, b'W').await.map_err(lost)?;
-        self.streams_from = Some(setup.confirmed);
-        let (mut ticks, mut received_at, mut is_healthy) = (interval(STATUS_EVERY), Instant::now(), false);
+        (self.streams_from, self.is_verified) = (Some(setup.confirmed), false);
+        let (mut ticks, mut received_at) = (interval(STATUS_EVERY), Instant::now());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             while let Some((tag, body)) = client.buffered().map_err(lost)? {
@@ -298,10 +302,10 @@ impl Reader {
                     b'c' | b'C' => return Err(Fault::outage("the server has ended the stream".to_owned())),
                     _ => continue,
                 };
-                // Until the stream has passed its start, the cause of the last failure may come again.
-                let has_passed = matches!(message, Message::Keepalive(lsn) | Message::Commit(lsn) if lsn >= start);
+                // Until the stream has reached the decoder, the cause of the last failure may come again.
+                let has_passed = matches!(message, Message::Keepalive(lsn) | Message::Commit(lsn) if lsn >= decoded);
                 self.decoder.apply(message)?;
-                if has_passed && !std::mem::replace(&mut is_healthy, true) {
+                if has_passed && !std::mem::replace(&mut self.is_verified, true) {
                     self.link.health.clear();
                     self.backoff.reset();
                 }
@@ -330,7 +334,8 @@ impl Reader {
         // The task closes the channel only after it has stopped the reader.
         let Ok(permit) = self.chunks.reserve().await else { return };
         let (batch, lsn) = self.decoder.take();
-        let position = lsn.map(|lsn| Position { lsn, ..self.position.clone() }).unwrap_or_default();
+        let last = self.decoder.last();
+        let position = lsn.map(|lsn| Position { lsn, last, ..self.position.clone() }).unwrap_or_default();
         lsn.into_iter().for_each(|lsn| self.link.read.store(lsn, Ordering::Relaxed));
         permit.send(Chunk { batch, position, progress: (self.progress.0, self.progress.1.max(self.progress.0)) });
         self.link.waker.wake();
@@ -349,7 +354,8 @@ impl Reader {
 
     async fn send_status(&self, client: &mut Client) -> Result<(), Error> {
         let Some(floor) = self.streams_from else { return Ok(()) };
-        client.send_status(self.decoder.lsn(), self.link.confirmed.load(Ordering::Relaxed).max(floor)).await
+        let confirmed = if self.is_verified { self.link.confirmed.load(Ordering::Relaxed).max(floor) } else { floor };
+        client.send_status(self.decoder.lsn(), confirmed).await
     }
 }
 
