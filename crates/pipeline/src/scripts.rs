@@ -1,4 +1,4 @@
-//! Finds the files that Python and shell components need on a cluster.
+//! Finds the files that Python and shell components need.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,6 +8,7 @@ use squall_subprocess::{PythonOptions, ShellOptions, is_shipped_argument, script
 
 use crate::codes;
 use crate::document::Node;
+use crate::model::Pipeline;
 use crate::problem::Problems;
 
 fn texts(section: &Node, key: &str) -> Vec<String> {
@@ -28,24 +29,39 @@ pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// Returns each section that runs a script, with the option that names the script, and its files.
+fn sections<'a>(root: &'a Node, folder: &Path) -> Vec<(&'a Node, &'static str, Vec<PathBuf>)> {
+    let mut found = Vec::new();
+    for section in ["spout", "bolt", "function"] {
+        for node in root.section(section).iter().map(|entry| &entry.node) {
+            found.push(match node.get("type").and_then(Node::as_text) {
+                Some(ShellOptions::TYPE) => (node, "command", shell_files(node, folder)),
+                Some(PythonOptions::TYPE) => (node, "script", python_files(node, folder)),
+                _ if section == "function" => (node, "script", python_files(node, folder)),
+                _ => continue,
+            });
+        }
+    }
+    found
+}
+
+impl Pipeline {
+    /// Returns the scripts of the Python and shell components, and their `files`. A path can occur more than once.
+    pub fn script_files(&self) -> Vec<PathBuf> {
+        sections(&self.root, Path::new(".")).into_iter().flat_map(|(_, _, paths)| paths).collect()
+    }
+}
+
 /// Returns the files of all scripts by name. They keep their names, so that the scripts find them.
 pub(crate) fn find(root: &Node, folder: &Path, problems: &mut Problems) -> BTreeMap<String, PathBuf> {
     let mut found = BTreeMap::<String, PathBuf>::new();
-    for section in ["spout", "bolt", "function"] {
-        for node in root.section(section).iter().map(|entry| &entry.node) {
-            let (option, paths) = match node.get("type").and_then(Node::as_text) {
-                Some(ShellOptions::TYPE) => ("command", shell_files(node, folder)),
-                Some(PythonOptions::TYPE) => ("script", python_files(node, folder)),
-                _ if section == "function" => ("script", python_files(node, folder)),
-                _ => continue,
-            };
-            for path in paths {
-                let first = found.entry(file_name(&path)).or_insert_with(|| path.clone());
-                if first.canonicalize().ok() != path.canonicalize().ok() {
-                    let message = format!("{} and {} have the same name", first.display(), path.display());
-                    let problem = problems.at(&node.span_of([option]), message).code(codes::NOT_FOR_CLUSTER);
-                    problem.help("rename one of them; a cluster puts the files of all scripts in one folder");
-                }
+    for (node, option, paths) in sections(root, folder) {
+        for path in paths {
+            let first = found.entry(file_name(&path)).or_insert_with(|| path.clone());
+            if first.canonicalize().ok() != path.canonicalize().ok() {
+                let message = format!("{} and {} have the same name", first.display(), path.display());
+                let problem = problems.at(&node.span_of([option]), message).code(codes::NOT_FOR_CLUSTER);
+                problem.help("rename one of them; a cluster puts the files of all scripts in one folder");
             }
         }
     }

@@ -193,6 +193,23 @@ fn a_watched_file_runs_again_when_it_is_saved_and_survives_errors() {
 }
 
 #[test]
+fn a_watched_pipeline_runs_again_when_its_script_is_saved() {
+    let file = "name = 'once'\n[source.s]\ntype = 'python'\nscript = 'once.py'\nfunction = 'rows'\n\
+                fields = { version = 'text' }\n[sink.out]\ntype = 'stdout'\ninput = 's'\n";
+    let script = "def rows(position):\n    yield {'version': 'first'}, 1\n";
+    let folder = Folder::with(&[("once.toml", file), ("once.py", script)]);
+    let mut command = folder.command("run once.toml --watch --cores 1");
+    command.env("PATH", std::env::var_os("PATH").unwrap());
+    let mut running = Running(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let mut rows = Screen::new(running.0.stdout.take().unwrap());
+    rows.expect("first");
+    folder.write("once.py", &script.replace("first", "second"));
+    rows.expect("second");
+    interrupt(&running);
+    assert!(running.0.wait().unwrap().success());
+}
+
+#[test]
 fn connectors_lists_the_options_of_a_type() {
     let folder = Folder::with(&[]);
     let text = folder.run("connectors kafka", 0).0;

@@ -38,7 +38,7 @@ pub struct RunArgs {
     /// Time that rows in flight get to finish after a stop
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     drain_timeout: Duration,
-    /// Run the pipeline again whenever its file is saved
+    /// Run the pipeline again whenever its file or one of its Python files is saved
     #[arg(long)]
     watch: bool,
     /// Serve the dashboard on this machine, and keep it open after the input ends

@@ -1,5 +1,7 @@
-//! `squall run --watch`: runs a pipeline again whenever its file is saved.
+//! `squall run --watch`: runs a pipeline again whenever its file or one of its Python files is saved.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -16,12 +18,21 @@ use crate::shutdown::Stop;
 /// The interval at which the file is read. Polling also sees an editor replace the file, and works on every file system.
 const POLL: Duration = Duration::from_millis(150);
 
-/// Reads a pipeline's file until it changes.
+/// The contents of Python files by path, or `None` for one that cannot be read.
+type Scripts = BTreeMap<PathBuf, Option<Vec<u8>>>;
+
+fn read_scripts(paths: impl Iterator<Item = PathBuf>) -> Scripts {
+    paths.map(|path| (path.clone(), std::fs::read(path).ok())).collect()
+}
+
+/// Reads a pipeline's files until one changes.
 struct Watcher<'a> {
     args: &'a RunArgs,
     output: Output,
     /// The contents that were last checked.
     seen: Vec<u8>,
+    /// The Python files of the last valid version.
+    scripts: Scripts,
 }
 
 impl Watcher<'_> {
@@ -32,24 +43,29 @@ impl Watcher<'_> {
     }
 
     /// Checks the contents that were last seen, and reports their errors.
-    fn load(&self) -> Option<Loaded> {
+    fn load(&mut self) -> Option<Loaded> {
         let loaded = Loaded::parse(self.args, &self.seen).and_then(|loaded| {
             let reads_stdin = loaded.pipeline.outline().components.iter().any(|it| it.type_name == "stdin");
             if reads_stdin { Err(PipelineError::WatchedStdin.into()) } else { Ok(loaded) }
         });
-        loaded.map_err(|error| report(&error, Some(self.output))).ok()
+        let loaded = loaded.map_err(|error| report(&error, Some(self.output))).ok()?;
+        // Other files are not watched, because a script that writes to one would restart itself for ever.
+        let paths = loaded.pipeline.script_files().into_iter();
+        self.scripts = read_scripts(paths.filter(|path| path.extension().is_some_and(|it| it == "py")));
+        Some(loaded)
     }
 
-    /// Waits until the file has new contents that are valid.
+    /// Waits until a file has changed and the pipeline is valid.
     async fn next(&mut self) -> Loaded {
         let mut previous = None;
         loop {
             tokio::time::sleep(POLL).await;
             // While it is being saved, the file can be missing or incomplete, so two reads must agree.
-            let current = super::read(&self.args.file.file).ok();
-            let is_settled = std::mem::replace(&mut previous, current.clone()) == current;
-            if let Some(contents) = current.filter(|contents| is_settled && *contents != self.seen) {
-                self.seen = contents;
+            let current = (super::read(&self.args.file.file).ok(), read_scripts(self.scripts.keys().cloned()));
+            let is_settled = previous.replace(current.clone()).as_ref() == Some(&current);
+            let (Some(contents), scripts) = current else { continue };
+            if is_settled && (contents != self.seen || scripts != self.scripts) {
+                (self.seen, self.scripts) = (contents, scripts);
                 match self.load() {
                     Some(loaded) => return loaded,
                     None => self.note("waiting for a valid version"),
@@ -90,7 +106,7 @@ impl Watcher<'_> {
 
 /// Runs the file, and again after each change, until Ctrl-C. The errors of a version are printed and do not end the command.
 pub(super) fn watch(args: &RunArgs, ui: Option<&Ui>, output: Output) -> Result<ExitCode, CliError> {
-    let mut watcher = Watcher { args, output, seen: super::read(&args.file.file)? };
+    let mut watcher = Watcher { args, output, seen: super::read(&args.file.file)?, scripts: Scripts::new() };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
     let mut stop = runtime.block_on(async { Stop::new(false) })?;
