@@ -12,6 +12,7 @@ import importlib.machinery
 import importlib.util
 import inspect
 import io
+import linecache
 import marshal
 import os
 import pickle
@@ -485,8 +486,8 @@ def check_signature(function: Any, name: str, arguments: list[str], hint: str = 
         return
 
 
-def load_target(script: str, function: str) -> Any:
-    """Import the script as a module, and return its function or class."""
+def load_target(script: str, source: bytes, function: str) -> Any:
+    """Run `source` as the module at the path `script`, and return its function or class."""
     folder, file = os.path.split(script)
     name = file.removesuffix(".py").replace(".", "_")
     if name in sys.modules:
@@ -498,8 +499,11 @@ def load_target(script: str, function: str) -> Any:
     if module_spec is None:
         raise UsageError(f"cannot load {script}")
     module = sys.modules[name] = importlib.util.module_from_spec(module_spec)
+    code = compile(source, script, "exec", dont_inherit=True)
+    # Tracebacks must quote this version, even if the file has changed. An entry without a time is never reloaded.
+    linecache.cache[script] = (len(source), None, list(io.StringIO(importlib.util.decode_source(source))), script)
     try:
-        loader.exec_module(module)
+        exec(code, vars(module))  # noqa: S102
     except ModuleNotFoundError as error:
         advice = "list its package in the script's `dependencies`, or its file in `files`"
         raise UsageError(f"{file} cannot import {error.name} with {sys.executable or 'python3'}; {advice}") from error
@@ -516,7 +520,7 @@ def main() -> None:
     package = sys.modules["squall"] = types.ModuleType("squall")
     exec(spec["package"], vars(package))  # noqa: S102
     try:
-        target = load_target(os.fsdecode(spec["script"]), spec["function"])
+        target = load_target(os.fsdecode(spec["script"]), spec["source"], spec["function"])
         component = Source(spec, target) if spec["mode"] == "source" else Bolt(spec, target)
         channel.send([])
         if isinstance(component, Source):

@@ -80,6 +80,8 @@ pub(super) struct Spec {
 pub(super) struct Launcher {
     spec: Arc<Spec>,
     script: PathBuf,
+    /// The script's contents. They are read once, so that all children run one version even if the file changes.
+    source: Vec<u8>,
     python: OsString,
     log: Logger,
 }
@@ -88,7 +90,9 @@ impl Launcher {
     /// Finds the interpreter, which can include installing packages.
     pub fn new(component: &str, spec: Arc<Spec>, log: Logger) -> Result<Self, ChildError> {
         let script = interpreter::stage(component, &spec.script, &spec.files)?;
-        Ok(Self { python: interpreter::find(&script)?, script, spec, log })
+        let source =
+            std::fs::read(&script).map_err(|error| InterpreterError::Unreadable { path: script.clone(), error })?;
+        Ok(Self { python: interpreter::find(&script, &source)?, script, source, spec, log })
     }
 
     /// Starts a child, and waits until it has loaded the script.
@@ -106,13 +110,13 @@ impl Launcher {
         let process = Process::start(command, None, self.log.clone()).map_err(cannot_run)?;
         let mut child = Child { socket, process, buffer: Vec::new() };
         child.set_timeout(Some(self.spec.timeout.max(START_TIMEOUT)));
-        child.call(&greeting(&self.spec, &self.script))?;
+        child.call(&greeting(&self.spec, &self.script, &self.source))?;
         child.set_timeout(Some(self.spec.timeout));
         Ok(child)
     }
 }
 
-fn greeting(spec: &Spec, script: &Path) -> Vec<u8> {
+fn greeting(spec: &Spec, script: &Path, source: &[u8]) -> Vec<u8> {
     let columns = |columns: &[Column]| {
         let pair =
             |it: &Column| Value::List([it.name.as_str().into(), it.data_type.to_string().as_str().into()].into());
@@ -120,6 +124,7 @@ fn greeting(spec: &Spec, script: &Path) -> Vec<u8> {
     };
     let entries = [
         ("script", Value::Bytes(script.as_os_str().as_encoded_bytes().into())),
+        ("source", Value::Bytes(source.into())),
         ("function", spec.function.as_str().into()),
         ("package", PACKAGE.into()),
         ("mode", spec.mode.into()),

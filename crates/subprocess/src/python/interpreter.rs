@@ -60,13 +60,11 @@ pub(super) fn stage(component: &str, script: &Path, files: &[String]) -> Result<
 }
 
 /// Returns the interpreter for a script, after installing the dependencies that the script lists.
-pub(super) fn find(script: &Path) -> Result<OsString, InterpreterError> {
+pub(super) fn find(script: &Path, source: &[u8]) -> Result<OsString, InterpreterError> {
     if let Some(python) = std::env::var_os(PYTHON).filter(|python| !python.is_empty()) {
         return Ok(python);
     }
-    let text =
-        std::fs::read(script).map_err(|error| InterpreterError::Unreadable { path: script.to_owned(), error })?;
-    if !has_metadata(&String::from_utf8_lossy(&text)) {
+    if !has_metadata(&String::from_utf8_lossy(source)) {
         return Ok("python3".into());
     }
     let sync: &[&str] = if lock_file(script).is_file() { &["sync", "--frozen"] } else { &["sync"] };

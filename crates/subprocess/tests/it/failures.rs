@@ -47,6 +47,23 @@ def f(row, state):
 }
 
 #[test]
+fn a_new_process_runs_the_original_script_after_the_file_has_changed() {
+    let code = r#"
+import os, pathlib
+
+def f(row):
+    script = pathlib.Path(__file__)
+    if script.read_text() != "not Python":
+        script.write_text("not Python")
+        os._exit(1)
+    return {"n": 6 // row["n"]}
+"#;
+    let done = try_run(events(&[("a", 0), ("a", 2)]), code, json!({ "fields": { "n": "int" } })).unwrap();
+    assert_eq!(lines(&done, "py", "default"), ["3"]);
+    assert!(lines(&done, "py", "rejected")[0].contains("6 // row"));
+}
+
+#[test]
 fn a_hung_process_is_replaced_and_no_process_outlives_the_topology() {
     let folder = tempfile::tempdir().unwrap();
     let pids = folder.path().join("pids");
