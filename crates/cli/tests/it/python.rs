@@ -46,6 +46,17 @@ fn a_scripts_prints_reach_stderr() {
 }
 
 #[test]
+fn a_traceback_is_printed_on_lines_of_its_own() {
+    let (folder, path) = (tutorial(""), std::env::var_os("PATH").unwrap());
+    folder.write("visits.py", "def count(row, state):\n    raise ValueError('first\\n\\x1b[2J')\n");
+    folder.write("in.jsonl", "{\"user\": \"a\"}\n");
+    let input = std::fs::File::open(folder.path("in.jsonl")).unwrap();
+    let stderr = failure(folder.command("run visits.toml").env("PATH", path).stdin(input)).unwrap();
+    assert!(stderr.contains("reason=\"ValueError: first\"\n") && !stderr.contains('\x1b'), "{stderr}");
+    assert!(stderr.contains("\n      Traceback (most recent call last):\n        File \""), "{stderr}");
+}
+
+#[test]
 fn dependencies_need_uv_unless_an_interpreter_is_named() {
     let folder = tutorial("# /// script\n# dependencies = ['not a requirement']\n# ///\n");
     let missing = failure(folder.command("run visits.toml").env("PATH", "/nowhere")).unwrap();

@@ -3,6 +3,7 @@
 mod backtest;
 mod deploy;
 mod editor;
+mod log_fields;
 mod progress;
 mod run;
 mod sql;

@@ -11,6 +11,7 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
+use super::log_fields::LogFields;
 use crate::client::Output;
 use crate::output::Grouped;
 
@@ -93,7 +94,9 @@ pub fn print_logs(output: Output, is_shown: fn(&Metadata<'_>) -> bool) {
     // The subscriber is global, so installing it fails harmlessly in every run after the first.
     let _ = match output {
         Output::Json => tracing::subscriber::set_global_default(logs.json().finish()),
-        Output::Table | Output::Wide => tracing::subscriber::set_global_default(logs.without_time().finish()),
+        Output::Table | Output::Wide => {
+            tracing::subscriber::set_global_default(logs.without_time().fmt_fields(LogFields).finish())
+        }
     };
 }
 
