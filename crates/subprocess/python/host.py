@@ -47,8 +47,9 @@ MAX_VALUES, REPLY_VALUES = 1_000_000, 100_000
 MAX_STATE_BYTES = 16 << 20
 # A source sends its rows once it has this many, or after this many seconds.
 SOURCE_ROWS, SOURCE_DELAY = 1000, 0.005
-# A pickle contains this byte if it names a class.
-STACK_GLOBAL = b"\x93"
+# A pickle names a class with this opcode, or in older protocols with two lines of text. Searching for an int is several
+# times faster than searching for a bytes object.
+STACK_GLOBAL, NEWLINE = 0x93, 0x0A
 # The classes that state can hold by default. They are stable, and creating them has no side effects.
 PLAIN_CLASSES = {
     "builtins": {"bytearray", "complex", "dict", "float", "frozenset", "int", "list", "range", "set", "str"},
@@ -237,7 +238,9 @@ class Bolt:
     def load(self, pickled: bytes) -> Row:
         if not pickled:
             return {}
-        state: Row = pickle.loads(pickled) if self.allows_classes else PlainUnpickler(io.BytesIO(pickled)).load()
+        # Creating an unpickler costs more than loading a small state, so it is skipped if no class can be named.
+        is_allowed = self.allows_classes or (STACK_GLOBAL not in pickled and pickled.count(NEWLINE) < 2)
+        state: Row = pickle.loads(pickled) if is_allowed else PlainUnpickler(io.BytesIO(pickled)).load()
         return state
 
     def save(self, state: Row) -> bytes:
