@@ -18,7 +18,7 @@ pub(crate) const YEARS: Range<i64> = -377_705_116_800_000_000..253_402_300_800_0
 const CYCLE: Duration = Duration::from_secs(146_097 * 86_400);
 
 /// Unambiguous forms besides ISO 8601 and RFC 2822: Twitter, web server logs, and year-first or named-month dates.
-const FORMATS: [&str; 12] = [
+const FORMATS: [&str; 14] = [
     "%a %b %d %H:%M:%S %z %Y",
     "%d/%b/%Y:%H:%M:%S %z",
     "%Y/%m/%d %H:%M:%S%.f",
@@ -26,6 +26,8 @@ const FORMATS: [&str; 12] = [
     "%Y/%m/%d",
     "%Y-%m-%d %H:%M:%S%.f",
     "%Y-%m-%d %H:%M",
+    "%Y-%m-%d %I:%M:%S %p",
+    "%Y-%m-%d %I:%M %p",
     "%d %b %Y %H:%M:%S%.f",
     "%d %b %Y",
     "%d-%b-%Y",

@@ -52,6 +52,15 @@ impl Observed {
             notes.push(format!("`{name}` looks like an epoch time ({example}); check its `unit`"));
             return Field::new(FieldType::Timestamp).unit(unit);
         }
+        if matches!(kind, FieldType::Int | FieldType::Float) && self.has_serial_dates(name) {
+            let help = "save it as dates to read it as a timestamp";
+            notes.push(format!("`{name}` is a number, but looks like a spreadsheet's date ({example}); {help}"));
+        }
+        if kind == FieldType::Float
+            && let Some((_, long)) = self.values.iter().find(|(_, text)| is_rounded_as_float(text))
+        {
+            notes.push(format!("`{name}` is a float, which rounds {}; declare it as decimal", quote(long)));
+        }
         if kind == FieldType::Text {
             let values = || self.values.iter().map(|(_, text)| text).filter(|text| !is_null_marker(text));
             if values().next().is_some() && values().all(|text| time::is_ambiguous_date(text)) {
@@ -87,6 +96,13 @@ impl Observed {
             return None;
         };
         Some(format!("`{name}` is text because of {}; {help}", quote(example)))
+    }
+
+    /// Returns `true` if the name suggests a date, and every value as days since 1900 is between 1982 and 2064.
+    fn has_serial_dates(&self, name: &str) -> bool {
+        let is_day = |text: &str| text.parse().is_ok_and(|days: f64| (30_000.0..60_000.0).contains(&days));
+        name.split('_').any(|word| ["at", "date", "day", "timestamp"].contains(&word))
+            && self.values.iter().all(|(_, text)| is_day(text))
     }
 
     /// Returns the unit that puts every value between the years 2001 and 2096, if the name suggests a time.
@@ -150,6 +166,13 @@ pub(super) fn take_null_markers(columns: &mut [Observed], notes: &mut Vec<String
 /// Returns `true` for text such as a postal code or a phone number, which would lose characters as a number.
 fn is_code(text: &str) -> bool {
     matches!(text.trim_start_matches('-').as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
+}
+
+/// Returns `true` for a number without an exponent that has more digits than a float keeps.
+fn is_rounded_as_float(text: &str) -> bool {
+    let digits = text.trim_matches(['-', '0', '.', ',']).bytes().filter(u8::is_ascii_digit).count();
+    let is_rounded_int = text.parse().is_ok_and(|number: i64| number as f64 as i128 != i128::from(number));
+    is_rounded_int || (digits > 17 && !text.contains(['e', 'E']))
 }
 
 /// Returns `true` if `text` is a number with this decimal separator.

@@ -55,6 +55,8 @@ impl Table {
             && let Some(record) = scanner.next(text.as_bytes(), end)
         {
             let line = text.get(record.range).unwrap_or_default();
+            // Each of several concatenated files can have a byte order mark.
+            let line = line.strip_prefix('\u{feff}').unwrap_or(line);
             let dialect = dialect.for_header(line);
             let row = Row {
                 cells: splitter.split_any(line, dialect),
@@ -105,13 +107,25 @@ impl Table {
         let is_name = |(column, _): (usize, &String)| {
             below(column).next().is_some() && below(column).all(|other| is_typed(other) || is_symbolic(other))
         };
-        if cells().any(is_data) {
+        if self.has_years_as_names(row) {
+            None
+        } else if cells().any(is_data) {
             Some(false)
         } else if cells().any(is_name) {
             Some(true)
         } else {
             cells().any(|(column, cell)| below(column).any(|other| other == cell)).then_some(false)
         }
+    }
+
+    /// Returns `true` for a row such as `region,2024,2025`: labels and consecutive years, with no years below them.
+    fn has_years_as_names(&self, row: usize) -> bool {
+        let year = |cell: &str| cell.parse::<i32>().ok().filter(|year| (1900..2100).contains(year));
+        let numbers = self.rows[row].cells.iter().enumerate().filter(|(_, cell)| is_symbolic(cell));
+        let years: Option<Vec<i32>> = numbers
+            .map(|(column, cell)| year(cell).filter(|_| self.below(row, column).any(|other| year(other).is_none())))
+            .collect();
+        years.is_some_and(|years| years.len() > 1 && years.is_sorted_by(|a, b| a.abs_diff(*b) == 1))
     }
 
     /// Returns the index of the first row below any titles and comments.

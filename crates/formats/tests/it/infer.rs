@@ -99,6 +99,22 @@ fn titles_and_comments_are_not_the_header() {
 }
 
 #[test]
+fn a_header_may_have_years_or_recur_in_concatenated_files() {
+    check("area,2024,2025\nnorth,1.5,7\n", "area,field_2024,field_2025", &["'north',1.5,7"], "if it is data");
+    let unnamed = "column_1,column_2,column_3";
+    check("a,2024,2025\nb,2019,2020\n", unnamed, &["'a',2024,2025", "'b',2019,2020"], "not a header");
+    check("\u{feff}k,n\na,1\n\u{feff}k,n\nb,2\n", "k,n", &["'a',1", "'b',2"], "");
+}
+
+#[test]
+fn a_note_names_numbers_that_are_rounded_or_may_be_dates() {
+    let notes = |values: &str| result("a.csv", format!("id,paid_at\n1,0.5\n2,{values}\n")).2;
+    assert!(["9007199254740993", "1234567890123456.789"].iter().all(|long| notes(long).contains("as decimal")));
+    assert_eq!([notes("0.30000000000000004"), notes("1.50000000000000000000")], ["", ""]);
+    check("id,paid_at\n1,46095.5\n", "id,paid_at", &["1,46095.5"], "a spreadsheet's date");
+}
+
+#[test]
 fn repeated_and_unnamed_columns_are_declared() {
     check(",tag,n,tag,\nr,a,1,b,c\n", "field_1,tag_1,n,tag_2,field_5", &["'r','a',1,'b','c'"], "");
     check("Tag,tag,a b,A_B\n1,2,3,4\n", "tag,tag_2,a_b,a_b_2", &["1,2,3,4"], "");
