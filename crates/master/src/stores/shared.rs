@@ -59,12 +59,14 @@ impl Deref for StateGuard<'_> {
 
 thread_local!(static READS: Cell<bool> = const { Cell::new(false) });
 
-/// Detects nested reads on one thread.
+const IS_TEST_BUILD: bool = cfg!(any(test, feature = "simulation"));
+
+/// Detects nested reads on one thread, in test builds.
 struct NestingCheck;
 
 impl NestingCheck {
     fn new() -> Self {
-        if cfg!(debug_assertions) {
+        if IS_TEST_BUILD {
             assert!(!READS.replace(true), "nested read of the replicated state");
         }
         Self
@@ -73,7 +75,7 @@ impl NestingCheck {
 
 impl Drop for NestingCheck {
     fn drop(&mut self) {
-        if cfg!(debug_assertions) {
+        if IS_TEST_BUILD {
             READS.set(false);
         }
     }

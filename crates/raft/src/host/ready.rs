@@ -139,7 +139,7 @@ impl<M: StateMachine> Host<M> {
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StopReason> {
         for entry in entries {
             let (index, term) = (entry.index, entry.term);
-            debug_assert_eq!(index, self.applied + 1, "entries must be applied in order");
+            assert_eq!(index, self.applied + 1, "entries must be applied in order");
             // Check the type first: the change that leaves a joint configuration also has no data.
             match entry.get_entry_type() {
                 EntryType::EntryNormal if entry.data.is_empty() => self.proposals.covered(index),

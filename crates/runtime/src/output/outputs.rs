@@ -366,11 +366,10 @@ impl Outputs {
             return self.refuse(error);
         }
         row.write(&mut RowWriter::new(&mut stream.values, &mut stream.heap_bytes));
-        if R::WIDTH.is_none() && stream.values.len() - before != stream.width {
+        if stream.values.len() - before != stream.width {
             let error = stream.take_back(before);
             return self.refuse(error);
         }
-        debug_assert_eq!(stream.values.len() - before, stream.width, "as many as the type says");
         let index = stream.rows as usize;
         stream.rows += 1;
         self.appended += 1;
@@ -574,7 +573,7 @@ impl Outputs {
             for edge in stream.edges.iter_mut().filter(|edge| !edge.feedback) {
                 // A task without a route gets the last marks once it has one.
                 for target in edge.targets.iter_mut().filter(|target| !target.held) {
-                    debug_assert!(target.batch.is_empty(), "a mark closes what was flushed");
+                    assert!(target.batch.is_empty(), "rows are flushed before a mark");
                     target.batch.mark = Some(mark);
                 }
             }
