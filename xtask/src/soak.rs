@@ -14,6 +14,8 @@ pub enum Step {
     Checkpoints,
     /// Thirty kills of slots, connections and the server while `postgres-cdc` follows pgbench.
     Cdc,
+    /// Histories of five masters under faults, which must be linearizable.
+    Histories,
     /// A tenfold step in load and a hot key, on real processes.
     Scaling,
     /// Kills, quotas and a truncated log of a Kafka broker under the Kafka connector.
@@ -72,6 +74,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
     }
     if wanted(Step::Cdc) {
         steps.run("cdc", || cluster_tests("pipelines::cdc::soak::"));
+    }
+    if wanted(Step::Histories) {
+        steps.run("histories", || cluster_tests("processes::histories::soak::"));
     }
     if wanted(Step::Scaling) {
         steps.run("scaling", || cluster_tests("workers::scaling::soak::"));

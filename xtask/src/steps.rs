@@ -25,7 +25,7 @@ impl Steps {
         self.record(name, result, start.elapsed())
     }
 
-    /// Calls `foreground`, and meanwhile runs the `background` steps one after another at the lowest priority. Their
+    /// Calls `foreground`, and meanwhile runs the `background` steps one after another at a lower priority. Their
     /// output is printed when both have finished.
     pub fn run_beside(&mut self, background: Vec<(&'static str, Cmd)>, foreground: impl FnOnce(&mut Self)) {
         let run = |(name, command): (&'static str, Cmd)| {

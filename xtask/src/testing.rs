@@ -12,6 +12,7 @@ const SDK: &str = "squall";
 const PROCESS_TESTS: &str = "squall-tests";
 const CLI: &str = "squall-cli";
 const DASHBOARD: &str = "squall-dashboard";
+const RUNTIME: &str = "squall-runtime";
 const ONNX_PACKAGES: [&str; 2] = ["squall-operators", "squall-pipeline"];
 
 /// An example must exit within this time.
@@ -107,16 +108,20 @@ pub fn run(options: &Options) -> Result<(), Error> {
 ///
 /// The packages with ONNX support get a build of their own. That runtime would double the size of the `squall` binary,
 /// which every cluster test hashes, copies and starts.
+///
+/// The runtime's unit tests are built without optimisation, which would take longer than it saves.
 fn suites(package: Option<&str>) -> Vec<(&'static str, Vec<String>)> {
     let select = |name: &str| format!("--package={name}");
     let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
+    let runtime = vec![select(RUNTIME), format!("--config=profile.dev.package.{RUNTIME}.opt-level=0")];
     match package {
+        Some(RUNTIME) => vec![("tests", runtime)],
         Some(name) if ONNX_PACKAGES.contains(&name) => vec![("tests", with_onnx(&[name]))],
         Some(name) => vec![("tests", vec![select(name)])],
         None => {
-            let others =
-                ["--workspace".to_owned()].into_iter().chain(ONNX_PACKAGES.map(|name| format!("--exclude={name}")));
-            vec![("tests", others.collect()), ("operators", with_onnx(&ONNX_PACKAGES))]
+            let excluded = ONNX_PACKAGES.into_iter().chain([RUNTIME]).map(|name| format!("--exclude={name}"));
+            let others = ["--workspace".to_owned()].into_iter().chain(excluded).collect();
+            vec![("tests", others), ("operators", with_onnx(&ONNX_PACKAGES)), ("runtime", runtime)]
         }
     }
 }

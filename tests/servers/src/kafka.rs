@@ -20,8 +20,10 @@ use crate::process::{Process, run};
 use crate::{Certificates, Port, install, wait_for};
 
 /// These options favour a quick start and little memory over peak speed.
-const JVM_OPTIONS: [&str; 5] = [
+const JVM_OPTIONS: [&str; 7] = [
     "-Xmx384m",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
     "-XX:-UsePerfData",

@@ -342,14 +342,18 @@ fn a_join_finds_every_match_of_the_rows_that_are_not_late() {
     for scenario in (0..SEEDS).map(Scenario::random) {
         let done = scenario.run(scenario.pipeline(Corrections::None).query("q", sql));
         let records = done.rows("q", LATE).iter().map(|row| row.values()[0].to_string()).collect::<Vec<_>>();
-        let is_kept = |row: &&Vec<Value>| !records.iter().any(|record| record.contains(&format!("\":{},\"k", row[0])));
+        let is_kept = |row: &&Vec<Value>| {
+            let id = format!("\":{},\"k", row[0]);
+            !records.iter().any(|record| record.contains(&id))
+        };
+        let rights: Vec<_> = Scenario::rows(&scenario.b).filter(is_kept).collect();
         let mut expected = Vec::new();
         for left in Scenario::rows(&scenario.a).filter(is_kept) {
             let matches = |right: &&Vec<Value>| {
                 left[1] == right[1] && (0..=4).contains(&(seconds(&right[5]) - seconds(&left[5])))
             };
-            let rights = Scenario::rows(&scenario.b).filter(is_kept).filter(matches);
-            expected.extend(rights.map(|right| vec![left[0].clone(), right[0].clone()]));
+            expected
+                .extend(rights.iter().copied().filter(matches).map(|right| vec![left[0].clone(), right[0].clone()]));
         }
         let mut actual = rows(&done, "q");
         actual.sort();

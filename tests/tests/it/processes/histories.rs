@@ -1,7 +1,7 @@
 //! Histories of clients on real masters that are killed, stopped and cut off: each must be linearizable.
 //!
-//! `SQUALL_HISTORIES=20` records 20 histories, half of them with five masters. The default is one with three masters
-//! and one with five.
+//! `SQUALL_HISTORIES=20` records 20 histories, half of them with five masters. The default is one with three masters,
+//! and one with five in the soak.
 
 use std::time::Duration;
 
@@ -28,9 +28,11 @@ async fn histories_of_three_masters_under_kills_stops_and_partitions_are_lineari
     histories(3, 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn histories_of_five_masters_under_kills_stops_and_partitions_are_linearizable() {
-    histories(5, 2).await;
+mod soak {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn histories_of_five_masters_under_kills_stops_and_partitions_are_linearizable() {
+        super::histories(5, 2).await;
+    }
 }
 
 /// Runs every second seed from `first`, so that the two tests share the requested histories.
