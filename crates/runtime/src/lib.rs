@@ -13,6 +13,8 @@ mod api;
 pub mod checkpoint;
 mod clock;
 mod control;
+#[cfg(test)]
+mod error_messages;
 pub mod harness;
 mod health;
 #[cfg(unix)]

@@ -2,8 +2,9 @@
 
 use std::error::Error;
 
-use squall_runtime::{ContextError, EmitError, RouteError, StartError};
 use squall_types::{Code, TaskId};
+
+use crate::{ContextError, EmitError, RouteError, StartError};
 
 fn emit_errors() -> Vec<(Code, String)> {
     let (stream, fields) = (|| "default".to_owned(), || "word, count".to_owned());
