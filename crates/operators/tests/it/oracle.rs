@@ -331,6 +331,8 @@ fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
         "SELECT window_start, e, count(*) FROM hop('8s', '8s'), generate_series(window_start, window_end, '2s') e \
          WHERE at < e GROUP BY 1, 2",
     );
+    let early = "SELECT window_start, count(*), max(window_end) FROM @ WHERE at < window_start + '1s' GROUP BY 1";
+    oracle.chain(&[&early.replace('@', "HOP(a, at, '2s', '4s')")], &early.replace('@', "hop('2s', '4s')"));
     let counts = "WITH c AS (SELECT k, window_start, window_end, count(*) AS n FROM @ GROUP BY 1, 2, 3)";
     for rest in [
         ", p AS (SELECT window_start, max(n) AS n FROM c GROUP BY 1) SELECT c.* FROM c JOIN p USING (window_start, n)",

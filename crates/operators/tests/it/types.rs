@@ -1,8 +1,9 @@
 //! Decimals, dates, lists, and the aggregates that keep order or several arguments.
 
+use squall::Value;
 use squall::testing::Mock;
 
-use crate::common::{Pipeline, event, rejected, rows};
+use crate::common::{Pipeline, event, rejected, result, rows, second};
 
 /// Runs queries over six rows of one key, and returns the rows of the last as text. `n` is not in time order.
 fn results(queries: &[&str]) -> Vec<String> {
@@ -29,6 +30,8 @@ fn aggregates_have_the_same_result_with_and_without_a_window() {
         ("arg_max(extract(second FROM at), n) || '/' || min_by(n, -n)", "5/9"),
         ("array_agg(nullif(n, 4) ORDER BY at)", "{1,3,NULL,5,1,9}"),
         ("array_agg(DISTINCT n ORDER BY n DESC)", "{9,5,4,3,1}"),
+        ("array_agg(DISTINCT nullif(n, 4))", "{1,3,5,9,NULL}"),
+        ("string_agg(DISTINCT n::text, '-')", "1-3-4-5-9"),
         ("string_agg(n::text, ', ' ORDER BY n) FILTER (WHERE n > 3)", "4, 5, 9"),
         ("jsonb_agg(at::date + n ORDER BY at) -> 1", "\"1970-01-04\""),
         ("median(n)", "3.5"),
@@ -46,6 +49,33 @@ fn aggregates_have_the_same_result_with_and_without_a_window() {
         "HOP(a, at, INTERVAL '2 seconds', INTERVAL '6 seconds') GROUP BY k, window_start HAVING count(*) = 6",
     ] {
         assert_eq!(results(&[&format!("SELECT k, {select} FROM {from}")]).last(), Some(&expected), "{from}");
+    }
+}
+
+#[test]
+fn a_local_time_stays_local_through_every_operator() {
+    let local = "SELECT at, at AT TIME ZONE 'Asia/Tokyo' AS t FROM a WHERE n = 3";
+    let cases = [
+        "SELECT first_value(t) OVER (ORDER BY at) AS t FROM q1",
+        "SELECT arg_max(t, at) FILTER (WHERE true) AS t FROM TUMBLE(q1, at, '1s') GROUP BY window_end",
+        "SELECT t FROM (SELECT NULL AS t FROM q1 UNION ALL SELECT t FROM q1) u WHERE t IS NOT NULL",
+        "SELECT v.t FROM q1, (VALUES (TIMESTAMP '1970-01-01 09:00:01')) v(t)",
+    ];
+    for sql in cases {
+        let instant = "SELECT (t AT TIME ZONE 'Asia/Tokyo')::text FROM q2";
+        assert_eq!(results(&[local, sql, instant]), ["1970-01-01 00:00:01+00"], "{sql}");
+    }
+    for sql in [
+        "SELECT (SELECT max(t) FROM q1) AT TIME ZONE 'Asia/Tokyo' AS t FROM q1",
+        "SELECT (SELECT coalesce(max(t), TIMESTAMP '2000-01-01') FROM q1 r WHERE r.at = l.at) AT TIME ZONE 'Asia/Tokyo' AS t \
+         FROM q1 l",
+        "SELECT t AT TIME ZONE 'Asia/Tokyo' AS t FROM q1 l FULL JOIN q1 r USING (t)",
+        "SELECT t AT TIME ZONE 'Asia/Tokyo' AS t FROM (SELECT t FROM q1 GROUP BY ROLLUP (t)) r WHERE t IS NOT NULL",
+    ] {
+        let pipeline = Pipeline::new(1, 1).query("q1", local).query("q2", sql);
+        let schema = pipeline.catalog.streams["q2"].clone();
+        let done = pipeline.run(Mock::new().row(event("k0", 3, 1)), Mock::new());
+        assert_eq!(result(&done, "q2", &schema), [[Value::from(second(1))]], "{sql}");
     }
 }
 

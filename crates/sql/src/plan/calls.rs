@@ -234,7 +234,11 @@ impl Binder<'_> {
         required: usize,
         result: DataType,
     ) -> Result<Resolved, SqlError> {
-        let (order, items) = self.with_keys(items)?;
+        let (mut order, items) = self.with_keys(items)?;
+        // PostgreSQL sorts to remove duplicates, and queries rely on that order.
+        if self.distinct && order == Order::default() {
+            order = order.then(false, false).unwrap_or_default();
+        }
         Ok((Function::Collect(kind, order), Item::Packed(items, required), result))
     }
 }

@@ -161,6 +161,16 @@ impl<A> OverCall<A> {
         }
     }
 
+    /// Returns the first argument, if the call has one.
+    pub(super) fn argument(&self) -> Option<&A> {
+        match self {
+            Self::Rank(_) | Self::Relative(_) => None,
+            Self::Shift(_, value, _) | Self::First(_, value) | Self::Last(_, value) | Self::Aggregate(_, _, value) => {
+                Some(value)
+            }
+        }
+    }
+
     pub(super) fn map<B>(&self, mut convert: impl FnMut(&A) -> B) -> OverCall<B> {
         match self {
             Self::Rank(ranking) => OverCall::Rank(*ranking),

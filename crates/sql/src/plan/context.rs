@@ -21,6 +21,8 @@ pub(super) struct Derived {
     /// The canonical text.
     pub text: String,
     pub data_type: DataType,
+    /// Whether a timestamp is a date and time without a zone.
+    is_local: bool,
     /// The column that holds the value, once it has been added to the plan.
     pub column: usize,
 }
@@ -69,8 +71,8 @@ impl<'a> Context<'a> {
     }
 
     /// Makes an expression stand for a derived value, and returns its position in `derived`.
-    pub fn derive(&mut self, expr: &ast::Expr, data_type: DataType) -> usize {
-        self.derived.push(Derived { text: self.text(expr), data_type, column: 0 });
+    pub fn derive(&mut self, expr: &ast::Expr, data_type: DataType, is_local: bool) -> usize {
+        self.derived.push(Derived { text: self.text(expr), data_type, is_local, column: 0 });
         self.derived.len() - 1
     }
 
@@ -97,9 +99,10 @@ impl Scope for Context<'_> {
     }
 
     fn is_local(&self, column: usize) -> bool {
-        match &self.base {
-            Base::Rows(relation) => relation.is_local(column),
-            Base::Groups(groups) => groups.is_local(column),
+        match (column.checked_sub(DERIVED), &self.base) {
+            (Some(derived), _) => self.derived[derived].is_local,
+            (None, Base::Rows(relation)) => relation.is_local(column),
+            (None, Base::Groups(groups)) => groups.is_local(column),
         }
     }
 }

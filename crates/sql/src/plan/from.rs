@@ -9,9 +9,9 @@ use super::context::is_subquery;
 use super::desugar::UNNESTED;
 use super::names::{Name, argument, signature};
 use super::planner::{Branch, Planner, error};
-use super::relation::{Field, Relation, Visibility, as_name, defined_name};
+use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::stage::Step;
-use super::tree::{Kind, Plan};
+use super::tree::{Kind, Plan, WINDOW_COLUMNS};
 use super::walk;
 use super::windowing::Windowing;
 use crate::syntax::AS_OF;
@@ -90,6 +90,22 @@ pub(super) enum Place {
     Joined,
 }
 
+fn is_session(factor: &ast::TableFactor) -> bool {
+    matches!(factor, ast::TableFactor::Table { name, .. } if Name::new(&idents(name)).refers_to("session"))
+}
+
+/// Returns `true` if `WHERE` or an aggregate reads a window column. The rows then need their windows before `GROUP BY`.
+fn reads_window_per_row(select: &Select<'_>) -> bool {
+    let is_call = |expr: &ast::Expr| as_aggregate(expr).is_some();
+    let is_window = |expr: &ast::Expr| {
+        let name = as_name(expr).and_then(<[_]>::last);
+        name.is_some_and(|name| WINDOW_COLUMNS.iter().any(|column| refers_to(name, column)))
+    };
+    let mut calls: Vec<_> = select.projection.iter().flat_map(|item| walk::find(item, is_call)).collect();
+    calls.extend(select.having.into_iter().chain(select.qualify).flat_map(|clause| walk::find(clause, is_call)));
+    calls.iter().chain(select.filter).any(|part| !walk::find(part, is_window).is_empty())
+}
+
 impl Planner<'_> {
     /// Binds `FROM`. `window` is the window function in `GROUP BY`.
     pub(super) fn rows(
@@ -105,7 +121,8 @@ impl Planner<'_> {
         let joined = select.from.iter().flat_map(|it| &it.joins).map(|join| &join.relation);
         let keeps_order = joined.chain(rest.iter().map(|it| &it.relation)).all(|factor| self.is_stateless(factor))
             && select.filter.is_none_or(|filter| walk::find(filter, is_subquery).is_empty());
-        let mut rows = self.joined(first, if aggregated && keeps_order { Place::Grouped } else { Place::First })?;
+        let is_grouped = aggregated && keeps_order && (is_session(&first.relation) || !reads_window_per_row(select));
+        let mut rows = self.joined(first, if is_grouped { Place::Grouped } else { Place::First })?;
         for ast::TableWithJoins { relation, joins } in rest {
             let cross = ast::JoinOperator::CrossJoin(ast::JoinConstraint::None);
             let has_outer_side = |join: &ast::Join| {
@@ -317,10 +334,11 @@ impl Planner<'_> {
         self.within_limit(rows.plan.clone(), list.span()).map(drop)
     }
 
-    /// Adds the elements of an `UNNEST` in the select list.
-    pub(super) fn unnest_selected(&mut self, rows: &mut Rows, list: &ast::Expr, aggregated: bool) -> Option<()> {
-        if aggregated {
-            let refused = unsupported("UNNEST in the select list of a query that aggregates", list.span());
+    /// Adds the elements of an `UNNEST` in the select list. It is refused if the query `combines_rows`, because PostgreSQL
+    /// expands the list after that step.
+    pub(super) fn unnest_selected(&mut self, rows: &mut Rows, list: &ast::Expr, combines_rows: bool) -> Option<()> {
+        if combines_rows {
+            let refused = unsupported("UNNEST in the select list of a query with an aggregate or OVER", list.span());
             return self.fail(refused.help("use CROSS JOIN UNNEST, or a subquery"));
         }
         let (bound, element) = self.list(rows, list)?;

@@ -168,7 +168,7 @@ impl Scope for Groups<'_> {
     fn is_local(&self, column: usize) -> bool {
         let call = column.checked_sub(self.first_aggregate()).and_then(|call| self.aggregates.get(call));
         let operand = self.keys.get(column).or(call.map(|(_, operand)| operand));
-        operand.and_then(|operand| operand.item.as_column()).is_some_and(|column| self.input.is_local(column))
+        operand.is_some_and(|operand| operand.item.is_local(&|column| self.input.is_local(column)))
     }
 }
 
@@ -233,6 +233,11 @@ impl<'a> Planner<'a> {
             self.check(crate::bind(expr, groups, &self.catalog.env));
         }
     }
+}
+
+/// Returns `true` if `GROUP BY` lists the grouping set `()`, which has a result even without rows.
+pub(super) fn has_grand_total(keys: &[ast::Expr]) -> bool {
+    !keys.is_empty() && grouping_sets(keys).is_ok_and(|sets| sets.iter().any(Vec::is_empty))
 }
 
 /// Expands `ROLLUP`, `CUBE` and `GROUPING SETS` into the keys of each set.

@@ -51,7 +51,8 @@ fn merge(rows: &mut Rows, using: &Using, kind: JoinKind, is_swapped: bool) -> Re
     for &(left, right) in using {
         let mut field = Field::new("", fields[left].column.clone());
         let item = if kind == JoinKind::Full || plan.columns[left].data_type != plan.columns[right].data_type {
-            let either = template("coalesce(c0, c1)", &[plan.typed(left), plan.typed(right)])?;
+            let cast = if plan.times[left].local && plan.times[right].local { "::timestamp" } else { "" };
+            let either = template(&format!("coalesce(c0, c1){cast}"), &[plan.typed(left), plan.typed(right)])?;
             field.column.data_type = either.data_type();
             either.into()
         } else {

@@ -14,7 +14,7 @@ use super::stage::{Edge, Frame, Item, MAX_FAN_OUT, OverCall, OverMode, Ranking, 
 use super::tree::{Over, Plan};
 use super::window::MAX_INTERVAL;
 use super::{rules, walk};
-use crate::{Environment, Expr, SqlError, aggregate};
+use crate::{Environment, Expr, Scope, SqlError, aggregate};
 
 /// A call whose arguments are bound.
 pub(super) struct Call {
@@ -189,8 +189,9 @@ impl Planner<'_> {
             }
             let (frame, range) = self.check(frame(spec, env, span))?;
             let (function, data_type) = self.check(function(call, &name, frame, context, env))?;
+            let is_local = function.argument().is_some_and(|item| item.is_local(&|column| context.is_local(column)));
             found.push(Call {
-                derived: context.derive(&syntax, data_type),
+                derived: context.derive(&syntax, data_type, is_local),
                 function,
                 name,
                 spec: spec.clone(),

@@ -162,6 +162,8 @@ impl Planner<'_> {
         let mut columns: Vec<_> =
             (1..=width).map(|number| Column::new(format!("column{number}"), DataType::Text)).collect();
         let (mut outputs, mut rows) = (vec![Output { untyped: true, span }; width], Vec::new());
+        // For each column that has a value: whether all of them are dates and times without a zone.
+        let mut local: Vec<Option<bool>> = vec![None; width];
         for row in values.rows.iter().map(|row| &row.content) {
             if row.len() != width || width == 0 {
                 return self.fail(error("the rows of VALUES must have the same number of columns", span));
@@ -173,6 +175,9 @@ impl Planner<'_> {
                 let source =
                     Output { untyped: value.is_null() && bound.data_type() == DataType::Text, span: syntax.span() };
                 self.check(widen(column, output, bound.data_type(), &source, "VALUES"))?;
+                if !value.is_null() {
+                    *local[cells.len()].get_or_insert(true) &= bound.is_local();
+                }
                 cells.push((value, bound.data_type()));
             }
             rows.push(cells);
@@ -181,8 +186,21 @@ impl Planner<'_> {
             convert(Item::Constant(value), from, column.data_type).eval(&[]).unwrap_or_default()
         };
         let rows = rows.into_iter().map(|row| row.into_iter().zip(&columns).map(cell).collect()).collect();
-        Some(Branch::new(Kind::Values(columns, rows).plan(), outputs, span))
+        let plan = self.check(mark_local(Kind::Values(columns, rows).plan(), &local))?;
+        Some(Branch::new(plan, outputs, span))
     }
+}
+
+/// Casts the columns for which `local` is `Some(true)` to a date and time without a zone.
+fn mark_local(plan: Plan, local: &[Option<bool>]) -> Result<Plan, SqlError> {
+    if !local.contains(&Some(true)) {
+        return Ok(plan);
+    }
+    let mut items: Vec<_> = (0..).map(Item::Column).zip(plan.columns.iter().cloned()).collect();
+    for column in (0..local.len()).filter(|column| local[*column] == Some(true)) {
+        items[column].0 = template("c0::timestamp", &[plan.typed(column)])?.into();
+    }
+    Ok(Kind::Project(plan, items).plan())
 }
 
 /// Converts a value to the type that [`widen`] has chosen.

@@ -8,6 +8,7 @@ use super::clauses::{Select, Tail, unparenthesized};
 use super::context::{Base, Context, DERIVED};
 use super::desugar::desugar;
 use super::entries::{Entry, default_name, with_aliases};
+use super::group::has_grand_total;
 use super::over::{self, Keys, as_key, qualify_condition};
 use super::planner::{Branch, Output, Planner, error};
 use super::predicate::{Predicate, conjuncts};
@@ -43,6 +44,10 @@ fn has_aggregate(node: &impl ast::Visit) -> bool {
     !walk::find(node, |expr| as_aggregate(expr).is_some()).is_empty()
 }
 
+fn has_over(item: &ast::SelectItem) -> bool {
+    !walk::find(item, super::relation::is_over).is_empty()
+}
+
 impl Planner<'_> {
     pub(super) fn select(&mut self, syntax: &ast::Select, tail: &Tail<'_>, outer: Option<&Relation>) -> Option<Branch> {
         let plain = self.check(desugar(syntax))?;
@@ -53,8 +58,9 @@ impl Planner<'_> {
             || select.qualify.is_some_and(has_aggregate);
         let mut rows = self.rows(&select, aggregated, plain.window.as_ref())?;
         let correlation = select.filter.map(|clause| self.filter(&mut rows, clause, outer)).unwrap_or_default();
+        let has_over = select.projection.iter().any(has_over) || select.qualify.is_some();
         if let Some(list) = &plain.unnest {
-            self.unnest_selected(&mut rows, list, aggregated)?;
+            self.unnest_selected(&mut rows, list, aggregated || has_over)?;
         }
         let outer_width = outer.map_or(0, |outer| outer.fields.len());
         let mut correlated: Vec<_> =
@@ -82,16 +88,15 @@ impl Planner<'_> {
                 .as_ref()
                 .is_some_and(|[a, b]| [(a, b), (b, a)].iter().any(|(a, b)| is_outer(a) && b.0.as_column().is_some()))
         };
-        let has_over = plain.select.projection.iter().any(|it| !walk::find(it, super::relation::is_over).is_empty());
         let needs_default = aggregated && select.group_by.is_empty() && !correlation.is_empty();
         let is_simple =
             select.having.is_none() && context.derived.is_empty() && tail.limit.is_none_or(|it| it.first == 1);
         if (is_grouped && !correlation.iter().all(is_key))
-            || (!correlation.is_empty() && (has_over || select.qualify.is_some()))
+            || (!correlation.is_empty() && (has_over || has_grand_total(select.group_by)))
             || (needs_default && !is_simple)
         {
             let help = "with an aggregate, DISTINCT or LIMIT, compare its columns with the outer query's only by `=`; \
-                        OVER, and HAVING without GROUP BY, need a join instead";
+                        OVER, a grand total, and HAVING without GROUP BY need a join instead";
             return self
                 .fail(error("this subquery cannot refer to the outer query in this way", select.span).help(help));
         }

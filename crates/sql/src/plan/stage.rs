@@ -409,6 +409,18 @@ impl Item {
         if let Self::Column(column) = self { Some(*column) } else { None }
     }
 
+    /// Returns `true` if the item, or the value that an aggregate takes from it, is a date and time without a zone.
+    /// `column_is_local` answers this for a column.
+    pub(super) fn is_local(&self, column_is_local: &dyn Fn(usize) -> bool) -> bool {
+        match self {
+            Self::Column(column) => column_is_local(*column),
+            Self::Expr(expr) => expr.is_local(),
+            Self::Filtered(_, item) => item.is_local(column_is_local),
+            Self::Packed(items, _) => items.first().is_some_and(|item| item.is_local(column_is_local)),
+            _ => false,
+        }
+    }
+
     /// Converts the item to a type to which its own widens.
     pub(super) fn widened(self, from: DataType, to: DataType) -> Self {
         match (from, to) {

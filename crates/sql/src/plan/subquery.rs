@@ -50,6 +50,13 @@ impl Scope for Correlated<'_> {
     fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
         self.inner.intercept(expr)
     }
+
+    fn is_local(&self, column: usize) -> bool {
+        match column.checked_sub(self.outer.fields.len()) {
+            Some(column) => self.inner.is_local(column),
+            None => self.outer.is_local(column),
+        }
+    }
 }
 
 /// Returns the correlation of a subquery that is the right side of a join with a left side of `width` columns.
@@ -71,7 +78,8 @@ pub(super) fn left_join(left: Plan, branch: &Branch, predicates: Vec<Predicate>)
     let mut items: Vec<_> = (0..matched).map(Item::Column).zip(joined.columns.iter().cloned()).collect();
     for column in 0..unmatched.len() {
         let columns = [matched, first + column, matched + 1 + column].map(|column| joined.typed(column));
-        items[first + column].0 = template("CASE WHEN c0 THEN c1 ELSE c2 END", &columns)?.into();
+        let cast = if joined.times[first + column].local { "::timestamp" } else { "" };
+        items[first + column].0 = template(&format!("CASE WHEN c0 THEN c1 ELSE c2 END{cast}"), &columns)?.into();
     }
     Ok(Kind::Project(joined, items).plan())
 }
@@ -214,7 +222,8 @@ impl Planner<'_> {
                 let subquery = self.bind_subquery(&syntax, context)?;
                 let is_value = matches!(subquery.test, Test::Value);
                 let data_type = if is_value { subquery.branch.plan.columns[0].data_type } else { DataType::Bool };
-                found.push((context.derive(&syntax, data_type), subquery));
+                let is_local = is_value && subquery.branch.plan.times[0].local;
+                found.push((context.derive(&syntax, data_type, is_local), subquery));
             }
         }
         Some(())

@@ -234,8 +234,18 @@ impl Node {
     pub fn time_of(&self, item: &Item) -> Time {
         match item {
             Item::Column(column) => self.times[*column],
-            Item::Expr(expr) => Time { local: expr.is_local(), ..Time::default() },
-            _ => Time::default(),
+            _ => Time { local: item.is_local(&|column| self.times[column].local), ..Time::default() },
+        }
+    }
+
+    /// Returns `true` if a value that is computed from a row is the constant `NULL`.
+    fn is_null(&self, item: &Item) -> bool {
+        match (item, &self.kind) {
+            (Item::Constant(value), _) => value.is_null(),
+            (Item::Expr(expr), _) => expr.as_constant().is_some_and(Value::is_null),
+            (Item::Converted(_, _, item), _) => self.is_null(item),
+            (Item::Column(column), Kind::Project(input, items)) => input.is_null(&items[*column].0),
+            _ => false,
         }
     }
 
@@ -327,8 +337,11 @@ impl Derived {
                 event: own.is_event_time() && other.is_event_time(),
                 window: own.window.filter(|offset| other.window == Some(*offset)),
                 arrival: false,
-                local: own.local && other.local,
+                local: own.local || other.local,
             };
+        }
+        for (column, time) in self.times.iter_mut().enumerate().filter(|(_, time)| time.local) {
+            time.local = inputs.iter().all(|input| input.times[column].local || input.is_null(&Item::Column(column)));
         }
     }
 
@@ -409,7 +422,12 @@ impl Derived {
             let is_single = over.limit.is_some_and(|it| it.ranking == Ranking::Row && it.first == it.last);
             self.keys.extend(is_single.then_some(partition));
         }
-        self.append(over.calls.iter().map(|(_, column)| column.clone()));
+        for (call, column) in &over.calls {
+            let is_time = column.data_type == DataType::Timestamp;
+            let local = is_time && call.argument().is_some_and(|item| input.time_of(item).local);
+            self.times.push(Time { local, ..Time::default() });
+            self.columns.push(column.clone());
+        }
     }
 }
 
