@@ -46,6 +46,14 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
             "CURRENT_TIMESTAMP, CURRENT_ROW_TIMESTAMP(), CURRENT_DATE, LOCALTIMESTAMP, UNIX_TIMESTAMP()",
             "at, at, at::date, at::timestamp, 1769846709",
         ),
+        ("startswith('ab', 'a'), endswith('ab', 'a'), is_digit('12'), isnan(1)", "true, false, true, false"),
+        (
+            "array_length(make_array(1, n)), array_element(make_array(7), 1), array_has(array_concat(tags, ARRAY[k]), k)",
+            "2, 7, true",
+        ),
+        ("TO_TIMESTAMP_LTZ(1769846709750), to_timestamp_nanos(1769846709750000001)", "at, at"),
+        ("date_bin(INTERVAL '1 hour', at), UNIX_TIMESTAMP('1970 00:01', 'yyyy HH:mm')", "date_trunc('hour', at), 60"),
+        (&format!("JSON_VALUE({doc}, '$.a.b[0]' RETURNING INTEGER), JSON_STRING(ARRAY[1])"), "7, '[1]'"),
         ("TO_BASE64('ab'), FROM_BASE64('YWI=')", "'YWI=', 'ab'"),
         ("JSON_OBJECT(KEY 'k' VALUE upper(k), 'n' VALUE n)", "jsonb_build_object('k', upper(k), 'n', n)"),
         (
@@ -80,6 +88,8 @@ fn queries_of_other_systems_match_their_equivalents() {
             "SELECT k, string_agg(k, ','), count(DISTINCT n), bool_and(n > 1), 1 FROM a GROUP BY k",
         ),
         ("SELECT count(DISTINCT k, n), count(DISTINCT k, x) FROM a", "SELECT count(DISTINCT k), count(x) FROM a"),
+        ("SELECT approx_median(n) FROM a", "SELECT approx_quantile(n, 0.5) FROM a"),
+        ("SELECT unnest(regexp_matches(k, '[a-z]', 'g')) FROM a", "SELECT unnest(string_to_array(k, '/')) FROM a"),
         ("SELECT regexp_split_to_table(k, '/') FROM a", "SELECT unnest(string_to_array(k, '/')) FROM a"),
         (
             "SELECT e FROM a, LATERAL regexp_split_to_table(k, '/') AS e",

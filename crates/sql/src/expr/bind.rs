@@ -120,7 +120,10 @@ impl<'a> Binder<'a> {
                 (logic::between(self.bind_all([&**expr, low, high])?, span), *negated)
             }
             Ast::In { expr, target: InTarget::List(items), negated, global: false } => {
-                (logic::in_list(self.bind_all([&**expr].into_iter().chain(items))?, span), *negated)
+                (self.in_list(expr, items, span), *negated)
+            }
+            Ast::SimilarTo { negated, expr, pattern, escape_char } => {
+                (self.like("SIMILAR TO", expr, pattern, escape_char.as_deref(), span), *negated)
             }
             Ast::Like { negated, any: false, expr, pattern, escape_char } => {
                 (self.like("LIKE", expr, pattern, escape_char.as_deref(), span), *negated)
@@ -137,6 +140,20 @@ impl<'a> Binder<'a> {
 
     fn is(&mut self, expr: &Ast, expected: Option<bool>) -> Bound {
         logic::is(self.bind(expr)?, expected)
+    }
+
+    fn in_list(&mut self, expr: &Ast, items: &[Ast], span: Span) -> Bound {
+        let all = [expr].into_iter().chain(items);
+        let Ast::Tuple(first) = expr else { return logic::in_list(self.bind_all(all)?, span) };
+        let mut columns: Vec<Vec<Operand>> = vec![Vec::new(); first.len()];
+        for row in all {
+            let values = match row {
+                Ast::Tuple(values) if values.len() == first.len() => self.bind_all(values)?,
+                _ => return Err(SqlError::new(format!("expected a row of {} values", first.len()), row.span())),
+            };
+            columns.iter_mut().zip(values).for_each(|(column, value)| column.push(value));
+        }
+        logic::row_in_list(columns, span)
     }
 
     fn like(&mut self, name: &str, text: &Ast, pattern: &Ast, escape: Option<&Ast>, span: Span) -> Bound {

@@ -197,7 +197,7 @@ fn refuse(expr: &Ast, span: Span) -> SqlError {
         Ast::Subquery(_) | Ast::Exists { .. } | Ast::In { target: InTarget::Subquery(_), .. } => {
             unsupported("a subquery", span).help("move it to its own bolt, or join with a table")
         }
-        Ast::SimilarTo { .. } | Ast::RLike { .. } => {
+        Ast::RLike { .. } => {
             unsupported("this kind of pattern", span).help("use LIKE, or `~` with a regular expression")
         }
         Ast::Collate { .. } => unsupported("COLLATE", span).help("text is always compared by code point"),

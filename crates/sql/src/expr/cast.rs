@@ -21,6 +21,7 @@ type Convert = fn(&Value) -> Eval<Value>;
 enum Modifier {
     None,
     IntBits(u32),
+    Unsigned,
     Numeric {
         precision: i32,
         scale: i32,
@@ -49,6 +50,9 @@ fn target(name: &Sql) -> Option<(Type, Modifier)> {
         Sql::Bool | Sql::Boolean => Type::Bool,
         Sql::Int(None) | Sql::Integer(None) | Sql::BigInt(None) | Sql::Int8(None) => Type::Int,
         Sql::Int4(None) => return Some((Type::Int, Modifier::IntBits(32))),
+        Sql::IntUnsigned(None) | Sql::IntegerUnsigned(None) | Sql::BigIntUnsigned(None) => {
+            return Some((Type::Int, Modifier::Unsigned));
+        }
         Sql::TinyInt(None) => return Some((Type::Int, Modifier::IntBits(8))),
         Sql::Int2(None) | Sql::SmallInt(None) => return Some((Type::Int, Modifier::IntBits(16))),
         Sql::Float(ExactNumberInfo::None) | Sql::Float8 | Sql::DoublePrecision | Sql::Double(ExactNumberInfo::None) => {
@@ -190,6 +194,7 @@ fn restrict(value: Value, modifier: Modifier) -> Eval<Value> {
         (Modifier::IntBits(bits), Value::Int(number)) if !matches!(number >> (bits - 1), 0 | -1) => {
             Err(EvalError::new(format!("{number} does not fit in {bits} bits")))
         }
+        (Modifier::Unsigned, Value::Int(number @ ..0)) => Err(EvalError::new(format!("{number} is negative"))),
         (Modifier::None, _) => Ok(value),
         (Modifier::Numeric { .. }, Value::Float(number)) if number.is_nan() => Ok(value),
         (Modifier::Numeric { .. }, _) if decimal::is_beyond(&value) => Err(decimal::overflow()),

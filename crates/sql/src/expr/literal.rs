@@ -47,7 +47,7 @@ impl Binder<'_> {
         let ast::Interval {
             value,
             leading_field,
-            leading_precision: None,
+            leading_precision,
             last_field: None,
             fractional_seconds_precision: None,
         } = interval
@@ -59,9 +59,12 @@ impl Binder<'_> {
         let text = match leading_field {
             None => amount,
             // PostgreSQL drops the fraction of any other unit.
-            Some(unit @ (DateTimeField::Second | DateTimeField::Seconds)) if amount.parse::<f64>().is_ok() => {
+            Some(unit @ (DateTimeField::Second | DateTimeField::Seconds))
+                if leading_precision.is_none() && amount.parse::<f64>().is_ok() =>
+            {
                 format!("{amount} {unit}")
             }
+            // A precision, as in Flink's `DAY(3)`, does not change a whole amount.
             Some(unit) if amount.parse::<i64>().is_ok() => format!("{amount} {unit}"),
             Some(_) => return Err(refuse()),
         };

@@ -176,6 +176,22 @@ pub(super) fn in_list(mut operands: Vec<Operand>, span: Span) -> Bound {
     }))
 }
 
+/// Compiles `(a, b) IN ((1, 2), (3, 4))`, whose columns are `a, 1, 3` and `b, 2, 4`.
+pub(super) fn row_in_list(mut columns: Vec<Vec<Operand>>, span: Span) -> Bound {
+    for column in &mut columns {
+        comparable(column, "IN", false, span)?;
+    }
+    let rows = columns.first().map_or(1, Vec::len);
+    Ok(condition(columns.concat(), span, move |nodes, row| {
+        let values = nodes.chunks(rows).map(|column| column[0].get(row)).collect::<Eval<Vec<_>>>()?;
+        let is_match = |at: usize| {
+            let pairs = nodes.chunks(rows).zip(&values);
+            decide(pairs.map(|(column, value)| Ok(equal(value, &*column[at].get(row)?))), false)
+        };
+        decide((1..rows).map(is_match), true)
+    }))
+}
+
 /// Compiles `value op ANY(list)` and `value op ALL(list)`.
 pub(super) fn quantified(value: Operand, comparison: Comparison, list: Operand, any: bool, span: Span) -> Bound {
     let [list, value] = crate::functions::list::with_item(list, value)?;

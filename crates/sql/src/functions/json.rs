@@ -9,8 +9,9 @@ use jiter::{Jiter, Peek};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, Str, Value, json_fits};
 
 use super::Builtin;
-use super::param::{Int, IntoValue, Json, List, Text, check_size, collect_list};
+use super::param::{Compile, Compiled, Int, IntoValue, Json, List, Text, check_size, collect_list};
 use crate::EvalError;
+use crate::error::excerpt;
 use crate::expr::node::Eval;
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
@@ -23,6 +24,8 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("#>", Json, |doc: Json, path: List| follow(doc, path)),
     builtin!("#>>", Text, |doc: Json, path: List| follow(doc, path).map(unquoted)),
     builtin!("?", Bool, |doc: Json, key: Text| has_key(doc, key)),
+    builtin!("extract_json", List, |doc: Json, path: Compiled<Path>| path.select(doc)),
+    builtin!("extract_json", List, |text: Text, path: Compiled<Path>| parse(text).ok().map(|doc| path.select(&doc))),
     builtin!("json_typeof", Text, |doc: Json| type_name(doc)),
     builtin!("jsonb_typeof", Text, |doc: Json| type_name(doc)),
     builtin!("json_array_length", Int, |doc: Json| items(doc)?.len()),
@@ -30,6 +33,39 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("to_jsonb", Json, |value: Text| value),
     builtin!("to_json", Json, |value: Text| value),
 ];
+
+/// The names and indexes of a path such as `$.a[0]`. The step `*` stands for all elements or values.
+#[derive(Clone)]
+pub(crate) struct Path(pub Vec<String>);
+
+impl Compile for Path {
+    fn compile(text: &str) -> Eval<Self> {
+        let is_plain = |steps: &&str| {
+            !steps.contains("..") && steps.chars().all(|letter| letter.is_alphanumeric() || "_-.[]*".contains(letter))
+        };
+        let steps = text.trim_start_matches("lax ").strip_prefix('$').filter(is_plain).ok_or_else(|| {
+            EvalError::new(format!("unsupported JSON path {}: use names, indexes and `*`", excerpt(text)))
+        })?;
+        Ok(Self(steps.split(['.', '[', ']']).filter(|key| !key.is_empty()).map(str::to_owned).collect()))
+    }
+}
+
+impl Path {
+    /// Returns the JSON text of each value that the path matches.
+    fn select(&self, doc: &Value) -> Eval<Vec<Value>> {
+        let mut found = vec![doc];
+        for key in &self.0 {
+            for parent in std::mem::take(&mut found) {
+                match (parent, key.as_str()) {
+                    (Value::List(items), "*") => found.extend(items.iter()),
+                    (Value::Map(entries), "*") => found.extend(entries.values()),
+                    _ => found.extend(step(parent, key)),
+                }
+            }
+        }
+        collect_list(found.into_iter().map(|value| format(value).into_value()))
+    }
+}
 
 fn field<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
     doc.as_map()?.get(key)

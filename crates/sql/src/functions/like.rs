@@ -1,4 +1,4 @@
-//! `LIKE` and `ILIKE`. Matching takes linear time for every pattern.
+//! `LIKE`, `ILIKE` and `SIMILAR TO`. Matching takes linear time for every pattern.
 
 use regex::Regex;
 
@@ -10,6 +10,7 @@ use crate::expr::node::Eval;
 pub(super) const OPERATORS: &[Builtin] = &[
     builtin!("LIKE", Bool, |text: Text, pattern: Compiled<Like<false>>| pattern.matches(text)),
     builtin!("ILIKE", Bool, |text: Text, pattern: Compiled<Like<true>>| pattern.matches(text)),
+    builtin!("SIMILAR TO", Bool, |text: Text, pattern: Compiled<Similar>| pattern.0.is_match(text)),
     builtin!("ESCAPE", Text, |pattern: Text, escape: Text| with_backslashes(pattern, escape)),
 ];
 
@@ -63,6 +64,30 @@ impl<const IGNORE_CASE: bool> Like<IGNORE_CASE> {
                 whole => whole.iter().all(|whole| whole == text),
             },
         }
+    }
+}
+
+/// A regular expression that matches the whole text, and in which `%` and `_` are the wildcards.
+#[derive(Clone)]
+struct Similar(Regex);
+
+impl Compile for Similar {
+    fn compile(pattern: &str) -> Eval<Self> {
+        regexp::check_length(pattern)?;
+        let (mut regex, mut chars, mut brackets) = (String::new(), pattern.chars(), 0_usize);
+        while let Some(c) = chars.next() {
+            match (c, brackets) {
+                ('%', 0) => regex.push_str(".*"),
+                ('_', 0) => regex.push('.'),
+                ('.' | '^' | '$', 0) => regex.extend(['\\', c]),
+                ('\\', _) => regex.extend(chars.next().into_iter().flat_map(|next| [c, next])),
+                _ => {
+                    brackets = (brackets + usize::from(c == '[')).saturating_sub(usize::from(c == ']'));
+                    regex.push(c);
+                }
+            }
+        }
+        regexp::build(&format!("^(?:{regex})$"), false).map(Self)
     }
 }
 

@@ -2,6 +2,8 @@
 //!
 //! The table declares them for text. [`call_generic`] applies the same code to lists of other types.
 
+use std::collections::BTreeSet;
+
 use compact_str::CompactString;
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
@@ -20,6 +22,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("cardinality", Int, |list: List| list.len()),
     builtin!("array_length", Int, |list: List, dimension: Int| (dimension == 1 && !list.is_empty())
         .then_some(list.len())),
+    builtin!("array_distinct", List, |list: List| distinct(list)),
     builtin!("array_to_string", Text, |list: List, separator: Text| join(list, separator)),
     builtin!("[]", Text, |list: List, index: Int| usize::try_from(index)
         .ok()
@@ -58,6 +61,7 @@ pub(super) fn call_generic(name: &str, args: &[Operand], span: Span) -> Option<R
             let item = list.ty.item()?;
             call([&[retyped(list, Type::List)], rest].concat(), Some(item).filter(|_| name == "[]"))
         }
+        ("array_distinct", [list]) => call(vec![retyped(list, Type::List)], Some(list.ty)),
         ("@>" | "<@" | "&&" | "||", [_, _]) => {
             let mut lists = args.to_vec();
             unify(&mut lists, &format!("`{name}`")).and_then(|ty| {
@@ -109,6 +113,12 @@ fn member_of(list: &[Value]) -> impl Fn(&Value) -> bool {
     move |item| {
         !item.is_null() && if sorted.is_empty() { list.contains(item) } else { sorted.binary_search(&item).is_ok() }
     }
+}
+
+/// Keeps the first copy of each item.
+fn distinct(list: &[Value]) -> Vec<Value> {
+    let mut seen = BTreeSet::new();
+    list.iter().filter(|item| seen.insert(*item)).cloned().collect()
 }
 
 fn join(list: &[Value], separator: &str) -> Eval<CompactString> {

@@ -26,6 +26,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("regexp_extract", Text, |s: Text, re: Re, index: Int| group(&re.0, s, index)),
     builtin!("substring", Text, |s: Text, re: Re| first_group(&re.0, s)),
     builtin!("regexp_match", List, |s: Text, re: Re| groups(&re.0, s)),
+    builtin!("regexp_match_all", List, |s: Text, re: Re| all_groups(&re.0, s)),
     builtin!("regexp_split_to_array", List, |s: Text, re: Re| split(&re.0, s)),
     builtin!("regexp_replace", Text, |s: Text, re: Re, with: Text| replace(&re.0, s, with, false)),
     builtin!("REPLACE", Text, |s: Text, re: Re, with: Text, flags: Text| replace(&re.0, s, with, flags.contains('g'))),
@@ -126,6 +127,14 @@ fn groups(regex: &Regex, text: &str) -> Option<Eval<Vec<Value>>> {
     let captures = regex.captures(text)?;
     let groups = captures.iter().skip(usize::from(captures.len() > 1));
     Some(collect_list(groups.map(|group| group.map(|group| group.as_str()).into_value())))
+}
+
+/// Returns the groups of all matches, or the matches themselves if there are no groups.
+fn all_groups(regex: &Regex, text: &str) -> Eval<Vec<Value>> {
+    let groups = usize::from(regex.captures_len() > 1)..regex.captures_len();
+    let all = matches(regex, text).filter_map(|found| regex.captures_at(text, found.start()));
+    let texts = all.flat_map(|captures| groups.clone().map(move |index| captures.get(index).map(|it| it.as_str())));
+    collect_list(texts.map(IntoValue::into_value))
 }
 
 fn split(regex: &Regex, text: &str) -> Eval<Vec<Value>> {

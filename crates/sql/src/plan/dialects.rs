@@ -7,6 +7,8 @@ use sqlparser::tokenizer::Span;
 
 use super::clauses::{self, function_name, idents, positional};
 use crate::Functions;
+use crate::functions::json::Path;
+use crate::functions::param::Compile;
 use crate::parse::parse_template;
 
 /// Each function's name, its number of arguments, and its definition over the arguments `c0`, `c1` and so on.
@@ -15,17 +17,25 @@ use crate::parse::parse_template;
 const SCALARS: &[(&str, usize, &str)] = &[
     ("array_append", 2, "c0 || ARRAY[c1]"),
     ("array_cat", 2, "c0 || c1"),
+    ("array_concat", 2, "c0 || c1"),
     ("array_contains", 2, "c1 = ANY(c0)"),
+    ("array_element", 2, "c0[c1]"),
+    ("array_has", 2, "c1 = ANY(c0)"),
     ("array_join", 2, "array_to_string(c0, c1)"),
+    ("array_length", 1, "cardinality(c0)"),
     ("contains", 2, "strpos(c0, c1) > 0"),
     ("date", 1, "c0::date"),
+    ("date_bin", 2, "date_bin(c0, c1, '1970-01-01')"),
     ("dayofmonth", 1, "date_part('day', c0)::int"),
     ("dayofweek", 1, "date_part('dow', c0)::int + 1"),
     ("dayofyear", 1, "date_part('doy', c0)::int"),
     ("ends_with", 2, "starts_with(reverse(c0), reverse(c1))"),
+    ("endswith", 2, "starts_with(reverse(c0), reverse(c1))"),
     ("from_base64", 1, "convert_from(decode(c0, 'base64'), 'UTF8')"),
     ("hour", 1, "date_part('hour', c0)::int"),
     ("instr", 2, "strpos(c0, c1)"),
+    ("is_digit", 1, "coalesce(c0 ~ '^[0-9]+$', false)"),
+    ("isnan", 1, "c0::float = 'NaN'"),
     ("json_array_elements", 1, "unnest(c0)"),
     ("json_array_elements_text", 1, "unnest(c0::text[])"),
     ("json_contains", 2, "TRY_CAST(c0 AS json) ? c1"),
@@ -34,10 +44,12 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("json_get_float", 2, "TRY_CAST(TRY_CAST(c0 AS json) -> c1 AS float)"),
     ("json_get_int", 2, "TRY_CAST(TRY_CAST(c0 AS json) -> c1 AS int)"),
     ("json_get_str", 2, "TRY_CAST(c0 AS json) ->> c1"),
+    ("json_string", 1, "to_jsonb(c0)::text"),
     ("jsonb_array_elements", 1, "unnest(c0)"),
     ("jsonb_array_elements_text", 1, "unnest(c0::text[])"),
     ("locate", 2, "strpos(c1, c0)"),
     ("log2", 1, "log(2, c0)"),
+    ("make_array", 1, "ARRAY[c0]"),
     ("minute", 1, "date_part('minute', c0)::int"),
     ("month", 1, "date_part('month', c0)::int"),
     ("nvl", 2, "coalesce(c0, c1)"),
@@ -47,16 +59,20 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("second", 1, "floor(date_part('second', c0))::int"),
     ("split", 2, "string_to_array(c0, c1)"),
     ("split_index", 3, "(string_to_array(c0, c1))[c2 + 1]"),
+    ("startswith", 2, "starts_with(c0, c1)"),
     ("to_base64", 1, "encode(convert_to(c0, 'UTF8'), 'base64')"),
     ("to_date", 1, "c0::date"),
+    ("to_timestamp_ltz", 1, "to_timestamp(c0 / 1000.0)"),
     ("to_timestamp_ltz", 2, "to_timestamp(c0 / power(10, c1))"),
     ("to_timestamp_micros", 1, "to_timestamp(c0 / 1000000.0)"),
     ("to_timestamp_millis", 1, "to_timestamp(c0 / 1000.0)"),
+    ("to_timestamp_nanos", 1, "to_timestamp(c0 / 1000 / 1000000.0)"),
     ("to_timestamp_seconds", 1, "to_timestamp(c0)"),
     ("to_unixtime", 1, "floor(date_part('epoch', c0::timestamptz))::int"),
     ("truncate", 1, "trunc(c0)"),
     ("truncate", 2, "trunc(c0, c1)"),
     ("unix_timestamp", 1, "floor(date_part('epoch', c0::timestamptz))::int"),
+    ("unix_timestamp", 2, "floor(date_part('epoch', to_timestamp(c0, c1)))::int"),
     ("week", 1, "date_part('week', c0)::int"),
     ("year", 1, "date_part('year', c0)::int"),
 ];
@@ -70,17 +86,19 @@ const PATHS: &[(&str, &str)] = &[
     ("json_value", "TRY_CAST(c0 AS json) #>> c1"),
 ];
 
-/// The functions that take a document and any number of keys, and their operators.
-const KEYS: &[(&str, &str)] = &[
-    ("json_extract_path", "#>"),
-    ("json_extract_path_text", "#>>"),
-    ("jsonb_extract_path", "#>"),
-    ("jsonb_extract_path_text", "#>>"),
+/// The functions that take any number of arguments after the first. In the definition, `...` stands for those.
+const VARIADIC: &[(&str, &str)] = &[
+    ("json_extract_path", "c0 #> ARRAY[...]"),
+    ("json_extract_path_text", "c0 #>> ARRAY[...]"),
+    ("jsonb_extract_path", "c0 #> ARRAY[...]"),
+    ("jsonb_extract_path_text", "c0 #>> ARRAY[...]"),
+    ("make_array", "ARRAY[c0, ...]"),
 ];
 
 /// The other names of aggregates.
 const AGGREGATES: &[(&str, &str)] = &[
     ("approx_distinct", "approx_count_distinct"),
+    ("approx_median", "approx_quantile"),
     ("approx_percentile", "approx_quantile"),
     ("approx_percentile_cont", "approx_quantile"),
     ("every", "bool_and"),
@@ -117,12 +135,16 @@ fn path(expr: &ast::Expr) -> Option<ast::Expr> {
     let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), span }) = expr else {
         return None;
     };
-    let steps = text.trim_start_matches("lax ").strip_prefix('$')?;
-    steps.chars().all(|letter| letter.is_alphanumeric() || "_-.[]".contains(letter)).then_some(())?;
-    (!steps.contains("..")).then_some(())?;
-    let keys =
-        Vec::from_iter(steps.split(['.', '[', ']']).filter(|key| !key.is_empty()).map(|key| format!("\"{key}\"")));
+    let Path(steps) = Path::compile(text).ok().filter(|_| !text.contains('*'))?;
+    let keys = Vec::from_iter(steps.iter().map(|key| format!("\"{key}\"")));
     Some(ast::Expr::Value(ast::Value::SingleQuotedString(format!("{{{}}}", keys.join(","))).with_span(*span)))
+}
+
+/// Returns the type in `JSON_VALUE(doc, path RETURNING type)`.
+fn returned_type(function: &ast::Function) -> Option<&ast::DataType> {
+    let ast::FunctionArguments::List(list) = &function.args else { return None };
+    let [ast::FunctionArgumentClause::JsonReturningClause(clause)] = list.clauses.as_slice() else { return None };
+    (function_name(function)? == "json_value").then_some(&clause.data_type)
 }
 
 impl Rewriter<'_> {
@@ -134,6 +156,13 @@ impl Rewriter<'_> {
     /// Returns the equivalent of an expression, if it is a scalar form of another system.
     fn scalar(&self, expr: &ast::Expr) -> Option<ast::Expr> {
         match expr {
+            ast::Expr::Function(function) if returned_type(function).is_some() => {
+                let mut plain = function.clone();
+                let ast::FunctionArguments::List(list) = &mut plain.args else { return None };
+                list.clauses.clear();
+                let value = self.scalar(&ast::Expr::Function(plain))?;
+                instantiate(&format!("TRY_CAST(c0 AS {})", returned_type(function)?), &[&value], expr.span())
+            }
             ast::Expr::Function(function) => {
                 let (name, call) = (self.name(function)?, clauses::call(function).ok()?);
                 (!call.distinct && call.filter.is_none() && call.over.is_none()).then_some(())?;
@@ -141,9 +170,12 @@ impl Rewriter<'_> {
                 if let (Some((_, definition)), [doc, keys]) = (PATHS.iter().find(|it| it.0 == name), &*arguments) {
                     return instantiate(definition, &[*doc, &path(keys)?], expr.span());
                 }
-                if let Some((_, operator)) = KEYS.iter().find(|it| it.0 == name && arguments.len() > 1) {
-                    let keys = Vec::from_iter((1..arguments.len()).map(|at| format!("c{at}"))).join(", ");
-                    return instantiate(&format!("c0 {operator} ARRAY[{keys}]"), &arguments, expr.span());
+                if let Some((_, definition)) = VARIADIC.iter().find(|it| it.0 == name && arguments.len() > 1) {
+                    let rest = Vec::from_iter((1..arguments.len()).map(|at| format!("c{at}"))).join(", ");
+                    return instantiate(&definition.replace("...", &rest), &arguments, expr.span());
+                }
+                if let ("unnest", [ast::Expr::Function(list)]) = (name.as_str(), &*arguments) {
+                    return self.all_matches(list);
                 }
                 instantiate(definition(&name, arguments.len())?, &arguments, expr.span())
             }
@@ -165,6 +197,14 @@ impl Rewriter<'_> {
         }
     }
 
+    /// Returns the equivalent of `unnest(list)` if the list is `regexp_matches(text, pattern, 'g')`.
+    fn all_matches(&self, list: &ast::Function) -> Option<ast::Expr> {
+        let call = clauses::call(list).ok().filter(|_| self.name(list).is_some_and(|name| name == "regexp_matches"))?;
+        let [text, pattern, flags] = call.arguments else { return None };
+        (flags.to_string() == "'g'").then_some(())?;
+        instantiate("unnest(regexp_match_all(c0, c1))", &[positional(text)?, positional(pattern)?], list.span())
+    }
+
     /// Rewrites the call of an aggregate in place, so that it keeps its `FILTER` and `OVER`.
     fn aggregate(&self, function: &mut ast::Function) -> Option<()> {
         let (name, span) = (self.name(function)?, function.name.span());
@@ -174,6 +214,7 @@ impl Rewriter<'_> {
         let argument = |expr| ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(expr));
         match (name.as_str(), args.as_slice()) {
             ("listagg", [_]) => args.push(argument(parse_template("','", span)?)),
+            ("approx_median", [_]) => args.push(argument(parse_template("0.5", span)?)),
             ("approx_percentile", [_]) => {
                 let [key] = function.within_group.as_slice() else { return None };
                 matches!(key.options.sort, None | Some(ast::OrderBySort::Asc)).then_some(())?;

@@ -127,7 +127,7 @@ fn syntax_that_has_no_effect_is_refused() {
         "upper(*)",
         "other.upper(user)",
         "user COLLATE \"C\"",
-        "user SIMILAR TO 'a'",
+        "(n, n) IN ((1, 1), (1, 1, 1))",
         "user LIKE ANY (ARRAY['a'])",
         "n IN (SELECT 1)",
         "(n, n) = (1, 1)",

@@ -30,6 +30,10 @@ const SAME: &str = r#"1234567890123456::numeric(20,0) ; round(1234567890123456, 
     jsonb_set('{"a": [1]}', '{a,-5}', '2') ; jsonb_set('{}', '{a,b}', '2') ; jsonb_set('{}', '{a}', '2', false)
     jsonb_strip_nulls('{"a": null, "b": [null, {"c": null}]}') ; '{"a": [1, 2], "b": 3}'::jsonb @> '{"a": [2.0]}'
     '[1, 2]'::jsonb @> '1' ; '{"a": [1]}'::jsonb @> '{"a": 1}' ; md5('Zoë') ; sha256('abc'::bytea)
+    '404' SIMILAR TO '[2,4][0-9]_' ; 'ab' SIMILAR TO 'a|b' ; 'abc' SIMILAR TO 'a.c' ; 'a.c' NOT SIMILAR TO '%(.|x)c'
+    'a%' SIMILAR TO 'a!%' ESCAPE '!' ; 'x' SIMILAR TO '[[:digit:]_]' ; 'aab' SIMILAR TO 'a{2}[^a]' ; '7' SIMILAR TO '\d'
+    (1, 'a') IN ((2, 'a'), (1, 'a')) ; (1, 'a') IN ((1, 'b'), (2, 'a')) ; (1, 2) NOT IN ((2, NULL), (1, 3))
+    ((1, 2) IN ((1, NULL), (2, 2))) IS NULL ; (1, 2) IN ((1, NULL), (1.0, 2))
     format('%s is %L, %2$-4s|%4s|%%', true, 'it''s', 'x') ; format('%L %s', NULL, NULL) ; format('%s %s', 1)"#;
 
 fn text(sql: &str) -> Option<String> {
@@ -102,6 +106,12 @@ fn functions_and_limits_that_postgres_lacks() {
         ("sha256('')", Some("e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855")),
         ("regexp_extract('id=42', '([a-z]+)=([0-9]+)', 2)", Some("42")),
         ("regexp_extract('id=42', '[0-9]', 1)", None),
+        ("regexp_match_all('a=1 b', '([a-z])(?:=([0-9]))?')", Some("{a,1,b,NULL}")),
+        ("array_distinct(ARRAY[2, NULL, 1, 2, NULL])", Some("{2,NULL,1}")),
+        (r#"extract_json('{"a": [{"b": 1}, {}, {"b": [2]}]}', '$.a[*].b')"#, Some("{1,[2]}")),
+        ("extract_json('{', '$.a') IS NULL", Some("true")),
+        ("CAST(-1 AS BIGINT UNSIGNED)", None),
+        ("extract(epoch FROM INTERVAL '100' DAY(3))", Some("8640000")),
         (
             "date_format(from_unixtime(86400.25), 'EEE d MMM yyyy ''at'' HH:mm:ss.SSS')",
             Some("Fri 2 Jan 1970 at 00:00:00.250"),
