@@ -46,7 +46,7 @@ pub struct Counters {
     pub sent: u64,
     /// Time in the component's code.
     pub busy: Duration,
-    /// Time that an average lane waited for downstream queues.
+    /// Time that an average lane waited for downstream queues, or paused for a slow sink.
     pub blocked: Duration,
     /// Time that senders waited for this component.
     pub senders_blocked: Duration,

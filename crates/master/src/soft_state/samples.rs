@@ -42,12 +42,14 @@ pub(super) fn add(sample: &mut Sample, topology: &Checked, slot: &SlotId, stats:
 }
 
 fn component(it: &v1::ComponentStats) -> Counters {
+    // With checkpoints, a source pauses for a slow sink before any queue is full.
+    let throttled = Duration::from_micros(it.counters.get("throttled_us").copied().unwrap_or(0));
     let mut counters = Counters {
         rows: if it.is_spout { it.counters.get("records").copied().unwrap_or(it.emitted) } else { it.executed },
         inputs: it.inputs.iter().map(|input| input.taken).collect(),
         sent: it.transferred,
         busy: Duration::from_nanos(it.busy_ns),
-        blocked: Duration::from_nanos(it.blocked_ns) / it.lanes.max(1),
+        blocked: (Duration::from_nanos(it.blocked_ns) + throttled) / it.lanes.max(1),
         senders_blocked: Duration::from_nanos(it.senders_blocked_ns),
         is_sink: it.gauges.contains_key(STAGED_METRIC),
         lag: it.unread().unwrap_or(0),
@@ -96,6 +98,14 @@ mod tests {
         assert_eq!(Vec::from_iter(components.values().map(|it| (it.rows, it.lag))), [(7, 3), (9, 0)]);
         let task = &components[&1].tasks[&TaskId::new(2)];
         assert_eq!((task.rows, &task.top_key, sample.disturbance), (8, &Some(("a".to_owned(), 0.5)), None));
+    }
+
+    #[test]
+    fn a_source_that_pauses_for_its_sink_counts_as_blocked() {
+        let counters = [("throttled_us".to_owned(), 3)].into();
+        let source = v1::ComponentStats { is_spout: true, lanes: 2, blocked_ns: 1_000, counters, ..named("words") };
+        let sample = sample(vec![source], None);
+        assert_eq!(sample.slots[&slot("w", 0)].components[&0].blocked, Duration::from_micros(2));
     }
 
     #[test]

@@ -226,7 +226,7 @@ impl Task {
             window: Window::new(settings.replay_in_order),
             unacked_bytes: 0,
             permit: Permit::default(),
-            throttle: Throttle::default(),
+            throttle: Throttle::new(context.counter("throttled_us")),
             polled: false,
             retry_ns: None,
             retries: RestartPolicy::default(),

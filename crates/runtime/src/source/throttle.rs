@@ -13,12 +13,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use squall_types::Batch;
 
 use crate::inbox::Inbox;
+use crate::metrics::Counter;
 use crate::output::BATCH;
 
 /// A sink may have as many rows queued as it commits in this time.
 const TARGET_NS: u64 = 1_000_000_000;
 /// A task reads one burst in this time. It is also the interval at which a paused task checks its sinks.
 const STEP_NS: u64 = 5_000_000;
+/// The longest time between two checks that counts as a pause. After a longer one, the task was probably inactive.
+const MAX_PAUSE_NS: u64 = 20 * STEP_NS;
 
 /// The rows that wait for one sink lane.
 pub(crate) struct Backlog {
@@ -100,14 +103,24 @@ pub(super) struct Throttle {
     /// The records read in the current step, and the end of that step.
     pub read: usize,
     until_ns: u64,
+    /// The time of the last check, if it found a sink at its limit.
+    paused_at_ns: Option<u64>,
+    paused_us: Counter,
 }
 
 impl Throttle {
+    /// Creates a throttle that adds the time of its pauses to `paused_us`.
+    pub fn new(paused_us: Counter) -> Self {
+        Self { paused_us, ..Self::default() }
+    }
     /// Returns the most records to read at once, which the caller adds to `read`. The error is the time to ask again.
     pub fn admit(&mut self, pressure: Option<Pressure>, now_ns: u64) -> Result<usize, u64> {
         let Some(Pressure { limit, is_full }) = pressure else { return Ok(usize::MAX) };
+        if let Some(at_ns) = self.paused_at_ns.take() {
+            self.paused_us.add(now_ns.saturating_sub(at_ns).min(MAX_PAUSE_NS) / 1_000);
+        }
         if is_full {
-            (self.burst, self.until_ns) = (0, now_ns + STEP_NS);
+            (self.burst, self.until_ns, self.paused_at_ns) = (0, now_ns + STEP_NS, Some(now_ns));
             return Err(self.until_ns);
         }
         if now_ns >= self.until_ns {
@@ -141,6 +154,16 @@ mod tests {
         };
         (0..14).for_each(|step| assert_eq!(read_step(step, false), 8 << step));
         assert_eq!([read_step(14, true), read_step(15, false), read_step(16, false)], [0, 8, 16]);
+    }
+
+    #[test]
+    fn only_pauses_for_a_full_sink_are_counted() {
+        let paused_us = Counter::default();
+        let mut throttle = Throttle::new(paused_us.clone());
+        for (now_ms, is_full) in [(0, false), (5, true), (7, true), (12, false), (50, true), (9_000, false)] {
+            let _ = throttle.admit(Some(Pressure { limit: 8, is_full }), now_ms * 1_000_000);
+        }
+        assert_eq!(paused_us.get(), 7_000 + MAX_PAUSE_NS / 1_000);
     }
 
     #[test]
