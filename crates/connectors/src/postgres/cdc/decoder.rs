@@ -391,7 +391,12 @@ mod tests {
         };
         let (name, columns, keys) = ("t".into(), Vec::new(), Vec::new());
         let table = Table { id: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys, partitions: None };
-        decoder.connect(vec![Published { table, columns: vec![column], membership: String::new() }]);
+        decoder.connect(vec![Published {
+            table,
+            columns: vec![column],
+            membership: String::new(),
+            labels: Vec::new(),
+        }]);
         let columns = vec![RelationColumn { name: "n".into(), is_identity: true, type_id, type_modifier: -1 }];
         decoder.apply(begin(10, 1)).unwrap();
         decoder.apply(Message::Relation(Relation { table: 1, has_full_identity: true, columns })).unwrap();

@@ -1,6 +1,7 @@
 //! The position of the source, and the decision whether it can continue from there.
 
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::partitions::Partitions;
 use super::plan::Spout;
@@ -31,6 +32,17 @@ pub(super) struct Loaded {
     columns: String,
     /// The [digest](Partitions::digest) of the partitions, or 0 if there are none.
     partitions: u64,
+    /// The last of the [digests](label_digests) of the enums' values.
+    labels: u64,
+}
+
+/// Returns a hash of each prefix of `labels`, starting with the empty one.
+fn label_digests(labels: &[String]) -> Vec<u64> {
+    let mut digests = vec![0];
+    for (index, label) in labels.iter().enumerate() {
+        digests.push(xxh3_64_with_seed(label.as_bytes(), digests[index]));
+    }
+    digests
 }
 
 impl Loaded {
@@ -40,7 +52,8 @@ impl Loaded {
                 it.columns.iter().map(|it| format!("{} {} {}", it.number, it.column_type.id, it.column_type.modifier));
             let (columns, membership) = (Vec::from_iter(columns).join(","), it.membership.clone());
             let partitions = it.table.partitions.as_ref().map_or(0, Partitions::digest);
-            Self { spout: spout.fingerprint(), table: it.table.id, membership, columns, partitions }
+            let labels = label_digests(&it.labels)[it.labels.len()];
+            Self { spout: spout.fingerprint(), table: it.table.id, membership, columns, partitions, labels }
         };
         spouts.iter().zip(tables).map(loaded).collect()
     }
@@ -125,6 +138,7 @@ impl Position {
                 return Err(retyped_column(&published.table.name, &published.columns[field].name));
             }
             is_covered &= then.membership == now.membership;
+            is_covered &= label_digests(&published.labels).contains(&then.labels);
             is_covered &= published.table.partitions.as_ref().is_none_or(|it| it.continues(then.partitions));
         }
         Ok(is_covered)
@@ -143,7 +157,7 @@ mod tests {
     fn the_stored_form_of_a_position_is_stable() {
         let stored = concat!(
             r#"{"system":"7","slot":"s","lsn":5,"last":{"lsn":3,"time":4},"#,
-            r#""tables":[{"spout":"f","table":1,"membership":"m","columns":"c","partitions":9}]}"#
+            r#""tables":[{"spout":"f","table":1,"membership":"m","columns":"c","partitions":9,"labels":8}]}"#
         );
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Position>(stored).unwrap()).unwrap(), stored);
         assert_eq!(format_lsn(parse_lsn("16/B374D848").unwrap()), "16/B374D848");

@@ -18,6 +18,8 @@ pub(super) struct Published {
     /// Changes if the table leaves the publication or the publication is altered, which can hide changes for a while.
     /// It is empty if the table is not published.
     pub membership: String,
+    /// The values of the enums in `columns`, oldest first. Renaming one changes rows without any event in the log.
+    pub labels: Vec<String>,
 }
 
 /// Reads and checks the table of each spout.
@@ -50,9 +52,20 @@ pub(super) async fn read(client: &mut Client, plan: &Plan, publication: &str) ->
         if membership.is_empty() {
             check_ancestors(client, &table, publication).await?;
         }
-        tables.push(Published { table, columns, membership });
+        let labels = read_labels(client, &columns).await?;
+        tables.push(Published { table, columns, membership, labels });
     }
     Ok(tables)
+}
+
+/// Returns the values of the columns that are enums, or arrays or domains of enums.
+async fn read_labels(client: &mut Client, columns: &[Column]) -> Result<Vec<String>, Error> {
+    let types = Vec::from_iter(columns.iter().map(|column| column.column_type.id.to_string())).join(",");
+    let query = format!(
+        "SELECT e.enumlabel FROM pg_type t JOIN pg_enum e ON e.enumtypid IN (t.oid, t.typelem, t.typbasetype) \
+         WHERE t.oid = ANY ('{{{types}}}') ORDER BY e.oid"
+    );
+    Ok(client.query(&query).await?.into_iter().map(|[label]| label).collect())
 }
 
 /// Fails if the table is a partition whose changes are published under the name of an ancestor.

@@ -83,7 +83,7 @@ pub(super) struct Watcher<'a> {
 
 impl Watcher<'_> {
     /// Returns the reason why the reader must reconnect. The log does not show a dropped table, its removal from the
-    /// publication, or a change of its partitions.
+    /// publication, or a change of its partitions or enums.
     pub async fn run(&self) -> Fault {
         let mut client = match connect(&self.plan.url, self.plan.password.as_ref(), Mode::Plain).await {
             Ok(client) => client,

@@ -117,12 +117,13 @@ impl Drop for Run {
 #[test]
 fn tables_are_followed_through_changes_and_failures() {
     let mut server = Postgres::start();
-    let cases: [fn(&Postgres); 10] = [
+    let cases: [fn(&Postgres); 11] = [
         tables::every_type_and_change_arrives,
         tables::setup_errors_name_the_statement_that_fixes_them,
         tables::a_changed_column_stops_the_source,
         tables::a_gap_in_the_log_is_an_error,
         tables::a_table_that_may_have_missed_changes_is_loaded_again,
+        tables::a_renamed_value_of_an_enum_reaches_the_old_rows,
         tables::a_partitioned_table_is_followed,
         tables::the_summary_counts_the_rows_of_each_spout,
         tables::a_crash_during_the_snapshot_commits_none_of_it,

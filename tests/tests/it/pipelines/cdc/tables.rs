@@ -196,6 +196,21 @@ pub fn a_table_that_may_have_missed_changes_is_loaded_again(server: &Postgres) {
     assert_copied(&database, &run, "TABLE t");
 }
 
+pub fn a_renamed_value_of_an_enum_reaches_the_old_rows(server: &Postgres) {
+    let (database, mut run) = copying(server, "enums");
+    database.psql(
+        "CREATE TYPE size AS ENUM ('s'); ALTER TABLE t ALTER n TYPE size USING 's'; ALTER TABLE copy ALTER n TYPE text",
+    );
+    run.edit(r#"n = "int""#, r#"n = "text""#);
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+    await_confirmation(&database, &run);
+    run.kill();
+    database.psql("ALTER TYPE size RENAME VALUE 's' TO 'small'");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+}
+
 pub fn a_partitioned_table_is_followed(server: &Postgres) {
     let (database, mut run) = copying(server, "partitions");
     // `high` has two levels, and its partition has the columns in another order.
