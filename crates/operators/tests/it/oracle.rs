@@ -331,6 +331,14 @@ fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
         "SELECT window_start, e, count(*) FROM hop('8s', '8s'), generate_series(window_start, window_end, '2s') e \
          WHERE at < e GROUP BY 1, 2",
     );
+    for kind in ["RIGHT", "FULL"] {
+        let sql = format!(
+            "SELECT window_start, count(*) FROM @ l {kind} JOIN (SELECT window_start, id + 1 AS id FROM @) r \
+             USING (window_start, id) GROUP BY window_start"
+        );
+        oracle.chain(&[&sql.replace('@', "HOP(a, at, '2s', '4s')")], &sql.replace('@', "hop('2s', '4s')"));
+    }
+    oracle.same("SELECT sum(n_2), sum(b.n) FROM (SELECT id, n, id AS n_2 FROM a) l JOIN b ON l.id = b.id");
     let early = "SELECT window_start, count(*), max(window_end) FROM @ WHERE at < window_start + '1s' GROUP BY 1";
     oracle.chain(&[&early.replace('@', "HOP(a, at, '2s', '4s')")], &early.replace('@', "hop('2s', '4s')"));
     let counts = "WITH c AS (SELECT k, window_start, window_end, count(*) AS n FROM @ GROUP BY 1, 2, 3)";

@@ -64,7 +64,10 @@ fn merge(rows: &mut Rows, using: &Using, kind: JoinKind, is_swapped: bool) -> Re
     }
     items.extend((0..).map(Item::Column).zip(plan.columns.iter().cloned()));
     fields.splice(..0, merged);
-    let shifted = |column: usize| using.iter().position(|it| it.0 == column).unwrap_or(using.len() + column);
+    // A merged column identifies the left side's window only if every result has a left row.
+    let has_left = kind != JoinKind::Full && !is_swapped;
+    let shifted =
+        |column: usize| using.iter().position(|it| has_left && it.0 == column).unwrap_or(using.len() + column);
     for (identifying, all) in &mut rows.window_columns {
         identifying.iter_mut().chain(all).for_each(|column| *column = shifted(*column));
     }

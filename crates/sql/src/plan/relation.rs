@@ -123,7 +123,15 @@ impl Relation {
 
     /// Describes a column independently of aliases and of the other columns' positions.
     pub fn describe(&self, index: usize) -> String {
-        format!("{}:{}", self.unique_name(index), self.fields[index].column.data_type.base())
+        let (own, name) = (&self.fields[index].column, self.unique_name(index));
+        // A column that is named `n_2` must differ from the second column that is named `n`.
+        let is_taken = self.fields.iter().enumerate().any(|(other, Field { column, .. })| {
+            own.name.strip_prefix(column.name.as_str()).is_some_and(|suffix| !suffix.is_empty())
+                && column.data_type.base() == own.data_type.base()
+                && self.unique_name(other) == name
+        });
+        let quote = if is_taken { "\"" } else { "" };
+        format!("{quote}{name}{quote}:{}", own.data_type.base())
     }
 
     /// Returns the position in [`WINDOW_COLUMNS`] if the name is a column of an aggregated window.
