@@ -14,8 +14,8 @@ All values are defaults; commented-out settings are unset by default.
 ";
 
 const TABLE: &str = "\
-| Setting | Default | Type | Environment, flag |
-|---|---|---|---|
+| Setting | Default | Description |
+|---|---|---|
 ";
 
 /// Renders `config/ROLE.toml`, which lists every setting with its default and description.
@@ -43,18 +43,8 @@ pub fn section<C: Configured>() -> String {
     let mut text = format!("## Settings of a {}\n\n{TABLE}", C::ROLE);
     for setting in C::settings() {
         let default = default(setting).map_or_else(|| "unset".to_owned(), |value| format!("`{value}`"));
-        let (key, kind, variable, flag) = (setting.key, setting.kind, setting.variable(), setting.flag());
-        push(
-            &mut text,
-            format_args!(
-                "| [`{key}`](#{}-{}) | {default} | {kind} | `{variable}`, `--{flag}` |\n",
-                C::ROLE,
-                anchor(key)
-            ),
-        );
-    }
-    for setting in C::settings() {
-        push(&mut text, format_args!("\n### {}: `{}`\n\n{}\n", C::ROLE, setting.key, setting.help));
+        let choices = if setting.kind.starts_with('`') { format!(" One of {}.", setting.kind) } else { String::new() };
+        push(&mut text, format_args!("| `{}` | {default} | {}{choices} |\n", setting.key, setting.help));
     }
     text
 }
@@ -62,10 +52,6 @@ pub fn section<C: Configured>() -> String {
 /// Returns a setting's default, or `None` if it is unset or depends on the machine.
 fn default<C: Configured>(setting: &Setting<C>) -> Option<String> {
     (setting.show)(&C::defaults(std::path::PathBuf::new())).filter(|value| value != "\"\"")
-}
-
-fn anchor(key: &str) -> String {
-    key.replace('.', "")
 }
 
 fn comment(text: &mut String, words: &str) {
