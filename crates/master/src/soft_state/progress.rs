@@ -147,7 +147,7 @@ pub(crate) struct ComponentProgress {
     pub lag_growth: Option<Growth>,
     /// The longest time for which a bolt has had rows queued in a slot without taking one.
     pub stuck_for: Duration,
-    /// The reason for the last rejected record.
+    /// The first line of the reason for the last rejected record. Further lines, such as a traceback, are left out.
     pub last_rejection: String,
     /// The time since the last success, or since the first sample.
     pub since_success: Duration,
@@ -296,7 +296,7 @@ impl ComponentHistory {
             abandoned: self.abandoned.count(now),
             lag_growth: self.lag.growth(stats),
             stuck_for: now.duration_since(self.taken.1),
-            last_rejection: stats.texts.get(REJECTION_METRIC).cloned().unwrap_or_default(),
+            last_rejection: stats.texts.get(REJECTION_METRIC).and_then(|it| it.lines().next()).unwrap_or("").to_owned(),
             since_success: now.duration_since(self.succeeded_at),
             failing_for: self.failing.map_or(Duration::ZERO, |(first, last)| last.duration_since(first)),
             since_failure: self.failing.map(|(_, last)| now.duration_since(last)),
@@ -364,7 +364,7 @@ impl VersionProgress {
             spout.acked += accepted + rejected;
             spout.counters.insert("records".to_owned(), spout.acked);
             *spout.counters.entry("rejected".to_owned()).or_default() += rejected;
-            spout.texts.insert(REJECTION_METRIC.to_owned(), "division by zero".to_owned());
+            spout.texts.insert(REJECTION_METRIC.to_owned(), "division by zero\nTraceback".to_owned());
         })
     }
 
