@@ -116,7 +116,7 @@ function optionsOf(
     width: 0,
     height: 0,
     ms: 1,
-    padding: [10, 20, 0, 0],
+    padding: [10, 28, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: !!zoomable, y: false, setScale: false } },
     scales: {

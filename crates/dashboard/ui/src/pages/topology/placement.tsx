@@ -65,11 +65,13 @@ function Slots({ title, slots, executors }: { title: string; slots: SlotStatus[]
 }
 
 export function Placement({ detail: { summary, slots, executors, upgrade } }: { detail: TopologyDetail }) {
+  // The other version of an upgrade is the new one before the switch, and the old one after it.
+  const role = upgrade && upgrade.version > summary.version ? "deploying" : "standby";
   return (
     <>
       <Slots title={`Version ${summary.version}`} slots={slots} executors={executors} />
       {upgrade && (
-        <Slots title={`Version ${upgrade.version} (deploying)`} slots={upgrade.slots} executors={upgrade.executors} />
+        <Slots title={`Version ${upgrade.version} (${role})`} slots={upgrade.slots} executors={upgrade.executors} />
       )}
     </>
   );

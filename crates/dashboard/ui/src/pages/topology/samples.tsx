@@ -20,6 +20,8 @@ const keyOf = ({ task, values }: TapRow) => JSON.stringify([task, values]);
 
 function Sample({ row }: { row: TapRow }) {
   const [kind = "", record, position, reason = ""] = row.values.map(valueText);
+  const [headline = "", ...details] = reason.trimEnd().split("\n");
+  const message = <Message text={sentence(headline)} />;
   return (
     <li>
       <div class="row">
@@ -27,9 +29,14 @@ function Sample({ row }: { row: TapRow }) {
         <span class="muted small">{[clock(row.at_ms), position].filter(Boolean).join(" · ")}</span>
       </div>
       <samp>{record}</samp>
-      <p class="muted">
-        <Message text={sentence(reason)} />
-      </p>
+      {details.length > 0 ? (
+        <details class="muted">
+          <summary>{message}</summary>
+          <samp>{details.join("\n")}</samp>
+        </details>
+      ) : (
+        <p class="muted">{message}</p>
+      )}
     </li>
   );
 }

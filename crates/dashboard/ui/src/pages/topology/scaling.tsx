@@ -82,7 +82,7 @@ export function ScalingTab({ detail, query }: { detail: TopologyDetail; query: U
             ))}
           </ul>
         ) : (
-          <Empty icon="info" title="No advice now">
+          <Empty icon="info" title="No advice for this topology now">
             <Message text={sentence(scaling?.waiting ?? "")} />
           </Empty>
         )}
