@@ -52,6 +52,7 @@ test("a local run charts a long range, exports CSV and runs queries", async ({ p
     await test.step("chart", async () => {
       const chart = card(page, "all");
       await expect(chart).toContainText(/Downsampled to [\d,]+ points from 5,001 rows/);
+      await expect(page.getByText("Finished", { exact: true })).toBeVisible();
       await chart.getByRole("button", { name: "Zoom in" }).click();
       await expect(chart).toContainText("1,250 to 3,750");
       await chart.getByRole("button", { name: "Show the whole range" }).click();

@@ -114,7 +114,7 @@ pub(super) fn run_once(
     }
     let outcome = runner.run();
     progress.finish();
-    ui.into_iter().for_each(Ui::finish);
+    ui.into_iter().for_each(|ui| ui.finish(outcome.as_ref().ok()));
     let outcome = outcome.map_err(PipelineError::Run)?;
     let summary = Summary::new(&outline, &outcome, args.state.is_some() && pipeline.has_checkpoints());
     // A closed pipe is no failure if it is the only output, as with `| head`.

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 
 use futures_util::stream::BoxStream;
-use squall::{Monitor, Program};
+use squall::{Cause, Monitor, Outcome, Program};
 use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
 use squall_pipeline::{ComponentOutline, Outline, Session};
 use squall_proto::v1;
@@ -103,9 +103,11 @@ impl Ui {
         self.run.slot.set(monitor);
     }
 
-    /// Marks the topology as no longer running.
-    pub fn finish(&self) {
-        self.run.lock().summary.iter_mut().for_each(|summary| summary.state = v1::TopologyState::Inactive.into());
+    /// Marks the topology as finished if it has processed all its input, and otherwise as inactive.
+    pub fn finish(&self, outcome: Option<&Outcome>) {
+        let is_finished = outcome.is_some_and(|it| it.cause == Cause::Finished && it.is_success());
+        let state = if is_finished { v1::TopologyState::Finished } else { v1::TopologyState::Inactive };
+        self.run.lock().summary.iter_mut().for_each(|summary| summary.state = state.into());
     }
 
     /// Keeps the results of a finished run on display until Ctrl-C.

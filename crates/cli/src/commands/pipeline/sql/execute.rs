@@ -112,7 +112,7 @@ impl Executor<'_> {
         }
         let outcome = results.run(runner, |results| printer.update(results));
         progress.finish();
-        self.ui.into_iter().for_each(Ui::finish);
+        self.ui.into_iter().for_each(|ui| ui.finish(outcome.as_ref().ok()));
         let outcome = outcome.map_err(|error| match error {
             RunError::Interrupted => PipelineError::Incomplete("the query was stopped before it started".to_owned()),
             error => PipelineError::Run(error),

@@ -134,7 +134,7 @@ export function Views({ detail }: { detail: TopologyDetail }) {
                 <Ago at={update.updated_ms} now={detail.at_ms} />
               </span>
             )}
-            <LiveBadge connection={connection} />
+            {detail.summary.state !== "finished" && <LiveBadge connection={connection} />}
             {!isNumber && !!update?.rows.length && (
               <IconButton
                 icon="download"
