@@ -68,7 +68,7 @@ mod tls;
 #[cfg(feature = "websocket")]
 pub mod websocket;
 
-pub use loss::OnLoss;
+pub use loss::{INPUT_LOST, OnLoss};
 #[cfg(feature = "s3")]
 pub use object::{Partition, Period};
 

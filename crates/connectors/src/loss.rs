@@ -9,7 +9,7 @@ use squall::metrics::Counter;
 use squall::{Code, HealthReporter, Logger, Severity, SpoutContext};
 
 /// A source has skipped input that disappeared before it was read.
-const INPUT_LOST: Code = Code::new(9012);
+pub const INPUT_LOST: Code = Code::new(9012);
 
 /// The action when input has disappeared before it was read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -60,6 +60,11 @@ impl<'a> Summary<'a> {
         (count > 0).then_some(PipelineError::Rejected { count, components })
     }
 
+    /// Returns `true` if a source has skipped input that disappeared before it was read.
+    pub fn has_lost_input(&self) -> bool {
+        self.issues().iter().any(|(_, issue)| issue.code == squall_connectors::INPUT_LOST)
+    }
+
     /// Returns `true` if the topology has one sink, and no other component had an error.
     pub fn only_the_sink_failed(&self) -> bool {
         let sinks: Vec<_> = self.outline.components.iter().filter(|it| it.role == Role::Sink).collect();

@@ -70,6 +70,9 @@ impl Executor<'_> {
             (Some(failure), _) => failure,
             _ if !outcome.is_success() => "the query failed",
             _ if !has_answer => "the query was stopped before its input ended",
+            _ if summary.has_lost_input() && !results.has_reached_limit() => {
+                "the result leaves out input that disappeared before it was read"
+            }
             (_, Some(PipelineError::Rejected { count, .. })) if !results.has_reached_limit() => {
                 return Err(PipelineError::LeftOut(count).into());
             }
