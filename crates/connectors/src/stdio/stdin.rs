@@ -140,6 +140,8 @@ impl Source for Stdin {
 fn read(pipe: Option<PathBuf>, split: SplitHandle, sender: &Sender<()>) {
     let mut reader = match pipe.map(|path| (File::open(&path), path.display().to_string())) {
         None => Reader::new(io::stdin(), "stdin", &sender.decoder),
+        // The number of a descriptor would mean nothing in a record's position.
+        Some((Ok(file), name)) if name.starts_with("/dev/fd/") => Reader::new(file, "stdin", &sender.decoder),
         Some((Ok(file), name)) => Reader::new(file, &name, &sender.decoder),
         Some((Err(error), name)) => {
             sender.send(Event::Fatal(format!("cannot read {name}: {error}")));
