@@ -3,7 +3,7 @@
 use squall::testing::Mock;
 use squall::{Timestamp, Value};
 
-use crate::common::{Pipeline, event, plan, result};
+use crate::common::{Pipeline, event, plan, result, rows};
 
 fn run(sql: &str) -> Vec<Vec<Value>> {
     // A Saturday, the 31st day of 2026.
@@ -54,6 +54,7 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
         ("TO_TIMESTAMP_LTZ(1769846709750), to_timestamp_nanos(1769846709750000001)", "at, at"),
         ("date_bin(INTERVAL '1 hour', at), UNIX_TIMESTAMP('1970 00:01', 'yyyy HH:mm')", "date_trunc('hour', at), 60"),
         (&format!("JSON_VALUE({doc}, '$.a.b[0]' RETURNING INTEGER), JSON_STRING(ARRAY[1])"), "7, '[1]'"),
+        (&format!("JSON_QUERY({doc}, '$.*.b[0]'), STR_TO_MAP('a=1') ->> 'a'"), "'[7]'::json, '1'"),
         ("TO_BASE64('ab'), FROM_BASE64('YWI=')", "'YWI=', 'ab'"),
         ("JSON_OBJECT(KEY 'k' VALUE upper(k), 'n' VALUE n)", "jsonb_build_object('k', upper(k), 'n', n)"),
         (
@@ -79,6 +80,20 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
 }
 
 #[test]
+fn order_by_sorts_by_event_time_or_by_window() {
+    for (sql, expected) in [
+        ("SELECT n, at FROM a ORDER BY at, n DESC", [4, 3, 1, 2]),
+        ("SELECT n, window_start FROM TUMBLE(a, at, '2s') GROUP BY 1, 2 ORDER BY window_start, 1", [4, 1, 3, 2]),
+    ] {
+        let input = Mock::rows([(1, 3), (2, 4), (3, 3), (4, 1)].map(|(n, second)| event("k", n, second)));
+        let mut pipeline = Pipeline::new(1, 1);
+        (pipeline.options.parallelism, pipeline.options.tasks) = (Some(2), Some(3));
+        let sorted = rows(&pipeline.query("q", sql).run(input, Mock::new()), "q");
+        assert_eq!(Vec::from_iter(sorted.iter().filter_map(|row| row[0].as_i64())), expected, "{sql}");
+    }
+}
+
+#[test]
 fn queries_of_other_systems_match_their_equivalents() {
     let counts =
         "(SELECT hop(INTERVAL '30 seconds', INTERVAL '1 minute') AS window, k, count(*) AS c FROM a GROUP BY 1, 2)";
@@ -88,7 +103,10 @@ fn queries_of_other_systems_match_their_equivalents() {
             "SELECT k, string_agg(k, ','), count(DISTINCT n), bool_and(n > 1), 1 FROM a GROUP BY k",
         ),
         ("SELECT count(DISTINCT k, n), count(DISTINCT k, x) FROM a", "SELECT count(DISTINCT k), count(x) FROM a"),
-        ("SELECT approx_median(n) FROM a", "SELECT approx_quantile(n, 0.5) FROM a"),
+        (
+            "SELECT approx_median(n), COUNT(), var(n), JSON_ARRAYAGG(nullif(n, 1)) FROM a",
+            "SELECT approx_quantile(n, 0.5), count(*), variance(n), '[2]'::json FROM a",
+        ),
         ("SELECT unnest(regexp_matches(k, '[a-z]', 'g')) FROM a", "SELECT unnest(string_to_array(k, '/')) FROM a"),
         ("SELECT regexp_split_to_table(k, '/') FROM a", "SELECT unnest(string_to_array(k, '/')) FROM a"),
         (

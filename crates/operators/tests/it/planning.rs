@@ -19,6 +19,7 @@ fn errors(sql: &str) -> Vec<(String, String)> {
 /// Each query, the start of its underlined text, and a part of its message. `@` is a tumbling window.
 const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT k FROM a ORDER BY k", "ORDER BY k", "not supported"),
+    ("SELECT at FROM a ORDER BY at DESC", "ORDER BY at", "not supported"),
     ("SELECT k FROM a OFFSET 5", "OFFSET 5", "not supported"),
     ("SELECT k FROM a FOR UPDATE", "FOR", "not supported"),
     ("SELECT k INTO t FROM a", "INTO", "not supported"),

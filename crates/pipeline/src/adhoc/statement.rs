@@ -58,7 +58,7 @@ pub(super) struct Statement {
     /// The columns that follow `FOR SYSTEM_TIME AS OF`, without their qualifiers.
     pub version_times: Vec<String>,
     pub order: Vec<SortKey>,
-    /// The place of an `ORDER BY` that only sorts the output. The planner refuses such a clause.
+    /// The place of an `ORDER BY` that only sorts the output. The planner sorts only by event time.
     pub sort_clause: Option<Span>,
     /// The place and the count of a `LIMIT` that has no `ORDER BY`.
     pub limit: Option<(Span, usize)>,

@@ -52,7 +52,7 @@ pub(crate) enum Function {
 }
 
 /// The names of the aggregate functions of one variable.
-const NAMES: [&str; 36] = [
+const NAMES: [&str; 37] = [
     "any_value",
     "approx_count_distinct",
     "approx_quantile",
@@ -69,6 +69,7 @@ const NAMES: [&str; 36] = [
     "count_if",
     "first_value",
     "json_agg",
+    "json_arrayagg",
     "json_object_agg",
     "jsonb_agg",
     "jsonb_object_agg",

@@ -14,7 +14,7 @@ use crate::shadowing::called_name;
 use crate::{SqlError, functions};
 
 /// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
-const VARIADIC: [&str; 13] = [
+const VARIADIC: [&str; 14] = [
     "coalesce",
     "ifnull",
     "if",
@@ -24,6 +24,7 @@ const VARIADIC: [&str; 13] = [
     "concat",
     "concat_ws",
     "format",
+    "json_array",
     "json_build_array",
     "json_build_object",
     "jsonb_build_array",
@@ -70,6 +71,7 @@ impl Binder<'_> {
         match (registered, name.as_str()) {
             (Some(function), _) => function.call(args, span),
             (None, "nullif") => logic::nullif(args, span),
+            (None, "json_array") => functions::json_array(args, span),
             (None, "json_build_array" | "jsonb_build_array") => functions::build_json(args, false, span),
             (None, "json_build_object" | "jsonb_build_object") => functions::build_json(args, true, span),
             (None, "if") => match <[_; 3]>::try_from(args) {
@@ -111,6 +113,9 @@ impl Binder<'_> {
             Ast::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
             Ast::Ceil { expr, field } if *field == PLAIN => ("ceil", vec![expr]),
             Ast::Floor { expr, field } if *field == PLAIN => ("floor", vec![expr]),
+            Ast::IsJson { expr, kind: None, unique_keys: None, negated } => {
+                return Ok(logic::negate(functions::call("IS JSON", vec![self.bind(expr)?], span)?, *negated));
+            }
             Ast::Position { expr, r#in } => ("strpos", vec![r#in, expr]),
             Ast::Substring { expr, substring_from: None, substring_for: Some(count), .. } => {
                 let args = vec![self.bind(expr)?, Operand::constant(1, Type::Int, span), self.bind(count)?];

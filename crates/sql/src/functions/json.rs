@@ -26,6 +26,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("?", Bool, |doc: Json, key: Text| has_key(doc, key)),
     builtin!("extract_json", List, |doc: Json, path: Compiled<Path>| path.select(doc)),
     builtin!("extract_json", List, |text: Text, path: Compiled<Path>| parse(text).ok().map(|doc| path.select(&doc))),
+    builtin!("IS JSON", Bool, |text: Text| parse(text).is_ok()),
     builtin!("json_typeof", Text, |doc: Json| type_name(doc)),
     builtin!("jsonb_typeof", Text, |doc: Json| type_name(doc)),
     builtin!("json_array_length", Int, |doc: Json| items(doc)?.len()),

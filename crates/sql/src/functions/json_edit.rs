@@ -108,6 +108,13 @@ pub(crate) fn build_json(args: Vec<Operand>, is_object: bool, span: Span) -> Res
     }))
 }
 
+/// Compiles `json_array`, which is `jsonb_build_array` without the arguments that are NULL.
+pub(crate) fn json_array(args: Vec<Operand>, span: Span) -> Result<Operand, SqlError> {
+    Ok(build_json(args, false, span)?.map(Type::Json, |array| {
+        Ok(Value::List(json::items(array)?.iter().filter(|item| !item.is_null()).cloned().collect()))
+    }))
+}
+
 fn container(doc: &Value) -> Eval<&Value> {
     match doc {
         Value::List(_) | Value::Map(_) => Ok(doc),

@@ -53,7 +53,7 @@ use squall_types::Value;
 pub use self::batch::BatchCalls;
 pub(crate) use self::concat::{concat, concatenate, format};
 pub use self::hashtags::hashtags;
-pub(crate) use self::json_edit::build_json;
+pub(crate) use self::json_edit::{build_json, json_array};
 pub(crate) use self::list::array;
 pub use self::registry::Functions;
 use crate::SqlError;

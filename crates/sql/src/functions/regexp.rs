@@ -1,8 +1,10 @@
 //! Regular expressions, with the syntax of the `regex` crate and the functions of PostgreSQL.
 
+use std::sync::Arc;
+
 use compact_str::CompactString;
 use regex::{Match, Regex, RegexBuilder};
-use squall_types::Value;
+use squall_types::{Str, Value};
 
 use super::Builtin;
 use super::param::{Compile, Compiled, Int, IntoValue, Text, collect_list};
@@ -29,6 +31,7 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("regexp_match_all", List, |s: Text, re: Re| all_groups(&re.0, s)),
     builtin!("regexp_split_to_array", List, |s: Text, re: Re| split(&re.0, s)),
     builtin!("regexp_replace", Text, |s: Text, re: Re, with: Text| replace(&re.0, s, with, false)),
+    builtin!("str_to_map", Json, |s: Text, pairs: Re, keys: Re| to_object(s, &pairs.0, &keys.0)),
     builtin!("REPLACE", Text, |s: Text, re: Re, with: Text, flags: Text| replace(&re.0, s, with, flags.contains('g'))),
     builtin!("FLAGS", Text, |pattern: Text, flags: Compiled<Flags<false>>| format!("{}{pattern}", flags.0)),
     builtin!("REPLACE FLAGS", Text, |pattern: Text, flags: Compiled<Flags<true>>| format!("{}{pattern}", flags.0)),
@@ -145,6 +148,15 @@ fn split(regex: &Regex, text: &str) -> Eval<Vec<Value>> {
         Some(found) => Some(text[std::mem::replace(&mut start, found.end)..found.start].into_value()),
         None => Some(text[start..].into_value()),
     }))
+}
+
+/// Splits text into pairs, and each pair into a key and a value. A pair without a separator has the value NULL.
+fn to_object(text: &str, pairs: &Regex, keys: &Regex) -> Eval<Value> {
+    let entry = |pair: &str| match keys.find(pair) {
+        Some(found) => (Str::new(&pair[..found.start()]), Value::from(&pair[found.end()..])),
+        None => (Str::new(pair), Value::Null),
+    };
+    Ok(Value::Map(Arc::new(split(pairs, text)?.iter().filter_map(Value::as_str).map(entry).collect())))
 }
 
 /// Replaces matches with `template`, in which `\1` to `\9` are groups and `\&` is the whole match.

@@ -45,8 +45,8 @@ pub(super) fn bind(
     match (name, &mut function.args) {
         ("percentile_cont" | "percentile_disc" | "mode", _) => order_by = std::mem::take(&mut function.within_group),
         (
-            "array_agg" | "string_agg" | "json_agg" | "jsonb_agg" | "json_object_agg" | "jsonb_object_agg"
-            | "first_value" | "last_value",
+            "array_agg" | "string_agg" | "json_agg" | "jsonb_agg" | "json_arrayagg" | "json_object_agg"
+            | "jsonb_object_agg" | "first_value" | "last_value",
             ast::FunctionArguments::List(list),
         ) => list.clauses.retain_mut(|clause| match clause {
             ast::FunctionArgumentClause::OrderBy(keys) => {
@@ -127,10 +127,10 @@ impl Binder<'_> {
                 let list = DataType::list_of(item_type).ok_or_else(|| self.refuse(item_type).help("use jsonb_agg"))?;
                 self.collect(Collect::List, vec![value], 0, list)
             }
-            ("json_agg" | "jsonb_agg", [value]) => {
+            ("json_agg" | "jsonb_agg" | "json_arrayagg", [value]) => {
                 let (value, from) = self.value(value)?;
                 let value = Item::Converted(from, DataType::Json, Box::new(value));
-                self.collect(Collect::JsonArray, vec![value], 0, DataType::Json)
+                self.collect(Collect::JsonArray, vec![value], usize::from(name == "json_arrayagg"), DataType::Json)
             }
             ("json_object_agg" | "jsonb_object_agg", [key, value]) => {
                 let ((key, key_type), (value, from)) = (self.value(key)?, self.value(value)?);

@@ -32,6 +32,8 @@ pub(super) struct Call<'a> {
 pub(super) struct Tail<'a> {
     pub order: &'a [ast::OrderByExpr],
     pub limit: Option<Limit>,
+    /// The span of an `ORDER BY` that sorts the output, instead of choosing rows for `LIMIT` or `DISTINCT ON`.
+    pub sort: Option<Span>,
 }
 
 pub(super) fn idents(name: &ast::ObjectName) -> Vec<Ident> {

@@ -60,6 +60,7 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("split", 2, "string_to_array(c0, c1)"),
     ("split_index", 3, "(string_to_array(c0, c1))[c2 + 1]"),
     ("startswith", 2, "starts_with(c0, c1)"),
+    ("str_to_map", 1, "str_to_map(c0, ',', '=')"),
     ("to_base64", 1, "encode(convert_to(c0, 'UTF8'), 'base64')"),
     ("to_date", 1, "c0::date"),
     ("to_timestamp_ltz", 1, "to_timestamp(c0 / 1000.0)"),
@@ -86,6 +87,9 @@ const PATHS: &[(&str, &str)] = &[
     ("json_value", "TRY_CAST(c0 AS json) #>> c1"),
 ];
 
+/// `JSON_QUERY` with a wildcard in its path. Here `c1` is the path itself.
+const ALL_MATCHES: &str = "('[' || array_to_string(extract_json(c0, c1), ',') || ']')::json";
+
 /// The functions that take any number of arguments after the first. In the definition, `...` stands for those.
 const VARIADIC: &[(&str, &str)] = &[
     ("json_extract_path", "c0 #> ARRAY[...]"),
@@ -103,6 +107,7 @@ const AGGREGATES: &[(&str, &str)] = &[
     ("approx_percentile_cont", "approx_quantile"),
     ("every", "bool_and"),
     ("listagg", "string_agg"),
+    ("var", "variance"),
 ];
 
 /// Rewrites a query. Calls to `functions` stay as they are.
@@ -168,6 +173,9 @@ impl Rewriter<'_> {
                 (!call.distinct && call.filter.is_none() && call.over.is_none()).then_some(())?;
                 let arguments = call.arguments.iter().map(positional).collect::<Option<Vec<_>>>()?;
                 if let (Some((_, definition)), [doc, keys]) = (PATHS.iter().find(|it| it.0 == name), &*arguments) {
+                    if name == "json_query" && keys.to_string().contains('*') {
+                        return instantiate(ALL_MATCHES, &arguments, expr.span());
+                    }
                     return instantiate(definition, &[*doc, &path(keys)?], expr.span());
                 }
                 if let Some((_, definition)) = VARIADIC.iter().find(|it| it.0 == name && arguments.len() > 1) {
@@ -221,6 +229,7 @@ impl Rewriter<'_> {
                 args.insert(0, argument(key.expr.clone()));
                 function.within_group.clear();
             }
+            ("count", []) => args.push(ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)),
             // A row value, as in `count(DISTINCT (a, b))`.
             ("count", [only]) => {
                 let ast::Expr::Tuple(values) = positional(only)? else { return None };

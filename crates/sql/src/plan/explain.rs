@@ -110,6 +110,7 @@ fn over(input: &Node, over: &Over) -> (String, Option<String>) {
     let show = |item: &Item| item.describe(&names);
     let what = match over.limit {
         Some(limit) => format!("top {}", limit.last),
+        None if over.calls.is_empty() => "sort".to_owned(),
         None => format!("over [{}]", list(over.calls.iter().map(|(_, column)| &column.name))),
     };
     let order = over.order.iter().map(|(item, order)| show(item) + if order.descending { " DESC" } else { "" });

@@ -9,7 +9,7 @@ use super::clauses::{Tail, unparenthesized, unsupported};
 use super::planner::{Branch, Output, Planner, error};
 use super::predicate::template;
 use super::relation::{Relation, defined_name, refers_to};
-use super::stage::{Item, Step};
+use super::stage::{Item, SortOrder, Step};
 use super::tree::{self, Aggregation, Grouping, Kind, Operand, Plan};
 use super::{calls, rules};
 use crate::SqlError;
@@ -26,6 +26,15 @@ pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option
         }
         _ => Ok(None),
     }
+}
+
+/// Resolves the keys of an `ORDER BY` that can only name results.
+fn result_order(keys: &[ast::OrderByExpr], columns: &[Column]) -> Result<Vec<(Item, SortOrder)>, SqlError> {
+    let key = |key: &ast::OrderByExpr| {
+        let missing = || error("ORDER BY after a set operation must name a result column", key.expr.span());
+        Ok((Item::Column(named_result(&key.expr, columns)?.ok_or_else(missing)?), sort_order(key)?))
+    };
+    keys.iter().map(key).collect()
 }
 
 /// Returns the operands of a chain of `UNION ALL`.
@@ -65,7 +74,7 @@ impl Planner<'_> {
             body => self.body(body).and_then(|branch| self.limit_results(branch, &tail)),
         };
         self.named_queries.truncate(known);
-        let branch = branch?;
+        let branch = self.sort_results(branch?, &tail)?;
         Some(Branch { plan: self.within_limit(branch.plan, branch.span)?, ..branch })
     }
 
@@ -83,12 +92,20 @@ impl Planner<'_> {
 
     fn limit_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
         let Some(limit) = tail.limit else { return Some(branch) };
-        let key = |key: &ast::OrderByExpr| {
-            let missing = || error("ORDER BY after a set operation must name a result column", key.expr.span());
-            Ok((Item::Column(named_result(&key.expr, &branch.plan.columns)?.ok_or_else(missing)?), sort_order(key)?))
-        };
-        let order = self.check(tail.order.iter().map(key).collect())?;
+        let order = self.check(result_order(tail.order, &branch.plan.columns))?;
         Some(Branch { plan: rules::top_n(branch.plan, Vec::new(), order, limit), ..branch })
+    }
+
+    /// Applies an `ORDER BY` without `LIMIT`.
+    fn sort_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
+        let Some(span) = tail.sort else { return Some(branch) };
+        let order = result_order(tail.order, &branch.plan.columns).ok().filter(|_| self.nesting == 0);
+        let Some(plan) = order.and_then(|order| rules::sort(&branch.plan, order)) else {
+            let help = "only the outermost query can sort, by result columns that start with the event time or a window \
+                        column in ascending order; otherwise add LIMIT, or sort where the results are read";
+            return self.fail(unsupported("this ORDER BY without LIMIT", span).help(help));
+        };
+        Some(Branch { plan, ..branch })
     }
 
     fn body(&mut self, body: &ast::SetExpr) -> Option<Branch> {

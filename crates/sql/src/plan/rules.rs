@@ -1,10 +1,10 @@
 //! The rewrite rules. Each one runs when a node is added on top of a tree, so every node has its final properties.
 
 use sqlparser::ast::BinaryOperator;
-use squall_types::{DataType, Timestamp, Value};
+use squall_types::{Column, DataType, Timestamp, Value};
 
 use super::predicate::{Predicate, Shifted};
-use super::stage::{Edge, Item, JoinKind, Limit, MAX_FAN_OUT, OverCall, OverMode, Ranking, SortOrder};
+use super::stage::{Edge, Item, JoinKind, Limit, MAX_FAN_OUT, OverCall, OverMode, Ranking, SortOrder, Step};
 use super::tree::{Aggregation, Grouping, Join, Kind, Node, Operand, Over, Plan, Strategy};
 use crate::Expr;
 use crate::expr::types::common_type;
@@ -299,13 +299,35 @@ pub(super) fn over(input: Plan, mut over: Over) -> Plan {
     Kind::Over(input, over).plan()
 }
 
+/// Emits the rows in order as the watermark passes them. Returns `None` unless the first key ascends with the event time.
+pub(super) fn sort(input: &Plan, mut order: Vec<(Item, SortOrder)>) -> Option<Plan> {
+    let text = format!("in the order of {:?}", describe_order(input, &order));
+    let (first, _) = order.first_mut().filter(|(_, direction)| !direction.descending)?;
+    let (column, width, mut timed) = (first.as_column()?, input.width(), input.clone());
+    if !input.times[column].is_event_time() {
+        let step = Step::WindowTime { column, offset: input.times[column].window? };
+        timed = Kind::Extend(timed, step, vec![Column::new("window_time", DataType::Timestamp)]).plan();
+        *first = Item::Column(width);
+    }
+    let (partition, calls, selected) = Default::default();
+    let spec =
+        Over { partition, order, calls, limit: None, mode: OverMode::InOrder, by_arrival: false, text, selected };
+    Some(super::tree::select(Kind::Over(timed, spec).plan(), 0..width))
+}
+
+fn describe(input: &Node, item: &Item) -> String {
+    item.describe(&input.columns.iter().map(|it| it.name.clone()).collect::<Vec<_>>())
+}
+
+fn describe_order(input: &Node, order: &[(Item, SortOrder)]) -> Vec<String> {
+    order.iter().map(|(item, order)| describe(input, item) + if order.descending { " DESC" } else { "" }).collect()
+}
+
 /// Keeps some ranks of each partition, without adding a column.
 pub(super) fn top_n(input: Plan, partition: Vec<Item>, order: Vec<(Item, SortOrder)>, limit: Limit) -> Plan {
-    let describe = |item: &Item| item.describe(&input.columns.iter().map(|it| it.name.clone()).collect::<Vec<_>>());
-    let sorted = order.iter().map(|(item, order)| describe(item) + if order.descending { " DESC" } else { "" });
-    let text =
-        format!("by {:?} in the order of {:?}", Vec::from_iter(partition.iter().map(describe)), Vec::from_iter(sorted));
-    let calls = vec![(OverCall::Rank(limit.ranking), squall_types::Column::new("rank", DataType::Int))];
+    let keys = Vec::from_iter(partition.iter().map(|key| describe(&input, key)));
+    let text = format!("by {keys:?} in the order of {:?}", describe_order(&input, &order));
+    let calls = vec![(OverCall::Rank(limit.ranking), Column::new("rank", DataType::Int))];
     let (limit, mode, width) = (Some(limit), OverMode::Updating, input.width());
     let spec = Over { partition, order, calls, limit, mode, by_arrival: false, text, selected: Vec::new() };
     super::tree::select(over(input, spec), 0..width)

@@ -52,13 +52,8 @@ impl Planner<'_> {
         let is_used = limit_clause.is_some()
             || fetch.is_some()
             || matches!(&**body, ast::SetExpr::Select(select) if matches!(select.distinct, Some(ast::Distinct::On(_))));
-        if let Some(order_by) = order_by.as_ref().filter(|_| !is_used) {
-            let refused = unsupported("ORDER BY without LIMIT", self.with_keyword("ORDER", order_by.span()));
-            self.report(
-                refused.help("a stream has no last row to wait for; add LIMIT, or sort where the results are read"),
-            );
-        }
-        Tail { order, limit }
+        let sort = order_by.as_ref().filter(|_| !is_used).map(|order_by| self.with_keyword("ORDER", order_by.span()));
+        Tail { order, limit, sort }
     }
 
     fn limit(&mut self, clause: Option<&ast::LimitClause>, fetch: Option<&ast::Fetch>) -> Option<Limit> {

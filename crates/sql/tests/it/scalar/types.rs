@@ -110,6 +110,9 @@ fn functions_and_limits_that_postgres_lacks() {
         ("array_distinct(ARRAY[2, NULL, 1, 2, NULL])", Some("{2,NULL,1}")),
         (r#"extract_json('{"a": [{"b": 1}, {}, {"b": [2]}]}', '$.a[*].b')"#, Some("{1,[2]}")),
         ("extract_json('{', '$.a') IS NULL", Some("true")),
+        ("json_array(1, NULL, 'a')", Some(r#"[1, "a"]"#)),
+        ("('null' IS JSON) AND ('{' IS NOT JSON)", Some("true")),
+        ("str_to_map('a:1:2; b', '; *', ':')", Some(r#"{"a": "1:2", "b": null}"#)),
         ("CAST(-1 AS BIGINT UNSIGNED)", None),
         ("extract(epoch FROM INTERVAL '100' DAY(3))", Some("8640000")),
         (
