@@ -24,7 +24,7 @@ pub enum Bug {
     LogCutPastFollower,
     /// A learner's disk counts towards a majority.
     LearnerCounted,
-    /// A wiped disk comes back under its old id.
+    /// A master with a wiped disk rejoins under its old Raft id.
     WipedDiskVotes,
     /// Applying a command reads the clock.
     ClockInApply,

@@ -93,8 +93,8 @@ impl Unit {
         self.members.iter().map(|index| work[*index]).sum()
     }
 
-    /// Returns the busiest executor's share of the work. Tasks are dealt to executors in ranges, so this accounts for
-    /// skew, for idle partitions, and for task counts that the parallelism does not divide.
+    /// Returns the busiest executor's share of the work. Executors get ranges of tasks, so this accounts for skew, for
+    /// idle partitions, and for task counts that the parallelism does not divide.
     pub fn peak(&self, executors: u32) -> f64 {
         if self.shares.is_empty() {
             return 1.0 / f64::from(executors);

@@ -127,7 +127,7 @@ async fn a_worker_that_says_goodbye_has_left_and_its_executors_are_reassigned() 
     assert!(moved.slots[0].executors.iter().all(|executor| executor.slot.as_ref().unwrap().worker == "w2"));
     let left = workers(&master).await.into_iter().find(|worker| worker.name == "w1").unwrap();
     assert_eq!(left.state(), v1::WorkerState::Left);
-    // It has not transferred its keyed state.
+    // The slot has not transferred its keyed state.
     let lost = async {
         while !master.get("words").await.unwrap().concerns.iter().any(|it| it.code == "SQ8013") {
             tokio::task::yield_now().await;

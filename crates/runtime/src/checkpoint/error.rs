@@ -21,7 +21,8 @@ pub(super) const LONG_PAUSES: Code = Code::new(2906);
 
 /// The prefix of the cause of a checkpoint that is late because its store is full.
 pub(crate) const PAUSED_CAUSE: &str = "the sources are paused until the store has room";
-/// Begins the cause of a checkpoint whose barrier waits for a source. The rest changes while the source makes progress.
+/// The prefix of the cause of a checkpoint whose barrier waits for a source. The remaining text changes while the
+/// source makes progress.
 pub(crate) const TRANSACTION_CAUSE: &str = "a source is inside a snapshot or transaction";
 
 /// The reason a generation cannot begin or continue.

@@ -104,7 +104,7 @@ struct Shared {
     store: Arc<dyn Store>,
     generation: Generation,
     progress: watch::Sender<Progress>,
-    /// One checkpoint at a time bounds this channel.
+    /// The channel is unbounded, because only one checkpoint runs at a time.
     reports: mpsc::UnboundedSender<LaneReport>,
     failure: OnceLock<(Option<ComponentId>, String)>,
     members: Mutex<Members>,

@@ -17,7 +17,7 @@ use crate::store::{Store, StoreError};
 
 /// The number of files or tasks that a slot uploads at once.
 const UPLOADS: usize = 4;
-/// A slot that is slow to answer a command says why at this interval.
+/// The interval at which a slot that is slow to answer a command reports the reason.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
 
 /// The slot's part of the checkpoint in progress.

@@ -29,7 +29,7 @@ use crate::{Membership, Monitor, Options, Slot, Traffic};
 const BEAT: Duration = Duration::from_millis(500);
 /// The number of heartbeats per metrics report.
 const STATS: u32 = 2;
-/// How long a process waits for its first orders.
+/// The time for which a process waits for its first desired state.
 const ORDERS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that rows in flight get to finish after a signal.
 const DRAIN: Duration = Duration::from_secs(10);
@@ -335,8 +335,8 @@ impl<'a> Control<'a> {
             transport: Arc::new(port.transport()),
         };
         let port = self.port.insert(port);
-        // It starts inactive, and applies the latest orders once it runs, so the spouts of an inactive topology are
-        // never polled.
+        // The slot starts inactive, and applies the latest desired state once it runs, so the spouts of an inactive
+        // topology are never polled.
         let options = Options { active: false, ..Options::default() };
         if orders.topology.checkpoints.is_some() {
             let internal::SlotIdentity { topology_version, package, shape, .. } = &orders.identity;

@@ -21,7 +21,8 @@ pub struct BatchInput {
 }
 
 impl BatchInput {
-    /// Creates the input. `feedback` tells for each of the bolt's inputs whether it closes a cycle.
+    /// Creates the input. `feedback` has one flag for each of the bolt's inputs, which is set if the input closes a
+    /// cycle.
     pub fn new(inbox: Arc<Inbox<Batch>>, marks: Marks, feedback: Vec<bool>) -> Self {
         Self { inbox, marks, feedback, bytes: 0 }
     }

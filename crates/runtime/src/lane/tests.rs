@@ -417,7 +417,7 @@ fn a_shuffle_diverts_rows_from_a_full_inbox_but_not_their_mark() {
         outputs.route(1, &mut acks().0, false, |_, _| ());
         outputs.flush(1, FlushPolicy::All, |_, _| ())
     };
-    // Row costs are unknown, so rows are dealt one at a time. Each inbox gets four and is then full.
+    // Row costs are unknown, so rows are sent one at a time. Each inbox gets four and is then full.
     assert!((0..4).all(|_| emit(&mut outputs, 2).is_none()));
     let mark = Some(Mark::Watermark(Timestamp::from_micros(7)));
     let blocked = emit(&mut outputs, 1).expect("both are full");

@@ -63,7 +63,7 @@ pub struct Edge {
     pub targets: Vec<Target>,
     /// The place of each task that gets rows. A shuffle may use only the nearest tasks.
     pub places: Vec<Place>,
-    /// For each place, the index of its task in `tasks`.
+    /// For each position in the routing table, the index of its task in `tasks`.
     receivers: Vec<u16>,
     /// Whether the sender has been told the receivers of rows, which must then not be redirected.
     pub has_pinned_rows: bool,

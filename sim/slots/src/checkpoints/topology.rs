@@ -27,7 +27,7 @@ const EVERY_MS: i64 = 100;
 const RECORDS: i64 = 400;
 const KEYS: i64 = 23;
 const WINDOW_MS: i64 = 3_000;
-/// Makes some tasks' state large enough for files of its own, and leaves others' in the manifest.
+/// Makes some tasks' state large enough for separate files, and leaves the others' state in the manifest.
 const PADDING: usize = 1_100;
 
 /// A key, its window's end or `RUNNING`, and the window's sum or the running count.

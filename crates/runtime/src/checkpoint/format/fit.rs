@@ -74,8 +74,8 @@ impl ComponentEntry {
         }
     }
 
-    /// Returns the reason why `new` cannot read the state that this component saved. `is_extended` tells that
-    /// `new` lists its state version as an earlier one.
+    /// Returns the reason why `new` cannot read the state that this component saved. `is_extended` is `true` if `new`
+    /// lists the saved state version as an earlier one.
     fn conflict(&self, new: &Self, saved: &[TaskEntry], is_extended: bool) -> Option<String> {
         if self.key != new.key {
             return Some("its inputs are grouped by a different key".to_owned());

@@ -197,7 +197,7 @@ impl Slot {
         }
     }
 
-    /// Waits until the channel's receiving end is dropped, whatever comes before.
+    /// Discards messages until the channel's receiving end is dropped.
     pub async fn dropped(&mut self, channel: Channel) {
         while !matches!(self.event().await, Event::Dropped(it) if it == channel) {}
     }
