@@ -37,7 +37,7 @@ impl Stop {
     }
 
     /// Waits for a shutdown request.
-    pub(crate) async fn asked(&mut self) {
+    pub(crate) async fn requested(&mut self) {
         let orphaned = async {
             match &mut self.parent {
                 Some(parent) => ended(parent).await,
@@ -52,11 +52,11 @@ impl Stop {
     }
 
     /// Runs `before` if the shutdown is graceful. A second request interrupts it.
-    pub(crate) async fn first(&mut self, before: impl Future<Output = ()>) {
+    pub(crate) async fn run_if_graceful(&mut self, before: impl Future<Output = ()>) {
         if self.in_order {
             tokio::select! {
                 () = before => {}
-                () = self.asked() => {}
+                () = self.requested() => {}
             }
         }
     }

@@ -170,7 +170,7 @@ impl<M: StateMachine> Shell<M> {
         }
         let status = self.host.status();
         self.status.send_if_modified(|current| {
-            let changed = differs(current, &status);
+            let changed = has_changed(current, &status);
             *current = status;
             changed
         });
@@ -192,7 +192,7 @@ impl<M: StateMachine> Shell<M> {
 }
 
 /// Returns `true` if the status has changed in a way that watchers need to see.
-fn differs(before: &Status, after: &Status) -> bool {
+fn has_changed(before: &Status, after: &Status) -> bool {
     let part =
         |status: &Status| (status.role, status.term, status.leader, status.established, status.commit, status.applied);
     part(before) != part(after) || before.members != after.members || before.progress != after.progress

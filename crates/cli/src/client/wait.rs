@@ -82,7 +82,7 @@ pub async fn placed(
 }
 
 /// Waits until the previous version runs again and the new one is gone.
-pub async fn returned(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
+pub async fn for_rollback(session: &mut Session, args: &WaitArgs, name: &str) -> Result<(), CliError> {
     wait_for_conditions(session, args, name, |topology| {
         let runs = topology.summary.as_ref().map_or(0, |summary| summary.version);
         let ending = topology.beside.as_ref().map(|beside| Unmet {

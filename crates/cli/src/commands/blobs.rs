@@ -147,7 +147,7 @@ impl Download {
         self.file.start_over()
     }
 
-    fn is(&self, id: &str) -> bool {
+    fn matches_id(&self, id: &str) -> bool {
         BlobId::from_bytes(self.hash.clone().finish()).to_string() == id
     }
 }
@@ -169,7 +169,7 @@ async fn fetch(
         }
         deadline.reached(download.borrow().file.written());
     }
-    if download.borrow().is(id) {
+    if download.borrow().matches_id(id) {
         return Ok(Ok(()));
     }
     // The download is short or corrupt, and another master may have a good copy.

@@ -65,12 +65,13 @@ pub async fn run(args: &LogsArgs, session: &mut Session) -> Result<ExitCode, Cli
                 Ok(None) => return Ok(if missing.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
                 // The master has stopped or lost leadership. Another continues from the same positions.
                 Err(status) if args.follow && may_go_on(&status) => break,
-                Err(status) => return Err(broken(&status)),
+                Err(status) => return Err(stream_error(&status)),
             };
             if let Some(change_notice) = change_notice(&mut missing, &some) {
                 eprintln!("{change_notice}");
             }
-            let text: String = some.lines.iter().map(|line| shown(&some, line, session.settings.output)).collect();
+            let text: String =
+                some.lines.iter().map(|line| format_line(&some, line, session.settings.output)).collect();
             if !write_on(&text)? {
                 return Ok(ExitCode::SUCCESS);
             }
@@ -105,7 +106,7 @@ fn remember(places: &mut Vec<v1::LogPlace>, some: v1::LogsResponse) {
 }
 
 /// Converts the status that ended a stream to an error.
-pub(super) fn broken(status: &tonic::Status) -> CliError {
+pub(super) fn stream_error(status: &tonic::Status) -> CliError {
     match Failure::from_status(status) {
         Some(failure) => CliError::Refused(failure),
         None => CliError::System {
@@ -119,7 +120,7 @@ fn named(some: &v1::LogsResponse) -> String {
     some.slot.as_ref().map_or_else(String::new, |slot| format!("{}/{}", slot.worker, slot.number))
 }
 
-fn shown(some: &v1::LogsResponse, line: &str, output: Output) -> String {
+fn format_line(some: &v1::LogsResponse, line: &str, output: Output) -> String {
     let source = if some.source() == v1::LogSource::Stderr { "stderr" } else { "stdout" };
     match output {
         Output::Json => {

@@ -95,7 +95,7 @@ fn ids(missing: &[BlobId]) -> Vec<String> {
     missing.iter().map(ToString::to_string).collect()
 }
 
-fn counted(counts: &Counts) -> String {
+fn format_counts(counts: &Counts) -> String {
     format!(
         "topologies {}, workers {}, tokens {}, packages {}",
         counts.topologies, counts.workers, counts.tokens, counts.blobs
@@ -122,7 +122,7 @@ impl View for EpochStarted {
             self.name,
             self.address,
             utc(self.known_until.get()),
-            counted(&self.counts),
+            format_counts(&self.counts),
             if wide { format!("revision    {}\n", self.revision) } else { String::new() },
             kept(self.kept.as_deref()),
             missing,
@@ -169,7 +169,7 @@ impl View for Survey {
             self.last,
             self.term,
             self.committed,
-            counted(&self.counts),
+            format_counts(&self.counts),
             others.text("the cluster has no other masters")
         )
     }

@@ -10,7 +10,7 @@ use squall_proto::v1;
 use squall_proto::v1::live_client::LiveClient;
 use squall_types::duration;
 
-use super::logs::{broken, may_go_on};
+use super::logs::{may_go_on, stream_error};
 use crate::client::{Output, Session};
 use crate::error::CliError;
 use crate::output::{slot, utc, write_on, write_stderr};
@@ -68,7 +68,7 @@ async fn print(args: &TapArgs, session: &mut Session, connected: &mut bool) -> R
                 Ok(Some(batch)) => batch,
                 Ok(None) => return Ok(()),
                 Err(status) if may_go_on(&status) => break,
-                Err(status) => return Err(broken(&status)),
+                Err(status) => return Err(stream_error(&status)),
             };
             if !batch.notice.is_empty() {
                 write_stderr(&format!("warning: slot {}: {}\n", slot(batch.slot.as_ref()), printable(&batch.notice)));

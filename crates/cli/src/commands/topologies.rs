@@ -496,7 +496,7 @@ pub async fn rollback(args: &WithWait<RollbackArgs>, session: &mut Session) -> R
     if answer.beside {
         wait::upgraded(session, &args.wait, name, answer.version).await?;
     } else {
-        wait::returned(session, &args.wait, name).await?;
+        wait::for_rollback(session, &args.wait, name).await?;
     }
     session.show(&Submitted { how: "rolled back", waited: args.wait.wait, has_program: true, answer })
 }

@@ -34,7 +34,7 @@ impl View for Why {
         let lines: String = it.lines.iter().chain(&scaling).map(|line| format!("{line}\n")).collect();
         // The explanation of a single executor already names its slot.
         if !it.considered.is_empty() {
-            return format!("{lines}{}", considered(&it.considered, if wide { usize::MAX } else { SHOWN }));
+            return format!("{lines}{}", format_candidates(&it.considered, if wide { usize::MAX } else { SHOWN }));
         }
         format!("{lines}{}", executors(&it.executors, false))
     }
@@ -58,7 +58,7 @@ impl View for Why {
 }
 
 /// Lists the candidate slots, best first, and then the unsuitable workers, at most `most` of each.
-fn considered(all: &[v1::Considered], most: usize) -> String {
+fn format_candidates(all: &[v1::Considered], most: usize) -> String {
     let (places, refused): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.slot.is_some());
     let mut table = Table::new(["RANK", "SLOT", "NOTE", "REASON"]);
     let note = |it: &v1::Considered| {

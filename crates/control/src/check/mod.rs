@@ -85,7 +85,7 @@ pub fn check(input: &Input, plan: &Plan) -> Vec<Violation> {
     let after = after(input, &plan.assignments);
     let usage = ClusterUsage::new(input, &after, |_, _, _| true);
     found.extend(constraint_violations(input, &plan.assignments, &after, &usage));
-    found.extend(needless::needless(input, plan));
+    found.extend(needless::needless_moves(input, plan));
     found.extend(unplaced::needlessly_unplaced(&after, &usage));
     found.extend(colocation::needlessly_split(input, plan, &usage));
     found

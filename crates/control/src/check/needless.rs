@@ -15,7 +15,7 @@ use crate::plan::{Component, Input, Plan, Topology, WorkerStatus};
 ///
 /// A move is justified only if the slot itself is unsuitable, or if the executors that stay leave no room. Making room
 /// for a newly placed executor is not a reason. If a unit shares one slot, a reason for one member applies to all.
-pub(super) fn needless(input: &Input, plan: &Plan) -> Vec<Violation> {
+pub(super) fn needless_moves(input: &Input, plan: &Plan) -> Vec<Violation> {
     let before: Assignments<'_> =
         input.topologies.iter().filter_map(|(name, it)| Some((name, it.current.as_ref()?))).collect();
     let stays = |name: &TopologyName, executor: ExecutorId, slot: &SlotId| {

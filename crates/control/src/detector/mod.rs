@@ -205,9 +205,9 @@ impl Detector {
         match event {
             Event::Heard { worker, incarnation, slots } => self.on_heartbeat(at, worker, incarnation, slots),
             Event::Registered(worker, known) => self.registered(at, worker, &known),
-            Event::Left(worker) => self.left(&worker),
+            Event::Left(worker) => self.on_left(&worker),
             Event::Closed(worker) => self.closed(at, &worker),
-            Event::Forgotten(worker) => self.forgotten(&worker),
+            Event::Forgotten(worker) => self.on_forgotten(&worker),
             Event::Probed { id, answered } => self.probed(at, id, answered),
             Event::Witnessed { by, worker, silent } => self.witnessed(at, &by, &worker, silent),
             Event::Tick => self.tick(at),
@@ -290,7 +290,7 @@ impl Detector {
         vec![Effect::Changed(worker)]
     }
 
-    fn left(&mut self, worker: &WorkerName) -> Vec<Effect> {
+    fn on_left(&mut self, worker: &WorkerName) -> Vec<Effect> {
         let Some(monitor) = self.monitors.get_mut(worker) else { return Vec::new() };
         if !monitor.leave() {
             return Vec::new();
@@ -311,7 +311,7 @@ impl Detector {
         Vec::new()
     }
 
-    fn forgotten(&mut self, worker: &WorkerName) -> Vec<Effect> {
+    fn on_forgotten(&mut self, worker: &WorkerName) -> Vec<Effect> {
         self.probes.cancel_for(worker);
         self.monitors.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
     }

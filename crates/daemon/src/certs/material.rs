@@ -215,7 +215,7 @@ impl Material {
         let names = parsed.subject_alternative_name().ok().flatten();
         let ip: Option<IpAddr> = host.parse().ok();
         let is_match = |name: &GeneralName<'_>| match (name, ip) {
-            (GeneralName::DNSName(name), None) => covers(name, host),
+            (GeneralName::DNSName(name), None) => matches_host(name, host),
             (GeneralName::IPAddress(bytes), Some(IpAddr::V4(ip))) => **bytes == ip.octets(),
             (GeneralName::IPAddress(bytes), Some(IpAddr::V6(ip))) => **bytes == ip.octets(),
             _ => false,
@@ -268,7 +268,7 @@ fn check_key(cert: &CertificateDer<'_>, key: &PrivateKeyDer<'_>, files: &TlsFile
 }
 
 /// Returns `true` if a DNS name in a certificate matches `host`. A leading `*` matches one label.
-fn covers(name: &str, host: &str) -> bool {
+fn matches_host(name: &str, host: &str) -> bool {
     let rest = |text: &str| text.split_once('.').map(|(_, rest)| rest.to_ascii_lowercase());
     name.eq_ignore_ascii_case(host) || name.starts_with("*.") && rest(name) == rest(host)
 }

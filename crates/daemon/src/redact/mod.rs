@@ -96,7 +96,7 @@ fn values(text: &str) -> String {
             continue;
         }
         kept.push_str(&after[..after.len() - value.len()]);
-        let quotes = opening(value);
+        let quotes = opening_quote(value);
         kept.push_str(&format!("{quotes}{REDACTED}{quotes}"));
         rest = &value[given..];
     }
@@ -104,7 +104,7 @@ fn values(text: &str) -> String {
 }
 
 /// Returns a value's opening quote with its escapes, or an empty string if it has none.
-fn opening(value: &str) -> &str {
+fn opening_quote(value: &str) -> &str {
     if value.starts_with("\"\"\"") || value.starts_with("'''") {
         return &value[..3];
     }
@@ -117,7 +117,7 @@ fn opening(value: &str) -> &str {
 
 /// Returns the length of a value, including quotes or brackets.
 fn value_length(value: &str) -> usize {
-    let quotes = opening(value);
+    let quotes = opening_quote(value);
     if !quotes.is_empty() {
         return quoted_length(value, quotes);
     }

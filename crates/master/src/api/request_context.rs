@@ -22,6 +22,6 @@ pub(crate) struct RequestContext {
 impl RequestContext {
     /// Returns `true` if the caller may see the data that flows through topologies, as with `squall tap`.
     pub(crate) fn sees_rows(&self) -> bool {
-        self.caller.may(Role::Operate).is_ok()
+        self.caller.require_role(Role::Operate).is_ok()
     }
 }

@@ -25,7 +25,8 @@ const MIN_AGREEING: usize = 2;
 /// Polls the other masters and follows those that have moved. Returns if the listed masters belong to another cluster.
 pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
     loop {
-        let asked = others(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
+        let asked =
+            other_addresses(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
         let answers = futures_util::future::join_all(asked).await;
         let answers: Vec<_> = answers.into_iter().filter_map(|(answer, at)| Some((at, answer.ok()?))).collect();
         if let Some((at, epoch)) = newer_epoch(core, &answers) {
@@ -58,7 +59,7 @@ async fn follow_moves(core: &Core, answers: &[(String, Identity)]) {
 }
 
 /// Returns the other masters' addresses from the configuration, the replicated state and Raft.
-fn others(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
+fn other_addresses(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
     let status = core.log.status().borrow().clone();
     let dialled = status.members.iter().filter(|(it, _)| it.id != me.id).filter_map(|(it, _)| status.address(it.id));
     let state = core.read();

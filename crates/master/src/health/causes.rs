@@ -31,7 +31,7 @@ const CHAIN: [Code; 15] = [
 ];
 
 /// Returns `true` if `effect` can follow from `cause`, which is earlier in [`CHAIN`].
-fn explains(cause: Code, effect: Code) -> bool {
+fn can_cause(cause: Code, effect: Code) -> bool {
     match effect {
         codes::SLOT_FAILING | codes::NO_METRICS => cause == codes::SLOT_OUT_OF_MEMORY,
         // A component that is retrying causes no rollback.
@@ -59,7 +59,7 @@ pub(crate) fn order(state: Option<&State>, concerns: Vec<v1::Concern>) -> Vec<v1
     // The nearest explanation wins: a late checkpoint is more likely due to a sink's problem than to an earlier crash.
     let parent = |index: usize| {
         let (topology, effect) = links[index]?;
-        let is_cause = |(Reverse(cause), _): &&(_, _)| *cause < effect && explains(CHAIN[*cause], CHAIN[effect]);
+        let is_cause = |(Reverse(cause), _): &&(_, _)| *cause < effect && can_cause(CHAIN[*cause], CHAIN[effect]);
         let nearest = by_topology.get(topology)?.iter().filter(is_cause).min().map(|(_, index)| *index);
         if CHAIN[effect] == codes::NO_METRICS { lost_worker(topology).or(nearest) } else { nearest }
     };

@@ -64,9 +64,9 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
     let state = core.read();
     let counts = state.counts();
     metrics.leader.set((*core.leader.borrow() == Leader::Here).into());
-    metrics.term.set(whole(raft.term.get()));
-    metrics.committed.set(whole(raft.commit.get()));
-    metrics.applied.set(whole(raft.applied.get()));
+    metrics.term.set(to_gauge(raft.term.get()));
+    metrics.committed.set(to_gauge(raft.commit.get()));
+    metrics.applied.set(to_gauge(raft.applied.get()));
     let others_alive = raft.progress.iter().filter(|it| it.id != core.me.id && it.recent_active).count();
     if view.is_some() {
         kind(&metrics.masters, "alive", others_alive + 1);
@@ -92,10 +92,10 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
     kind(&metrics.topologies, "finished", finished.len());
     kind(&metrics.executors, "placed", counts.placed);
     kind(&metrics.executors, "unplaced", counts.executors.saturating_sub(counts.placed));
-    metrics.blobs.set(whole(here.len() as u64));
-    metrics.blob_bytes.set(whole(here.iter().map(|kept| kept.size).sum()));
+    metrics.blobs.set(to_gauge(here.len() as u64));
+    metrics.blob_bytes.set(to_gauge(here.iter().map(|kept| kept.size).sum()));
     let missing = state.blobs().keys().filter(|id| !here.iter().any(|kept| kept.id == **id)).count();
-    metrics.blobs_missing.set(whole(missing as u64));
+    metrics.blobs_missing.set(to_gauge(missing as u64));
 }
 
 fn kind(
@@ -103,10 +103,10 @@ fn kind(
     kind: &'static str,
     count: usize,
 ) {
-    family.get_or_create(&Kind { kind }).set(whole(count as u64));
+    family.get_or_create(&Kind { kind }).set(to_gauge(count as u64));
 }
 
-fn whole(number: u64) -> i64 {
+fn to_gauge(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 

@@ -102,5 +102,5 @@ fn allow(core: Option<&Arc<Core>>, authorization: Option<&str>, peer: &Peer, tok
         }
         None => Caller::identify(authorization, identity, |_| None, squall_types::cluster::UnixMillis::ZERO, tokens)?,
     };
-    caller.may(Role::Read)
+    caller.require_role(Role::Read)
 }

@@ -194,7 +194,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if its role is lower, or if it is a worker.
-    pub fn may(&self, needs: Role) -> Result<(), Denied> {
+    pub fn require_role(&self, needs: Role) -> Result<(), Denied> {
         let has = match self {
             Self::Anyone | Self::Master(_) => Role::Admin,
             Self::User { role, .. } => *role,

@@ -30,8 +30,8 @@ fn a_valid_token_identifies_its_user_and_role() {
         let header = format!("{scheme} {}", secret.reveal());
         let caller = identify(Some(&header), None, Some(token(&secret, Role::Operate, None)), true).unwrap();
         assert_eq!((caller.to_string(), caller.actor()), ("user ann".to_owned(), Some("ann".parse().unwrap())));
-        assert_eq!(caller.may(Role::Operate), Ok(()));
-        let denied = caller.may(Role::Admin).unwrap_err();
+        assert_eq!(caller.require_role(Role::Operate), Ok(()));
+        let denied = caller.require_role(Role::Admin).unwrap_err();
         assert_eq!(denied.to_string(), "permission denied: user ann has the role operate, but admin is required");
         assert_eq!((denied.code().number(), denied.is_unknown_caller()), (6203, false));
     }
@@ -79,11 +79,11 @@ fn an_unknown_expired_or_malformed_token_is_refused_even_if_authentication_is_op
 #[test]
 fn without_a_token_the_certificate_identifies_the_caller() {
     let by = |certificate| identify(None, Some(certificate), None, true).unwrap();
-    assert_eq!(by("squall:user:read:bob").may(Role::Operate).unwrap_err().code().number(), 6203);
-    assert_eq!(by("squall:user:admin:bob").may(Role::Admin), Ok(()));
+    assert_eq!(by("squall:user:read:bob").require_role(Role::Operate).unwrap_err().code().number(), 6203);
+    assert_eq!(by("squall:user:admin:bob").require_role(Role::Admin), Ok(()));
     assert_eq!(identify(None, None, None, true), Err(Denied::NoCredentials));
     let anyone = identify(None, None, None, false).unwrap();
-    assert_eq!((anyone.may(Role::Admin), anyone.actor()), (Ok(()), None));
+    assert_eq!((anyone.require_role(Role::Admin), anyone.actor()), (Ok(()), None));
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn a_worker_acts_only_as_itself_and_a_user_never_as_a_daemon() {
     let worker = by("squall:worker:node-1");
     assert!(worker.may_be_worker(&node_1).is_ok());
     assert!(worker.may_be_worker(&node_2).is_err() && worker.may_be_master().is_err());
-    let denied = worker.may(Role::Read).unwrap_err();
+    let denied = worker.require_role(Role::Read).unwrap_err();
     assert_eq!(denied.to_string(), "permission denied: worker node-1 is not authenticated as user");
     let master = by("squall:master:m-1");
     assert!(master.may_be_master().is_ok() && master.may_be_worker(&node_1).is_ok());

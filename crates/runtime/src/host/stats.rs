@@ -78,7 +78,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         restarts: total.restarts,
         errors: total.errors.failures,
         panics: total.errors.panics,
-        last_error: total.errors.last.as_deref().map_or_else(String::new, short),
+        last_error: total.errors.last.as_deref().map_or_else(String::new, truncate_error),
         execute: spread(&total.execute),
         process: spread(&total.process),
         complete: spread(&total.complete),
@@ -106,7 +106,7 @@ fn task_load(it: &TaskLoad) -> v1::TaskLoad {
 }
 
 /// Truncates an error message. The slot's log has the rest.
-fn short(error: &str) -> String {
+fn truncate_error(error: &str) -> String {
     const LONGEST: usize = 1 << 10;
     error[..error.floor_char_boundary(LONGEST)].to_owned()
 }

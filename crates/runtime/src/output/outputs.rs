@@ -543,7 +543,7 @@ impl Outputs {
         for stream in &mut self.streams {
             loop {
                 let waiting = stream.rows > 0 && stream.passes_through();
-                let leaves = waiting && policy.wants(stream.rows, stream.heap_bytes, stream.since_ns, now_ns);
+                let leaves = waiting && policy.should_send(stream.rows, stream.heap_bytes, stream.since_ns, now_ns);
                 if leaves {
                     Self::hand_over(stream, now_ns, &mut count);
                 }

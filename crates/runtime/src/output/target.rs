@@ -63,7 +63,7 @@ pub enum FlushPolicy {
 impl FlushPolicy {
     /// Returns `true` if a batch of this size, started at `since_ns`, should be sent.
     #[inline]
-    pub fn wants(self, rows: u32, bytes: usize, since_ns: u64, now_ns: u64) -> bool {
+    pub fn should_send(self, rows: u32, bytes: usize, since_ns: u64, now_ns: u64) -> bool {
         match self {
             Self::All => true,
             Self::Busy(age) | Self::Older(age) => {
@@ -200,7 +200,7 @@ impl Target {
         }
         let marked = self.batch.mark.is_some();
         let Batch { rows, heap_bytes, .. } = self.batch;
-        if self.batch.is_empty() || !marked && !policy.wants(rows, heap_bytes, self.since_ns, now_ns) {
+        if self.batch.is_empty() || !marked && !policy.should_send(rows, heap_bytes, self.since_ns, now_ns) {
             return None;
         }
         if marked && let Some(blocked) = self.send_floor(now_ns, wake) {

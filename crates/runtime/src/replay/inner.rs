@@ -84,7 +84,7 @@ impl<S: Spout> Inner<S> {
     /// # Errors
     /// Fails if it panics, or a new instance cannot be created or opened.
     pub fn call<T>(&mut self, call: impl FnOnce(&mut S) -> T) -> Result<T> {
-        caught(|| {
+        catch_panic(|| {
             if self.panicked {
                 self.renew()?;
             }
@@ -117,7 +117,7 @@ impl<S: Spout> Inner<S> {
         if self.panicked || self.instance != instance {
             return Ok(());
         }
-        caught(|| {
+        catch_panic(|| {
             callback(&mut self.spout);
             Ok(())
         })
@@ -135,6 +135,6 @@ impl<S: Spout> Inner<S> {
 }
 
 /// Runs user code, and converts a panic to an error.
-pub fn caught<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
+pub fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))
 }

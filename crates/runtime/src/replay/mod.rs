@@ -22,7 +22,7 @@ use crate::clock::nanos;
 use crate::lane::Due;
 use crate::output::{Emits, Emitted};
 use held::HeldMarks;
-use inner::{Inner, caught};
+use inner::{Inner, catch_panic};
 
 /// A spout wrapper that buffers rows until they are acked and replays failed rows with backoff. A row that reaches the
 /// policy's failure limit becomes a [`DeadLetter`].
@@ -279,7 +279,7 @@ impl<S: Spout> Replay<S> {
         let letter = OwnedTuple::new(row.values, schema.clone(), place.task, KeyGroup::NONE);
         let letter = DeadLetter { row: letter, failures, why, error: error.as_deref().map(str::to_owned) };
         let posted = match &mut self.letters {
-            Some(take) => caught(|| {
+            Some(take) => catch_panic(|| {
                 take(letter);
                 Ok(())
             }),

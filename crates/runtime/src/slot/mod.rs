@@ -213,7 +213,7 @@ impl Slot {
         let (topology, placement) = (&program.topology, &membership.placement);
         let local: Arc<[bool]> = locals(topology, placement).into();
         let shape = topology.with_parallelism(&placement.parallelism);
-        let begins = membership.begins(topology, placement);
+        let begins = membership.initial_executors(topology, placement);
         let plan = Plan::for_slot(&shape, options.lane_cores(), &begins, &local);
         let mut lanes = Lanes::default();
         let (events, lane_events) = mpsc::unbounded_channel();

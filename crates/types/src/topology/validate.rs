@@ -49,7 +49,7 @@ impl<'a> Check<'a> {
             self.streams(component);
             self.inputs(component);
         }
-        self.whole();
+        self.check_topology();
         (self.problems, self.sources)
     }
 
@@ -205,7 +205,7 @@ impl<'a> Check<'a> {
         Some(Source { component, stream: stream? })
     }
 
-    fn whole(&mut self) {
+    fn check_topology(&mut self) {
         let components = &self.topology.components;
         let tasks: u64 = components.iter().map(|component| u64::from(component.tasks)).sum();
         self.find(tasks > u64::from(Topology::MAX_TASKS), || Problem::TooManyTasks { tasks });

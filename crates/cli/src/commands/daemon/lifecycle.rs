@@ -16,10 +16,10 @@ pub(super) trait Daemon: Sized {
     const ROLE: &'static str;
 
     /// Returns the daemon's name.
-    fn called(&self) -> String;
+    fn display_name(&self) -> String;
 
     /// Returns its gRPC address, and its HTTP address if it has one.
-    fn listens(&self) -> (SocketAddr, Option<SocketAddr>);
+    fn listen_addresses(&self) -> (SocketAddr, Option<SocketAddr>);
 
     /// Returns the URL of its dashboard, if it serves one.
     fn dashboard_url(&self) -> Option<String> {
@@ -48,11 +48,11 @@ pub(super) trait Daemon: Sized {
 impl Daemon for squall_master::Node {
     const ROLE: &'static str = "master";
 
-    fn called(&self) -> String {
+    fn display_name(&self) -> String {
         self.name().to_string()
     }
 
-    fn listens(&self) -> (SocketAddr, Option<SocketAddr>) {
+    fn listen_addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
         (self.address(), self.monitoring())
     }
 
@@ -84,11 +84,11 @@ impl Daemon for squall_master::Node {
 impl Daemon for squall_worker::Node {
     const ROLE: &'static str = "worker";
 
-    fn called(&self) -> String {
+    fn display_name(&self) -> String {
         self.name().to_string()
     }
 
-    fn listens(&self) -> (SocketAddr, Option<SocketAddr>) {
+    fn listen_addresses(&self) -> (SocketAddr, Option<SocketAddr>) {
         (self.address(), self.monitoring())
     }
 
@@ -119,10 +119,10 @@ impl Daemon for squall_worker::Node {
 
 /// Builds the readiness announcement of a running daemon.
 pub(super) fn announcement<P: Daemon>(daemon: &P, data_dir: PathBuf) -> Ready {
-    let (grpc, http) = daemon.listens();
+    let (grpc, http) = daemon.listen_addresses();
     Ready {
         role: P::ROLE,
-        name: daemon.called(),
+        name: daemon.display_name(),
         pid: std::process::id(),
         grpc: grpc.to_string(),
         http: http.map(|address| address.to_string()),
@@ -139,7 +139,7 @@ pub(super) async fn ready<P: Daemon>(
 ) -> Result<Option<(P, Ready)>, CliError> {
     let asked = tokio::select! {
         () = daemon.ready() => false,
-        () = stop.asked() => true,
+        () = stop.requested() => true,
     };
     if asked {
         daemon.end().await?;
@@ -160,8 +160,8 @@ pub(super) async fn run<P: Daemon>(daemon: P, stop: &mut Stop) -> Result<ExitCod
             daemon.ended().await?;
             Ok(ExitCode::FAILURE)
         }
-        () = stop.asked() => {
-            stop.first(daemon.retire()).await;
+        () = stop.requested() => {
+            stop.run_if_graceful(daemon.retire()).await;
             daemon.end().await?;
             Ok(ExitCode::SUCCESS)
         }

@@ -99,7 +99,7 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
     let worker = squall_worker::Node::start(worker, secured.1).await?;
     tokio::select! {
         ((), ()) = async { tokio::join!(master.ready(), worker.ready()) } => {}
-        () = stop.asked() => {
+        () = stop.requested() => {
             worker.leave().await?;
             master.shutdown().await?;
             return Ok(ExitCode::SUCCESS);
@@ -119,8 +119,8 @@ async fn serve(master: MasterConfig, worker: WorkerConfig, output: Output) -> Re
         // process adopts them.
         () = master.over() => master.ended().await?,
         () = worker.over() => worker.ended().await?,
-        () = stop.asked() => {
-            stop.first(worker.retire()).await;
+        () = stop.requested() => {
+            stop.run_if_graceful(worker.retire()).await;
             worker.leave().await?;
             master.shutdown().await?;
             return Ok(ExitCode::SUCCESS);

@@ -49,7 +49,7 @@ pub(super) async fn run(
     let waiting = try_join_all(started.iter_mut().map(Started::ready));
     let all = tokio::select! {
         all = waiting => all,
-        () = stop.asked() => Ok(Vec::new()),
+        () = stop.requested() => Ok(Vec::new()),
     };
     let all = match all {
         Ok(all) if !all.is_empty() => all,
@@ -134,7 +134,7 @@ async fn watch(daemons: Vec<Daemon>, mut stop: Stop) {
     }
     loop {
         tokio::select! {
-            () = stop.asked() => break,
+            () = stop.requested() => break,
             Some(Ok((ready, status))) = ends.join_next() => {
                 let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
                 eprintln!("{} {} (process {}) exited: {how}", ready.role, ready.name, ready.pid);

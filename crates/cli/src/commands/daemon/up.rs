@@ -123,7 +123,7 @@ async fn serve(
     let failed = tokio::select! {
         () = master.over() => true,
         () = worker.over() => true,
-        () = stop.asked() => false,
+        () = stop.requested() => false,
     };
     worker.leave().await?;
     master.shutdown().await?;

@@ -93,7 +93,7 @@ pub fn run(command: &DebugCommand, settings: &Settings) -> Result<ExitCode, CliE
     let out = private(&file)?;
     let mut files = Vec::new();
     let mut archive = Archive::new(out, name, at.get() / 1_000);
-    for (name, text) in gathered(args, settings) {
+    for (name, text) in collect_files(args, settings) {
         archive.add(&name, redact::text(&text).as_bytes()).map_err(failed)?;
         files.push(name);
     }
@@ -112,7 +112,7 @@ fn private(path: &Path) -> Result<std::fs::File, CliError> {
 }
 
 /// Collects file names and contents, before redaction. An item that is unavailable holds the error instead.
-fn gathered(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
+fn collect_files(args: &BundleArgs, settings: &Settings) -> Vec<(String, String)> {
     let mut files = vec![("about.json".to_owned(), about(settings))];
     for (name, command) in COMMANDS {
         files.push((format!("cluster/{name}"), capture(settings, command)));

@@ -51,7 +51,7 @@ fn disk(path: &Path) -> Vec<Finding> {
     if let Ok(stat) = rustix::fs::statvfs(there) {
         found.push(findings::room(&shown, stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize));
     }
-    match synced(there) {
+    match measure_sync(there) {
         Ok(took) => found.push(findings::fsync(took)),
         Err(error) => {
             let next = "run this command as the daemon's user, or give that user write access to the directory";
@@ -63,7 +63,7 @@ fn disk(path: &Path) -> Vec<Finding> {
 }
 
 /// Measures the latency of several small synced writes.
-fn synced(folder: &Path) -> io::Result<Vec<Duration>> {
+fn measure_sync(folder: &Path) -> io::Result<Vec<Duration>> {
     const TIMES: usize = 20;
     let mut file = tempfile::tempfile_in(folder)?;
     (0..TIMES)

@@ -43,7 +43,7 @@ pub struct DoctorArgs {
 /// The results of all checks.
 struct Findings(Vec<Finding>);
 
-const fn word(grade: Grade) -> &'static str {
+const fn grade_label(grade: Grade) -> &'static str {
     match grade {
         Grade::Green => "green",
         Grade::Amber => "amber",
@@ -55,15 +55,16 @@ impl View for Findings {
     fn text(&self, _: bool) -> String {
         let mut table = Table::new(["", "CHECK", "RESULT"]);
         for it in &self.0 {
-            table.row([word(it.grade).to_owned(), it.what.clone(), it.found.clone()]);
+            table.row([grade_label(it.grade).to_owned(), it.what.clone(), it.found.clone()]);
         }
         let wrong = self.0.iter().filter(|it| it.grade > Grade::Green);
-        let next: String = wrong.map(|it| format!("{}: {}\n  next: {}\n", word(it.grade), it.what, it.next)).collect();
+        let next: String =
+            wrong.map(|it| format!("{}: {}\n  next: {}\n", grade_label(it.grade), it.what, it.next)).collect();
         table.text("no checks were run") + &next
     }
 
     fn json(&self) -> Value {
-        let finding = |it: &Finding| json!({ "health": word(it.grade), "what": it.what, "found": it.found, "next_step": it.next });
+        let finding = |it: &Finding| json!({ "health": grade_label(it.grade), "what": it.what, "found": it.found, "next_step": it.next });
         json!({ "findings": self.0.iter().map(finding).collect::<Vec<_>>() })
     }
 }

@@ -115,7 +115,7 @@ impl Ui {
         on_runtime(async {
             let mut stop = Stop::new(false)?;
             write_stderr("the input has ended; the dashboard stays open until Ctrl-C\n");
-            stop.asked().await;
+            stop.requested().await;
             Ok(std::process::ExitCode::SUCCESS)
         })
         .map(drop)

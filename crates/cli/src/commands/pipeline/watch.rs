@@ -91,7 +91,7 @@ impl Watcher<'_> {
         };
         let next = tokio::select! {
             biased;
-            () = stop.asked() => None,
+            () = stop.requested() => None,
             loaded = self.next() => Some(loaded),
             never = announce => never,
         };

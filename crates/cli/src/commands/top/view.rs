@@ -41,7 +41,8 @@ impl View for Metrics {
         if self.topologies.is_empty() {
             return format!("no processes are reporting metrics\n{silent}");
         }
-        let tables = self.topologies.iter().map(|topology| one(topology, wide)).collect::<Vec<_>>().join("\n");
+        let tables =
+            self.topologies.iter().map(|topology| render_topology(topology, wide)).collect::<Vec<_>>().join("\n");
         if silent.is_empty() { tables } else { format!("{tables}\n{silent}") }
     }
 
@@ -60,7 +61,7 @@ fn silent_slot(it: &v1::SilentSlot) -> String {
     format!("no metrics from {} of {}: {why}\n", slot(it.slot.as_ref()), it.topology)
 }
 
-fn one(topology: &Topology, wide: bool) -> String {
+fn render_topology(topology: &Topology, wide: bool) -> String {
     let spouts = || topology.components.iter().filter(|it| it.is_spout);
     let mut complete = Spread::default();
     spouts().for_each(|spout| complete.merge(&spout.complete));

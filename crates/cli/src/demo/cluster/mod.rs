@@ -86,7 +86,7 @@ async fn on(args: &Args, settings: &Settings, called: client::Settings, stop: &m
     let is_ours = Cell::new(false);
     let placed = tokio::select! {
         placed = place(args, settings, &mut session, &is_ours) => Some(placed),
-        () = stop.asked() => None,
+        () = stop.requested() => None,
     };
     if !is_ours.get() {
         return placed.unwrap_or(Ok(())).map(|()| ended_early());

@@ -61,7 +61,7 @@ impl TemporaryCluster {
         let mut reader = BufReader::new(stdout);
         tokio::select! {
             read = reader.read_line(&mut line) => drop(read.map_err(failed)?),
-            () = stop.asked() => return Ok(None),
+            () = stop.requested() => return Ok(None),
         }
         let output: Value = serde_json::from_str(&line).unwrap_or_default();
         let Some(connect) = output["connect"].as_str().map(str::to_owned) else {

@@ -87,7 +87,7 @@ impl<'a> Watch<'a> {
         loop {
             let next = tokio::select! {
                 biased;
-                () = stop.asked() => Next::Stop,
+                () = stop.requested() => Next::Stop,
                 _ = refreshes.tick() => Next::Show,
                 _ = polls.tick() => Next::Poll,
             };
@@ -111,7 +111,9 @@ impl<'a> Watch<'a> {
                 Next::Poll => {
                     let ended = tokio::select! {
                         ended = self.poll_cluster() => ended?,
-                        () = stop.asked() => self.is_interrupted_again(stop).await?.then_some((Cause::Stopped, true)),
+                        () = stop.requested() => {
+                            self.is_interrupted_again(stop).await?.then_some((Cause::Stopped, true))
+                        }
                     };
                     if let Some((cause, cut_short)) = ended {
                         return Ok(self.outcome(cause, cut_short));
@@ -141,7 +143,7 @@ impl<'a> Watch<'a> {
         }
         tokio::select! {
             drained = self.drain() => drained.map(|()| false),
-            () = stop.asked() => Ok(true),
+            () = stop.requested() => Ok(true),
         }
     }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use squall_types::cluster::{SlotId, TopologyName};
 
 use super::decisions::{Assignments, Blocked, Decisions};
-use super::rules::fitting;
+use super::rules::feasible_assignments;
 use crate::plan::Input;
 use crate::{Assignment, Deployed, State, Unplaced};
 
@@ -79,15 +79,17 @@ fn break_deadlock(mut owners: Owners<'_>, mut waiting: Assignments, decisions: &
         }
     }
     // A goal that now equals the current placement moves nothing, so it needs no migration.
-    (decisions.now, decisions.moves) =
-        fitting(input, &none, redirected).into_iter().partition(|(name, goal)| is_current(state, name, goal));
+    (decisions.now, decisions.moves) = feasible_assignments(input, &none, redirected)
+        .into_iter()
+        .partition(|(name, goal)| is_current(state, name, goal));
     if decisions.is_empty() {
         // Topologies with checkpoints can restart in each other's slots, if they need no slot of any other.
         waiting.retain(|name, _| state.topology(name).is_some_and(Deployed::has_checkpoints));
         while let Some(name) = first_dependent(state, &waiting) {
             waiting.remove(&name);
         }
-        decisions.now = Some(fitting(input, &none, waiting.clone())).filter(|it| *it == waiting).unwrap_or_default();
+        decisions.now =
+            Some(feasible_assignments(input, &none, waiting.clone())).filter(|it| *it == waiting).unwrap_or_default();
     }
     decisions.again |= !decisions.now.is_empty();
 }

@@ -40,15 +40,15 @@ fn require_valid(input: &Input, plan: Plan) -> Result<Plan, PlanError> {
 
 /// Returns `true` if an assignment may be proposed without the rest of its plan.
 pub(super) fn fits_alone(input: &Input, name: &TopologyName, assignment: &Assignment) -> bool {
-    !fitting(input, &Assignments::new(), [(name.clone(), assignment.clone())].into()).is_empty()
+    !feasible_assignments(input, &Assignments::new(), [(name.clone(), assignment.clone())].into()).is_empty()
 }
 
 /// Keeps the decisions that violate no placement rule. The others wait for a later plan.
 pub(super) fn enforce(input: &Input, decisions: Decisions) -> Decisions {
     let Decisions { now, moves, interim, again, blocked } = decisions;
     let count = now.len() + moves.len();
-    let now = fitting(input, &Assignments::new(), now);
-    let moves = fitting(input, &now, moves);
+    let now = feasible_assignments(input, &Assignments::new(), now);
+    let moves = feasible_assignments(input, &now, moves);
     // Ask for another plan, because an immediate assignment does not trigger one.
     let has_dropped = now.len() + moves.len() < count;
     Decisions { again: again || has_dropped && !now.is_empty(), now, moves, interim, blocked }
@@ -57,7 +57,7 @@ pub(super) fn enforce(input: &Input, decisions: Decisions) -> Decisions {
 /// Returns the proposed assignments that add no violation once `applied` has taken effect.
 ///
 /// The others wait for executors that have yet to leave, and are planned again once those have left.
-pub(super) fn fitting(input: &Input, applied: &Assignments, proposed: Assignments) -> Assignments {
+pub(super) fn feasible_assignments(input: &Input, applied: &Assignments, proposed: Assignments) -> Assignments {
     let before = check_places(input, applied);
     let is_new = |it: &Violation| match it {
         // No check is needed here, because the replicated state enforces the ownership of slots.

@@ -95,7 +95,7 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
 }
 
 /// Returns `true` if a new version restores the current version's checkpoints.
-pub(crate) fn continues(state: &State, name: &TopologyName, to: &Target) -> bool {
+pub(crate) fn restores_checkpoints(state: &State, name: &TopologyName, to: &Target) -> bool {
     state.topology(name).is_some_and(|old| old.has_checkpoints() && has_checkpoints(old, to))
 }
 

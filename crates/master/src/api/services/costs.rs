@@ -9,7 +9,7 @@ use squall_types::duration;
 
 /// Describes an upgrade that starts the new version alongside the old one.
 pub(crate) fn standby(old: &Deployed, new: &Assignment, standby_period: Duration) -> String {
-    let slots = distinct(new).len();
+    let slots = distinct_slots(new).len();
     let until = if standby_period.is_zero() {
         "the switch".to_owned()
     } else {
@@ -62,7 +62,7 @@ pub(crate) fn places(before: &State, after: &State, name: &TopologyName, goal: &
     Some(in_place(old))
 }
 
-fn distinct(assignment: &Assignment) -> std::collections::BTreeSet<&SlotId> {
+fn distinct_slots(assignment: &Assignment) -> std::collections::BTreeSet<&SlotId> {
     assignment.places.values().collect()
 }
 

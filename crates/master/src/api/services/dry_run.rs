@@ -64,7 +64,7 @@ fn planned(
         }
         Some(it) => {
             let old = state.topology(&it.name).filter(|old| old.slots().next().is_some());
-            if checkpoint_rules::continues(state, &it.name, &it.to) {
+            if checkpoint_rules::restores_checkpoints(state, &it.name, &it.to) {
                 costs.extend(old.map(costs::from_checkpoint));
             } else {
                 in_place = lost_in_place(state, &it);
@@ -274,7 +274,7 @@ fn response(revision: u64, state: &State, plan: &plan::Plan) -> v1::PlanResponse
     };
     v1::PlanResponse {
         revision,
-        moves: plan.moves.iter().map(shown).collect(),
+        moves: plan.moves.iter().map(move_to_proto).collect(),
         unplaced,
         concerns: plan.stuck.iter().map(concern).collect(),
         ..v1::PlanResponse::default()
@@ -288,7 +288,7 @@ fn component_of(topology: &Deployed, it: &v1::Move) -> String {
     executors.into_iter().find(same).map_or_else(String::new, |executor| executor.component)
 }
 
-fn shown(change: &Move) -> v1::Move {
+fn move_to_proto(change: &Move) -> v1::Move {
     v1::Move {
         topology: change.topology.to_string(),
         component: change.component.as_ref().map_or_else(String::new, ToString::to_string),

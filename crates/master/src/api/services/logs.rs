@@ -73,14 +73,15 @@ impl LogReader {
         // The slots that are being read, and the positions reached in slots read earlier, so that no line is sent
         // twice.
         let (mut open, mut positions) = (BTreeSet::new(), positions(&self.request));
-        let mut left = self.left().await?;
+        let mut left = self.slots_with_logs().await?;
         loop {
             let is_gone = self.core.read().topology(&self.name).is_none();
             let slots = self.slots().await?.into_iter().map(|it| (it, self.request.follow));
             for ((slot, endpoint), goes_on) in slots.chain(std::mem::take(&mut left).into_iter().map(|it| (it, false)))
             {
                 if open.len() < MAX_SLOTS && open.insert(slot.clone()) {
-                    let asked = ReadLogs { follow: goes_on, ..asked(&self.request, &slot, positions.get(&slot)) };
+                    let asked =
+                        ReadLogs { follow: goes_on, ..read_request(&self.request, &slot, positions.get(&slot)) };
                     let (core, lines) = (self.core.clone(), self.lines.clone());
                     readers.spawn(async move {
                         let mut marks = Marks { stdout: asked.stdout_after, stderr: asked.stderr_after };
@@ -119,7 +120,7 @@ impl LogReader {
     ///
     /// The components that ran in these slots are unknown. A request for specific components therefore skips them,
     /// unless the topology has finished.
-    async fn left(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
+    async fn slots_with_logs(&self) -> Answer<Vec<(SlotId, WorkerEndpoint)>> {
         if !self.request.components.is_empty()
             && !self.core.read().topology(&self.name).is_some_and(Deployed::is_finished)
         {
@@ -156,7 +157,7 @@ impl LogReader {
         };
         // Include the standby version, whose logs matter most while it fails to start.
         let standby = state.standby(&self.name).map(StandbyVersion::other);
-        let wanted = [topology].into_iter().chain(standby).flat_map(|it| wanted(it, &self.request.components));
+        let wanted = [topology].into_iter().chain(standby).flat_map(|it| selected_slots(it, &self.request.components));
         Ok(wanted.map(|slot| (slot.clone(), endpoint(slot))).collect())
     }
 }
@@ -209,7 +210,7 @@ fn positions(request: &v1::LogsRequest) -> BTreeMap<SlotId, Marks> {
     positions
 }
 
-fn asked(request: &v1::LogsRequest, slot: &SlotId, positions: Option<&Marks>) -> ReadLogs {
+fn read_request(request: &v1::LogsRequest, slot: &SlotId, positions: Option<&Marks>) -> ReadLogs {
     ReadLogs {
         stdout_after: positions.and_then(|marks| marks.stdout),
         stderr_after: positions.and_then(|marks| marks.stderr),
@@ -297,7 +298,7 @@ mod tests {
         let words = history.state.topology(&topology("words")).unwrap();
         let of = |names: &[&str]| {
             let names: Vec<_> = names.iter().map(|&it| it.to_owned()).collect();
-            wanted(words, &names).into_iter().map(ToString::to_string).collect::<Vec<_>>()
+            selected_slots(words, &names).into_iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(of(&[]), ["w1/0", "w2/0"]);
         assert_eq!(of(&["words"]).len(), 1);
@@ -307,7 +308,7 @@ mod tests {
     #[test]
     fn a_slot_resumes_from_the_callers_position() {
         let mut request = v1::LogsRequest { name: "t".to_owned(), follow: true, tail: Some(5), ..Default::default() };
-        assert_eq!(asked(&request, &slot("w1", 3), None).tail, Some(5));
+        assert_eq!(read_request(&request, &slot("w1", 3), None).tail, Some(5));
         let mark = v1::LogMark { file: 7, offset: 8 };
         let at = |source: v1::LogSource| v1::LogPlace {
             slot: Some(convert::slot(&slot("w1", 3))),
@@ -316,8 +317,8 @@ mod tests {
         };
         request.after = vec![at(v1::LogSource::Stderr)];
         let positions = positions(&request);
-        let again = asked(&request, &slot("w1", 3), positions.get(&slot("w1", 3)));
+        let again = read_request(&request, &slot("w1", 3), positions.get(&slot("w1", 3)));
         assert_eq!((again.number, again.tail, again.stdout_after, again.stderr_after), (3, Some(5), None, Some(mark)));
-        assert_eq!(asked(&request, &slot("w1", 4), positions.get(&slot("w1", 4))).tail, Some(5));
+        assert_eq!(read_request(&request, &slot("w1", 4), positions.get(&slot("w1", 4))).tail, Some(5));
     }
 }

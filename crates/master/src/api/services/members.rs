@@ -100,7 +100,7 @@ pub(crate) async fn replace(core: &Arc<Core>, meta: &ProposalMeta, name: &Master
     let address = core.address_of(old).ok_or_else(|| changed(core, ChangeError::UnknownMember { id: old }))?;
     let newcomer = newcomer(core, &address).await?;
     applied(core, core.log.with_conditions(conditions(core, &out, members)).remove(old).await)?;
-    let left = without(core, old).await;
+    let left = wait_for_removal(core, old).await;
     let added = core.log.with_conditions(conditions(core, meta, left)).add_learner(newcomer).await;
     applied(core, added).map_err(|fault| {
         let cause = format!("{name} was removed, but adding its replacement failed: {}", fault.failure().cause);
@@ -126,7 +126,7 @@ fn first_step(whole: RequestId) -> RequestId {
 
 /// Waits until Raft's status reflects a committed removal, which it does only after the response, and returns the
 /// members.
-async fn without(core: &Core, removed: RaftId) -> Arc<Members> {
+async fn wait_for_removal(core: &Core, removed: RaftId) -> Arc<Members> {
     let mut status = core.log.status();
     // If the log has stopped or is this slow, the next step fails.
     let known = status.wait_for(|status| status.members.was_removed(removed));

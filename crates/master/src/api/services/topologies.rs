@@ -284,7 +284,7 @@ impl Topologies for TopologiesService {
 
     async fn get(&self, request: Request<v1::GetTopologyRequest>) -> Result<Response<v1::Topology>, Status> {
         let context = read::context(&request)?;
-        let (stale, sees_values) = (context.stale, context.caller.may(self.0.settings_role).is_ok());
+        let (stale, sees_values) = (context.stale, context.caller.require_role(self.0.settings_role).is_ok());
         let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
         let view = if stale { View::default() } else { self.0.leading()?.view().await? };
         let (name, now) = (request.into_inner().name, self.0.cluster_time());
@@ -383,7 +383,7 @@ impl Topologies for TopologiesService {
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {
         let context = read::context(&request)?;
-        let (stale, sees_values) = (context.stale, context.caller.may(self.0.settings_role).is_ok());
+        let (stale, sees_values) = (context.stale, context.caller.require_role(self.0.settings_role).is_ok());
         let redaction = if sees_values { Redaction::LikelySecrets } else { Redaction::AllValues };
         let v1::VersionsRequest { name, describe } = request.into_inner();
         let topology = self.latest(&name, stale, |_: &State, it: &Deployed| it.clone()).await?.into_inner();

@@ -60,7 +60,7 @@ pub(crate) fn why(
     lines.extend(flows.waits());
     let scaling = snapshot.view.map(|view| super::scaling::describe(snapshot.state, view, topology, sees_rows));
     let scaling = scaling.filter(|it| !it.ranges.is_empty() || !it.advice.is_empty());
-    let considered = explained.map(considered).unwrap_or_default();
+    let considered = explained.map(candidates_to_proto).unwrap_or_default();
     Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, considered, scaling })
 }
 
@@ -101,7 +101,7 @@ fn explain(
     plan::explain(&planning::input(snapshot.state, &snapshot.view?.workers, now), name, id)
 }
 
-fn considered(explained: Explanation) -> Vec<v1::Considered> {
+fn candidates_to_proto(explained: Explanation) -> Vec<v1::Considered> {
     let Explanation { at, candidates, refused, .. } = explained;
     let candidate = |it: Candidate| v1::Considered {
         worker: it.slot.worker.to_string(),

@@ -124,7 +124,7 @@ pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Ans
     }
     let offset = core.blobs.received(id);
     let request = v1::GetBlobRequest { id: id.to_string(), offset };
-    let broken = |status: tonic::Status| broken(id, from, &status);
+    let broken = |status: tonic::Status| transfer_fault(id, from, &status);
     let mut chunks = BlobsClient::new(core.peers.channel(from)).get(request).await.map_err(broken)?.into_inner();
     let mut upload = core.blobs.upload(id, size, offset).await?;
     while let Some(chunk) = chunks.message().await.map_err(broken)? {
@@ -134,7 +134,7 @@ pub(super) async fn fetch(core: &Core, id: BlobId, size: u64, from: &str) -> Ans
     Ok(())
 }
 
-fn broken(id: BlobId, from: &str, status: &tonic::Status) -> Fault {
+fn transfer_fault(id: BlobId, from: &str, status: &tonic::Status) -> Fault {
     let cause = format!("cannot fetch package {} from {from}: {}", id.short(), status.message());
     Fault::new(tonic::Code::Unavailable, codes::BLOB_MISSING, cause, "check that master's log and disk")
 }
@@ -154,7 +154,7 @@ pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<to
         request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("another master"));
         match BlobsClient::new(core.peers.channel(&from)).get(request).await {
             Ok(chunks) => return Ok(chunks.into_inner()),
-            Err(status) => failed = broken(id, &from, &status),
+            Err(status) => failed = transfer_fault(id, &from, &status),
         }
     }
     Err(failed)

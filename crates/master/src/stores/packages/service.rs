@@ -105,7 +105,7 @@ impl BlobsService {
             Caller::Worker(worker) if runs(&self.0.read(), worker, id) => Ok(()),
             Caller::Worker(_) => Err(Denied::NotItsPackage { who: caller.to_string(), package: id }),
             _ if is_program(&self.0.read(), id) => Ok(()),
-            _ => caller.may(self.0.settings_role),
+            _ => caller.require_role(self.0.settings_role),
         };
         if check().is_err() {
             // This master may be behind, so catch up and check again.

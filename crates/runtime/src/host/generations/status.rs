@@ -85,7 +85,7 @@ impl Streak {
     }
 
     /// Returns the latest failure if the topology is in a failure loop.
-    fn looping(&self, now: Instant) -> Option<&Failure> {
+    fn crash_loop(&self, now: Instant) -> Option<&Failure> {
         self.recent(now).filter(|_| self.count >= LOOPING)
     }
 }
@@ -171,7 +171,7 @@ impl Status {
             (stats.failures, stats.last_error, stats.next_step) = (count, last.brief(), last.next_step.to_owned());
             stats.permanent = last.origin == Origin::Store { permanent: true };
         }
-        if let Some(last) = self.streak.looping(Instant::now())
+        if let Some(last) = self.streak.crash_loop(Instant::now())
             && !stats.permanent
             && self.streak.count > stats.failures
         {
@@ -204,6 +204,6 @@ mod tests {
             assert_eq!(status.stats().unwrap().failures, reported);
         }
         assert!(status.stats().unwrap().last_error.contains("bad row"));
-        assert!(status.streak.looping(Instant::now() + STREAK_GAP).is_none());
+        assert!(status.streak.crash_loop(Instant::now() + STREAK_GAP).is_none());
     }
 }

@@ -265,7 +265,7 @@ impl Migration {
                 // A spout lane receives only acks, and waits for those itself.
                 Inlet::Acks(_) => BTreeSet::new(),
                 Inlet::Batches(_) => {
-                    let channels = self.common.closes(lane.number).into_iter().map(Route::Channel);
+                    let channels = self.common.close_lane(lane.number).into_iter().map(Route::Channel);
                     channels.chain([Route::Own]).collect()
                 }
             };

@@ -37,7 +37,7 @@ impl StateIn {
         match message {
             Incoming::Placement(placement) => self.common.receive_placement(placement).await,
             Incoming::State(handed) => {
-                self.common.shown(handed.version).await;
+                self.common.wait_for_routes(handed.version).await;
                 let Hello { from, incarnation, version, .. } = &self.from;
                 self.common.ask(|fence| fence.admit(from, *incarnation, *version, [handed.task]))?;
                 self.part(handed)?;

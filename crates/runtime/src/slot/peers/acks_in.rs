@@ -43,7 +43,7 @@ impl AcksIn {
             Incoming::Acks(batch) => self.distribute(batch),
             Incoming::Left(left) => self.report_loss(left)?,
             Incoming::Ended(Ended { version, what: Ending::Lanes }) => {
-                self.common.shown(version).await;
+                self.common.wait_for_routes(version).await;
                 self.channel.into_iter().for_each(|channel| self.common.flushed(channel));
             }
             Incoming::Rows(_) | Incoming::Introduction(_) | Incoming::Ended(_) | Incoming::State(_) => {

@@ -58,7 +58,7 @@ pub struct Counts {
 
 impl Counts {
     /// Counts a message before it is sent, because the receiver may count it at once.
-    pub fn sends(&self) {
+    pub fn count_sent(&self) {
         self.messages_sent.fetch_add(1, Ordering::AcqRel);
     }
 
@@ -352,11 +352,11 @@ impl Common {
             self.update_fence(|fence| fence.learn(placement));
             self.post(|mail| mail.placement = true);
         }
-        self.shown(version).await;
+        self.wait_for_routes(version).await;
     }
 
     /// Waits until the routes of this version, or a newer one, are published.
-    pub async fn shown(&self, version: AssignmentVersion) {
+    pub async fn wait_for_routes(&self, version: AssignmentVersion) {
         let mut routes_changed = self.routes_changed.subscribe();
         // The wait cannot fail, because `self` owns the sender.
         let _ = routes_changed.wait_for(|routes_changed| *routes_changed >= version).await;
@@ -481,7 +481,7 @@ impl Common {
     }
 
     /// Stops accepting channels to a lane that is releasing tasks, and returns its open ones.
-    pub fn closes(&self, lane: LaneNumber) -> BTreeSet<u64> {
+    pub fn close_lane(&self, lane: LaneNumber) -> BTreeSet<u64> {
         let mut inlets = lock(&self.inlets);
         inlets.closing.insert(lane);
         inlets.open.iter().filter(|(_, open)| open.lane == Some(lane)).map(|(number, _)| *number).collect()

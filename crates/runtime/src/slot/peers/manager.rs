@@ -276,7 +276,7 @@ impl PeerManager {
             reached => {
                 remote.failures += 1;
                 if let (Err(error), None) = (reached, &remote.link) {
-                    self.common.unreached().fails(Instant::now(), slot, &dial.address, &error);
+                    self.common.unreached().record_failure(Instant::now(), slot, &dial.address, &error);
                 }
             }
         }

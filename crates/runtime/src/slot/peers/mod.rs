@@ -62,7 +62,7 @@ impl Membership {
     }
 
     /// Returns the executors that this slot runs from its start, without those that a migration in progress brings.
-    pub(super) fn begins(&self, topology: &Checked, placement: &Placement) -> BTreeSet<ExecutorId> {
+    pub(super) fn initial_executors(&self, topology: &Checked, placement: &Placement) -> BTreeSet<ExecutorId> {
         let now = self.executors(placement);
         match placement.step() {
             Some(Step::Switch) => {
@@ -133,8 +133,8 @@ impl Peers {
             Some(runtime) => manager.spawn_on(watching, runtime),
             None => manager.spawn(watching),
         };
-        common.shown(membership.placement.version).await;
-        let runs = membership.begins(&common.topology, &membership.placement);
+        common.wait_for_routes(membership.placement.version).await;
+        let runs = membership.initial_executors(&common.topology, &membership.placement);
         Self {
             common,
             membership,
@@ -258,7 +258,7 @@ impl Peers {
         self.common.update_fence(|fence| fence.learn(placement));
         self.common.show(AssignmentVersion::ZERO);
         self.common.post(|mail| mail.placement = true);
-        self.common.shown(version).await;
+        self.common.wait_for_routes(version).await;
     }
 
     /// Returns `true` if spouts run in this slot, or will run here.

@@ -90,7 +90,7 @@ impl RowsIn {
             Incoming::Introduction(introduction) => self.handle_hello(introduction).await?,
             Incoming::Rows(batch) => return self.rows(batch).await,
             Incoming::Ended(Ended { version, what }) => {
-                self.common.shown(version).await;
+                self.common.wait_for_routes(version).await;
                 match what {
                     Ending::Routes if self.common.is_closing(self.lane.number) => self.end(),
                     Ending::Routes => {}

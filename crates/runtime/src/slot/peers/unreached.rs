@@ -18,7 +18,7 @@ pub struct Unreached(BTreeMap<SlotId, (Instant, String)>);
 
 impl Unreached {
     /// Records a failed dial.
-    pub fn fails(&mut self, now: Instant, slot: &SlotId, address: &str, error: &ConnectError) {
+    pub fn record_failure(&mut self, now: Instant, slot: &SlotId, address: &str, error: &ConnectError) {
         if let ConnectError::Refused(Refusal::NoSuchLane) = error {
             // The peer answered but is still preparing its components, which it reports itself.
             return self.forget(slot);
@@ -55,12 +55,12 @@ mod tests {
         let (began, mut unreached) = (Instant::now(), Unreached::default());
         let timeout = ConnectError::Unreachable(Box::new(std::io::Error::other("timed out")));
         let refusal = ConnectError::Refused(Refusal::NotYet { version: AssignmentVersion::new(1) });
-        unreached.fails(began, &slot, "h:1", &refusal);
-        unreached.fails(began + REPORT_AFTER / 2, &slot, "h:2", &timeout);
+        unreached.record_failure(began, &slot, "h:1", &refusal);
+        unreached.record_failure(began + REPORT_AFTER / 2, &slot, "h:2", &timeout);
         assert_eq!(unreached.describe(began + REPORT_AFTER / 2), [""; 0]);
         assert_eq!(unreached.describe(began + REPORT_AFTER), [format!("{slot} at h:2 (timed out)")]);
         unreached.forget(&slot);
-        unreached.fails(began, &slot, "h:2", &ConnectError::Refused(Refusal::NoSuchLane));
+        unreached.record_failure(began, &slot, "h:2", &ConnectError::Refused(Refusal::NoSuchLane));
         assert_eq!(unreached.describe(began + REPORT_AFTER), [""; 0]);
     }
 }

@@ -57,7 +57,7 @@ impl Receiver {
     /// Delivers messages until there is a notice for the sender. Returns `None` at the end of the channel.
     async fn take(&mut self) -> Result<Option<LaneNotice>, Status> {
         while let Some(frame) = self.next().await? {
-            let message = self.read(&frame).map_err(|error| self.broken(&error))?;
+            let message = self.read(&frame).map_err(|error| self.frame_status(&error))?;
             // The frame's buffer is reused once nothing holds it.
             drop(frame);
             self.inbound.deliver(message).await.map_err(|refusal| self.refused(&refusal))?;
@@ -112,7 +112,7 @@ impl Receiver {
         }
     }
 
-    fn broken(&self, error: &FrameError) -> Status {
+    fn frame_status(&self, error: &FrameError) -> Status {
         let (from, channel, code) = (&self.from, self.channel, error.code());
         tracing::warn!(%code, "slot {from} sent an invalid frame on channel {channel:?}: {error}; {}", error.next_step());
         convert::refusal(&Refusal::Malformed, &format!("{code}: {error}"))

@@ -81,8 +81,8 @@ pub(crate) fn admit(
         }
         Access::Worker => Ok(()),
         Access::Package if matches!(caller, Caller::Worker(_)) => Ok(()),
-        Access::Package => caller.may(Role::Read),
-        Access::Role(role) => caller.may(role),
+        Access::Package => caller.require_role(Role::Read),
+        Access::Role(role) => caller.require_role(role),
     };
     allowed.map_err(|denied| Rejection { denied, actor: caller.actor() })?;
     // A master forwards only authorised calls, so it is trusted to name the user.

@@ -189,10 +189,10 @@ impl Channelled {
         if self.common.ask(|fence| fence.placement().version) > self.sent_version {
             let placement = self.common.ask(|fence| fence.placement().clone());
             self.sent_version = placement.version;
-            self.common.counts.sends();
+            self.common.counts.count_sent();
             self.outbound.send(Outgoing::Placement(&placement)).await?;
         }
-        self.common.counts.sends();
+        self.common.counts.count_sent();
         let sent = self.outbound.send(message).await?;
         self.common.counts.sent_as(sent.message_count);
         Ok(sent)
