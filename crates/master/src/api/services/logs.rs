@@ -163,7 +163,7 @@ impl LogReader {
 }
 
 /// Returns the slots that run any of these components, or all slots if none is named.
-fn wanted<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet<&'a SlotId> {
+fn selected_slots<'a>(topology: &'a Deployed, components: &[String]) -> BTreeSet<&'a SlotId> {
     let checked = topology.shape().checked();
     let named = |id: &ComponentId| components.is_empty() || components.iter().any(|it| it == id.as_str());
     let places = topology.assignment().into_iter().flat_map(|assignment| &assignment.places);
