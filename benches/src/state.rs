@@ -106,7 +106,7 @@ impl Source for Events {
         if *next >= self.load.rows {
             return Ok(Next::Done);
         }
-        let (mut batch, end) = (RecordBatch::new(2), self.load.rows.min(*next + BATCH));
+        let (mut batch, end) = (RecordBatch::new(3), self.load.rows.min(*next + BATCH));
         let at = |row: u64| Value::Timestamp(Timestamp::from_micros(1_700_000_000_000_000 + row as i64));
         (*next..end).for_each(|row| batch.push([self.load.key(row), Value::Int(row as i64 % 1_000), at(row)]));
         *next = end;
