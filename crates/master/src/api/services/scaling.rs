@@ -47,7 +47,8 @@ fn split_chains(topology: Topology, ranges: &BTreeMap<ComponentId, Range>) -> An
         let (parent, child) =
             (&checked.component(checked.local_parent(index)?.component).id, &checked.component(index).id);
         (ranges.get(parent) != ranges.get(child)).then(|| {
-            format!("scaling will separate {child} from {parent}; give both the same range to keep them in one chain")
+            let advice = "if both can have several tasks, give them the same range to keep them in one chain";
+            format!("scaling will separate {child} from {parent}; {advice}")
         })
     };
     Ok((0..checked.components().len()).filter_map(warning).collect())
