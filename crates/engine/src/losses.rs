@@ -60,7 +60,7 @@ impl Losses {
         due.map(|(_, loss)| loss.components).reduce(|all, more| &all | &more)
     }
 
-    /// Returns when to call [`due`](Self::due) next.
+    /// Returns the time at which to call [`due`](Self::due) next.
     pub fn next_deadline(&self) -> Option<u64> {
         self.open.values().map(|loss| loss.since_ns.saturating_add(GRACE_NS)).min()
     }

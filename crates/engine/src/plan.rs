@@ -13,7 +13,7 @@ use squall_types::TaskId;
 use squall_types::cluster::{ExecutorId, Placement};
 use squall_types::topology::{Checked, Component, Execution, Grouping, Kind};
 
-/// The place where a lane runs.
+/// The core or thread on which a lane runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
     /// The lane shares this core with other lanes.
@@ -38,7 +38,7 @@ pub struct LaneNode {
 /// A lane: the head, and the bolts chained behind it, parents first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lane {
-    /// The place where it runs.
+    /// The core or thread on which the lane runs.
     pub place: Place,
     /// The lane's nodes, starting with the head.
     pub nodes: Vec<LaneNode>,

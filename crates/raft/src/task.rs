@@ -17,7 +17,7 @@ use crate::store::{Contents, Queue, StorageError, Writer, Written};
 use crate::ticks::Ticks;
 
 const INPUT_QUEUE_CAPACITY: usize = 8_192;
-/// The maximum number of inputs that share one turn, and therefore one fsync.
+/// The maximum number of inputs that are processed together, and therefore share one fsync.
 const MAX_INPUTS_PER_TURN: usize = 1_024;
 
 /// The parameters for starting a host.
@@ -159,7 +159,7 @@ impl<M: StateMachine> Shell<M> {
         Ok(())
     }
 
-    /// Runs one turn, performs its I/O and publishes the status.
+    /// Processes one batch of inputs, performs its I/O and publishes the status.
     fn turn(&mut self) -> Result<(), StopReason> {
         let Output { messages, batches } = self.host.turn()?;
         for (number, batch) in batches {

@@ -26,7 +26,7 @@ use crate::topology::{Reporter, program};
 /// A command to a process.
 #[derive(Clone, Debug)]
 pub enum ProcessCommand {
-    /// Run these orders.
+    /// Applies this desired state.
     Order(Box<Orders>),
     /// Stop, after at most this much time for the tuples in flight.
     Stop(Duration),
@@ -91,7 +91,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts a process, which waits for its orders.
+    /// Starts a process, which waits for its desired state.
     pub fn start(parts: Parts) -> Self {
         let number = parts.oracle.begins();
         let address = format!("{}-{}:1", parts.slot.worker, parts.slot.number);

@@ -22,7 +22,7 @@ pub struct ConnectorsArgs {
 #[derive(Serialize)]
 struct ConnectorOption {
     name: String,
-    /// The types or the values that it accepts.
+    /// The types or the values that the option accepts.
     types: Vec<String>,
     required: bool,
     default: Value,

@@ -77,7 +77,7 @@ pub struct UpgradePart {
     pub role: UpgradeRole,
     /// The revision at which the stage began. The slot reports this revision once it has completed its part.
     pub step: Revision,
-    /// The slots of the other version that this one may exchange state with.
+    /// The slots of the other topology version, with which this slot may exchange state.
     pub others: Vec<Peer>,
 }
 

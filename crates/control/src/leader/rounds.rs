@@ -37,7 +37,7 @@ pub(super) struct Observed<'a> {
     pub reports: &'a SlotReports,
 }
 
-/// The schedule of rounds, and the state of the jobs that run in them.
+/// Schedules the leader's periodic jobs, and holds their state.
 pub(super) struct Rounds {
     supported: Supported,
     migrations: Migrations,

@@ -33,9 +33,9 @@ struct Round {
     completed: usize,
     /// The earliest emit time of the completed roots.
     oldest_ns: u64,
-    /// The most roots pending at once during the round.
+    /// The most roots that were pending at once during the measurement.
     peak: usize,
-    /// A bolt asked for more tuples during the round.
+    /// A bolt asked for more tuples during the measurement.
     demand: bool,
 }
 
@@ -45,7 +45,7 @@ impl Round {
     }
 }
 
-/// A cut whose effect on latency is not known yet.
+/// A reduction of the limit whose effect on latency is not known yet.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
     at_ns: u64,
@@ -186,7 +186,7 @@ impl Admission {
         }
     }
 
-    /// Returns when the limit grows unless a root completes first.
+    /// Returns the time at which the limit grows, unless a root completes first.
     pub fn next_probe(&self, pending: usize) -> Option<u64> {
         let wait_ns = PROBE_NS.min(self.timeout_ns / 128).max(self.gap_ns.saturating_mul(2).min(self.timeout_ns / 16));
         (self.demand && (self.limit..self.ceiling).contains(&pending)).then(|| self.active_ns.saturating_add(wait_ns))
@@ -199,7 +199,7 @@ impl Admission {
         active.map(|it| it.from_ns.saturating_add(self.timeout_ns).saturating_sub(1)).fold(now_ns, u64::min)
     }
 
-    /// Returns when a root with this deadline times out, unless it is deferred further.
+    /// Returns the time at which a root with this deadline times out, unless it is deferred further.
     pub fn expires_at(&self, deadline_ns: u64) -> u64 {
         let covering = self.deferrals.iter().filter(|it| it.from_ns.saturating_add(self.timeout_ns) <= deadline_ns);
         covering.map(|it| it.until_ns).fold(deadline_ns, u64::max)

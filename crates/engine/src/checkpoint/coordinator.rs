@@ -180,7 +180,7 @@ impl Coordinator {
         }
     }
 
-    /// Returns when the next periodic checkpoint begins, or `None` while one is in progress.
+    /// Returns the start time of the next periodic checkpoint, or `None` while one is in progress.
     pub fn deadline_ns(&self) -> Option<u64> {
         (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(self.effective_interval_ns()))
     }

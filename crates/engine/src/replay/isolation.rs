@@ -46,7 +46,7 @@ impl Isolation {
         self.in_flight.remove(&id) && self.sent == 1
     }
 
-    /// Returns when the next suspect may go out, given the number of all rows in flight.
+    /// Returns the time at which the next suspect row may be sent, given the number of all rows in flight.
     pub(super) fn next_due(&self, in_flight: usize) -> Option<u64> {
         let has_room = in_flight == 0 || (1..self.width).contains(&self.sent);
         (has_room && !self.waiting.is_empty()).then_some(self.resume_ns)

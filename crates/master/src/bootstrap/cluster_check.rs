@@ -22,7 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The number of masters that must agree. If only two masters differ, neither can tell which is misplaced.
 const MIN_AGREEING: usize = 2;
 
-/// Polls the other masters and follows those that have moved. Returns if the listed masters belong to another cluster.
+/// Polls the other masters, and updates the addresses of those that have moved. Completes only with an error, once the
+/// listed masters turn out to belong to another cluster.
 pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
     loop {
         let asked =

@@ -155,7 +155,7 @@ impl Formation {
         &self.listed
     }
 
-    /// Starts a new round, and discards the responses of the previous one.
+    /// Starts a new poll of the masters, and discards the responses to the previous one.
     pub(crate) fn start_round(&mut self) {
         self.responses.clear();
     }
@@ -172,7 +172,7 @@ impl Formation {
         self.responses.values().map(|it| it.level).min().unwrap_or(FeatureLevel::ZERO)
     }
 
-    /// Decides from the responses of this round.
+    /// Decides from the responses to the current poll.
     pub(crate) fn decide(&self) -> Decision {
         self.cluster().or_else(|| self.obstacle().map(Decision::Wait)).unwrap_or_else(|| self.all_are_empty())
     }

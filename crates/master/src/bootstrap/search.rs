@@ -48,7 +48,7 @@ pub(crate) struct Search<'a> {
     pub offers: mpsc::Receiver<Offer>,
     pub readiness: &'a watch::Sender<Readiness>,
     pub supported: Supported,
-    /// The TLS errors of the masters that did not respond in the last round.
+    /// The TLS errors of the masters that did not respond to the last poll.
     pub faults: BTreeMap<String, TlsFault>,
 }
 

@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The time that a member has to respond.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The most denials that are recorded for one member in one round.
+/// The most denials that are recorded for one member in one poll.
 const MAX_DENIALS: usize = 8;
 
 /// Polls until it is dropped.

@@ -115,7 +115,7 @@ pub(crate) enum Input<R> {
     Written(u64),
 }
 
-/// The messages to send and the batches to write after a turn, each in order.
+/// The messages to send and the batches to write after a batch of inputs, each in order.
 #[derive(Default)]
 pub(crate) struct Output {
     pub messages: Vec<Message>,

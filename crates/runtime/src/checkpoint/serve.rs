@@ -69,7 +69,7 @@ struct Server {
 }
 
 impl Participant {
-    /// Executes the coordinator's commands, and sends it reports. Returns when either channel closes.
+    /// Executes the coordinator's commands, and sends it reports, until either channel closes.
     ///
     /// The first command must not arrive before the slot has started. Only the first call has an effect.
     pub async fn serve(&self, commands: mpsc::Receiver<Command>, reports: mpsc::Sender<Report>) {

@@ -21,7 +21,7 @@ type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The state of the controller.
 enum State {
-    /// The process is waiting for its first orders.
+    /// The process is waiting for its first desired state.
     Waiting,
     /// The process started during an upgrade that has paused its version, and runs only if that version resumes.
     Held,
@@ -150,7 +150,7 @@ pub struct SlotController {
 }
 
 impl Default for SlotController {
-    /// Creates a controller that waits for its first orders.
+    /// Creates a controller that waits for its first desired state.
     fn default() -> Self {
         let (done, upgrade) = (AssignmentVersion::ZERO, Upgrade::default());
         let health = Health::default();
@@ -159,7 +159,7 @@ impl Default for SlotController {
 }
 
 impl SlotController {
-    /// Returns `true` before the first orders.
+    /// Returns `true` until the first desired state arrives.
     pub const fn waits(&self) -> bool {
         matches!(self.state, State::Waiting)
     }

@@ -34,7 +34,7 @@ pub enum HostError {
         /// The slot's folder.
         folder: PathBuf,
     },
-    /// No orders arrived in time.
+    /// No desired state arrived in time.
     #[error("the slot received no commands from its worker")]
     Forgotten,
     /// The slot cannot listen for peers.

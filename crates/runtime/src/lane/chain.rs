@@ -440,7 +440,7 @@ impl Chain {
         (next <= now).then_some(now)
     }
 
-    /// Returns when the next processing-time timer is due, on the process clock.
+    /// Returns the time at which the next processing-time timer is due, on the process clock.
     pub fn timer_deadline_ns(&mut self) -> Option<u64> {
         /// Keeps the deadline representable. The lane computes it again when it wakes.
         const LONGEST_US: i64 = 3_600_000_000;

@@ -242,7 +242,7 @@ impl<H: Head> Lane<H> {
         self.begin_turn();
     }
 
-    /// Yields the core if the lane has used up its turn.
+    /// Yields the core if the lane has used up its time slice.
     pub(super) async fn yield_if_due(&mut self) {
         if self.chain.now_ns().saturating_sub(self.turn_began_ns) >= TURN_NS {
             self.send(FlushPolicy::Older(MAX_AGE_NS)).await;

@@ -31,7 +31,7 @@ struct RemoteTask {
 #[derive(Debug, Default)]
 struct Next(Option<Mark>);
 
-/// The treatment of a mark that a sender sends for a task.
+/// Whether a sender's mark for a task applies now, later or never.
 enum Treatment {
     /// The mark applies. If `is_restart` is set, the task has restarted and its earlier marks are discarded.
     Counts { is_restart: bool },

@@ -94,7 +94,7 @@ pub trait SpoutCell: Send {
     fn lose(&mut self, now_ns: u64);
     /// Fails all pending roots as lost, and stops calling the spout.
     fn abandon(&mut self, now_ns: u64);
-    /// Returns when [`expire`](Self::expire) next has something to do.
+    /// Returns the time at which [`expire`](Self::expire) next has something to do.
     fn next_deadline(&self) -> Option<u64>;
     /// Writes the root counts. The lane does this before it runs bolts, so the counts are right even if one hangs.
     fn record_counts(&mut self);

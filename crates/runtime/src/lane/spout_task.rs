@@ -157,7 +157,7 @@ impl<S: Spout> SpoutTask<S> {
         }
     }
 
-    /// Restricts the spout to replays. Returns when to call it next, which is never if it does not replay.
+    /// Restricts the spout to replays. Returns the time of its next call, which is never if it does not replay.
     fn restrict_to_replays(&mut self) -> Due {
         let emits_again = self.opened && self.call(S::drain).unwrap_or_default();
         if emits_again { Due::Now } else { Due::Never }

@@ -118,12 +118,12 @@ impl Transfer {
         !self.leaving.is_empty()
     }
 
-    /// Returns when verification continues.
+    /// Returns the time at which verification continues.
     pub fn next_check_ns(&self) -> Option<u64> {
         self.verification.as_ref().map(|verification| verification.next_ns)
     }
 
-    /// Returns when an idle lane must wake up.
+    /// Returns the time at which an idle lane must wake up.
     pub fn deadline_ns(&self) -> Option<u64> {
         self.tokens_by_ns.into_iter().chain(self.next_check_ns()).min()
     }

@@ -64,7 +64,7 @@ impl EventTimes {
         }
     }
 
-    /// Returns the times of a spout's tasks, or nothing if they have never been active.
+    /// Returns the watermark of each of a spout's tasks, or nothing if they have never been active.
     pub fn tasks(&self) -> Vec<TaskTime> {
         self.lock().tasks.clone()
     }

@@ -63,7 +63,7 @@ pub struct Edge {
     pub targets: Vec<Target>,
     /// The place of each task that gets rows. A shuffle may use only the nearest tasks.
     pub places: Vec<Place>,
-    /// For each position in the routing table, the index of its task in `tasks`.
+    /// For each entry of `places`, the index of its task in `tasks`.
     receivers: Vec<u16>,
     /// Whether the sender has been told the receivers of rows, which must then not be redirected.
     pub has_pinned_rows: bool,
@@ -97,7 +97,7 @@ impl Edge {
         edge
     }
 
-    /// Returns the task at a place.
+    /// Returns the task at an index of `places`.
     pub fn task_at(&self, place: usize) -> Option<TaskId> {
         Some(self.tasks[usize::from(*self.receivers.get(place)?)])
     }

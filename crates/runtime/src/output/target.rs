@@ -74,7 +74,7 @@ impl FlushPolicy {
 }
 
 impl FlushPolicy {
-    /// Returns when this policy wakes receivers.
+    /// Returns the condition on which this policy wakes receivers.
     pub fn wake(self) -> WakeReceiver {
         match self {
             Self::Busy(_) => WakeReceiver::Later,

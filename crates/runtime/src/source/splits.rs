@@ -95,7 +95,7 @@ impl Splits {
         self.is_settled() && self.discover_ns.is_none()
     }
 
-    /// Returns when [`step`](Self::step) must be called, unless the task is woken first.
+    /// Returns the time at which [`step`](Self::step) must be called, unless the task is woken first.
     pub fn due_ns(&self) -> Option<u64> {
         self.discover_ns.filter(|_| self.loading.is_none())
     }

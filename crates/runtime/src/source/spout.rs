@@ -338,7 +338,7 @@ impl Task {
         }
     }
 
-    /// Discovers splits and polls the source. Returns when to do so again.
+    /// Discovers splits and polls the source. Returns the time of the next poll.
     fn poll(&mut self, now_ns: u64) -> u64 {
         if let Some(retry_ns) = self.retry_ns.filter(|retry_ns| now_ns < *retry_ns) {
             return retry_ns;
@@ -380,7 +380,7 @@ impl Task {
         wake_ns.min(self.splits.due_ns().unwrap_or(u64::MAX))
     }
 
-    /// Emits rows while `out` has capacity. Returns when to continue, unless an ack comes first.
+    /// Emits rows while `out` has capacity. Returns the time at which to continue, unless an ack comes first.
     fn emit(&mut self, now_ns: u64, out: &mut SpoutCollector<'_, Root>) -> u64 {
         if now_ns < self.replay_ns {
             return self.replay_ns;

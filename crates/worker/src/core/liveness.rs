@@ -77,7 +77,7 @@ impl Liveness {
         self.last_seen.entry(worker.clone()).and_modify(|seen_at| *seen_at = (*seen_at).max(now));
     }
 
-    /// Returns when each neighbour last answered, or when it was first probed.
+    /// Returns the time of each neighbour's last answer, or else of its first probe.
     pub const fn last_seen(&self) -> &BTreeMap<WorkerName, Duration> {
         &self.last_seen
     }

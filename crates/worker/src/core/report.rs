@@ -202,7 +202,8 @@ impl Core {
         issues
     }
 
-    /// Returns `true` if the masters neither know the process nor may stop it.
+    /// Returns `true` if the process is an orphan: it runs for an earlier epoch or another cluster, and no desired slot
+    /// matches it.
     fn is_kept(&self, process: &Process, wanted: Option<&DesiredSlot>) -> bool {
         let is_wanted = wanted.is_some_and(|wanted| process.identity.program.is_compatible_with(&wanted.program));
         // A daemon without persisted state cannot identify orphans until it gets a desired state. It must not guess,

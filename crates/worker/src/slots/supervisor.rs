@@ -72,7 +72,7 @@ impl SlotContext {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct DesiredState {
     orders: Option<internal::Orders>,
-    /// The cells that the process may access. Unset until it has orders.
+    /// The cells that the process may access. Unset until it has a desired state.
     scope: Option<Scope>,
     /// The drain timeout, once the process has been asked to stop.
     stop: Option<Duration>,
@@ -86,7 +86,7 @@ struct DesiredState {
 pub(crate) struct Handle(watch::Sender<DesiredState>);
 
 impl Handle {
-    /// Sets the process's orders, and the cells that it may access.
+    /// Sets the process's desired state, and the cells that it may access.
     pub(crate) fn order(&self, orders: internal::Orders, scope: Scope) {
         self.0.send_modify(|desired| (desired.orders, desired.scope) = (Some(orders), Some(scope)));
     }

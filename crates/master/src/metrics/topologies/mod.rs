@@ -73,7 +73,7 @@ struct Component {
     current: Current,
 }
 
-/// The values that each round computes again.
+/// The gauges, which are recomputed from the latest samples instead of accumulated.
 #[derive(Debug, Default)]
 struct Current {
     gauges: [u64; GAUGES.len()],
@@ -89,7 +89,7 @@ pub(crate) struct Topologies {
     components: BTreeMap<(String, String), Component>,
     /// The previous sample of each slot, by worker and slot number.
     previous: BTreeMap<(String, u32), v1::SlotStats>,
-    /// The number of components and user metrics that the last round left out.
+    /// The number of components and user metrics that the last update left out.
     omitted: u64,
     /// The checkpoints of each topology's newest generation.
     checkpoints: BTreeMap<String, v1::CheckpointStats>,

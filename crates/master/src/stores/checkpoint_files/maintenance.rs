@@ -30,7 +30,7 @@ pub(crate) async fn maintain(core: Arc<Core>) {
     }
 }
 
-/// `missing` holds the files that this master lacked in the previous round.
+/// Runs one pass of maintenance. `missing` holds the files that this master lacked in the previous pass.
 async fn round(core: &Core, missing: &mut BTreeMap<TopologyName, BTreeSet<String>>) -> Answer<()> {
     let mut own = core.checkpoint_files.inventory().await?;
     let (before, mut result) = (std::mem::take(missing), Ok(()));

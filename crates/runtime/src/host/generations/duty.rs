@@ -56,7 +56,7 @@ impl<'a> Role<'a> {
     }
 }
 
-/// The effect of new orders on a running generation.
+/// The effect of a new desired state on a running generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Continue,

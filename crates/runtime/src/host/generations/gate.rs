@@ -46,7 +46,7 @@ impl Gate {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records the placement in the slot's orders.
+    /// Records the placement of the slot's desired state.
     pub(super) fn learn(&self, placement: &Placement) {
         let mut state = self.state();
         if placement.version >= state.newest.0 {

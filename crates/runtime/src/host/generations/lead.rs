@@ -32,7 +32,7 @@ const CLOSING: Duration = Duration::from_secs(4);
 /// After this many failures without a commit, an upgrade goes ahead without a last checkpoint.
 const FAILING: u32 = 3;
 
-/// The slot's latest orders, or `None` once its process is stopping.
+/// The slot's latest desired state, or `None` once its process is stopping.
 type Orders = watch::Receiver<Option<Wanted>>;
 
 /// The end of a generation that did not fail.
@@ -42,7 +42,7 @@ enum Outcome {
     AtRest,
     /// The last checkpoint took too long.
     TimedOut,
-    /// New orders made the generation pointless.
+    /// A new desired state made the generation obsolete.
     Abandoned,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Lead {
 }
 
 impl Lead {
-    /// Follows the slot's orders.
+    /// Follows the slot's desired state.
     pub(super) async fn run(self, mut orders: Orders) -> Infallible {
         let (mut closing_since, mut killed_at, mut taken_over) = (None, None, Revision::ZERO);
         loop {
@@ -182,7 +182,7 @@ impl Lead {
         Ok(Started { claim: checkpoint::claim(storage, topology, token).await?, senders, receivers, on_trial })
     }
 
-    /// Runs a claimed generation until it fails, or the orders end it.
+    /// Runs a claimed generation until it fails, or a new desired state ends it.
     async fn supervise(&self, started: Started, layout: &Placement, orders: &mut Orders) -> Result<Outcome, Failure> {
         let (Started { claim, senders, mut receivers, on_trial }, setup) = (started, &self.context.setup);
         let (generation, placement) = (Generation::of(&claim), layout.clone());
@@ -337,7 +337,7 @@ impl Lead {
     }
 }
 
-/// Waits for new orders, or until the deadline.
+/// Waits for a new desired state, or until the deadline.
 async fn changed(orders: &mut Orders, deadline: Option<Instant>) {
     tokio::select! {
         biased;
