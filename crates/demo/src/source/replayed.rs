@@ -85,7 +85,7 @@ pub struct Replayed<S: Source> {
     /// The clock when the first post was emitted, and that post's time.
     start: Option<(Timestamp, Timestamp)>,
     newest: Option<Timestamp>,
-    /// Until the clock reaches the first value, event time may advance through windows for at most the second.
+    /// A time on the clock, and the longest span by which event time may advance through windows until then.
     allowance: (Timestamp, Duration),
 }
 

@@ -53,7 +53,8 @@ struct InProgress {
     number: u64,
     /// The time of the barrier, or of the latest progress of a transaction for which it waits.
     began: Instant,
-    /// The latest explanation from each participant that has not answered, and whether it is indirect.
+    /// The latest explanation from each participant that has not answered, with a flag that is set if it only waits for
+    /// another.
     causes: BTreeMap<usize, (bool, String)>,
 }
 

@@ -96,7 +96,7 @@ pub(super) struct Members {
     pub lanes: Vec<Arc<LaneStatus>>,
     /// The tasks of transactional sinks.
     pub sinks: Vec<(ComponentId, TaskId)>,
-    /// Taken by [`Participant::serve`].
+    /// The lanes' reports, until [`Participant::serve`] takes the receiver.
     pub reports: Option<mpsc::UnboundedReceiver<LaneReport>>,
 }
 

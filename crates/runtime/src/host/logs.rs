@@ -11,7 +11,7 @@ use squall_proto::slot;
 /// Growth by less than 1/8,192 of a file's size limit is indexed at most this often.
 const SELDOM: Duration = Duration::from_secs(10);
 const SHARES: u64 = 8_192;
-/// After this many index entries, only growth adds more.
+/// The number of index entries after which an entry is added only if the log has grown.
 const MAX_ENTRIES: u32 = 16_384;
 
 /// Redirects one of the process's descriptors to a file.

@@ -20,7 +20,7 @@ const MAX_VALUE_BYTES: usize = 1 << 10;
 /// A record that its component could not use.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
-    /// Increases with each sample of the component, from 1.
+    /// The sample's number within its component, counting from 1.
     pub number: u64,
     pub at: Instant,
     pub task: TaskId,

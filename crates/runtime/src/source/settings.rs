@@ -135,7 +135,7 @@ pub enum Rewind {
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SourceSettings {
-    /// Without event time, the source is idle until it has finished.
+    /// The event time rules. Without them, the source is idle until it has finished.
     pub event_time: Option<EventTime>,
     /// The maximum number of records per second, over all tasks.
     pub rate: Option<f64>,

@@ -262,13 +262,14 @@ pub enum Outgoing<'a> {
     Placement(&'a Placement),
     /// Introduces a sending lane. Sent on a lane's channel.
     Introduction(&'a Introduction),
-    /// On a lane's channel. Its `sent_ns` uses the sender's clock, so it is meaningless to the receiver.
+    /// A batch of rows, sent on a lane's channel. Its `sent_ns` uses the sender's clock, so it is meaningless to the
+    /// receiver.
     Rows(&'a Batch),
     /// Ack records. Sent on the ack channel.
     Acks(&'a AckBatch),
     /// A notice of a lost slot. Sent on the ack channel.
     Left(&'a Left),
-    /// Sent on a lane's channel or on the ack channel.
+    /// Marks the end of a kind of traffic in a migration. Sent on a lane's channel or on the ack channel.
     Ended(Ended),
     /// A part of a task's state. Sent on the state channel.
     State(&'a Handed),
@@ -277,11 +278,12 @@ pub enum Outgoing<'a> {
 /// A message from another slot.
 #[derive(Debug)]
 pub enum Incoming {
-    /// On any channel.
+    /// The sender's newest placement. Received on any channel.
     Placement(Placement),
     /// Introduces a sending lane. Received on a lane's channel.
     Introduction(Introduction),
-    /// On a lane's channel. The columns are only decoded, so the receiver must check them against its lane.
+    /// A batch of rows, received on a lane's channel. The columns are only decoded, so the receiver must check them
+    /// against its lane.
     Rows(Batch),
     /// Ack records. Received on the ack channel.
     Acks(AckBatch),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use squall_master::config::PORT;
 
-/// Held in the default directory while a cluster uses it.
+/// The file that a cluster locks while it uses the default directory.
 const LOCK: &str = "up.lock";
 
 /// Returns the data directory for a cluster at `listen`, and a lock to hold while it runs.

@@ -85,7 +85,7 @@ struct Current {
 /// The metrics of all topologies. Empty unless this master leads.
 #[derive(Debug, Default)]
 pub(crate) struct Topologies {
-    /// Keyed by topology and component.
+    /// The metrics of each component, by topology and component.
     components: BTreeMap<(String, String), Component>,
     /// The previous sample of each slot, by worker and slot number.
     previous: BTreeMap<(String, u32), v1::SlotStats>,

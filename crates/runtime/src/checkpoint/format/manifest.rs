@@ -31,7 +31,7 @@ pub struct Manifest {
     pub duration_ms: u64,
     pub(super) key_groups: u16,
     pub(super) components: Vec<ComponentEntry>,
-    /// Sorted by component and index.
+    /// The tasks, sorted by component and index.
     pub(super) tasks: Vec<TaskEntry>,
 }
 

@@ -34,7 +34,7 @@ pub(super) struct SharedView {
 
 #[derive(Clone, Debug, Default)]
 struct Content {
-    /// Increases with each change. Zero if the view has never run in this slot.
+    /// The content's version, which increases with each change. Zero if the view has never run in this slot.
     version: u64,
     name: String,
     layout: Arc<Layout>,

@@ -160,7 +160,7 @@ pub struct Common {
     lanes: RwLock<Lanes>,
     pub counts: Counts,
     fence: Mutex<Fence>,
-    /// Increases whenever the fence changes.
+    /// A counter that increases whenever the fence changes.
     fence_version: AtomicU64,
     fence_changed: Notify,
     mail: Mutex<Mail>,
