@@ -29,7 +29,7 @@ pub enum NodeError {
     Part {
         /// The task.
         part: &'static str,
-        /// Whether it panicked, which is a bug.
+        /// Whether the task panicked, which is a bug.
         panicked: bool,
     },
     /// The package store cannot be opened.

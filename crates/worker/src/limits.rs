@@ -138,7 +138,7 @@ fn group(root: &Path, own: &str) -> Option<PathBuf> {
 /// Moves a container's other processes, such as its init, out of `base`: cgroup v2 enables controllers only below a
 /// group without processes. Outside a container, other processes are not the worker's to move.
 fn empty_container_group(base: &Path, to: &Path) -> Result<(), LimitError> {
-    /// A process can fork while the others are moved.
+    /// The number of passes that move processes to the subgroup, because one can fork while the others are moved.
     const ROUNDS: usize = 8;
     let members = || std::fs::read_to_string(base.join("cgroup.procs")).unwrap_or_default();
     // Move processes only in a container. The host's root cgroup, which has no `cgroup.type`, may have both processes

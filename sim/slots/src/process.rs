@@ -50,7 +50,7 @@ pub struct ProcessStatus {
     pub checkpoints: Option<v1::CheckpointStats>,
     /// The rows that it has counted as lost before sending them.
     pub rows_lost: u64,
-    /// Whether it has exited by itself.
+    /// Whether the process has exited by itself.
     pub ended: bool,
     /// The error from a command that failed.
     pub failure: Option<String>,

@@ -25,7 +25,7 @@ pub struct Package {
     path: PathBuf,
     /// The position of the content in the file.
     start: u64,
-    /// The SHA-256 of its content.
+    /// The SHA-256 of the package's content.
     pub id: BlobId,
     /// The size in bytes.
     pub size: u64,

@@ -55,7 +55,7 @@ pub enum Event {
         worker: WorkerName,
         /// The daemon's incarnation.
         incarnation: WorkerIncarnation,
-        /// All its slots.
+        /// The reports of all the worker's slots.
         slots: Vec<SlotReport>,
         /// The worker's observations of other workers.
         witnessed: Vec<Witnessed>,
@@ -64,7 +64,7 @@ pub enum Event {
     Heartbeat {
         /// The worker.
         worker: WorkerName,
-        /// All its slots.
+        /// The reports of all the worker's slots.
         slots: Vec<SlotReport>,
         /// The worker's observations of other workers.
         witnessed: Vec<Witnessed>,

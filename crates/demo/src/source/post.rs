@@ -21,7 +21,7 @@ const TEXT_PATHS: [&str; 11] = [
     "reblog.content",
     "content",
 ];
-/// Mastodon's text is HTML.
+/// The paths of Mastodon's text, which is HTML.
 const HTML_PATHS: [&str; 2] = ["reblog.content", "content"];
 /// These paths mark Jetstream events and the control messages of Twitter's stream.
 const EVENT_PATHS: [&str; 5] = ["time_us", "payload.seq", "delete.status", "limit.track", "scrub_geo"];

@@ -42,9 +42,9 @@ impl<Id: Default> Entry<Id> {
 /// vacant, and the number of slots is zero or a power of two.
 #[derive(Debug)]
 pub(super) struct Ring<Id> {
-    /// Root `n` is at index `n` modulo the length.
+    /// The ring of entries. Root `n` is at index `n` modulo the length.
     slots: Vec<Entry<Id>>,
-    /// This count does not wrap. Its low bits are the sequence number.
+    /// The number of the oldest root. It does not wrap, and its low bits are the sequence number.
     oldest: u64,
     next: u64,
     pending: usize,

@@ -17,7 +17,7 @@ pub(super) const ROLLED_BACK: Code = Code::new(2902);
 /// The next generation cannot start.
 pub(super) const WAITING: Code = Code::new(2921);
 
-/// A wait for the next generation is amber after the first time, and red after the second.
+/// The times after which a wait for the next generation turns amber, and then red.
 const WAITING_MS: (u64, u64) = (5_000, 30_000);
 
 /// Returns the issues of all topologies, or of one.

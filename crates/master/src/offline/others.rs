@@ -24,7 +24,7 @@ pub struct Other {
     pub raft_id: RaftId,
     /// The member's address.
     pub address: String,
-    /// Whether it is a voter.
+    /// Whether the master is a voter.
     pub voter: bool,
     /// The member's response.
     pub answers: Answers,

@@ -152,7 +152,7 @@ async fn collect(header: &SnapshotHeader, chunks: &mut Streaming<SnapshotChunk>)
 struct IncomingSnapshot {
     size: usize,
     checksum: u64,
-    /// Grows as chunks arrive, because the size in the header is untrusted.
+    /// The data received so far. It grows as chunks arrive, because the size in the header is untrusted.
     data: BytesMut,
 }
 

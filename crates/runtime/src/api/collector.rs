@@ -30,7 +30,7 @@ pub struct Collector<'a> {
 pub(crate) struct Row {
     pub head: u32,
     pub anchor: Anchor,
-    /// The XOR of its children's edge IDs.
+    /// The XOR of the edge IDs of the tuple's children.
     pub sum: EdgeId,
     pub group: KeyGroup,
     pub source: u16,

@@ -42,7 +42,7 @@ enum Upload {
 /// The transient errors of uploads.
 #[derive(Default)]
 struct UploadErrors {
-    /// The latest one that has not been reported.
+    /// The latest error that has not been reported.
     error: Option<String>,
     /// The number of uploads that wait for room in the store.
     blocked: usize,
@@ -53,7 +53,8 @@ struct UploadErrors {
 struct Server {
     /// The command that has not been answered yet.
     pending: Option<Command>,
-    /// A barrier from another slot can arrive before the command, so lanes may add to this at any time.
+    /// The lanes' saved state. A barrier from another slot can arrive before the command, so lanes may add to this at
+    /// any time.
     saving: Saving,
     uploads: VecDeque<Upload>,
     /// The latest value of [`Report::Full`].

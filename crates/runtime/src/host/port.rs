@@ -14,7 +14,8 @@ use crate::transport::{Acceptor, Ask, Channel, Hello, Inbound, Session, StateRes
 
 /// The slot's server for its peers. Dropping it aborts the calls in progress.
 pub(super) struct Port {
-    /// User code runs elsewhere: a slow `execute` must not make this slot look dead to its peers.
+    /// The port's own runtime. User code runs elsewhere, so that a slow `execute` cannot make this slot look dead to
+    /// its peers.
     runtime: Option<Runtime>,
     acceptor: Arc<LateAcceptor>,
     security: Security,

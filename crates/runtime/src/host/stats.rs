@@ -16,7 +16,7 @@ pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Tra
     fitting(v1::SlotStats { at_ns: snapshot.at_ns, components, slots_lost, refused, ..v1::SlotStats::default() })
 }
 
-/// A larger message would end the slot's stream to its daemon.
+/// The size limit of a message with metrics. A larger one would end the slot's stream to its daemon.
 const LARGEST: usize = 1 << 20;
 
 /// Shrinks the metrics to fit in a message, by dropping the user-defined ones, or at worst everything but the time.

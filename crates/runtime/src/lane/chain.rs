@@ -81,7 +81,7 @@ pub struct Chain {
     turn: usize,
     /// The node that ran in the last step.
     stepped: usize,
-    /// No node after this one has rows left.
+    /// The last node that may have rows left.
     deepest: usize,
 }
 

@@ -49,7 +49,7 @@ pub struct SinkParts {
 /// A chunk that is not committed yet.
 #[derive(Default)]
 struct Held {
-    /// Adjacent anchors with the same root are merged.
+    /// The anchors of the rows. Adjacent anchors with the same root are merged.
     anchors: Vec<Anchor>,
     rows: usize,
     tracked_rows: u64,

@@ -59,7 +59,7 @@ pub struct SpoutTask<S: Spout> {
     run: SpoutRun,
     /// Roots that failed or timed out since the instance was made.
     failed: u64,
-    /// The number of those roots already recorded as abandoned.
+    /// The number of failed roots that are already recorded as abandoned.
     given_up: u64,
     /// Whether the task is moving to another slot.
     leaves: bool,

@@ -23,7 +23,7 @@ pub struct Destination {
     pub inbox: Arc<Inbox<Batch>>,
     /// The task's index in its lane.
     pub at: u16,
-    /// Whether its lane has other tasks.
+    /// Whether the task's lane has other tasks.
     pub shared: bool,
     /// The task's distance from this slot.
     pub nearness: Nearness,

@@ -129,7 +129,7 @@ pub struct Registry {
     topology: Arc<Checked>,
     clock: Clock,
     user: Vec<UserMetrics>,
-    /// Lanes are added and removed while other threads read.
+    /// The lanes and their totals. The lock lets lanes be added and removed while other threads read.
     tables: RwLock<Tables>,
 }
 

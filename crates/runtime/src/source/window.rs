@@ -48,7 +48,7 @@ struct Entry<T> {
     /// The root of the latest attempt.
     root: u64,
     acked: bool,
-    /// Returned once this entry and all before it are acked.
+    /// The value to return once this entry and all before it are acked.
     end: Option<T>,
 }
 

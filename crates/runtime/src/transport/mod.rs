@@ -289,7 +289,7 @@ pub enum Incoming {
     Acks(AckBatch),
     /// A notice of a lost slot. Received on the ack channel.
     Left(Left),
-    /// Received on a lane's channel or on the ack channel.
+    /// Marks the end of a kind of traffic in a migration. Received on a lane's channel or on the ack channel.
     Ended(Ended),
     /// A part of a task's state. Received on the state channel.
     State(Handed),

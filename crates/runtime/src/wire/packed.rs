@@ -13,7 +13,7 @@ use super::reader::Reader;
 use super::{FrameError, limits};
 
 const HEADER: usize = 8;
-/// Smaller frames are not worth compressing.
+/// The smallest frame that is worth compressing.
 const LEAST: usize = 128;
 /// LZ4's maximum compression ratio.
 const MOST_RATIO: usize = 255;

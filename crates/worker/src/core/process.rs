@@ -12,7 +12,7 @@ use super::desired::{DesiredSlot, Program};
 pub struct Identity {
     /// The cluster that last sent instructions to the process.
     pub cluster: ClusterId,
-    /// The cluster epoch of those instructions.
+    /// The cluster epoch of the process's desired state.
     pub epoch: Epoch,
     /// The slot's incarnation.
     pub incarnation: SlotIncarnation,
@@ -135,7 +135,7 @@ pub(super) enum ProcessState {
     Unknown,
     /// The slot has no process.
     Empty {
-        /// The earliest time to start one.
+        /// The earliest time to start a process.
         not_before: Duration,
     },
     /// The slot has a process.

@@ -10,7 +10,7 @@ use squall_types::topology::{Checked, CheckpointStore, Topology};
 use crate::client::submission::Submission;
 use crate::error::{CliError, PipelineError};
 
-/// A larger savepoint is shipped in several attachments. This is the default of the masters' `limits.package`.
+/// The size of the attachments in which a savepoint is shipped. This is the default of the masters' `limits.package`.
 const PIECE_BYTES: u64 = 1 << 30;
 
 /// The savepoint that a topology starts from.

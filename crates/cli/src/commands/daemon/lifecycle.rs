@@ -26,7 +26,7 @@ pub(super) trait Daemon: Sized {
         None
     }
 
-    /// Returns its readiness.
+    /// Returns the daemon's readiness.
     fn readiness(&self) -> Readiness;
 
     /// Waits until it is ready or has stopped.
@@ -41,7 +41,7 @@ pub(super) trait Daemon: Sized {
     /// Moves the daemon's work elsewhere before a shutdown.
     async fn retire(&self) {}
 
-    /// Shuts it down gracefully.
+    /// Shuts the daemon down gracefully.
     async fn end(self) -> Result<(), CliError>;
 }
 

@@ -13,7 +13,7 @@ use super::{COUNTERS, Component, GAUGES, LATENCIES, Topologies};
 
 const NANOS: f64 = 1e9;
 const LATENCY_BUCKETS: [f64; 13] = [1e-6, 1e-5, 1e-4, 0.001, 0.005, 0.01, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0];
-/// User histograms have no unit, so their buckets cover a wide range.
+/// The buckets of user histograms. These have no unit, so the buckets cover a wide range.
 const USER_BUCKETS: [f64; 10] = [1.0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 
 /// A shared handle to the topology metrics.

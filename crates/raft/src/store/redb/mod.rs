@@ -16,7 +16,7 @@ use super::{Batch, Contents, Disk, Entry, HardState, Identity, Log, Snapshot, St
 
 /// Small, frequently written records.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// Snapshots have their own table, because a write to a shared page would copy the whole snapshot.
+/// The table of snapshots. It is separate, because a write to a shared page would copy the whole snapshot.
 const SNAPSHOTS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshots");
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const IDENTITY: &str = "identity";

@@ -3,7 +3,7 @@
 use squall::{Column, DataType, Value};
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-/// A longer value does not widen its column for the other rows.
+/// The greatest width to which a column is padded. A longer value does not widen it for the other rows.
 const MAX_PADDING: usize = 120;
 
 /// The layout of a table.
