@@ -94,8 +94,8 @@ impl Fence {
         }
     }
 
-    /// Records that a slot has no connection to this one. If it has no executors left, its unsent rows are lost and may
-    /// have been failed, so it is not admitted again for them.
+    /// Records that a peer has disconnected from this slot. A peer without executors is then not admitted again,
+    /// because its unsent rows count as lost and may already have been failed.
     pub fn parts_from(&mut self, slot: &SlotId) {
         self.former.remove(slot);
     }

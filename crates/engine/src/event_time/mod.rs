@@ -5,7 +5,7 @@
 //!
 //! A task's watermark also moves for other reasons, such as idleness. That is a guess, which the next row can prove
 //! wrong. The task then *rewinds* its watermark before it emits the row. The *floor* is the watermark that the rows alone
-//! support. A bolt never rewinds below its floor, so it must remember only what it did above it.
+//! support. A bolt never rewinds below its floor, so it needs to remember only the results above the floor.
 
 mod bolt;
 mod lead;

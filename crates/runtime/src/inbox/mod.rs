@@ -367,8 +367,8 @@ impl<T: Message> Inbox<T> {
         self.give_back(rows, bytes, sender, message);
     }
 
-    /// Like `done`, for a message that was only read. Its sender empties it, so that payloads are freed on the core
-    /// that allocated them.
+    /// Like `done`, for a message that was only read. The sender empties the message, so that payloads are freed on the
+    /// core that allocated them.
     pub fn have_read(&self, rows: usize, bytes: usize, mut message: T) {
         let sender = message.sender();
         if bytes > Bound::FULL / 4 || self.lock().spare_bytes + bytes > Bound::FULL {

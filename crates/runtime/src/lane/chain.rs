@@ -228,7 +228,8 @@ impl Chain {
         self.last_ns
     }
 
-    /// Settles the finished batch and returns it. It still has its rows, so that the inbox can release their credit.
+    /// Settles the finished batch and returns it. The batch still has its rows, so that the inbox can release their
+    /// credit.
     pub fn end(&mut self) -> Option<Batch> {
         self.run.heads.settle(&mut self.acks);
         self.acks.touch(self.last_ns);

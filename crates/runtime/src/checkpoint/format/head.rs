@@ -108,7 +108,7 @@ impl Head {
         Self { latest: Some(checkpoint), previous: self.latest.clone(), pinned, at_rest: false, ..self.clone() }
     }
 
-    /// Drops the kept output of the sinks in `manifest`. They commit it before they reach their first barrier.
+    /// Drops the kept output of the sinks in `manifest`. Those sinks commit that output before their first barrier.
     pub(crate) fn without_delivered(mut self, manifest: &Manifest) -> Self {
         for kept in &mut self.kept {
             kept.sinks.retain(|sink| manifest.components.iter().all(|component| component.name != *sink));

@@ -78,7 +78,7 @@ impl Layout {
         Ok(layout)
     }
 
-    /// Adds fields to the stored row unless it has them, and returns their positions.
+    /// Adds any missing fields to the stored row, and returns the positions of all the given fields.
     fn store_all(&mut self, names: impl IntoIterator<Item: AsRef<str>>, input: &Fields) -> Result<Vec<usize>, String> {
         let mut positions = Vec::new();
         for name in names {
