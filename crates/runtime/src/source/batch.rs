@@ -27,7 +27,7 @@ pub struct RecordBatch {
 /// A record that did not become a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Gap {
-    /// The number of rows before it.
+    /// The number of rows before the record.
     pub row: u32,
     pub rejected: bool,
     /// The event time of a skipped record, or [`Timestamp::MIN`].

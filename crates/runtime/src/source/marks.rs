@@ -16,7 +16,7 @@ impl Task {
         self.forwards_late_rows() && self.settings.rewind != Rewind::Never && self.settings.rate.is_none()
     }
 
-    /// Updates the event time. Returns `now_ns` if it resumed a split.
+    /// Updates the event time. Returns the time to wake the task: `now_ns` if a split was resumed, or else `u64::MAX`.
     pub(super) fn update_event_time(&mut self, now_ns: u64) -> u64 {
         let mut wake_ns = u64::MAX;
         // Do not advance the watermark while splits are being assigned, because it could overtake them.
