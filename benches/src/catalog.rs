@@ -159,7 +159,7 @@ fn stored_state() -> [Bench; 7] {
     };
     let beyond_memory = |name, has_checkpoints| {
         Bench::new(name, 0.0, move |_| state::run_beyond_memory(has_checkpoints))
-            .higher("mrows_s", "M rows/s", json!({ "ratio_min": 0.5 }), Value::Null)
+            .higher("random_mrows_s", "M rows/s", json!({ "ratio_min": 0.5 }), Value::Null)
             .lower("peak_over_limit", "times", json!({ "max": 1.0 }), Value::Null)
             .told("peak_mb", "MB")
     };

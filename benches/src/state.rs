@@ -1,7 +1,7 @@
 //! The state store under built-in bolts with UUID keys.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use squall::store::DirectoryStore;
@@ -79,6 +79,8 @@ impl Load {
 struct Events {
     load: Load,
     split: Option<(SplitHandle, u64)>,
+    /// The time at which each key had been emitted once.
+    filled_at: Arc<OnceLock<Instant>>,
 }
 
 impl Source for Events {
@@ -110,6 +112,9 @@ impl Source for Events {
         let at = |row: u64| Value::Timestamp(Timestamp::from_micros(1_700_000_000_000_000 + row as i64));
         (*next..end).for_each(|row| batch.push([self.load.key(row), Value::Int(row as i64 % 1_000), at(row)]));
         *next = end;
+        if end >= self.load.keys {
+            self.filled_at.get_or_init(Instant::now);
+        }
         out.batch(*split, end, batch);
         Ok(Next::More)
     }
@@ -119,7 +124,7 @@ fn failed(error: impl ToString) -> Error {
     Error::Connector(error.to_string())
 }
 
-fn program(job: Job, load: Load, has_checkpoints: bool) -> Result<Program, Error> {
+fn program(job: Job, load: Load, has_checkpoints: bool, filled_at: Arc<OnceLock<Instant>>) -> Result<Program, Error> {
     let columns = [("id", DataType::Text), ("amount", DataType::Int), ("at", DataType::Timestamp)];
     let mut schema = StreamSchema::new(columns.map(|(name, data_type)| Column::new(name, data_type)).into());
     let (mut topology, mut settings) = (TopologyBuilder::new("state"), SourceSettings::default());
@@ -127,9 +132,10 @@ fn program(job: Job, load: Load, has_checkpoints: bool) -> Result<Program, Error
     if job == Job::Join {
         (schema, settings) =
             (schema.with_event_time(2), settings.event_time(EventTime::new("at", Duration::from_secs(1))));
-        topology.source("others", settings.clone(), move || Events { load: Load { rows: 1, ..load }, split: None });
+        let others = move || Events { load: Load { rows: 1, ..load }, split: None, filled_at: Arc::default() };
+        topology.source("others", settings.clone(), others);
     }
-    topology.source("events", settings, move || Events { load, split: None });
+    topology.source("events", settings, move || Events { load, split: None, filled_at: filled_at.clone() });
     let (mut catalog, mut options) = (Catalog::default(), QueryOptions::default());
     catalog.streams.extend(["events", "others"].map(|name| (name.to_owned(), schema.clone())));
     options.parallelism = Some(2);
@@ -151,6 +157,8 @@ fn program(job: Job, load: Load, has_checkpoints: bool) -> Result<Program, Error
 #[derive(Default)]
 struct Run {
     seconds: f64,
+    /// The duration of the random rows.
+    random_seconds: f64,
     cpu_seconds: f64,
     peak_mb: f64,
     checkpoints: f64,
@@ -188,6 +196,7 @@ impl Run {
         let millions = load.rows as f64 / 1e6;
         figures([
             ("mrows_s", millions / self.seconds),
+            ("random_mrows_s", (load.rows - load.keys) as f64 / 1e6 / self.random_seconds),
             ("cpu_s_per_m", self.cpu_seconds / millions),
             ("checkpoints_s", self.checkpoints / self.seconds),
             ("pause_ms", self.longest_pause.as_secs_f64() * 1e3),
@@ -201,7 +210,8 @@ impl Run {
 
 /// Runs a job to the end of its input. With a folder, it resumes from there and takes a checkpoint each second.
 fn run(job: Job, load: Load, folder: Option<&Path>) -> Result<Run, Error> {
-    let (program, mut run) = (program(job, load, folder.is_some())?, Run::default());
+    let filled_at = Arc::<OnceLock<Instant>>::default();
+    let (program, mut run) = (program(job, load, folder.is_some(), filled_at.clone())?, Run::default());
     let (began, cpu_before) = (Instant::now(), cpu_seconds()?);
     let (last, ended) = match folder {
         Some(folder) => block_on(run.with_checkpoints(program, folder))?,
@@ -217,6 +227,7 @@ fn run(job: Job, load: Load, folder: Option<&Path>) -> Result<Run, Error> {
     }
     Ok(Run {
         seconds: (ended - began).as_secs_f64(),
+        random_seconds: (ended - filled_at.get().copied().unwrap_or(began)).as_secs_f64(),
         cpu_seconds: run.cpu_seconds - cpu_before,
         uploaded_bytes: counter("state_uploaded_bytes"),
         memory_bytes: gauge("state_memory_bytes"),
@@ -238,8 +249,8 @@ fn many_keys() -> Result<u64, Error> {
 
 /// Returns the budget in bytes of the runs beyond memory.
 fn small_budget(keys: u64) -> Result<u64, Error> {
-    // A key takes about 60 bytes in a file.
-    let Ok(text) = std::env::var(MEMORY_VARIABLE) else { return Ok(keys * 6) };
+    // A key takes more than 70 bytes in memory.
+    let Ok(text) = std::env::var(MEMORY_VARIABLE) else { return Ok(keys * 7) };
     let mebibytes = text.parse::<u32>().map_err(|_| Error::Shape("SQUALL_BENCH_MEMORY_MIB must be a whole number"))?;
     Ok(u64::from(mebibytes) << 20)
 }
@@ -305,7 +316,11 @@ pub fn run_beyond_memory(has_checkpoints: bool) -> Result<Figures, Error> {
     // A small budget turns off huge pages for the whole process, which would slow the baseline down.
     #[cfg(target_os = "linux")]
     rustix::thread::disable_transparent_huge_pages(false).map_err(|error| Error::System("huge pages", error.into()))?;
-    let mut report = compared(limited.rates(load), measure(load)?.rates(load));
-    report.extend(figures([("peak_over_limit", limited.peak_mb / (small.memory as f64 * 1.5 / 1e6 + 100.0))]));
+    let unlimited = measure(load)?;
+    let mut report = compared(limited.rates(load), unlimited.rates(load));
+    report.extend(figures([
+        ("peak_over_limit", limited.peak_mb / (small.memory as f64 * 1.5 / 1e6 + 100.0)),
+        ("state_over_budget", unlimited.memory_bytes / small.memory as f64),
+    ]));
     Ok(report)
 }
