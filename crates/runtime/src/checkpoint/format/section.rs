@@ -20,6 +20,8 @@ const MAGIC: [u8; 4] = *b"SQCP";
 pub(super) const PART_BYTES: usize = 1 << 20;
 /// A last part up to this size is kept in the manifest, so that a task with little state writes no file.
 pub(super) const INLINE_BYTES: usize = 8 << 10;
+/// The size of the sample that shows whether a part is worth compressing.
+const SAMPLE_BYTES: usize = 16 << 10;
 const RECORD_HEADER_BYTES: usize = 10;
 /// The number of parts that are read or written at once.
 pub(super) const CONCURRENT_PARTS: usize = 4;
@@ -130,10 +132,22 @@ impl Part {
 
     /// Compresses the part, and returns the name and the content of its file.
     pub(crate) fn into_file(self) -> (String, Bytes) {
-        let block = lz4_flex::block::compress(&self.data);
+        let block = compress(&self.data);
         drop(self.data);
         (self.name, envelope::seal_as(self.format, MAGIC, &block).into())
     }
+}
+
+/// Returns an LZ4 block. Large data is only compressed if a sample shrinks by a third, because random keys cost much
+/// CPU time and save little space.
+fn compress(data: &[u8]) -> Vec<u8> {
+    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * 2 / 3;
+    if data.len() < 16 * SAMPLE_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
+        return lz4_flex::block::compress(data);
+    }
+    // A single run of literals. Its length is 15 plus the sum of the bytes after the token.
+    let rest = data.len() - 15;
+    [&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8], data].concat()
 }
 
 impl std::fmt::Debug for Part {
@@ -300,5 +314,21 @@ async fn load(store: &dyn Store, piece: &Piece) -> Result<Bytes, StoreError> {
     match piece {
         Piece::File(part) => part.decode(&part.fetch(store).await?),
         Piece::Inline(text) => BASE64.decode(text).map(Bytes::from).map_err(|_| damaged("the manifest is damaged")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_part_is_compressed_only_if_it_shrinks_and_is_a_valid_block_either_way() {
+        let random: Vec<_> = (0..40_000_u64).flat_map(|number| xxh3_64(&number.to_le_bytes()).to_le_bytes()).collect();
+        for data in [&random[..], &random[..15 + 255 * 1_100]] {
+            let block = compress(data);
+            assert!(block.ends_with(data));
+            assert!(lz4_flex::block::decompress(&block, data.len()).unwrap() == data);
+        }
+        assert!(compress(&vec![7; PART_BYTES]).len() < PART_BYTES / 100);
     }
 }
