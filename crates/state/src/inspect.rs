@@ -3,7 +3,7 @@
 use squall_types::{KeyGroup, Timestamp, Value};
 
 use crate::error::Result;
-use crate::key::{read_int, write_key, write_value};
+use crate::key::{read_int, write_key, write_values};
 use crate::store::Store;
 use crate::tree::expiry::{Kind, TIME_BYTES, is_expired, table_id};
 
@@ -23,7 +23,7 @@ impl Store {
     /// Fails if a file cannot be read.
     pub fn inspect(&self, table: &str, group: KeyGroup, key: &[Value], limit: usize) -> Result<Vec<Item>> {
         let (mut items, mut prefix, mut encoded) = (Vec::new(), Vec::new(), Vec::new());
-        key.iter().for_each(|value| write_value(&mut encoded, value));
+        write_values(&mut encoded, key);
         for kind in [Kind::Value, Kind::Map, Kind::Timers] {
             write_key(&mut prefix, group.get(), table_id(table, kind), if kind == Kind::Timers { &[] } else { key });
             self.tree.scan(&prefix, None, &mut |stored, value| {

@@ -7,6 +7,8 @@
 //!
 //! Numbers are big-endian, with the sign bit flipped. Text and bytes end in `00 00`, and escape a zero as `00 FF`. No
 //! encoded value is a prefix of another, so inverting its bytes reverses its order.
+//!
+//! Only sort keys need the order of their values. In the key itself, text that is a lowercase UUID takes 16 bytes.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -37,6 +39,22 @@ const BYTES: u8 = 6;
 const TIMESTAMP: u8 = 7;
 const LIST: u8 = 8;
 const MAP: u8 = 9;
+const UUID: u8 = 10;
+
+/// The position in a UUID's text of the two digits of each byte.
+const UUID_DIGITS: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
+const UUID_HYPHENS: [usize; 4] = [8, 13, 18, 23];
+const UUID_TEXT_BYTES: usize = 36;
+const HEX_DIGITS: [u8; 16] = *b"0123456789abcdef";
+/// The value of each digit, and 0xff for other bytes.
+static HEX_VALUES: [u8; 256] = {
+    let (mut values, mut value) = ([0xff; 256], 0);
+    while value < HEX_DIGITS.len() {
+        values[HEX_DIGITS[value] as usize] = value as u8;
+        value += 1;
+    }
+    values
+};
 
 /// Returns the prefix of a table's keys in one key group.
 #[inline]
@@ -50,7 +68,7 @@ pub(crate) fn write_key(out: &mut Vec<u8>, group: u16, table: u32, key: &[Value]
     out.clear();
     out.extend_from_slice(&header(group, table));
     out.push(0);
-    key.iter().for_each(|value| write_value(out, value));
+    write_values(out, key);
     let length = out.len() - HEADER - 1;
     if length < 0x80 {
         out[HEADER] = length as u8;
@@ -59,6 +77,56 @@ pub(crate) fn write_key(out: &mut Vec<u8>, group: u16, table: u32, key: &[Value]
         write_length(&mut encoded, length);
         out.splice(HEADER..=HEADER, encoded);
     }
+}
+
+/// Appends the values of a key.
+pub(crate) fn write_values(out: &mut Vec<u8>, key: &[Value]) {
+    for value in key {
+        if let Value::Str(text) = value
+            && let Some(uuid) = pack_uuid(text.as_bytes())
+        {
+            out.push(UUID);
+            out.extend_from_slice(&uuid);
+        } else {
+            write_value(out, value);
+        }
+    }
+}
+
+fn pack_uuid(text: &[u8]) -> Option<[u8; 16]> {
+    let text: &[u8; UUID_TEXT_BYTES] = text.try_into().ok()?;
+    let (mut uuid, mut bits) = ([0; 16], 0);
+    for (byte, at) in uuid.iter_mut().zip(UUID_DIGITS) {
+        let (high, low) = (HEX_VALUES[usize::from(text[at])], HEX_VALUES[usize::from(text[at + 1])]);
+        *byte = (high << 4) | low;
+        bits |= high | low;
+    }
+    (bits < 16 && UUID_HYPHENS.iter().all(|at| text[*at] == b'-')).then_some(uuid)
+}
+
+fn unpack_uuid(uuid: &[u8]) -> [u8; UUID_TEXT_BYTES] {
+    let mut text = [b'-'; UUID_TEXT_BYTES];
+    for (byte, at) in uuid.iter().zip(UUID_DIGITS) {
+        text[at] = HEX_DIGITS[usize::from(byte >> 4)];
+        text[at + 1] = HEX_DIGITS[usize::from(byte & 15)];
+    }
+    text
+}
+
+/// Compares two stored keys. Most differ in their first 16 bytes, which needs no call of `memcmp`.
+#[inline]
+pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    let prefix = |key: &[u8]| key.first_chunk().copied().map(u128::from_be_bytes);
+    match (prefix(one), prefix(other)) {
+        (Some(one), Some(other)) if one != other => one.cmp(&other),
+        _ => one.cmp(other),
+    }
+}
+
+/// Returns the length of the prefix that two keys share.
+#[inline]
+pub(crate) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
 
 /// Returns the key group of a stored key, or of a prefix of one.
@@ -92,6 +160,7 @@ pub(crate) fn read_values(bytes: &[u8]) -> Option<Vec<Value>> {
     Some(values)
 }
 
+#[inline]
 pub(crate) fn write_length(out: &mut Vec<u8>, mut length: usize) {
     while length >= 0x80 {
         out.push(length as u8 | 0x80);
@@ -102,6 +171,16 @@ pub(crate) fn write_length(out: &mut Vec<u8>, mut length: usize) {
 
 #[inline]
 pub(crate) fn read_length(bytes: &mut &[u8]) -> Option<usize> {
+    let (first, rest) = bytes.split_first()?;
+    if *first >= 0x80 {
+        return read_long_length(bytes);
+    }
+    *bytes = rest;
+    Some(usize::from(*first))
+}
+
+#[inline(never)]
+fn read_long_length(bytes: &mut &[u8]) -> Option<usize> {
     let (mut length, mut shift) = (0, 0);
     loop {
         let byte = *bytes.split_off_first()?;
@@ -113,6 +192,7 @@ pub(crate) fn read_length(bytes: &mut &[u8]) -> Option<usize> {
     }
 }
 
+#[inline]
 pub(crate) fn write_slice(out: &mut Vec<u8>, bytes: &[u8]) {
     write_length(out, bytes.len());
     out.extend_from_slice(bytes);
@@ -151,7 +231,7 @@ fn write_float(out: &mut Vec<u8>, number: f64, side: Ordering) {
     out.push((side as i8 + 1).cast_unsigned());
 }
 
-pub(crate) fn write_value(out: &mut Vec<u8>, value: &Value) {
+fn write_value(out: &mut Vec<u8>, value: &Value) {
     match value {
         Value::Null => out.push(NULL),
         Value::Bool(truth) => out.extend([BOOL, u8::from(*truth)]),
@@ -280,6 +360,7 @@ impl SortKeyReader<'_> {
                 _ => self.bytes.split_off(..32).and_then(|_| self.value())?,
             },
             TEXT => std::str::from_utf8(&self.escaped()?).ok()?.into(),
+            UUID => std::str::from_utf8(&unpack_uuid(self.bytes.split_off(..16)?)).ok()?.into(),
             BYTES => Value::Bytes(self.escaped()?.as_slice().into()),
             TIMESTAMP => Value::Timestamp(Timestamp::from_micros(self.int()?)),
             LIST => Value::List(self.items()?.into()),
@@ -329,5 +410,27 @@ impl SortKeyReader<'_> {
             items.push(self.value()?);
         }
         self.byte().map(|_| items)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lowercase_uuid_is_packed_and_every_key_is_read_back() {
+        let texts = [
+            ("0123abcd-4567-89ef-fedc-ba9876543210", true),
+            ("0123ABCD-4567-89ef-fedc-ba9876543210", false),
+            ("0123abcd-4567-89ef-fedc-ba987654321g", false),
+            ("0123abcd-4567-89ef-fedc_ba9876543210", false),
+            ("0123abcd-4567-89ef-fedc-ba98765432100", false),
+        ];
+        for (text, is_packed) in texts {
+            let (key, mut stored) = (vec![Value::from(text), Value::Int(7)], Vec::new());
+            write_key(&mut stored, 1, 2, &key);
+            assert_eq!(stored.len() < text.len(), is_packed, "{text}");
+            assert_eq!(key_of(&stored), Some(key));
+        }
     }
 }

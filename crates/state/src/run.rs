@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::error::{Result, StoredError};
-use crate::key::{Key, group_of, read_length, read_slice};
+use crate::key::{Key, group_of, read_length, read_slice, shared_bytes};
 use crate::segment::Segment;
 
 /// A merge reads about this much of each run at once.
@@ -108,9 +108,32 @@ impl<'a> Cursor<'a> {
             Self { run, segment, block, read_bytes, data, next: 0, key, value, is_valid: true, has_read_disk };
         cursor.advance()?;
         while cursor.is_valid && cursor.key.as_slice() < from {
+            cursor.skip_below(from).ok_or_else(StoredError::damaged)?;
             cursor.advance()?;
         }
         Ok(cursor)
+    }
+
+    /// Skips the loaded entries below `target` without assembling their keys. The current key must be below it, and
+    /// [`advance`](Self::advance) must follow.
+    fn skip_below(&mut self, target: &[u8]) -> Option<()> {
+        let (mut matched, mut rest) = (shared_bytes(&self.key, target), &self.data[self.next..]);
+        while !rest.is_empty() {
+            let (shared, suffix) = (read_length(&mut rest)?, read_slice(&mut rest)?);
+            // A longer prefix includes the byte by which the previous key is below the target.
+            if shared <= matched {
+                let more = shared_bytes(suffix, &target[shared..]);
+                matched = shared + more;
+                if suffix.get(more) >= target.get(matched) {
+                    self.key = Key::from_slice(&target[..shared]);
+                    break;
+                }
+            }
+            let length = read_length(&mut rest)?;
+            rest = rest.get(length.saturating_sub(1)..)?;
+            self.next = self.data.len() - rest.len();
+        }
+        Some(())
     }
 
     /// Returns the current key, or `None` at the end.

@@ -9,7 +9,7 @@ use squall_engine::state::TimeDomain;
 use squall_types::Value;
 
 use crate::error::{Result, StoredError};
-use crate::key::{HEADER, Key, group_of, read_int, read_values, table_of, write_int, write_key, write_value};
+use crate::key::{HEADER, Key, group_of, read_int, read_values, table_of, write_int, write_key, write_values};
 use crate::tree::Tree;
 
 /// The number of a group's timers that are loaded at once. Up to twice as many stay in memory.
@@ -142,7 +142,7 @@ impl Queue {
         self.load(tree)?;
         write_key(&mut self.key, number, self.table, &[]);
         write_int(&mut self.key, at);
-        key.iter().for_each(|value| write_value(&mut self.key, value));
+        write_values(&mut self.key, key);
         let (key, group) = (self.key.as_slice(), self.groups.entry(number).or_default());
         if group.rest.as_ref().is_some_and(|rest| rest.as_slice() <= key) {
             return tree.put(key, is_set.then_some(&[]), 0);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::index::{Index, checksum, filter_hash};
 use super::{Data, Local, Segment, SegmentInfo};
 use crate::error::{Result, StoredError};
-use crate::key::{HEADER, group_of, partition_of, table_of, write_length, write_slice};
+use crate::key::{HEADER, group_of, partition_of, shared_bytes, table_of, write_length, write_slice};
 use crate::pool::{Pool, Reservation};
 
 /// A lookup scans one block, so blocks are small.
@@ -85,7 +85,7 @@ impl SegmentWriter {
 
     /// Appends an entry, or a tombstone if `value` is `None`.
     pub fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> Result {
-        let common = self.previous.iter().zip(key).take_while(|(a, b)| a == b).count();
+        let common = shared_bytes(&self.previous, key);
         let mut shared = common;
         if self.block.is_empty() {
             // The separator includes the key group, which describes the segment.

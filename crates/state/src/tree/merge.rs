@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::batch::{Batch, Entries};
 use super::expiry::{Horizons, Kind, is_counted, is_expired};
 use crate::error::{Result, StoredError};
-use crate::key::{Key, group_of, table_of};
+use crate::key::{Key, compare, group_of, table_of};
 use crate::pool::Pool;
 use crate::run::{Cursor, Run};
 use crate::segment::SegmentWriter;
@@ -99,7 +99,7 @@ pub(super) fn merge(sources: &mut [Source<'_>], visit: Visit<'_>) -> Result {
     loop {
         let mut key: Option<&[u8]> = None;
         for (number, own) in sources.iter().enumerate().filter_map(|(number, source)| Some((number, source.key()?))) {
-            let order = key.map_or(std::cmp::Ordering::Less, |key| own.cmp(key));
+            let order = key.map_or(std::cmp::Ordering::Less, |key| compare(own, key));
             if order.is_lt() {
                 key = Some(own);
                 lowest.clear();
