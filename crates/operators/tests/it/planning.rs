@@ -45,6 +45,7 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT k, n FROM a GROUP BY k", "n", "must be in GROUP BY"),
     ("SELECT k FROM a GROUP BY 2", "2", "position"),
     ("SELECT k, count(*) FROM @ GROUP BY k", "TUMBLE", "must group by"),
+    ("SELECT count(*) FROM @ GROUP BY window_start, ROLLUP (window_end)", "window_start", "grouping sets"),
     (
         "SELECT min(window_end) FROM SESSION(a, at, '1s') GROUP BY window_end",
         "window_end",

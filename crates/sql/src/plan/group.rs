@@ -186,25 +186,40 @@ impl<'a> Planner<'a> {
         let (keys, sets, aggregates, flags) = Default::default();
         let mut groups =
             Groups { input, env, windowing, keys, sets, aggregates, flags, is_distinct: select.distinct.is_some() };
-        let (mut valid, mut by_window) = (true, true);
+        let mut valid = true;
+        // The columns of the aggregated window that each set lists, and the keys that any set lists or only implies.
+        let (mut windows, mut listed, mut unlisted) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for written in self.check(grouping_sets(select.group_by))? {
-            let (mut set, mut has_window) = (Vec::new(), false);
+            let (mut set, mut window) = (Vec::new(), BTreeSet::new());
             for key in written {
                 match self.check(bind_key(key, entries, &mut groups)) {
                     Some(Some(key)) => set.push(groups.add_key(key)),
-                    Some(None) => has_window = true,
+                    Some(None) => _ = window.insert(key.to_string().to_lowercase()),
                     None => valid = false,
                 }
             }
             // A column that identifies the window determines the window's other columns.
             let is_key = |column: &usize| set.iter().any(|key| groups.keys[*key].item.as_column() == Some(*column));
             let implied = rows.window_columns.iter().filter(|(identifying, _)| identifying.iter().any(is_key));
-            let implied: Vec<_> = implied.flat_map(|(_, all)| all.clone()).chain(correlated.iter().copied()).collect();
-            set.extend(implied.into_iter().map(|column| groups.add_key(groups.column_key(column))));
+            let implied: Vec<_> = implied.flat_map(|(_, all)| all.clone()).collect();
+            let implied: Vec<_> = implied.into_iter().map(|column| groups.add_key(groups.column_key(column))).collect();
+            listed.extend(set.iter().copied());
+            unlisted.extend(implied.iter().copied().filter(|key| !set.contains(key)));
+            set.extend(implied);
+            set.extend(correlated.iter().map(|column| groups.add_key(groups.column_key(*column))));
             set.sort_unstable();
             set.dedup();
             groups.sets.push(set);
-            by_window &= has_window;
+            windows.insert(window);
+        }
+        let by_window = windows.iter().all(|window| !window.is_empty());
+        // An omitted key must be null, but a window's columns always have values.
+        if let Some(key) = select.group_by.first()
+            && valid
+            && (by_window && windows.len() > 1 || !listed.is_disjoint(&unlisted))
+        {
+            let message = "grouping sets cannot list only some of the window columns that another set lists";
+            self.report(error(message, key.span()).help("write GROUP BY window_start, window_end, ROLLUP (...)"));
         }
         if let Some(windowing) = windowing.filter(|_| valid && !by_window) {
             let message = "a windowed aggregate must group by window_start, window_end or window_time";
