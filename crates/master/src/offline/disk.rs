@@ -67,10 +67,10 @@ impl OfflineDisk {
     pub(super) fn back_up(&self, offline: &Offline<'_>) -> Result<PathBuf, OfflineError> {
         let log = offline.config.log_file();
         let seconds = offline.env.clock.now().get() / 1_000;
-        let run_blocking = offline.config.data_dir.join(format!("raft.before-recovery-{seconds}.redb"));
-        let copied = std::fs::copy(&log, &run_blocking).and_then(|_| File::open(&run_blocking)?.sync_all());
-        copied.map_err(|source| OfflineError::NotKept { to: run_blocking.clone(), source })?;
-        Ok(run_blocking)
+        let backup = offline.config.data_dir.join(format!("raft.before-recovery-{seconds}.redb"));
+        let copied = std::fs::copy(&log, &backup).and_then(|_| File::open(&backup)?.sync_all());
+        copied.map_err(|source| OfflineError::NotKept { to: backup.clone(), source })?;
+        Ok(backup)
     }
 
     pub(super) fn write(mut self, batch: &Batch) -> Result<(), OfflineError> {
