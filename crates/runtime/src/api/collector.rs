@@ -345,6 +345,13 @@ impl Collector<'_> {
         self.run.is_at_barrier
     }
 
+    /// Returns `true` in the periodic [`flush`](super::Bolt::flush) of a busy task. The bolt may then keep its rows,
+    /// because another `flush` follows before the task waits, passes a watermark or a barrier, or moves.
+    #[doc(hidden)]
+    pub fn is_busy_flush(&self) -> bool {
+        self.run.is_busy_flush
+    }
+
     /// [At a barrier](Self::is_at_barrier), asks for another `flush` once the output of this one has been sent. A bolt
     /// can then emit more rows than fit in memory.
     pub fn flush_again(&mut self) {

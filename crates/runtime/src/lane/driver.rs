@@ -181,7 +181,9 @@ impl<H: Head> Lane<H> {
             self.tick().await;
             let busy = self.fire_due_timers().await || busy;
             if !busy || self.chain.now_ns() >= self.flushed_ns + FLUSH_NS {
+                self.chain.run.is_busy_flush = busy;
                 self.flush_bolts().await;
+                self.chain.run.is_busy_flush = false;
             }
             if busy { self.yield_if_due().await } else { self.idle().await }
         }

@@ -38,6 +38,8 @@ pub struct Run {
     pub is_at_barrier: bool,
     /// Whether a bolt has more to emit before that barrier.
     pub must_flush_again: bool,
+    /// Whether the current `flush` is the periodic one of a lane that has more input.
+    pub is_busy_flush: bool,
     /// Asks for a checkpoint after a delay. `None` without checkpoints.
     pub request_checkpoint: Option<Box<dyn Fn(std::time::Duration) + Send>>,
     /// The number of outstanding tokens, by node and task index.
@@ -123,6 +125,7 @@ impl Run {
             open_tokens: None,
             is_at_barrier: false,
             must_flush_again: false,
+            is_busy_flush: false,
             request_checkpoint: None,
             kept: BTreeMap::new(),
             held_spouts: Vec::new(),

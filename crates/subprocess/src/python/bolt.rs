@@ -40,6 +40,8 @@ pub(super) struct PythonBolt {
     waiting: Rows,
     /// The number of waiting rows that causes a flush.
     limit: usize,
+    /// Whether a batch has filled since the last `flush`. The waiting rows are then younger than that flush.
+    has_filled: bool,
 }
 
 struct Task {
@@ -82,7 +84,14 @@ impl Rows {
 impl PythonBolt {
     pub fn new(plan: Arc<Plan>, on_error: OnError) -> Self {
         let limit = if plan.spec.mode == "columns" { plan.batch_size } else { 1 };
-        Self { plan, on_error, task: None, waiting: Rows::default(), limit }
+        Self { plan, on_error, task: None, waiting: Rows::default(), limit, has_filled: false }
+    }
+
+    fn process_waiting(&mut self, out: &mut Collector<'_>) -> Result {
+        let rows = std::mem::take(&mut self.waiting);
+        let count = rows.groups.len();
+        self.limit = next_limit(self.limit, count, self.process(rows, out)?).min(self.plan.batch_size);
+        Ok(())
     }
 
     /// Processes all `rows`, acks them, and returns the number of output values. After an error, their tokens fail.
@@ -225,17 +234,17 @@ impl Bolt for PythonBolt {
         self.waiting.tokens.push(out.keep());
         // The other rows of the batch must not inherit this, nor may output that comes from a key's state.
         self.waiting.behind.push(out.take_behind().filter(|_| self.plan.key.is_empty()));
-        if self.waiting.groups.len() < self.limit { Ok(()) } else { self.flush(out) }
+        if self.waiting.groups.len() < self.limit {
+            return Ok(());
+        }
+        self.has_filled = true;
+        self.process_waiting(out)
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        if self.waiting.groups.is_empty() {
-            return Ok(());
-        }
-        let rows = std::mem::take(&mut self.waiting);
-        let count = rows.groups.len();
-        self.limit = next_limit(self.limit, count, self.process(rows, out)?).min(self.plan.batch_size);
-        Ok(())
+        // A model's call can cost as much for a few rows as for a full batch.
+        let may_fill = std::mem::take(&mut self.has_filled) && out.is_busy_flush();
+        if may_fill || self.waiting.groups.is_empty() { Ok(()) } else { self.process_waiting(out) }
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
