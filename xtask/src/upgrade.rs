@@ -33,7 +33,7 @@ pub fn run(from: &str) -> Result<(), Error> {
 
     testing::build_programs()?;
     tools::nextest()?
-        .args(["--package=squall-tests", SHARED_FEATURES, "upgrade::", "the_sdk_of_before"])
+        .args(["--package=squall-tests", SHARED_FEATURES, "upgrade::", "with_an_older_sdk"])
         .args((level < CHECKPOINT_LEVEL).then_some("--filterset=not test(with_checkpoints)"))
         .env("SQUALL_BINARY_OF_BEFORE", folder.join("debug/squall"))
         .env("SQUALL_PROGRAM_OF_BEFORE", folder.join("debug/examples/oracle"))
