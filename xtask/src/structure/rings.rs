@@ -165,7 +165,7 @@ fn is_impure(name: &str) -> bool {
 }
 
 fn unknown(name: &str) -> Finding {
-    let fix = "give it a ring in RINGS (xtask/src/structure/rings.rs) and a row in docs/internals/architecture.md";
+    let fix = "give it a ring in RINGS (xtask/src/structure/rings.rs) and a row in docs/architecture.md";
     Finding::new(name, "this crate has no ring", fix)
 }
 
