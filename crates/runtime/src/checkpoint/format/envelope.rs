@@ -36,7 +36,8 @@ pub(super) fn open<'a>(magic: [u8; 4], bytes: &'a [u8], subject: &str) -> Result
     match parsed.map(|(format, body)| (u16::from_le_bytes(*format), body)) {
         Some((FORMAT | FORMAT_WITH_RUNS, body)) => Ok(body),
         Some((format, _)) => Err(damaged(format_args!(
-            "{subject} has format {format}, but this release reads only up to format {FORMAT_WITH_RUNS}; use a newer release"
+            "{subject} has format {format}, but this release reads only formats {FORMAT} and {FORMAT_WITH_RUNS}; use the \
+             build that wrote it"
         ))),
         None => Err(damaged(format_args!("{subject} is damaged: its checksum does not match"))),
     }

@@ -131,15 +131,19 @@ async fn a_missing_damaged_or_exchanged_part_is_an_error() {
     let name = store.list_files().await.unwrap().remove(0);
     let file = store.get_file(&name).await.unwrap().unwrap();
     let other = manifest.write(&*store).await.unwrap().manifest.parts[0].fetch(&*store).await.unwrap();
-    let mut newer = file[..file.len() - 8].to_vec();
-    newer[4] = 3;
-    newer.extend(xxhash_rust::xxh3::xxh3_64(&newer).to_le_bytes());
+    let with_format = |format: u8| {
+        let mut bytes = file[..file.len() - 8].to_vec();
+        bytes[4] = format;
+        bytes.extend(xxhash_rust::xxh3::xxh3_64(&bytes).to_le_bytes());
+        Bytes::from(bytes)
+    };
     for (content, expected) in [
         (None, "is missing"),
         (Some(Bytes::new()), "is damaged"),
         (Some(file.slice(1..)), "is damaged"),
         (Some(other), "does not match its manifest"),
-        (Some(newer.into()), "has format 3"),
+        (Some(with_format(2)), "has format 2"),
+        (Some(with_format(4)), "has format 4"),
     ] {
         match content {
             Some(content) => store.put_file(&name, content).await.unwrap(),
