@@ -76,6 +76,25 @@ fn guesses_about_the_input_are_reported_with_json_output() {
 }
 
 #[test]
+fn a_query_whose_source_cannot_read_fails() {
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let file = format!(
+        "name = 'feed'\n[source.events]\ntype = 'sse'\nurl = 'http://{}/'\nfields = {{ n = 'int' }}\n\
+         [sink.out]\ntype = 'stdout'\ninput = 'events'\n",
+        server.local_addr().unwrap()
+    );
+    let folder = Folder::with(&[("feed.toml", &file)]);
+    let mut command = sql(&folder, "--with feed.toml", "SELECT count(*) FROM events");
+    let child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    // By its third attempt, the source has reported the failures.
+    (0..3).for_each(|_| drop(server.accept().unwrap()));
+    kill_process(Pid::from_child(&child), Signal::INT).unwrap();
+    let Output { status, stderr, .. } = child.wait_with_output().unwrap();
+    let stderr = String::from_utf8(stderr).unwrap();
+    assert!(status.code() == Some(1) && stderr.contains("could not read its input"), "{status}: {stderr}");
+}
+
+#[test]
 fn a_result_is_printed_as_a_table_json_or_csv() {
     let folder = Folder::with(&[("trips.csv", TRIPS)]);
     let query = BY_PAYMENT.replace("stdin", "'trips.csv'");

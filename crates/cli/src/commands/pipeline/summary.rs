@@ -65,6 +65,13 @@ impl<'a> Summary<'a> {
         self.issues().iter().any(|(_, issue)| issue.code == squall_connectors::INPUT_LOST)
     }
 
+    /// Returns `true` if a source was still retrying a failure, such as an unreachable server, when the run ended.
+    pub fn has_failing_source(&self) -> bool {
+        let is_source = |name: &str| self.outline.components.iter().any(|it| it.role == Role::Spout && it.name == name);
+        let issues = self.issues();
+        issues.iter().any(|(name, issue)| issue.code == squall_types::codes::COMPONENT_PROBLEM && is_source(name))
+    }
+
     /// Returns `true` if the topology has one sink, and no other component had an error.
     pub fn only_the_sink_failed(&self) -> bool {
         let sinks: Vec<_> = self.outline.components.iter().filter(|it| it.role == Role::Sink).collect();

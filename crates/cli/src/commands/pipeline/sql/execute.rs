@@ -73,6 +73,9 @@ impl Executor<'_> {
             _ if summary.has_lost_input() && !results.has_reached_limit() => {
                 "the result leaves out input that disappeared before it was read"
             }
+            _ if summary.has_failing_source() && !is_finished => {
+                "a source could not read its input when the query ended"
+            }
             (_, Some(PipelineError::Rejected { count, .. })) if !results.has_reached_limit() => {
                 return Err(PipelineError::LeftOut(count).into());
             }
