@@ -174,12 +174,16 @@ pub struct Field {
     /// the input lacks the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required: Option<bool>,
+    /// With `false`, a number that is written with a leading zero or plus sign, such as the postal code `01234`, is
+    /// rejected. Types other than numbers ignore the option.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leading_zeros: Option<bool>,
 }
 
 impl Field {
     /// Declares a field that is found by its name.
     pub fn new(kind: FieldType) -> Self {
-        Self { kind, path: Vec::new(), format: None, unit: None, required: None }
+        Self { kind, path: Vec::new(), format: None, unit: None, required: None, leading_zeros: None }
     }
 
     /// Sets the alternative paths. The first that is present and not null wins.

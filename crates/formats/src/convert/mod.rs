@@ -52,6 +52,8 @@ pub(crate) struct Converter {
     pub decimal: Option<char>,
     pub null_values: Vec<String>,
     pub required: bool,
+    /// Whether a number with a leading zero or plus sign is rejected.
+    pub rejects_codes: bool,
     /// The memory that a parsed JSON value may take.
     pub max_memory: usize,
 }
@@ -66,6 +68,7 @@ impl Converter {
             decimal: None,
             null_values: Vec::new(),
             required: false,
+            rejects_codes: false,
             max_memory: MAX_JSON_MEMORY,
         }
     }
@@ -91,7 +94,7 @@ impl Converter {
     #[inline]
     pub fn common_cell(&self, cell: &str, value: &mut Value) -> bool {
         let written = match self.data_type {
-            _ if !self.null_values.is_empty() => None,
+            _ if !self.null_values.is_empty() || (self.rejects_codes && number::is_code(cell)) => None,
             DataType::Float if self.decimal != Some(',') => {
                 number::short_decimal(cell).map(|it| *value = Value::Float(it))
             }
@@ -113,6 +116,11 @@ impl Converter {
                 Err(_) => Err(format!("{} is not base64; declare the field as text", quote(text))),
             },
             _ if trimmed.is_empty() || trimmed.eq_ignore_ascii_case("null") => Ok(Value::Null),
+            _ if self.rejects_codes && number::is_code(trimmed) => Err(format!(
+                "{} starts with a zero or a plus sign, which a number would lose; set `leading_zeros = true`, or \
+                 declare the field as text",
+                quote(text)
+            )),
             DataType::Bool => boolean(trimmed).map(Value::Bool),
             DataType::Int => number::int(trimmed, self.decimal).map(Value::Int),
             DataType::Float => number::float(trimmed, self.decimal).map(Value::Float),
@@ -180,7 +188,10 @@ impl Converter {
     }
 
     fn date(&self, text: &str) -> Result<Timestamp, String> {
-        let time = self.timestamp(text)?;
+        let time = self.timestamp(text).map_err(|reason| match reason.strip_suffix(time::INVALID) {
+            Some(value) => format!("{value}is not a valid date; write it like 2026-03-04, or set the field's `format`"),
+            None => reason,
+        })?;
         if time.micros() % MICROS_PER_DAY == 0 {
             return Ok(time);
         }

@@ -9,6 +9,12 @@ use crate::error::quote;
 /// The largest magnitude below which every integer is exact as a float.
 const EXACT: f64 = 9_007_199_254_740_992.0;
 
+/// Returns `true` for text such as a postal code or a phone number, which would lose characters as a number.
+#[inline]
+pub(crate) fn is_code(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'-', b'0', b'0'..=b'9', ..] | [b'+', ..])
+}
+
 /// Parses an integer. `3.0` and `1e3` are accepted, but nothing is rounded.
 #[inline]
 pub(crate) fn int(text: &str, decimal: Option<char>) -> Result<i64, String> {

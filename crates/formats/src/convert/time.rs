@@ -17,6 +17,9 @@ pub(crate) const YEARS: Range<i64> = -377_705_116_800_000_000..253_402_300_800_0
 /// The calendar repeats after 400 years. jiff's instants end on 9999-12-30, so later times are resolved a cycle early.
 const CYCLE: Duration = Duration::from_secs(146_097 * 86_400);
 
+/// The end of the reason for rejecting text that has no known form.
+pub(super) const INVALID: &str = "is not a valid timestamp; write it as RFC 3339, or set the field's `format`";
+
 /// Unambiguous forms besides ISO 8601 and RFC 2822: Twitter, web server logs, and year-first or named-month dates.
 const FORMATS: [&str; 14] = [
     "%a %b %d %H:%M:%S %z %Y",
@@ -169,7 +172,7 @@ pub(crate) fn any(text: &str, zone: Option<&TimeZone>) -> Result<Timestamp, Stri
         if is_ambiguous_date(text) {
             format!("{} is ambiguous; set the field's `format`, such as \"%d/%m/%Y\" or \"%m/%d/%Y\"", quote(text))
         } else {
-            format!("{} is not a valid timestamp; write it as RFC 3339, or set the field's `format`", quote(text))
+            format!("{} {INVALID}", quote(text))
         }
     })
 }

@@ -198,6 +198,10 @@ fn key(source: SourceOptions<'_>, format: Format, fields: &Fields) -> Result<Opt
 fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pattern: Option<&Pattern>) -> Converter {
     let data_type = DataType::from(field.kind);
     let ready_format = pattern.and_then(Pattern::time_format).filter(|_| data_type == DataType::Timestamp);
+    let is_number = matches!(
+        data_type.item().unwrap_or(data_type),
+        DataType::Int | DataType::Float | DataType::Numeric | DataType::Decimal { .. }
+    );
     Converter {
         data_type,
         format: field.format.clone().or(ready_format.map(str::to_owned)),
@@ -207,6 +211,7 @@ fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pa
         decimal: options.decimal_separator,
         null_values: options.null_values.clone(),
         required: field.required == Some(true),
+        rejects_codes: is_number && field.leading_zeros == Some(false),
         max_memory: MAX_JSON_MEMORY.max((options.max_record_size.0 as usize).saturating_mul(4)),
     }
 }

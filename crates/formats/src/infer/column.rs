@@ -1,6 +1,7 @@
 //! Chooses the type of a field from the values in the sample.
 
-use crate::convert::{number, time};
+use crate::convert::number::{self, is_code};
+use crate::convert::time;
 use crate::error::quote;
 use crate::{Field, FieldType, TimeUnit};
 
@@ -76,7 +77,8 @@ impl Observed {
                 notes.extend(self.reason_for_text(name));
             }
         }
-        Field::new(kind)
+        // A code in the sample makes the field text, so a code beyond the sample must not become a number.
+        Field { leading_zeros: matches!(kind, FieldType::Int | FieldType::Float).then_some(false), ..Field::new(kind) }
     }
 
     /// Explains why a column that looks like numbers or times is text.
@@ -161,11 +163,6 @@ pub(super) fn take_null_markers(columns: &mut [Observed], notes: &mut Vec<String
         null_values.iter().map(|marker| format!("{} is read as null in all fields; see `null_values`", quote(marker))),
     );
     null_values
-}
-
-/// Returns `true` for text such as a postal code or a phone number, which would lose characters as a number.
-fn is_code(text: &str) -> bool {
-    matches!(text.trim_start_matches('-').as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
 }
 
 /// Returns `true` for a number without an exponent that has more digits than a float keeps.

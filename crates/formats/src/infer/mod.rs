@@ -60,7 +60,10 @@ impl Sample {
             let path = source(name, field);
             match fields.iter_mut().find(|(name, field)| source(name, field) == path) {
                 Some((_, known)) if (known.kind, known.unit) == (field.kind, field.unit) => {}
-                Some((_, known)) => (known.kind, known.unit) = (column::widen(known.kind, field.kind), None),
+                Some((_, known)) => {
+                    (known.kind, known.unit) = (column::widen(known.kind, field.kind), None);
+                    known.leading_zeros = known.leading_zeros.filter(|_| known.kind == FieldType::Float);
+                }
                 None => added.push((path, field.clone())),
             }
         }

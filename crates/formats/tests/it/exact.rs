@@ -43,6 +43,7 @@ fn nothing_is_rounded() {
         ("decimal", "\"1,5\"", "decimal_separator"),
         ("decimal(39, 0)", "1", "precision from 1 to 38"),
         ("date", "\"2026-03-04 10:00:00\"", "time of day"),
+        ("date", "\"2026-02-30\"", "\" is not a valid date"),
         ("int[]", "[1, 1.5]", "item 2"),
         ("int[]", "1", "expected a JSON array"),
     ] {

@@ -36,7 +36,7 @@ fn json_is_flattened_and_typed() {
     let sample = r#"[{"n":1,"user":{"screenName":"a"},"at":"2026-01-01 10:00:00","tags":[],"time_us":1779719009132431},
         {"n":1.5,"user":null,"id":"12","big":18446744073709551616}]"#;
     let (options, notes) = inferred("sample", sample, 2);
-    let expected = "{'format':'json','fields':{'n':'float',\
+    let expected = "{'format':'json','fields':{'n':{'type':'float','leading_zeros':false},\
         'user_screen_name':{'type':'text','path':['user.screenName']},\
         'at':'timestamp','tags':'json','time_us':{'type':'timestamp','unit':'us'},'id':'text','big':'text'}}";
     assert_eq!(options, expected);
@@ -57,15 +57,17 @@ fn ambiguous_csv_columns_stay_text() {
 
 #[test]
 fn names_are_ascii_and_distinct() {
-    let expected = "{'format':'csv','fields':{'cafe':{'type':'int','path':['Café']},\
-        'field':{'type':'int','path':['名']},'field_2':{'type':'int','path':['前']}}}";
+    let expected = "{'format':'csv','fields':{'cafe':{'type':'int','path':['Café'],'leading_zeros':false},\
+        'field':{'type':'int','path':['名'],'leading_zeros':false},\
+        'field_2':{'type':'int','path':['前'],'leading_zeros':false}}}";
     assert_eq!(inferred("a.csv", "Café,名,前\n1,2,3\n", 1).0, expected);
     check("Größe,Łódź,Ma\u{308}rz\n1,2,3\n", "groesse,lodz,maerz", &["1,2,3"], "");
 }
 
 #[test]
 fn input_without_a_header_is_recognized() {
-    let expected = "{'format':'csv','fields':{'column_1':'int','column_2':'text'},'columns':['column_1','column_2']}";
+    let expected = "{'format':'csv','fields':{'column_1':{'type':'int','leading_zeros':false},'column_2':'text'},\
+        'columns':['column_1','column_2']}";
     assert_eq!(inferred("a.csv", "1,a\n2,b\n", 2).0, expected);
     assert_eq!(inferred("a.log", "started\nslow, retrying\ndone\n", 3).0, "{'format':'text','fields':{'line':'text'}}");
 }
@@ -177,6 +179,17 @@ fn a_note_names_the_value_that_makes_a_column_of_numbers_text() {
         let (_, _, notes) = result("a.csv", format!("id,price\n{rows}"));
         assert!(notes.contains(&format!("`price` is text because of \"{value}\"")), "{notes}");
     }
+}
+
+#[test]
+fn a_code_beyond_the_sample_is_not_read_as_a_number() {
+    let late = ["01234", " 007", "-01", "+49", "0", "-0", "10"];
+    let csv = format!("n,f\n{}{}", "1,1.5\n".repeat(1_000), late.map(|n| format!("{n},0.5\n")).concat() + "1,01.5\n");
+    let (_, rows, notes) = result("a.csv", csv);
+    assert_eq!(rows[1_000..], ["0,0.5", "0,0.5", "10,0.5"]);
+    assert!(notes.contains("\"01234\" starts with a zero"), "{notes}");
+    let json = "{\"n\":1}\n".repeat(1_000) + "{\"n\":\"01234\"}\n{\"n\":\"1234\"}\n";
+    assert_eq!(result("a.jsonl", json).1[1_000..], ["1234"]);
 }
 
 #[test]

@@ -127,13 +127,15 @@ impl Input {
         self.options.fields = fields;
     }
 
-    /// Changes an int field of a file to float. Returns `false` if there is no such field.
-    pub fn widen(&mut self, name: &str) -> bool {
+    /// Changes the type of a number field of a file. Returns `false` if nothing changes.
+    pub fn widen(&mut self, name: &str, kind: FieldType) -> bool {
         let mut fields = Fields::new();
         for (own, field) in self.options.fields.iter() {
             let mut field = field.clone();
-            if own == name && field.kind == FieldType::Int && matches!(self.origin, Origin::File(_)) {
-                field.kind = FieldType::Float;
+            let is_number = matches!(field.kind, FieldType::Int | FieldType::Float);
+            if own == name && is_number && matches!(self.origin, Origin::File(_)) {
+                field.kind = kind;
+                field.leading_zeros = field.leading_zeros.filter(|_| kind != FieldType::Text);
             }
             fields = fields.with(own, field);
         }

@@ -5,8 +5,9 @@ use std::io::Read;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
-use squall::{Code, Column, Outcome, TopologyBuilder};
+use squall::{Code, Column, DataType, Outcome, TopologyBuilder};
 use squall_connectors::stdio::StdinOptions;
+use squall_formats::FieldType;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
 use squall_sql::stage::SortOrder;
@@ -29,8 +30,11 @@ use crate::problem::{InvalidFile, Problems, Quotable, Span};
 
 /// The name of the topology, and of the query's text in messages.
 const NAME: &str = "query";
-/// The end of the reason for which an int field rejects a number with a fraction.
-const NEEDS_FLOAT: &str = "declare the field as float";
+/// The endings of the reasons for which a number field rejects a fraction or a code, with the types that hold them.
+const WIDENINGS: [(&str, FieldType); 2] = [
+    ("declare the field as float", FieldType::Float),
+    ("`leading_zeros = true`, or declare the field as text", FieldType::Text),
+];
 
 /// Returns problems as an error that quotes `sql`.
 pub(super) fn into_error(sql: &str, problems: Problems) -> InvalidFile {
@@ -324,8 +328,8 @@ impl AdHocQuery {
         Ok(())
     }
 
-    /// Changes a field from int to float if the run rejected one of its values for having a fraction, which the sample
-    /// did not show. Returns the field's name; the query can then be built again.
+    /// Widens a number field to float or text if the run rejected a value that the sample did not predict. Returns a
+    /// note for the user; the query can then be built again.
     ///
     /// # Errors
     /// Fails if the query is invalid with the new type.
@@ -336,13 +340,24 @@ impl AdHocQuery {
         }
         let widened = sources.inputs.iter_mut().find_map(|input| {
             let source = outcome.last.components.iter().find(|it| it.id.as_str() == input.id)?;
-            let reason = source.user.texts.values().find(|text| text.ends_with(NEEDS_FLOAT))?;
-            let (field, _) = reason.strip_prefix("field `")?.split_once('`')?;
-            input.widen(field).then(|| field.to_owned())
+            source.user.texts.values().find_map(|reason| {
+                let (_, kind) = WIDENINGS.into_iter().find(|(ending, _)| reason.ends_with(ending))?;
+                let (field, rest) = reason.strip_prefix("field `")?.split_once("`: ")?;
+                let (cause, _) = rest.rsplit_once("; ")?;
+                input.widen(field, kind).then(|| (field.to_owned(), DataType::from(kind), cause.to_owned()))
+            })
         });
-        if widened.is_some() {
-            self.plan()?;
-        }
-        Ok(widened)
+        let Some((field, kind, cause)) = widened else { return Ok(None) };
+        let note = format!("`{field}` is read as {kind}, because {cause}");
+        self.plan().map_err(|found| {
+            let mut problems = Problems::default();
+            for problem in found.problems() {
+                let explained = problems.general(&problem.message).code(problem.code);
+                explained.span.clone_from(&problem.span);
+                explained.help = Some(format!("{note}; cast it to the type that the query needs"));
+            }
+            into_error(&self.statement.sql, problems)
+        })?;
+        Ok(Some(note))
     }
 }

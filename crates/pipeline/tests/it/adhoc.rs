@@ -163,9 +163,26 @@ fn values_beyond_the_sample_lose_no_rows() {
     folder.write("late.csv", &format!("n,unused\n{}0.5,word\n", "1,2\n".repeat(1_200)));
     let mut query = folder.prepare(&session, "SELECT count(*), sum(n) FROM '@late.csv'");
     let (first, outcome) = run(&mut query, false);
-    assert_eq!((first.as_str(), query.widen_after(&outcome).unwrap().as_deref()), ("1200 1200", Some("n")));
+    assert_eq!(first, "1200 1200");
+    assert!(query.widen_after(&outcome).unwrap().unwrap().starts_with("`n` is read as float"));
     let (second, outcome) = run(&mut query, false);
     assert_eq!((second.as_str(), query.widen_after(&outcome).unwrap()), ("1201 1200.5", None));
+}
+
+#[test]
+fn a_code_beyond_the_sample_makes_its_field_text() {
+    let (folder, session) = (Folder::new(), Session::default());
+    folder.write("zips.csv", &format!("zip,n\n{}01234,1\n", "1234,1\n".repeat(1_200)));
+    let mut query = folder.prepare(&session, "SELECT zip, count(*) FROM '@zips.csv' GROUP BY ALL ORDER BY 2");
+    assert!(query.to_file("saved").unwrap().contains("zip = { type = \"int\", leading_zeros = false }"));
+    let (_, outcome) = run(&mut query, false);
+    assert!(query.widen_after(&outcome).unwrap().unwrap().starts_with("`zip` is read as text"));
+    assert_eq!(run(&mut query, false).0, "01234 1, 1234 1200");
+
+    let mut query = folder.prepare(&session, "SELECT sum(zip) FROM '@zips.csv'");
+    let (_, outcome) = run(&mut query, false);
+    let error = query.widen_after(&outcome).unwrap_err().to_string();
+    assert!(error.contains("because \"01234\" starts with a zero"), "{error}");
 }
 
 const PLANT: &str = r#"

@@ -41,9 +41,7 @@ impl Executor<'_> {
             let attempt = self.attempt(&mut query)?;
             let can_repeat = attempt.outcome.cause == Cause::Finished && !attempt.printer.has_printed();
             match if can_repeat { query.widen_after(&attempt.outcome)? } else { None } {
-                Some(field) => {
-                    self.note(&format!("note: `{field}` has fractions, so the query runs again with it as a float\n"));
-                }
+                Some(note) => self.note(&format!("note: the query runs again; {note}\n")),
                 None => break attempt,
             }
         };
