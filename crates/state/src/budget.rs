@@ -61,6 +61,7 @@ impl Store {
     /// Releases decoded values, evicts encoded ones and writes changes back, as far as the limits require.
     #[cold]
     pub(crate) fn check_budget(&mut self) -> Result {
+        self.flush_inserts()?;
         self.tree.maintain()?;
         // A decoded value keeps its record cached, so the other half leaves records that can be evicted.
         let limit = self.tree.pool.cache_bytes() / 2;
@@ -135,6 +136,7 @@ impl Store {
     /// Writes all cached changes to the tree. The values stay cached.
     pub(crate) fn write_back(&mut self) -> Result {
         self.failure.clone().map_or(Ok(()), Err)?;
+        self.flush_inserts()?;
         self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).try_for_each(|cache| cache.encode_changes())?;
         self.tree.maintain()?;
         self.write_records()?;

@@ -11,6 +11,7 @@
 //! A checkpoint [seals](Store::seal) the first two levels into a new run, and copies the segments that are new.
 
 mod budget;
+mod bulk;
 mod cache;
 mod disk;
 mod error;

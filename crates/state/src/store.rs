@@ -8,6 +8,7 @@ use std::time::Duration;
 use squall_types::{KeyGroup, Timestamp, Value};
 
 use crate::budget::Usage;
+use crate::bulk::Inserts;
 use crate::cache::AnyCache;
 use crate::error::{Result, StoredError};
 use crate::key::{Key, group_of, read_slice, write_key, write_slice};
@@ -75,6 +76,7 @@ pub struct Store {
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
     pub(crate) usage: Usage,
+    pub(crate) inserts: Inserts,
     /// Set once timers could not be read. Some may then have been missed, so the store can no longer be saved.
     pub(crate) failure: Option<StoredError>,
 }
@@ -82,8 +84,8 @@ pub struct Store {
 impl Store {
     /// Creates an empty store. `seed` seeds the hashers of its caches.
     pub fn new(pool: Arc<Pool>, seed: u64) -> Self {
-        let (tables, queues, key, value, usage) = Default::default();
-        Self { tree: Tree::new(pool), tables, queues, seed, key, value, usage, failure: None }
+        let (tables, queues, key, value, usage, inserts) = Default::default();
+        Self { tree: Tree::new(pool), tables, queues, seed, key, value, usage, inserts, failure: None }
     }
 
     /// Returns `true` if a table has been opened.
@@ -193,7 +195,7 @@ impl Store {
         self.queues.iter_mut().for_each(Queue::reset);
     }
 
-    fn expect_uncached_keys(&mut self) {
+    pub(crate) fn expect_uncached_keys(&mut self) {
         let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
         caches.for_each(|cache| cache.records_mut().expect_uncached_keys());
     }
@@ -201,6 +203,7 @@ impl Store {
     /// Returns the current statistics.
     pub fn stats(&self) -> StateStats {
         let (keys, memory, disk) = self.tree.size();
+        let (keys, memory) = (keys + self.inserts.keys, memory + self.inserts.bytes);
         StateStats {
             keys: (keys + self.caches().map(|cache| cache.records().added_keys).sum::<i64>()).max(0).unsigned_abs(),
             memory_bytes: (memory + self.cache_bytes()) as u64,
@@ -213,7 +216,7 @@ impl Store {
 
     /// Returns the key groups that may have entries.
     pub(crate) fn held_groups(&self, groups: u16) -> BTreeSet<u16> {
-        let mut held: BTreeSet<_> = self.caches().flat_map(AnyCache::groups).collect();
+        let mut held: BTreeSet<_> = self.caches().flat_map(AnyCache::groups).chain(self.inserts.groups()).collect();
         let mut next = Some(0u16).filter(|_| !self.tree.is_blank());
         while let Some(from) = next.take() {
             let scanned = self.tree.scan(&from.to_be_bytes(), None, &mut |key, value| {
@@ -255,6 +258,7 @@ impl Store {
 
     /// Replaces the entries of a key group with the result of [`export`](Self::export).
     pub(crate) fn import(&mut self, group: u16, mut bytes: &[u8]) -> Result {
+        self.flush_inserts()?;
         self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).try_for_each(|cache| cache.clear(group))?;
         if !bytes.is_empty() {
             self.expect_uncached_keys();

@@ -118,6 +118,10 @@ impl Task {
                 self.values.get_or_insert_with(out, key, String::new).unwrap().push('x');
                 model.values.entry(number).or_default().push('x');
             }
+            2 if !model.values.contains_key(&number) => {
+                self.values.insert_new(out, key, &text).unwrap();
+                model.values.insert(number, text);
+            }
             2 => {
                 self.values.insert(out, key, text.clone()).unwrap();
                 model.values.insert(number, text);
@@ -229,6 +233,25 @@ fn a_checkpoint_copies_only_changes_and_memory_stays_within_the_budget() {
     (0..200).for_each(|key| task.insert(key * 100, "w".repeat(200)));
     assert!(task.save().1 < full / 33);
     assert_eq!(task.state.stored.stats().keys, 20_000);
+}
+
+#[test]
+fn new_keys_are_loaded_in_any_order_and_listed_in_pages() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut task = Task::new(&pool(40_000, folder.path(), false), 0..GROUPS, &[]);
+    for key in (0..600).map(|number| number * 7 % 600) {
+        task.values.insert_new(&mut (&mut task.state.stored, group_of(key)), &key_of(key), &key.to_string()).unwrap();
+    }
+    assert_eq!((task.state.stored.stats().keys, task.state.held_groups().len()), (600, GROUPS.into()));
+    assert!((0..600).rev().all(|key| task.get(key).unwrap() == Some(key.to_string())));
+
+    let (out, mut keys, mut pages) = (&mut (&mut task.state.stored, group_of(1)), Vec::<Vec<Value>>::new(), 0);
+    while let page @ [_, ..] = &task.values.keys_in_group(out, keys.last().map(Vec::as_slice)).unwrap()[..] {
+        keys.extend_from_slice(page);
+        pages += 1;
+    }
+    keys.sort();
+    assert!(pages > 1 && keys == Vec::from_iter((1..600).step_by(GROUPS.into()).map(key_of)));
 }
 
 #[test]

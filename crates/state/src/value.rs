@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_engine::state::{StateError, StateValue, is_primitive};
 use squall_types::{KeyGroup, Value};
 
-use crate::cache::{Cache, Records, decode};
+use crate::cache::{Cache, Records, decode, encode};
 use crate::error::{Result, StoredError};
 use crate::key::{group_of, header, key_of, table_of, write_key};
 use crate::store::{Scope, Store, Table, keyed};
@@ -40,6 +40,9 @@ impl<V> Copy for ValueState<V> {}
 fn cache<V: StateValue>(table: &mut Table) -> Option<&mut Cache<V>> {
     (table.cache.as_deref_mut()? as &mut dyn Any).downcast_mut()
 }
+
+/// A page of keys ends once their stored form has this size.
+const PAGE_BYTES: usize = if cfg!(test) { 300 } else { 256 << 10 };
 
 const FOREIGN: &str = "a handle is used with the store that created it";
 
@@ -118,6 +121,24 @@ impl<V: StateValue> ValueState<V> {
         Ok(())
     }
 
+    /// Sets the value of a key that has none, without caching it. This is the fastest way to load many keys in a row.
+    ///
+    /// If the key has a value, that is replaced, and the store's count of keys may become too high.
+    #[doc(hidden)]
+    pub fn insert_new(&self, out: &mut impl Scope, key: &[Value], value: &V) -> Result
+    where
+        V: Clone,
+    {
+        let (store, group) = keyed(out)?;
+        let (now_ms, table) = (store.write_time(self.table), &store.tables[self.table]);
+        write_key(&mut store.key, group, table.id, key);
+        if table.cache.as_ref().is_some_and(|cache| cache.records().contains(&store.key)) {
+            return self.insert(out, key, value.clone());
+        }
+        encode(&mut store.value, &table.name, value, now_ms, self.compact)?;
+        store.insert_uncached()
+    }
+
     /// Removes a key, and returns its value.
     pub fn remove(&self, out: &mut impl Scope, key: &[Value]) -> Result<Option<V>> {
         let (cache, slot, now_ms) = self.find(out, key)?;
@@ -145,8 +166,32 @@ impl<V: StateValue> ValueState<V> {
         self.scan(store, group, &mut visit).map(drop)
     }
 
+    /// Returns the next page of the current key group's keys, or none at its end. `after` is the last key of the
+    /// previous page. The keys of expired values may be included.
+    #[doc(hidden)]
+    pub fn keys_in_group(&self, out: &mut impl Scope, after: Option<&[Value]>) -> Result<Vec<Vec<Value>>> {
+        let (store, group) = keyed(out)?;
+        self.write_back(store)?;
+        let id = store.tables[self.table].id;
+        let prefix = header(group, id);
+        let (mut from, mut keys, mut bytes) = (prefix.to_vec(), Vec::new(), 0);
+        if let Some(after) = after {
+            write_key(&mut from, group, id, after);
+        }
+        store.tree.scan(&from, None, &mut |key, value| {
+            let is_inside = key.starts_with(&prefix);
+            if is_inside && value.is_some() && key != from {
+                keys.push(key_of(key).ok_or_else(StoredError::damaged)?);
+                bytes += key.len();
+            }
+            Ok(is_inside && bytes < PAGE_BYTES)
+        })?;
+        Ok(keys)
+    }
+
     /// Makes the table's changes visible to a scan.
     fn write_back(&self, store: &mut Store) -> Result {
+        store.flush_inserts()?;
         if cache::<V>(&mut store.tables[self.table]).expect(FOREIGN).is_dirty() { store.write_back() } else { Ok(()) }
     }
 
