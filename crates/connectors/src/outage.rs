@@ -1,6 +1,7 @@
 //! Reports servers that are down, slow or misconfigured.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use squall::{HealthReporter, SinkError};
@@ -42,6 +43,16 @@ pub(crate) async fn report_if_slow<T>(
     problem: impl Fn() -> String,
     request: impl Future<Output = T>,
 ) -> T {
+    report_if_stalled(health, problem, &AtomicBool::new(false), request).await
+}
+
+/// Like [`report_if_slow`], for a series of requests that sets `has_answer` after each.
+pub(crate) async fn report_if_stalled<T>(
+    health: Option<&HealthReporter>,
+    problem: impl Fn() -> String,
+    has_answer: &AtomicBool,
+    request: impl Future<Output = T>,
+) -> T {
     let Some(health) = health else { return request.await };
     let mut request = pin!(request);
     let mut reported = false;
@@ -52,7 +63,11 @@ pub(crate) async fn report_if_slow<T>(
             }
             return answer;
         }
-        health.problem(&problem());
-        reported = true;
+        if !has_answer.swap(false, Ordering::Relaxed) {
+            health.problem(&problem());
+            reported = true;
+        } else if std::mem::take(&mut reported) {
+            health.clear();
+        }
     }
 }

@@ -19,7 +19,7 @@ use crate::OUTPUT_AHEAD;
 pub(super) type Warn<'a> = &'a dyn Fn(&str);
 
 /// Bytes that continue a file.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Patch {
     pub path: PathBuf,
     inode: u64,
@@ -29,6 +29,9 @@ pub(super) struct Patch {
     pub is_segment: bool,
     /// Whether the bytes complete a file in a folder.
     pub is_last: bool,
+    /// Whether another patch of the same checkpoint follows. Only a commit can tell, so this is not stored.
+    #[serde(skip)]
+    pub has_successor: bool,
 }
 
 impl Patch {
@@ -44,7 +47,20 @@ impl Patch {
             _ => &b"\n"[..],
         };
         let bytes = [prefix, rows].concat();
-        Ok(Self { path: path.to_owned(), inode: metadata.ino(), offset, bytes, is_segment: false, is_last: false })
+        Ok(Self {
+            path: path.to_owned(),
+            inode: metadata.ino(),
+            offset,
+            bytes,
+            is_segment: false,
+            is_last: false,
+            has_successor: false,
+        })
+    }
+
+    /// Returns the patch that appends `rows` after this one, which need not be applied yet.
+    pub fn followed_by(&self, rows: &[u8]) -> Self {
+        Self { path: self.path.clone(), offset: self.end(), bytes: rows.into(), ..*self }
     }
 
     /// Returns the file's length after the patch.
@@ -85,7 +101,9 @@ impl Patch {
         let (length, size) = (metadata.len(), self.bytes.len() as u64);
         let present = length.saturating_sub(self.offset).min(size) as usize;
         if length >= self.offset && was_begun_at(file, self.offset, &self.bytes[..present]).map_err(io)? {
-            self.check_end(&metadata)?;
+            if !self.has_successor {
+                self.check_end(&metadata)?;
+            }
             // Bytes that are present are written too, because after a failed sync they may only be in the page cache.
             file.write_all_at(&self.bytes, self.offset).map_err(io)?;
         } else if length < size || !has_at(file, length - size, &self.bytes).map_err(io)? {

@@ -70,9 +70,14 @@ impl Segments {
             return Err(io::Error::new(ErrorKind::InvalidData, cause));
         }
         patch.is_segment = true;
-        patch.is_last = patch.end() >= self.settings.roll_size || since.elapsed() >= self.settings.roll_interval;
+        patch.is_last = self.is_filled_by(&patch) || since.elapsed() >= self.settings.roll_interval;
         self.is_pending = true;
         Ok(Some(patch))
+    }
+
+    /// Returns `true` if a patch fills its file.
+    pub fn is_filled_by(&self, patch: &Patch) -> bool {
+        patch.end() >= self.settings.roll_size
     }
 
     /// Fails if the folder has output that the restored checkpoint does not cover. Call it before each commit.
@@ -95,6 +100,9 @@ impl Segments {
             return recover(id, patch, warn);
         };
         patch.apply(file, warn)?;
+        if patch.has_successor {
+            return Ok(());
+        }
         (self.is_pending, self.committed) = (false, Some((id.clone(), patch.end())));
         if patch.is_last { self.close().map_err(io) } else { Ok(()) }
     }
@@ -121,7 +129,7 @@ pub(super) fn recover(id: &CommitId, patch: &Patch, warn: Warn<'_>) -> Result<()
         }
         patch.apply(&file, warn)?;
     }
-    finish(path, &marker).map_err(io)
+    if patch.has_successor { Ok(()) } else { finish(path, &marker).map_err(io) }
 }
 
 /// Opens a file under its hidden or its finished name.

@@ -9,7 +9,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{
-    BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError, TopologyBuilder,
+    BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError, StagedParts,
+    TopologyBuilder,
 };
 use squall_formats::{EncodeOptions, Encoder, Format, Size};
 
@@ -159,6 +160,7 @@ impl SinkConnector for FileSinkOptions {
             task: None,
             uses_patches: false,
             buffer: Vec::new(),
+            staged_end: None,
             target: None,
         }))
     }
@@ -185,6 +187,8 @@ struct FileSink {
     uses_patches: bool,
     /// The encoded rows that are neither committed nor in a patch.
     buffer: Vec<u8>,
+    /// An empty patch at the end of those that are staged but not committed.
+    staged_end: Option<Patch>,
     target: Option<Target>,
 }
 
@@ -284,17 +288,29 @@ impl Sink for FileSink {
         if self.uses_patches && !self.buffer.is_empty() {
             self.overwrite().await?;
         }
-        let patch = match &mut self.target {
-            Some(Target::Patched(file)) => Patch::new(&self.options.path, file, &self.header, &self.buffer).map(Some),
-            Some(Target::Segments(segments)) => segments.stage(&self.header, &self.buffer),
+        let patch = match (&mut self.target, &self.staged_end) {
+            (Some(Target::Patched(_)), Some(end)) => Ok(Some(end.followed_by(&self.buffer))),
+            (Some(Target::Patched(file)), None) => {
+                Patch::new(&self.options.path, file, &self.header, &self.buffer).map(Some)
+            }
+            (Some(Target::Segments(segments)), Some(end)) => {
+                let mut patch = end.followed_by(&self.buffer);
+                patch.is_last |= segments.is_filled_by(&patch);
+                Ok(Some(patch))
+            }
+            (Some(Target::Segments(segments)), None) => segments.stage(&self.header, &self.buffer),
             _ => return Ok(None),
         };
         let patch = patch.map_err(|error| io_error(&self.options.path, &error))?;
+        if !self.buffer.is_empty() {
+            self.staged_end = patch.as_ref().map(|patch| patch.followed_by(&[]));
+        }
         self.buffer.clear();
         Ok(patch)
     }
 
     async fn commit(&mut self, id: Option<CommitId>, patch: &Option<Patch>, _: &mut Rejects) -> Result<(), SinkError> {
+        self.staged_end = None;
         if let (Some(id), Some(Target::Segments(segments))) = (&id, &mut self.target) {
             segments.check_not_behind(id, patch.as_ref())?;
         }
@@ -314,6 +330,29 @@ impl Sink for FileSink {
         written.map_err(|error| io_error(&self.options.path, &error))?;
         self.buffer.clear();
         Ok(())
+    }
+
+    fn stages_in_parts(&self) -> bool {
+        true
+    }
+
+    async fn commit_parts(
+        &mut self,
+        id: CommitId,
+        parts: &mut StagedParts<Option<Patch>>,
+        rejects: &mut Rejects,
+    ) -> Result<(), SinkError> {
+        let (mut index, mut end) = (0, None);
+        while let Some(part) = parts.get(index).await? {
+            if let Some(mut patch) = part.clone() {
+                end = Some(patch.followed_by(&[]));
+                patch.has_successor = true;
+                self.commit(Some(id.clone()), &Some(patch), rejects).await?;
+            }
+            index += 1;
+        }
+        // An empty patch checks the end of the file, and finishes the file if that is due.
+        self.commit(Some(id), &end, rejects).await
     }
 
     async fn verify(&mut self, patch: &Option<Patch>) -> Result<(), SinkError> {

@@ -3,6 +3,8 @@
 //! A *segment* is a task's rows between two rolls. It becomes one file in each partition that it touches. Without
 //! checkpoints, each batch is a segment, so a row is acked only when its file is complete. With checkpoints, a segment
 //! grows in memory, and the [`Journal`] keeps its rows durable. A recovery writes the same rows under the same names.
+//!
+//! If a checkpoint's output is staged in parts, each part ends a segment, and the checkpoint alone keeps it durable.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -11,7 +13,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use squall::{
     Batching, BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError,
-    TopologyBuilder,
+    StagedParts, TopologyBuilder,
 };
 use squall_formats::{EncodeOptions, Size};
 
@@ -118,6 +120,25 @@ impl<T: Target> Output<T> {
         result.map_err(|fault| SinkError::retry(fault.message))
     }
 
+    /// Returns the output for staged rows, because an update may have changed the location.
+    fn at(&self, location: &str) -> Self {
+        Self { target: self.target.at(location), health: self.health.clone() }
+    }
+
+    /// Writes the files of a batch, with its segment's rows from the journal. Returns `false` if the journal shows that
+    /// the checkpoint's files are finished.
+    async fn write_segment(
+        &self,
+        marker: &Marker,
+        batch: &Batch,
+        written: &mut BTreeSet<String>,
+    ) -> Result<bool, SinkError> {
+        let journal = Journal { output: self, marker };
+        let Some(mut rows) = journal.load(batch.earlier_entries).await? else { return Ok(false) };
+        journal::append(&mut rows, &batch.rows);
+        self.write_files(&batch.name, &batch.format, &rows, written).await.map(|()| true)
+    }
+
     /// Writes one file for each partition. `written` lets a repeated call skip the files that are complete.
     async fn write_files(
         &self,
@@ -191,12 +212,18 @@ impl<T: Target> ObjectSink<T> {
         Ok(())
     }
 
-    async fn commit_own(&mut self, marker: Marker, batch: Option<&Batch>) -> Result<(), SinkError> {
-        let journal = Journal { output: &self.output, marker: &marker };
+    /// Begins the commit of a checkpoint that this task has staged.
+    async fn begin_own(&mut self, marker: &Marker) -> Result<(), SinkError> {
         if self.marker.is_none() {
-            journal.check_is_new().await?;
+            Journal { output: &self.output, marker }.check_is_new().await?;
         }
         self.marker = Some(marker.clone());
+        Ok(())
+    }
+
+    async fn commit_own(&mut self, marker: Marker, batch: Option<&Batch>) -> Result<(), SinkError> {
+        self.begin_own(&marker).await?;
+        let journal = Journal { output: &self.output, marker: &marker };
         match batch {
             Some(batch) if batch.is_last => self.finish_segment().await,
             Some(batch) if !batch.rows.is_empty() => journal.save(&batch.rows).await,
@@ -209,14 +236,9 @@ impl<T: Target> ObjectSink<T> {
         let Some(batch) = batch else {
             return Journal { output: &self.output, marker }.load(0).await.map(drop);
         };
-        // An update may have changed the location.
-        let output = Output { target: self.output.target.at(&batch.location), health: self.output.health.clone() };
-        let journal = Journal { output: &output, marker };
-        if let Some(mut rows) = journal.load(batch.earlier_entries).await? {
-            journal::append(&mut rows, &batch.rows);
-            output.write_files(&batch.name, &batch.format, &rows, &mut self.written).await?;
-        }
-        journal.mark_done().await
+        let output = self.output.at(&batch.location);
+        output.write_segment(marker, batch, &mut self.written).await?;
+        Journal { output: &output, marker }.mark_done().await
     }
 }
 
@@ -263,7 +285,11 @@ impl<T: Target> Sink for ObjectSink<T> {
     async fn stage(&mut self) -> Result<Option<Batch>, SinkError> {
         let random = getrandom::u64().map_err(SinkError::retry)?;
         let (rows, now) = (self.layout.take(), Instant::now());
-        self.is_pending = true;
+        let is_later_part = std::mem::replace(&mut self.is_pending, true) && self.has_checkpoints;
+        if is_later_part {
+            // The first part and the journal have its rows.
+            self.segment = None;
+        }
         let mut segment = match self.segment.take() {
             Some(segment) => segment,
             None if rows.is_empty() => return Ok(None),
@@ -272,7 +298,7 @@ impl<T: Target> Sink for ObjectSink<T> {
         let (location, format) = (self.output.target.location(), self.layout.format.clone());
         let (name, earlier_entries) = (segment.name.clone(), segment.entries);
         let mut batch = Batch { location, name, format, earlier_entries, rows, is_last: true };
-        if self.has_checkpoints {
+        if self.has_checkpoints && !is_later_part {
             journal::append(&mut segment.rows, &batch.rows);
             segment.entries += usize::from(!batch.rows.is_empty());
             batch.is_last = self.roll.is_due(&segment, now);
@@ -290,6 +316,42 @@ impl<T: Target> Sink for ObjectSink<T> {
         }
         self.is_pending = false;
         self.written.clear();
+        self.pace.committed(Instant::now());
+        Ok(())
+    }
+
+    fn stages_in_parts(&self) -> bool {
+        true
+    }
+
+    async fn commit_parts(
+        &mut self,
+        id: CommitId,
+        parts: &mut StagedParts<Option<Batch>>,
+        _: &mut Rejects,
+    ) -> Result<(), SinkError> {
+        let marker = Marker::new(&id);
+        if self.is_pending {
+            self.begin_own(&marker).await?;
+        }
+        let (mut index, mut output) = (0, None::<Output<T>>);
+        while let Some(part) = parts.get(index).await? {
+            match (part, &output) {
+                (None, _) => {}
+                (Some(it), Some(output)) => {
+                    output.write_files(&it.name, &it.format, &it.rows, &mut BTreeSet::new()).await?;
+                }
+                (Some(first), None) => {
+                    let output = output.insert(self.output.at(&first.location));
+                    if !output.write_segment(&marker, first, &mut BTreeSet::new()).await? {
+                        break;
+                    }
+                }
+            }
+            index += 1;
+        }
+        Journal { output: output.as_ref().unwrap_or(&self.output), marker: &marker }.mark_done().await?;
+        self.is_pending = false;
         self.pace.committed(Instant::now());
         Ok(())
     }

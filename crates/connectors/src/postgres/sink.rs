@@ -1,6 +1,7 @@
 //! The PostgreSQL sink.
 
 use std::borrow::Cow;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
@@ -20,7 +21,7 @@ use super::{check_url, encode, names};
 use crate::columns::{find_column, split_deleted};
 use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::marker::{Marker, StagedRows};
-use crate::outage::{Fault, SLOW, report_if_slow, report_open};
+use crate::outage::{Fault, SLOW, report_if_slow, report_if_stalled, report_open};
 
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -112,6 +113,7 @@ impl SinkConnector for PostgresSinkOptions {
             rows: Vec::new(),
             suspects: 0,
             held_since: None,
+            has_written_part: AtomicBool::new(false),
         }))
     }
 }
@@ -133,6 +135,8 @@ struct PostgresSink {
     suspects: usize,
     /// The time at which the table first failed to take the current batch.
     held_since: Option<Instant>,
+    /// Set after each part of a commit, so that a long commit is not reported as a stalled one.
+    has_written_part: AtomicBool,
 }
 
 struct Session {
@@ -212,7 +216,7 @@ impl PostgresSink {
     ) -> Result<Written, SinkError> {
         let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
         let (mut refused, mut suspects, mut has_suspects) = (Vec::new(), self.suspects, false);
-        let (mut index, mut earlier_rows) = (0, 0);
+        let (mut index, mut earlier_rows, has_parts) = (0, 0, matches!(output, Output::Parts(_)));
         while let Some(staged) = output.part(index).await? {
             let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
             let rows = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some()));
@@ -226,6 +230,12 @@ impl PostgresSink {
                 held @ Written::Held(_) => return Ok(held),
             }
             (index, earlier_rows) = (index + 1, earlier_rows + rows.len());
+            if has_parts {
+                // Each open savepoint takes an entry in the server's lock table.
+                let released = connection.client.batch_execute("RELEASE part").await;
+                released.map_err(|error| SinkError::retry(self.failure(connection, &error)))?;
+                self.has_written_part.store(true, Ordering::Relaxed);
+            }
         }
         Ok(Written::Rows { refused, suspects, has_suspects })
     }
@@ -315,7 +325,8 @@ impl PostgresSink {
         // The session is put back only after a success, so a retry starts with a new connection and a fresh schema.
         let session = self.session.take().filter(|session| !session.connection.client.is_closed());
         let write = Box::pin(self.write_staged(session, marker.as_ref(), &mut staged));
-        let (session, written) = report_if_slow(self.health.as_ref(), || self.slow(), write).await?;
+        let (session, written) =
+            report_if_stalled(self.health.as_ref(), || self.slow(), &self.has_written_part, write).await?;
         let (refused, suspects) = match written {
             Written::Rows { refused, suspects, .. } => (refused, suspects),
             Written::Held(cause) => {

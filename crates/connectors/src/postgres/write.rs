@@ -59,7 +59,7 @@ impl Writer {
         client.batch_execute("ROLLBACK").await
     }
 
-    /// Writes the rows that the server accepts in the open transaction.
+    /// Writes the rows that the server accepts in the open transaction, and leaves the savepoint `part` open.
     ///
     /// `suspects` comes from the previous batch, and `held` is the time for which this one has been held. After an
     /// error the connection must be closed.

@@ -68,8 +68,8 @@ pub trait Sink: Send + 'static {
     /// Returns `true` if a transactional sink holds its staged rows in memory, and implements
     /// [`commit_parts`](Self::commit_parts).
     ///
-    /// While a barrier is delayed, the runtime then calls `stage` whenever the rows take eight times the batch limit in
-    /// bytes, and moves each result to the checkpoint store.
+    /// If a barrier is delayed by three times the batch limit in bytes, the runtime then calls `stage` for those rows
+    /// and for each further batch, and moves the results to the checkpoint store.
     fn stages_in_parts(&self) -> bool {
         false
     }

@@ -12,9 +12,10 @@ use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
 
-/// The size of one part of staged output, in full batches. The lane asks for a checkpoint at half this size, so output
-/// is split into parts only if a barrier is delayed.
-const BATCHES_PER_PART: usize = 8;
+/// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier. That is
+/// more than a task's queues hold, so a barrier that is only behind other rows does not split it. Each further part is
+/// one batch, because encoding and committing a part takes several times its size.
+const BATCHES_BEFORE_PARTS: usize = 3;
 
 /// The output of one checkpoint.
 enum Output<T> {
@@ -128,6 +129,8 @@ impl Driver {
         let (mut open, mut waiting) = (Open::default(), None::<(u64, Output<S::Staged>, Open)>);
         // The last barrier that has arrived, and the parts that precede the next.
         let (mut arrived, mut parts) = (0, None::<PartWriter>);
+        // The size of the rows since the next barrier was announced, or since the last part.
+        let mut late_bytes = 0;
         loop {
             let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
             let message = tokio::select! {
@@ -137,24 +140,24 @@ impl Driver {
             };
             match message {
                 Some(Some(Message::Rows(chunk))) => {
-                    let began = tokio::time::Instant::now();
+                    let (began, announced) = (tokio::time::Instant::now(), participant.progress().barrier);
+                    late_bytes = if announced > arrived { late_bytes + chunk.bytes } else { 0 };
                     self.write(sink, chunk, &mut open).await?;
                     self.publish(&mut open, began.elapsed());
-                    let is_large = open.bytes >= sink.batching().max_bytes.saturating_mul(BATCHES_PER_PART);
-                    let announced = participant.progress().barrier;
-                    if is_large && announced > arrived && sink.stages_in_parts() {
+                    let batches = if parts.is_some() { 1 } else { BATCHES_BEFORE_PARTS };
+                    if late_bytes > sink.batching().max_bytes.saturating_mul(batches) && sink.stages_in_parts() {
                         let (staged, health) = (retry_call!(self, sink.stage()), self.link.health.clone());
                         let create = || {
                             PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
                         };
                         parts.get_or_insert_with(create).push(staged).await.map_err(unsaved)?;
-                        open.bytes = 0;
+                        late_bytes = 0;
                     }
                 }
                 Some(Some(Message::Barrier(checkpoint))) => {
                     let staged = retry_call!(self, sink.stage());
                     let (section, staged) = checkpoints.save::<S>(checkpoint, staged, parts.take()).await?;
-                    (self.link.progress().staged, arrived) = (Some(section), checkpoint);
+                    (self.link.progress().staged, arrived, late_bytes) = (Some(section), checkpoint, 0);
                     self.link.lane.notify();
                     waiting = Some((checkpoint, staged, std::mem::take(&mut open)));
                 }

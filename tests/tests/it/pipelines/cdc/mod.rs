@@ -117,7 +117,7 @@ impl Drop for Run {
 #[test]
 fn tables_are_followed_through_changes_and_failures() {
     let mut server = Postgres::start();
-    let cases: [fn(&Postgres); 11] = [
+    let cases: [fn(&Postgres); 12] = [
         tables::every_type_and_change_arrives,
         tables::setup_errors_name_the_statement_that_fixes_them,
         tables::a_changed_column_stops_the_source,
@@ -128,6 +128,7 @@ fn tables_are_followed_through_changes_and_failures() {
         tables::the_summary_counts_the_rows_of_each_spout,
         tables::a_crash_during_the_snapshot_commits_none_of_it,
         tables::a_snapshot_that_is_staged_in_parts_is_one_transaction,
+        parts::a_snapshot_reaches_files_once_in_parts,
         super::recipes::live_table,
     ];
     let shared = &server;
