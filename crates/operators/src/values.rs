@@ -15,3 +15,18 @@ impl<I: Iterator<Item = Value>> IntoRow for Values<I> {
         row.extend(self.0);
     }
 }
+
+/// A copy of some values, followed by one more.
+pub(crate) struct WithLast<'a>(pub &'a [Value], pub Value);
+
+impl IntoRow for WithLast<'_> {
+    fn fields() -> Option<&'static [&'static str]> {
+        None
+    }
+
+    #[inline]
+    fn write(self, row: &mut RowWriter<'_>) {
+        row.extend(self.0.iter().cloned());
+        row.push(self.1);
+    }
+}

@@ -46,8 +46,6 @@ pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Ti
 #[doc(hidden)]
 pub use squall_engine::state::{decode_value, entry as state_entry};
 pub use squall_runtime::STATE_MEMORY_SETTING;
-#[doc(hidden)]
-pub use squall_runtime::key_of_each_group;
 pub use squall_runtime::live::View;
 #[doc(hidden)]
 pub use squall_runtime::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
@@ -66,6 +64,8 @@ pub use squall_runtime::{
 pub use squall_runtime::{CHANGE, Change, StagedParts};
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+#[doc(hidden)]
+pub use squall_runtime::{Work, key_of_each_group};
 pub use squall_state::Scope;
 pub use squall_state::{MapState, SortKey, SortKeyReader, StoredError, StoredTimers, ValueState};
 pub use squall_types::topology::{CheckpointStore, Checkpoints};

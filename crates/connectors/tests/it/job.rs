@@ -276,7 +276,7 @@ impl Bolt for Upserts {
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> squall::Result {
         let (change, row) = tuple.values().split_last().unwrap();
         match squall::Change::from_value(change).unwrap() {
-            squall::Change::Upsert => out.emit(row),
+            squall::Change::Upsert | squall::Change::Insert => out.emit(row),
             squall::Change::Partial { invalid, .. } => {
                 invalid.iter().for_each(|(column, reason)| out.reject(format!("`{}`: {reason}", self.0[*column])));
             }

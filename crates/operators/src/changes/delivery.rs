@@ -4,17 +4,19 @@
 //! the order in which they arrived. In a topology without barriers no such moment exists, so the bolt stores each key's rows.
 //!
 //! If a barrier is delayed, as by a source's snapshot, the changes move to the state store. The barrier then takes them
-//! out one key group at a time.
+//! out in pieces.
 
 use std::collections::BTreeSet;
+use std::hash::BuildHasher;
 
-use hashbrown::HashMap;
+use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{
     Bolt, BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
     Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
 
 use super::batch::split_weight;
+use super::drain::Drain;
 use super::{UNPREPARED, WEIGHT};
 use crate::values::Values;
 
@@ -26,10 +28,12 @@ pub const OP: &str = "squall.op";
 pub const BEFORE: &str = "squall.before";
 
 /// The bolt asks for a checkpoint when it holds the changes of this many keys.
-const MANY_KEYS: usize = 200_000;
-/// It moves its changes to the state store when they have this many keys, or it has received this many bytes.
-const MAX_KEYS: usize = 2 * MANY_KEYS;
+const MANY_KEYS: usize = 100_000;
+/// It moves its changes to the state store when it has received this many bytes. Each key counts `KEY_BYTES` more.
 const MAX_BYTES: usize = 64 << 20;
+const KEY_BYTES: usize = 160;
+/// It emits about this many bytes of stored changes at a time.
+const EMIT_BYTES: usize = 1 << 20;
 
 /// The form in which a reader gets an updating result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,10 +84,12 @@ pub fn add_delivery<'a>(
         has_barriers: false,
         state: None,
         only: Vec::new(),
-        positions: HashMap::new(),
+        hasher: DefaultHashBuilder::default(),
+        positions: HashTable::new(),
         pending: Vec::new(),
         pending_bytes: 0,
         spilled: BTreeSet::new(),
+        drain: Drain::default(),
         scratch: Vec::new(),
     });
     let inputs = inputs.iter().map(|(from, stream)| (from.as_str(), stream.as_str()));
@@ -101,6 +107,10 @@ fn add(rows: &mut Weighted, row: &[Value], weight: i64) {
     }
 }
 
+fn row_bytes(row: &[Value]) -> usize {
+    size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>()
+}
+
 /// Returns the newest row whose weight has this sign.
 fn newest(rows: &Weighted, sign: i64) -> Option<&[Value]> {
     rows.iter().rfind(|(_, weight)| weight.signum() == sign).map(|(row, _)| row.as_slice())
@@ -115,12 +125,16 @@ struct DeliveryBolt {
     state: Option<(ValueState<Weighted>, StoredTimers)>,
     /// The rows of the empty key, for which there is no keyed state.
     only: Weighted,
-    positions: HashMap<Box<[Value]>, usize>,
+    hasher: DefaultHashBuilder,
+    /// The position of each key in `pending`.
+    positions: HashTable<u32>,
     /// The changes that have not been emitted, by key.
     pending: Vec<(KeyGroup, Box<[Value]>, Weighted)>,
     pending_bytes: usize,
     /// The key groups that have changes in the state store. There are none after a barrier.
     spilled: BTreeSet<u16>,
+    /// The progress in emitting the first of those groups.
+    drain: Drain,
     scratch: Vec<Value>,
 }
 
@@ -181,16 +195,19 @@ impl DeliveryBolt {
         Ok(())
     }
 
-    /// Emits and removes the stored changes of one key group, together with its pending ones.
+    /// Stores the pending changes, and then emits and removes some of the stored ones.
     fn emit_spilled(&mut self, out: &mut Collector<'_>) -> Result {
         self.spill(out)?;
-        let ((state, _), mut keys) = (self.state.ok_or(UNPREPARED)?, Vec::new());
-        let Some(group) = self.spilled.pop_first() else { return Ok(()) };
-        out.set_key_group(KeyGroup::new(group));
-        state.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
-        for key in keys {
-            if let Some(changes) = state.remove(out, &key)?.filter(|changes| !changes.is_empty()) {
-                self.emit_net(&changes, out);
+        let ((state, _), mut bytes) = (self.state.ok_or(UNPREPARED)?, 0);
+        while let Some(group) = self.spilled.first().copied().filter(|_| bytes < EMIT_BYTES) {
+            out.set_key_group(KeyGroup::new(group));
+            match self.drain.next(state, out)? {
+                Some(changes) if changes.is_empty() => bytes += KEY_BYTES,
+                Some(changes) => {
+                    bytes += changes.iter().map(|(row, _)| row_bytes(row)).sum::<usize>();
+                    self.emit_net(&changes, out);
+                }
+                None => _ = self.spilled.remove(&group),
             }
         }
         out.flush_again();
@@ -243,17 +260,21 @@ impl Bolt for DeliveryBolt {
         let (row, weight) = split_weight(tuple.values())?;
         self.scratch.clear();
         self.scratch.extend(self.key.iter().map(|column| row[*column].clone()));
-        let position = self.positions.get(self.scratch.as_slice()).copied().unwrap_or_else(|| {
-            self.positions.insert(self.scratch.as_slice().into(), self.pending.len());
-            self.pending.push((out.key_group(), self.scratch.as_slice().into(), Vec::new()));
-            if self.pending.len() == MANY_KEYS {
+        let Self { hasher, positions, pending, scratch, .. } = self;
+        let hash = hasher.hash_one(scratch.as_slice());
+        let found = positions.find(hash, |position| *pending[*position as usize].1 == **scratch).copied();
+        let position = found.map_or(pending.len(), |position| position as usize);
+        if found.is_none() {
+            pending.push((out.key_group(), scratch.as_slice().into(), Vec::with_capacity(2)));
+            positions.insert_unique(hash, position as u32, |position| hasher.hash_one(&*pending[*position as usize].1));
+            self.pending_bytes += KEY_BYTES;
+            if pending.len() == MANY_KEYS {
                 out.request_checkpoint(std::time::Duration::ZERO);
             }
-            self.pending.len() - 1
-        });
+        }
         add(&mut self.pending[position].2, row, weight);
-        self.pending_bytes += size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>();
-        let is_full = self.pending.len() >= MAX_KEYS || self.pending_bytes >= MAX_BYTES;
+        self.pending_bytes += row_bytes(row);
+        let is_full = self.pending_bytes >= MAX_BYTES;
         if is_full && self.has_barriers && self.delivery != Delivery::Final && self.state.is_some() {
             self.spill(out)?;
         }

@@ -7,6 +7,7 @@ mod arguments;
 mod batch;
 mod current;
 mod delivery;
+mod drain;
 mod exact_sum;
 mod frames;
 mod latest;

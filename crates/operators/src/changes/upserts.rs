@@ -9,14 +9,15 @@ use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
     Bolt, BoltContext, BoltDeclarer, CHANGE, Change, Collector, Declarer, OnError, Result, StreamHandle,
-    TopologyBuilder, Tuple, Value, ValueState,
+    TopologyBuilder, Tuple, Value, ValueState, Work,
 };
 use squall_sql::stage::{VERSION_COLUMNS, VERSIONS};
 
+use super::drain::Drain;
 use super::versions::Versions;
 use super::{CHANGES, UNPREPARED, with_weight};
 use crate::topology::size;
-use crate::values::Values;
+use crate::values::{Values, WithLast};
 
 const NOT_A_CHANGE: &str = "the last field of an updating source must be a change";
 
@@ -85,6 +86,8 @@ pub fn add_upserts<'a>(builder: &'a mut TopologyBuilder, router: &str, table: &U
         rows: None,
         key: Vec::new(),
         moved: None,
+        inserted: Stored { copies: 1, ..Stored::default() },
+        truncation: Drain::default(),
         versions: None,
         records: None,
     });
@@ -119,12 +122,11 @@ impl Bolt for Router {
         };
         let (table, stream) = self.tables.get(index).zip(self.streams.get(index)).ok_or("unknown table")?;
         let row = row.get(..table.columns.len()).ok_or("the row has fewer values than its table has columns")?;
-        if *change != Value::from(Change::Truncate) {
-            out.emit_on(*stream, Values(row.iter().chain([change]).cloned()));
+        if Change::from_value(change) != Some(Change::Truncate) {
+            out.emit_on(*stream, WithLast(row, change.clone()));
             return Ok(());
         }
-        // Each key group is emptied by a row of its own. This reaches every task, keeps the order with other changes,
-        // and lets back-pressure act between groups.
+        // Each key group is emptied by a row of its own. This reaches every task, and keeps the order with other changes.
         for key in squall::key_of_each_group(self.groups, table.identity().len()) {
             out.emit_on(*stream, Values(row.iter().map(|_| Value::Int(key)).chain([change.clone()])));
         }
@@ -158,7 +160,7 @@ impl Stored {
 
     fn emit(&self, weight: i64, out: &mut Collector<'_>) {
         if self.invalid.is_empty() {
-            out.emit(Values(self.row.iter().cloned().chain([Value::Int(weight)])));
+            out.emit(WithLast(&self.row, Value::Int(weight)));
         }
     }
 }
@@ -171,6 +173,9 @@ struct UpsertBolt {
     key: Vec<Value>,
     /// The row that the previous change has moved. The next one is in the same transaction, so no barrier is between.
     moved: Option<Stored>,
+    /// A buffer for the row of an insert.
+    inserted: Stored,
+    truncation: Drain,
     versions: Option<Versions>,
     /// The counter of records, and those that have not been added to it.
     records: Option<(Counter, u64)>,
@@ -208,6 +213,16 @@ impl UpsertBolt {
         Ok(())
     }
 
+    /// Stores the row of a key that has none.
+    fn insert(&mut self, row: &[Value], out: &mut Collector<'_>) -> Result {
+        self.inserted.row.clear();
+        self.inserted.row.extend_from_slice(row);
+        self.rows.ok_or(UNPREPARED)?.insert_new(out, &self.key, &self.inserted)?;
+        self.versions.iter_mut().for_each(|versions| versions.upsert(row, out));
+        out.emit(WithLast(row, Value::Int(1)));
+        Ok(())
+    }
+
     /// Records that a row has no successor.
     fn end_version(&self, old: &Stored, out: &mut Collector<'_>) {
         if let Some(versions) = self.versions.as_ref().filter(|_| old.copies > 0 && old.invalid.is_empty()) {
@@ -227,17 +242,35 @@ impl UpsertBolt {
         Ok(Some(old))
     }
 
-    /// Removes all rows of the current key group.
-    fn truncate(&self, out: &mut Collector<'_>) -> Result {
-        let (rows, mut keys) = (self.rows.ok_or(UNPREPARED)?, Vec::new());
-        rows.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
-        for key in keys {
-            if let Some(old) = rows.remove(out, &key)? {
-                old.emit(-old.copies, out);
-                self.end_version(&old, out);
-            }
+    /// Removes one row of the current key group. Returns `true` if there was none.
+    fn truncate(&mut self, out: &mut Collector<'_>) -> Result<bool> {
+        let Some(old) = self.truncation.next(self.rows.ok_or(UNPREPARED)?, out)? else { return Ok(true) };
+        old.emit(-old.copies, out);
+        self.end_version(&old, out);
+        Ok(false)
+    }
+
+    /// Applies a change. Returns `false` if the call must be repeated, because a truncation is not complete.
+    #[inline]
+    fn apply(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result<bool> {
+        let (change, row) = tuple.values().split_last().ok_or(NOT_A_CHANGE)?;
+        self.key.clear();
+        self.key.extend(self.identity.iter().map(|column| row[*column].clone()));
+        let new = |invalid| Stored { row: row.to_vec(), copies: 1, invalid };
+        let change = Change::from_value(change);
+        if let Some((_, count)) = &mut self.records {
+            *count += u64::from(!matches!(change, Some(Change::Move | Change::Truncate)));
         }
-        Ok(())
+        match change {
+            Some(Change::Insert) if !self.table.key.is_empty() => self.insert(row, out)?,
+            Some(Change::Insert | Change::Upsert) => self.upsert(new(Vec::new()), &[], out)?,
+            Some(Change::Partial { unchanged, invalid }) => self.upsert(new(invalid), &unchanged, out)?,
+            Some(Change::Delete) => drop(self.delete(out)?),
+            Some(Change::Move) => self.moved = self.delete(out)?,
+            Some(Change::Truncate) => return self.truncate(out),
+            _ => return Err(NOT_A_CHANGE.into()),
+        }
+        Ok(true)
     }
 }
 
@@ -263,21 +296,17 @@ impl Bolt for UpsertBolt {
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let (change, row) = tuple.values().split_last().ok_or(NOT_A_CHANGE)?;
-        self.key.clear();
-        self.key.extend(self.identity.iter().map(|column| row[*column].clone()));
-        let new = |invalid| Stored { row: row.to_vec(), copies: 1, invalid };
-        let change = Change::from_value(change);
-        if let Some((_, count)) = &mut self.records {
-            *count += u64::from(!matches!(change, Some(Change::Move | Change::Truncate)));
-        }
-        match change {
-            Some(Change::Upsert) => self.upsert(new(Vec::new()), &[], out),
-            Some(Change::Partial { unchanged, invalid }) => self.upsert(new(invalid), &unchanged, out),
-            Some(Change::Delete) => self.delete(out).map(drop),
-            Some(Change::Move) => self.delete(out).map(|old| self.moved = old),
-            Some(Change::Truncate) => self.truncate(out),
-            _ => Err(NOT_A_CHANGE.into()),
+        while !self.apply(tuple, out)? {}
+        Ok(())
+    }
+
+    /// Lets back-pressure act between the rows of a truncation.
+    fn execute_rows(&mut self, rows: &mut Work<'_>) {
+        while let Some((tuple, out)) = rows.next_row() {
+            match self.apply(&tuple, out) {
+                Ok(false) => rows.repeat(),
+                result => rows.done(result.map(drop)),
+            }
         }
     }
 

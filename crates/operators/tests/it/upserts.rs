@@ -61,6 +61,18 @@ fn deletions_and_truncations_retract_the_stored_rows_across_crashes() {
 }
 
 #[test]
+fn inserted_rows_are_updated_and_truncated_like_others() {
+    let mut changes = Vec::from_iter((0..100).map(|key| change(key, key, Change::Insert)));
+    // This row fills the outputs, so the truncation of its key group pauses.
+    changes.push(change(0, "x".repeat(1 << 20), Change::Upsert));
+    changes.push(change(0, Value::Null, Change::Truncate));
+    changes.extend((0..4).map(|key| change(key, 5, Change::Insert)));
+    changes.extend([change(1, 6, Change::Upsert), change(2, Value::Null, Change::Delete)]);
+    let done = run(&[0], 2, &changes, CompleteOptions::new().crash_at(Duration::from_millis(550)));
+    assert_eq!(table(&done), [(0, 5), (1, 6), (3, 5)]);
+}
+
+#[test]
 fn unchanged_values_come_from_the_previous_row_even_if_the_key_moves() {
     let keep = || Change::Partial { unchanged: vec![1], invalid: Vec::new() };
     let changes = [

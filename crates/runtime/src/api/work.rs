@@ -187,6 +187,15 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Ends a successful call without advancing the cursor. The row is returned again once the outputs have room, so a
+    /// bolt can emit more rows for it than fit in memory.
+    pub fn repeat(&mut self) {
+        let Collector { run, row, .. } = &mut self.collector;
+        if self.tracked {
+            run.end(row.head, row.sum);
+        }
+    }
+
     /// Returns the failed call, if any. All rows before it are done.
     pub fn into_failed(self) -> Option<Failed> {
         self.failed

@@ -31,6 +31,9 @@ pub enum Change {
     Move,
     /// Deletes all rows. The columns are ignored.
     Truncate,
+    /// An upsert of a key that has no row, which is faster to store in bulk. The source must be certain of that, as in
+    /// a snapshot of unique keys that follows a truncation.
+    Insert,
 }
 
 impl Change {
@@ -42,6 +45,7 @@ impl Change {
             Value::Int(1) => Some(Self::Delete),
             Value::Int(2) => Some(Self::Move),
             Value::Int(3) => Some(Self::Truncate),
+            Value::Int(4) => Some(Self::Insert),
             Value::List(entries) => Self::partial(entries),
             _ => None,
         }
@@ -70,6 +74,7 @@ impl From<Change> for Value {
             Change::Delete => Self::Int(1),
             Change::Move => Self::Int(2),
             Change::Truncate => Self::Int(3),
+            Change::Insert => Self::Int(4),
             Change::Partial { unchanged, invalid } => {
                 let unchanged = unchanged.into_iter().map(|column| (column, Self::Null));
                 let invalid = invalid.into_iter().map(|(column, reason)| (column, Self::from(reason)));
@@ -103,7 +108,7 @@ mod tests {
     #[test]
     fn every_change_round_trips_through_a_value() {
         let partial = Change::Partial { unchanged: vec![0, 7], invalid: vec![(2, "too long".to_owned())] };
-        for change in [Change::Upsert, Change::Delete, Change::Move, Change::Truncate, partial] {
+        for change in [Change::Upsert, Change::Delete, Change::Move, Change::Truncate, Change::Insert, partial] {
             assert_eq!(Change::from_value(&change.clone().into()), Some(change));
         }
         assert_eq!(Change::from_value(&Value::Bool(true)), None);

@@ -56,7 +56,7 @@ struct Rows {
 }
 
 impl Rows {
-    /// Adds a row of the spout `index`. Only an upsert reports its unchanged and invalid values.
+    /// Adds a row of the spout `index`. Only an upsert or an insert reports its unchanged and invalid values.
     fn push<'a>(&mut self, index: usize, spout: &Spout, cells: impl Iterator<Item = Cell<'a>>, mut change: Change) {
         let (mut unchanged, mut invalid) = (Vec::new(), Vec::new());
         for (field, (cell, (_, data_type))) in cells.zip(&spout.fields).enumerate() {
@@ -72,7 +72,7 @@ impl Rows {
                 Cell::Null => Value::Null,
             });
         }
-        if !(unchanged.is_empty() && invalid.is_empty()) && change == Change::Upsert {
+        if !(unchanged.is_empty() && invalid.is_empty()) && matches!(change, Change::Upsert | Change::Insert) {
             change = Change::Partial { unchanged, invalid };
         }
         self.row.resize(self.columns, Value::Null);
@@ -116,6 +116,8 @@ pub(super) struct Decoder {
     rows: Rows,
     /// By spout.
     tables: Vec<Published>,
+    /// By spout: whether the rows of a snapshot are certain to have different keys.
+    has_distinct_keys: Vec<bool>,
     /// The readers of the tables that this connection has described, or the reason why they cannot be read.
     relations: BTreeMap<u32, Result<Readers, String>>,
     /// The table that was described last, until the next change. If that change is of another table, this is the
@@ -141,6 +143,7 @@ impl Decoder {
             plan,
             rows,
             tables: Vec::new(),
+            has_distinct_keys: Vec::new(),
             relations: BTreeMap::new(),
             described: None,
             needs_snapshot: false,
@@ -175,6 +178,10 @@ impl Decoder {
 
     /// Prepares for a new connection.
     pub fn connect(&mut self, tables: Vec<Published>) {
+        let is_distinct = |(spout, table): (&Spout, &Published)| {
+            !spout.key.is_empty() && spout.key.iter().all(|at| table.columns[*at].stays_distinct(spout.fields[*at].1))
+        };
+        self.has_distinct_keys = self.plan.spouts.iter().zip(&tables).map(is_distinct).collect();
         (self.tables, self.relations, self.described) = (tables, BTreeMap::new(), None);
     }
 
@@ -189,7 +196,8 @@ impl Decoder {
 
     /// Adds a line of `COPY` for the spout `index`.
     pub fn snapshot_row(&mut self, index: usize, line: &[u8]) {
-        self.rows.push(index, &self.plan.spouts[index], text::copy_cells(line), Change::Upsert);
+        let change = if self.has_distinct_keys[index] { Change::Insert } else { Change::Upsert };
+        self.rows.push(index, &self.plan.spouts[index], text::copy_cells(line), change);
     }
 
     /// Ends a snapshot that has all transactions before `lsn`.

@@ -27,7 +27,7 @@ use super::wire::{Client, Error, NO_PRIVILEGE, literal, number};
 use crate::backoff::jittered;
 use crate::io_thread::Stop;
 use crate::outage::{Fault, SLOW, report_if_slow};
-use crate::postgres::names::{quote, quote_all};
+use crate::postgres::names::quote;
 
 /// The interval at which the server is told the confirmed position.
 const STATUS_EVERY: Duration = Duration::from_millis(500);
@@ -252,10 +252,7 @@ impl Reader {
         self.decoder.begin_snapshot();
         self.link.gauges.in_snapshot.set(1);
         for (index, Published { table, columns, .. }) in tables.iter().enumerate() {
-            let names = quote_all(columns.iter().map(|column| &column.name));
-            client
-                .start_copy(&format!("COPY (SELECT {names} FROM {}) TO STDOUT", table.with_partitions()), b'H')
-                .await?;
+            client.start_copy(&table.copy_statement(columns), b'H').await?;
             self.link.health.clear();
             self.link.logger.info(&format!("loading about {} rows of {}", table.estimated_rows, table.name));
             loop {

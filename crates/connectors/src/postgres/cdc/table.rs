@@ -6,7 +6,7 @@ use super::partitions::{Partitions, full_identity_statement};
 use super::plan::Spout;
 use super::wire::{Client, Error, literal, number};
 use crate::outage::Fault;
-use crate::postgres::names::quote_table;
+use crate::postgres::names::{quote_all, quote_table};
 
 /// The type `varchar`, whose length limit can change without changing a value.
 const VARCHAR: u32 = 1043;
@@ -50,6 +50,12 @@ impl Column {
             (Some(field), Some(own)) => field == DataType::Text || kind(field) == kind(own),
             _ => field == DataType::Text || kind(field) == kind(self.field_type),
         }
+    }
+
+    /// Returns `true` if a field of this type is certain to keep different values of the column apart.
+    pub fn stays_distinct(&self, field: DataType) -> bool {
+        let is_exact = matches!(field, DataType::Int | DataType::Bytes | DataType::Timestamp | DataType::Date);
+        field == DataType::Text || is_exact && field == self.field_type
     }
 }
 
@@ -121,6 +127,18 @@ impl Table {
     /// Returns the table as `FROM` and `LOCK` name it: with its partitions, but without tables that inherit from it.
     pub fn with_partitions(&self) -> String {
         if self.partitions.is_some() { self.name.clone() } else { format!("ONLY {}", self.name) }
+    }
+
+    /// Returns the statement that copies these columns of all rows.
+    pub fn copy_statement(&self, columns: &[Column]) -> String {
+        let names = quote_all(columns.iter().map(|column| &column.name));
+        let is_repeated = |(at, column): (usize, &Column)| columns[..at].iter().any(|it| it.number == column.number);
+        // The server copies a table faster than a query, but only without partitions, and with each column once.
+        if self.partitions.is_some() || columns.iter().enumerate().any(is_repeated) {
+            format!("COPY (SELECT {names} FROM {}) TO STDOUT", self.with_partitions())
+        } else {
+            format!("COPY {} ({names}) TO STDOUT", self.name)
+        }
     }
 
     /// Returns the statements after which changes carry the whole old row.

@@ -58,6 +58,11 @@ pub(super) fn parse(text: &[u8], data_type: DataType) -> Result<Value, String> {
     if text.len() > MAX_VALUE_BYTES {
         return Err(format!("the value is longer than {} MiB", MAX_VALUE_BYTES >> 20));
     }
+    if data_type == DataType::Int
+        && let Some(number) = short_int(text)
+    {
+        return Ok(Value::Int(number));
+    }
     let text = std::str::from_utf8(text).map_err(|_| "the value is not UTF-8")?;
     let common = match data_type {
         DataType::Text => Some(Value::Str(Str::new(text))),
@@ -66,6 +71,13 @@ pub(super) fn parse(text: &[u8], data_type: DataType) -> Result<Value, String> {
         _ => None,
     };
     common.map_or_else(|| parse_other(text, data_type), Ok)
+}
+
+/// Parses up to 18 digits, which cannot overflow.
+#[inline]
+fn short_int(text: &[u8]) -> Option<i64> {
+    let add = |sum: i64, digit: &u8| digit.is_ascii_digit().then(|| sum * 10 + i64::from(digit - b'0'));
+    if (1..=18).contains(&text.len()) { text.iter().try_fold(0, add) } else { None }
 }
 
 fn parse_other(text: &str, data_type: DataType) -> Result<Value, String> {
