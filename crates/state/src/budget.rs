@@ -3,6 +3,7 @@
 use crate::cache::{AnyCache, Records};
 use crate::error::Result;
 use crate::store::{Store, Table};
+use crate::timers::Queue;
 use crate::tree::Batch;
 
 /// The budget is checked whenever the caches have loaded this much, or less if the budget is small.
@@ -40,7 +41,8 @@ impl Store {
     }
 
     pub(crate) fn cache_bytes(&self) -> usize {
-        self.caches().map(|cache| cache.decoded_bytes() + cache.records().bytes).sum()
+        let timers = self.queues.iter().map(Queue::memory_bytes);
+        self.caches().map(|cache| cache.decoded_bytes() + cache.records().bytes).chain(timers).sum()
     }
 
     fn dirty_bytes(&self) -> usize {
@@ -133,11 +135,17 @@ impl Store {
         Ok(())
     }
 
+    /// Writes the timers that are only in memory to the tree.
+    pub(crate) fn save_timers(&mut self) -> Result {
+        self.queues.iter_mut().try_for_each(|queue| queue.save(&mut self.tree))
+    }
+
     /// Writes all cached changes to the tree. The values stay cached.
     pub(crate) fn write_back(&mut self) -> Result {
         self.failure.clone().map_or(Ok(()), Err)?;
         self.flush_inserts()?;
         self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).try_for_each(|cache| cache.encode_changes())?;
+        self.save_timers()?;
         self.tree.maintain()?;
         self.write_records()?;
         self.report();

@@ -217,6 +217,7 @@ impl Store {
     /// Returns the key groups that may have entries.
     pub(crate) fn held_groups(&self, groups: u16) -> BTreeSet<u16> {
         let mut held: BTreeSet<_> = self.caches().flat_map(AnyCache::groups).chain(self.inserts.groups()).collect();
+        held.extend(self.queues.iter().flat_map(Queue::unsaved_groups));
         let mut next = Some(0u16).filter(|_| !self.tree.is_blank());
         while let Some(from) = next.take() {
             let scanned = self.tree.scan(&from.to_be_bytes(), None, &mut |key, value| {
@@ -263,6 +264,7 @@ impl Store {
         if !bytes.is_empty() {
             self.expect_uncached_keys();
         }
+        self.save_timers()?;
         self.queues.iter_mut().for_each(|queue| queue.reset_group(group));
         let mut keys = Vec::new();
         self.scan_group(group, |key, _| keys.push(Key::from_slice(key)))?;

@@ -38,7 +38,7 @@ impl StoredTimers {
         let table = store.open(&timer_table(name, domain), Kind::Timers, None)?;
         let id = store.tables[table].id;
         Ok(Self(store.queues.iter().position(|queue| queue.table == id).unwrap_or_else(|| {
-            store.queues.push(Queue::new(id, domain));
+            store.queues.push(Queue::new(id, domain, store.seed));
             store.queues.len() - 1
         })))
     }

@@ -2,18 +2,25 @@
 //!
 //! A timer is an entry with an empty key and value, whose sort key is its time and its own key. Each key group's timers
 //! are thus stored in order of time, and only its earliest few are in memory.
+//!
+//! A new timer reaches the tree only at the next checkpoint, or when many wait. One that fires earlier costs no write.
+
+mod unsaved;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use squall_engine::state::TimeDomain;
 use squall_types::Value;
 
+use self::unsaved::{TIMER_BYTES, Unsaved};
 use crate::error::{Result, StoredError};
 use crate::key::{HEADER, Key, group_of, read_int, read_values, table_of, write_int, write_key, write_values};
 use crate::tree::Tree;
 
 /// The number of a group's timers that are loaded at once. Up to twice as many stay in memory.
 const BATCH: usize = 16;
+/// The most memory for the timers that are not in the tree. It bounds the pause in which a checkpoint writes them.
+const MAX_UNSAVED_BYTES: usize = TIMER_BYTES * if cfg!(test) { 12 } else { 32 << 10 };
 /// The position of the time in a timer's stored key.
 const TIME_AT: usize = HEADER + 1;
 
@@ -56,20 +63,33 @@ pub(crate) struct Queue {
     stale: Vec<u16>,
     sequence: u64,
     key: Vec<u8>,
+    seed: u64,
+    /// These may repeat timers of the tree. Among equal times the tree's fire first, and remove their copy.
+    unsaved: Unsaved,
 }
 
 impl Queue {
-    pub fn new(table: u32, domain: TimeDomain) -> Self {
-        let (groups, next, stale, key) = Default::default();
-        Self { table, domain, groups, next, is_loaded: false, stale, sequence: 0, key }
+    pub fn new(table: u32, domain: TimeDomain, seed: u64) -> Self {
+        let ((groups, next, stale, key), unsaved) = (Default::default(), Unsaved::new(seed));
+        Self { table, domain, groups, next, is_loaded: false, stale, sequence: 0, key, seed, unsaved }
+    }
+
+    /// Returns the memory of the timers that are not in the tree.
+    pub fn memory_bytes(&self) -> usize {
+        self.unsaved.memory_bytes()
+    }
+
+    /// Returns the key group of each timer that is not in the tree.
+    pub fn unsaved_groups(&self) -> impl Iterator<Item = u16> {
+        self.unsaved.keys().map(group_of)
     }
 
     /// Forgets everything, because the tree has changed.
     pub fn reset(&mut self) {
-        *self = Self::new(self.table, self.domain);
+        *self = Self::new(self.table, self.domain, self.seed);
     }
 
-    /// Forgets one group, because its entries in the tree change.
+    /// Forgets one group, because its entries in the tree change. All timers must have been [saved](Self::save).
     pub fn reset_group(&mut self, number: u16) {
         write_key(&mut self.key, number, self.table, &[]);
         let group = self.groups.entry(number).or_default();
@@ -143,6 +163,29 @@ impl Queue {
         write_key(&mut self.key, number, self.table, &[]);
         write_int(&mut self.key, at);
         write_values(&mut self.key, key);
+        if !is_set {
+            self.unsaved.remove(&self.key);
+            return self.write(tree, number, at, false);
+        }
+        self.unsaved.insert(&self.key, at);
+        let limit = MAX_UNSAVED_BYTES.min(tree.pool.cache_bytes() / 4);
+        if self.unsaved.memory_bytes() > limit { self.save(tree) } else { Ok(()) }
+    }
+
+    /// Writes all timers to the tree.
+    pub fn save(&mut self, tree: &mut Tree) -> Result {
+        while let Some((at, key)) = self.unsaved.first() {
+            self.key.clear();
+            self.key.extend_from_slice(key);
+            self.write(tree, group_of(&self.key), at, true)?;
+            self.unsaved.remove_first();
+        }
+        self.unsaved = Unsaved::new(self.seed);
+        Ok(())
+    }
+
+    /// Adds the timer in `self.key` to the tree, or removes it.
+    fn write(&mut self, tree: &mut Tree, number: u16, at: i64, is_set: bool) -> Result {
         let (key, group) = (self.key.as_slice(), self.groups.entry(number).or_default());
         if group.rest.as_ref().is_some_and(|rest| rest.as_slice() <= key) {
             return tree.put(key, is_set.then_some(&[]), 0);
@@ -176,17 +219,27 @@ impl Queue {
             self.refill(tree, group)?;
             self.stale.pop();
         }
-        Ok(self.next.first().map(|((at, _), _)| *at))
+        let (saved, unsaved) = (self.next.first().map(|((at, _), _)| *at), self.unsaved.first_time());
+        Ok(saved.zip(unsaved).map(|(a, b)| a.min(b)).or(saved).or(unsaved))
     }
 
     /// Removes the timer that [`peek`](Self::peek) found, and returns its group and key.
     pub fn pop(&mut self, tree: &mut Tree) -> Result<Option<(u16, Vec<Value>)>> {
-        let Some(&(_, number)) = self.next.first() else { return Ok(None) };
+        let saved = self.next.first().copied();
+        if let Some((at, stored)) = self.unsaved.first()
+            && saved.is_none_or(|((saved_at, _), _)| at < saved_at)
+        {
+            let popped = (group_of(stored), read_values(&stored[TIME_AT + 8..]).ok_or_else(StoredError::damaged)?);
+            self.unsaved.remove_first();
+            return Ok(Some(popped));
+        }
+        let Some((_, number)) = saved else { return Ok(None) };
         let group = self.groups.entry(number).or_default();
         let Some(position) = group.first() else { return Ok(None) };
         let stored = &group.timers[position].0;
         let key = read_values(&stored[TIME_AT + 8..]).ok_or_else(StoredError::damaged)?;
         tree.put(stored, None, 0)?;
+        self.unsaved.remove(stored);
         group.timers.remove(position);
         self.relist(number);
         Ok(Some((number, key)))
