@@ -1,0 +1,277 @@
+//! The interval join of two streams. A row is kept until the watermark shows that no match can arrive.
+
+mod page;
+mod sides;
+
+use std::iter::repeat_n;
+use std::time::Duration;
+
+use squall::{
+    Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, Scope, StateStore, TimeDomain, Timer,
+    Timestamp, Tuple, Value,
+};
+use squall_sql::stage::IntervalJoin;
+
+use self::page::Page;
+use self::sides::{FullPages, LEFT, OPEN, RIGHT, Sides};
+use crate::decoder::{Decoder, decode};
+use crate::history::{Found, History, Span};
+use crate::keyed::{self, Keyed, Stored, was_passed};
+use crate::legacy;
+use crate::transform::{Transformer, all_hold, event_time};
+
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Sides>, decode::<Page>];
+
+/// Returns the first and the last time of the rows that a row can match.
+fn partners(join: &IntervalJoin, side: usize, time: i64) -> (i64, i64) {
+    if side == LEFT { (time + join.lower, time + join.upper) } else { (time - join.upper, time - join.lower) }
+}
+
+/// Returns the time of the timer at which a row expires.
+fn expiry(join: &IntervalJoin, side: usize, time: i64) -> i64 {
+    partners(join, side, time).1 + 1
+}
+
+/// Converts a key group of release 0.2.0, which kept all rows of a key in one value.
+fn convert(old: &mut StateStore, out: &mut impl Scope, keyed: Keyed<Sides>, pages: MapState<Page>) -> Stored {
+    for (key, legacy::Sides { left, right, timer }) in legacy::take(old, out, legacy::STATE)? {
+        let mut sides = Sides::with_timer(timer);
+        for (side, kept) in [(LEFT, left), (RIGHT, right)] {
+            for legacy::Kept { time, matched, row } in kept {
+                let full = sides.push(side, (time, matched), &row).expect("a decoded row can be encoded");
+                full.iter().try_for_each(|(sort, page)| pages.insert(out, &key, sort, page))?;
+            }
+        }
+        keyed.values().insert(out, &key, sides)?;
+    }
+    legacy::move_timers(old, out, legacy::TIMERS, keyed.timers())
+}
+
+/// The results of the current call.
+#[derive(Default)]
+struct Joined {
+    /// The rows, one after another.
+    values: Vec<Value>,
+    /// For each row, the time and the page of its kept part, and its start in `values`. Rows are emitted in this order.
+    order: Vec<(i64, i64, usize)>,
+    /// The pairs for which a condition has failed, with the reasons.
+    failed: Vec<(Vec<Value>, String)>,
+}
+
+impl Joined {
+    fn clear(&mut self) {
+        self.values.clear();
+        self.order.clear();
+        self.failed.clear();
+    }
+
+    /// Joins a row of `side` with a page of the other side. Returns `true` if it has marked a kept row as matched.
+    fn probe(
+        &mut self,
+        join: &IntervalJoin,
+        (side, time, row): (usize, i64, &[Value]),
+        (number, page): (i64, &mut Page),
+    ) -> Result<bool> {
+        let ((first, last), mut newly_matched) = (partners(join, side, time), Vec::new());
+        for kept in page.rows().filter(|kept| (first..=last).contains(&kept.time)) {
+            let (start, (before, after)) =
+                (self.values.len(), if side == LEFT { (row, &[][..]) } else { (&[][..], row) });
+            self.values.extend_from_slice(before);
+            kept.decode(&mut self.values)?;
+            self.values.extend_from_slice(after);
+            match all_hold(&join.conditions, &self.values[start..]) {
+                Ok(true) => {
+                    self.order.push((kept.time, number, start));
+                    newly_matched.extend((join.outer && side == RIGHT && !kept.matched).then_some(kept.offset));
+                }
+                Ok(false) => self.values.truncate(start),
+                Err(reason) => self.failed.push((self.values.split_off(start), reason)),
+            }
+        }
+        newly_matched.iter().for_each(|offset| page.set_matched(*offset));
+        Ok(!newly_matched.is_empty())
+    }
+
+    /// Adds the left rows of a page that are before `time` and have no match.
+    fn add_unmatched(&mut self, join: &IntervalJoin, time: i64, (number, page): (i64, &Page)) -> Result {
+        for kept in page.rows().filter(|kept| kept.time < time && !kept.matched) {
+            self.order.push((kept.time, number, self.values.len()));
+            kept.decode(&mut self.values)?;
+            self.values.extend(repeat_n(Value::Null, join.right_width));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) struct JoinBolt {
+    transformer: Transformer,
+    keys: usize,
+    join: IntervalJoin,
+    keyed: Keyed<Sides>,
+    pages: Option<MapState<Page>>,
+    /// The times at which a row would have matched one that idleness has expired, and whether that was a left one.
+    history: History<bool>,
+    late: Option<LateRows>,
+    joined: Joined,
+}
+
+impl JoinBolt {
+    pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin, keep_closed: Option<Duration>) -> Self {
+        let (keyed, history) = (Keyed::default(), History::new(keep_closed, join.upper - join.lower));
+        Self { transformer, keys, join, keyed, pages: None, history, late: None, joined: Joined::default() }
+    }
+
+    /// Returns the reason why a row is late, if it is.
+    fn lateness(&mut self, key: &[Value], is_left: bool, time: i64, out: &mut Collector<'_>) -> Stored<Option<String>> {
+        let Some(late) = &mut self.late else { return Ok(None) };
+        if time < late.admit(out).micros() {
+            return Ok(Some(format!("the watermark has passed its event time {}", Timestamp::from_micros(time))));
+        }
+        let may_have_missed = was_passed(out, time)
+            && !matches!(
+                self.history.find(out, key, (time, time + 1), |was_left| *was_left != is_left)?,
+                Found::Nothing
+            );
+        Ok(may_have_missed.then(|| "a row that it could have matched expired while its input was idle".to_owned()))
+    }
+
+    /// Joins a row with the other side and keeps it. An error in a condition rejects only that pair.
+    fn add(&mut self, key: &[Value], is_left: bool, time: i64, row: &[Value], out: &mut Collector<'_>) -> Result {
+        let (join, joined, map) = (&self.join, &mut self.joined, self.pages.expect("the bolt is prepared"));
+        if key.iter().any(Value::is_null) {
+            if is_left && join.outer {
+                joined.order.push((time, OPEN, 0));
+                joined.values.extend(row.iter().cloned().chain(repeat_n(Value::Null, join.right_width)));
+            }
+            return Ok(());
+        }
+        let (values, (own, other)) = (self.keyed.values(), if is_left { (LEFT, RIGHT) } else { (RIGHT, LEFT) });
+        let mut sides = values.get_or_insert_with(out, key, Sides::default)?;
+        if let Some(times) = sides.sides[other].full.and_then(|full| full.overlapping(partners(join, own, time))) {
+            let probe = |number, page: &mut Page| joined.probe(join, (own, time, row), (number, page));
+            FullPages { map, key, side: other }.visit(times, out, probe)?;
+            sides = values.get_or_insert_with(out, key, Sides::default)?;
+        }
+        joined.probe(join, (own, time, row), (OPEN, &mut sides.sides[other].open))?;
+        let full = sides.push(own, (time, !joined.order.is_empty()), row)?;
+        let due = expiry(join, own, time);
+        if sides.arm(due) {
+            self.keyed.set_timer(out, key, due)?;
+        }
+        Ok(full.iter().try_for_each(|(sort, page)| map.insert(out, key, sort, page))?)
+    }
+
+    /// Removes the rows of a key that nothing can match any more, if `at` is the time of its timer.
+    fn expire(&mut self, key: &[Value], at: i64, out: &mut Collector<'_>) -> Result {
+        let (join, values, map) = (&self.join, self.keyed.values(), self.pages.expect("the bolt is prepared"));
+        let (watermark, floor) = (keyed::watermark(out), out.watermark_floor().map_or(i64::MAX, Timestamp::micros));
+        // A timer that an earlier one replaced is ignored.
+        let Some(mut sides) = values.get_mut(out, key)?.filter(|sides| sides.timer == Some(at)) else { return Ok(()) };
+        // These are the expired rows that could still match if the watermark goes back.
+        let (mut next, mut remembered) = (None, Vec::new());
+        for side in [LEFT, RIGHT] {
+            let reach = partners(join, side, 0).1;
+            let (until, since) = (watermark.saturating_sub(reach), floor.saturating_sub(reach));
+            let mut visit = |number: i64, page: &Page| -> Result {
+                if since < until {
+                    let rows = page.rows().filter(|kept| (since..until).contains(&kept.time));
+                    remembered.extend(rows.map(|kept| (side, kept.time)));
+                }
+                if side == LEFT && join.outer { self.joined.add_unmatched(join, until, (number, page)) } else { Ok(()) }
+            };
+            if let Some(full) = sides.sides[side].full.filter(|full| full.oldest < until) {
+                let full = FullPages { map, key, side }.remove_before((full, until), out, &mut visit)?;
+                sides = values.get_or_insert_with(out, key, Sides::default)?;
+                sides.sides[side].full = full;
+            }
+            let own = &mut sides.sides[side];
+            visit(OPEN, &own.open)?;
+            let oldest = own.open.remove_before(until).into_iter().chain(own.full.map(|full| full.oldest));
+            next = oldest.map(|time| expiry(join, side, time)).chain(next).min();
+        }
+        sides.timer = next;
+        match next {
+            Some(at) => self.keyed.set_timer(out, key, at)?,
+            None => drop(values.remove(out, key)?),
+        }
+        remembered.sort_unstable();
+        for (side, time) in remembered {
+            let ((start, last), value) = (partners(join, side, time), side == LEFT);
+            self.history.record(out, key, Span { start, end: last + 1, value }, |was_left| *was_left == value)?;
+        }
+        Ok(())
+    }
+
+    fn emit(&mut self, out: &mut Collector<'_>) {
+        let Joined { values, order, failed } = &mut self.joined;
+        failed.iter().for_each(|(pair, reason)| self.transformer.reject(pair, reason, out));
+        order.sort_unstable();
+        for (_, _, start) in order {
+            self.transformer.emit(&values[*start..][..self.join.left_width + self.join.right_width], out);
+        }
+    }
+}
+
+impl Bolt for JoinBolt {
+    fn declare(&self, streams: &mut Declarer) {
+        self.transformer.declare(streams);
+        LateRows::declare(streams);
+        self.keyed.declare::<legacy::Sides>(streams, TimeDomain::Event);
+        streams.map_state::<Page>("pages");
+        self.history.declare(streams);
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        true
+    }
+
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        self.keyed.prepare(context)?;
+        let (keyed, pages) = (self.keyed, *self.pages.insert(context.map_state("pages")?.compact()));
+        context.on_restore(move |old, out| convert(old, out, keyed, pages));
+        self.history.prepare(context)?;
+        self.late = Some(LateRows::new(context)?);
+        self.transformer.prepare(context)
+    }
+
+    fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
+        let (key, rest) = tuple.values().split_at(self.keys);
+        let (is_left, row) = (rest[0] == Value::Bool(true), &rest[2..]);
+        self.joined.clear();
+        let (time, first) = (event_time(&rest[1]), if is_left { 0 } else { self.join.left_width });
+        if let Ok(time) = time
+            && let Some(reason) = self.lateness(key, is_left, time, out)?
+            && let Some(late) = &mut self.late
+        {
+            late.drop_row(out, (&self.transformer.input()[first..], row), Timestamp::from_micros(time), &reason);
+            return Ok(());
+        }
+        match time {
+            Ok(time) => self.add(key, is_left, time, row, out).map(|()| self.emit(out))?,
+            Err(reason) => out.reject_row(&self.transformer.input()[first..], row, reason),
+        }
+        Ok(())
+    }
+
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let (key, at) = self.keyed.fired(timer)?;
+        self.joined.clear();
+        self.expire(key, at, out)?;
+        self.emit(out);
+        Ok(())
+    }
+
+    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+        self.late.iter_mut().for_each(LateRows::report);
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        Ok(self.history.sweep(out)?)
+    }
+
+    /// A result carries the time of a kept row, which can be this far behind the watermark.
+    fn watermark_delay(&self) -> Duration {
+        Duration::from_micros(self.join.upper.max(-self.join.lower).max(0).unsigned_abs())
+    }
+}

@@ -1,0 +1,149 @@
+//! Encoded rows of one side of a join, in the order of their arrival.
+//!
+//! ```text
+//! time, i64 little-endian | length, u32 little-endian | matched, u8 | values, each in postcard
+//! ```
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use squall::Value;
+
+const HEADER: usize = 13;
+const MATCHED_AT: usize = 12;
+
+/// Keeping rows encoded saves an allocation for each, and lets a row expire without being decoded.
+#[derive(Default)]
+pub(super) struct Page(Vec<u8>);
+
+/// A row in a [`Page`].
+#[derive(Clone, Copy)]
+pub(super) struct Kept<'a> {
+    /// The row's position in its page.
+    pub offset: usize,
+    pub time: i64,
+    /// Maintained only for the left rows of an outer join.
+    pub matched: bool,
+    values: &'a [u8],
+}
+
+impl Kept<'_> {
+    /// Appends the row's values to `row`.
+    pub fn decode(self, row: &mut Vec<Value>) -> postcard::Result<()> {
+        let mut rest = self.values;
+        while !rest.is_empty() {
+            let value;
+            (value, rest) = postcard::take_from_bytes(rest)?;
+            row.push(value);
+        }
+        Ok(())
+    }
+
+    fn end(self) -> usize {
+        self.offset + HEADER + self.values.len()
+    }
+}
+
+impl Page {
+    /// Returns the size in bytes.
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Appends a row. The page is unchanged after an error.
+    pub fn push(&mut self, time: i64, matched: bool, row: &[Value]) -> postcard::Result<()> {
+        let start = self.0.len();
+        self.0.reserve(HEADER + row.iter().map(|value| 10 + value.as_str().map_or(0, str::len)).sum::<usize>());
+        self.0.extend_from_slice(&time.to_le_bytes());
+        self.0.extend_from_slice(&[0, 0, 0, 0, u8::from(matched)]);
+        let written = row.iter().try_for_each(|value| postcard::to_io(value, &mut self.0).map(drop));
+        let length = written
+            .and_then(|()| {
+                u32::try_from(self.0.len() - start - HEADER).map_err(|_| postcard::Error::SerializeBufferFull)
+            })
+            .inspect_err(|_| self.0.truncate(start))?;
+        self.0[start + 8..][..4].copy_from_slice(&length.to_le_bytes());
+        Ok(())
+    }
+
+    #[inline]
+    fn row_at(&self, offset: usize) -> Option<Kept<'_>> {
+        let (time, rest) = self.0.get(offset..)?.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (matched, rest) = rest.split_first()?;
+        let values = rest.get(..u32::from_le_bytes(*length) as usize)?;
+        Some(Kept { offset, time: i64::from_le_bytes(*time), matched: *matched != 0, values })
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = Kept<'_>> {
+        std::iter::successors(self.row_at(0), |row| self.row_at(row.end()))
+    }
+
+    /// Returns the earliest and the latest time, unless the page is empty.
+    pub fn times(&self) -> Option<(i64, i64)> {
+        self.rows().map(|row| (row.time, row.time)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
+    }
+
+    pub fn set_matched(&mut self, offset: usize) {
+        self.0[offset + MATCHED_AT] = 1;
+    }
+
+    /// Removes the rows before `time`. Returns the earliest time that remains.
+    pub fn remove_before(&mut self, time: i64) -> Option<i64> {
+        let (mut from, mut to, mut oldest) = (0, 0, None::<i64>);
+        while let Some((own, end)) = self.row_at(from).map(|row| (row.time, row.end())) {
+            if own >= time {
+                oldest = Some(oldest.map_or(own, |oldest| oldest.min(own)));
+                self.0.copy_within(from..end, to);
+                to += end - from;
+            }
+            from = end;
+        }
+        self.0.truncate(to);
+        oldest
+    }
+}
+
+/// `squall state` shows the rows, and the store gets the bytes.
+impl Serialize for Page {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Shown {
+            matched: bool,
+            row: Vec<Value>,
+        }
+        if !serializer.is_human_readable() {
+            return serializer.serialize_bytes(&self.0);
+        }
+        let show = |kept: Kept<'_>| {
+            let mut row = Vec::new();
+            kept.decode(&mut row).map(|()| Shown { matched: kept.matched, row })
+        };
+        let rows: postcard::Result<Vec<_>> = self.rows().map(show).collect();
+        rows.map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Page {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        serde_bytes::deserialize(deserializer).map(Self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_keep_their_order_and_flags_when_earlier_ones_are_removed() {
+        let mut page = Page::default();
+        for (time, text) in [(5, "five"), (-1, ""), (9, "nine"), (2, "two"), (5, "again")] {
+            page.push(time, false, &[text.into(), Value::Null]).unwrap();
+        }
+        let nine = page.rows().find(|row| row.time == 9).unwrap().offset;
+        page.set_matched(nine);
+        assert_eq!((page.times(), page.remove_before(3)), (Some((-1, 9)), Some(5)));
+        let page: Page = postcard::from_bytes(&postcard::to_stdvec(&page).unwrap()).unwrap();
+        let row = |matched: bool, text: &str| serde_json::json!({ "matched": matched, "row": [text, null] });
+        let expected = [row(false, "five"), row(true, "nine"), row(false, "again")];
+        assert_eq!(serde_json::to_value(&page).unwrap(), serde_json::json!(expected));
+    }
+}
