@@ -24,6 +24,8 @@ pub(super) struct Patch {
     pub path: PathBuf,
     inode: u64,
     pub offset: u64,
+    /// Release 0.2.0 stored a list of numbers, which this reads too.
+    #[serde(with = "serde_bytes")]
     bytes: Vec<u8>,
     /// Whether the file is in a folder of rolled files.
     pub is_segment: bool,
@@ -36,8 +38,8 @@ pub(super) struct Patch {
 
 impl Patch {
     /// Creates the patch that appends `rows` to a file whose earlier patches are all applied. A device or a pipe has no
-    /// length, so it gets no header.
-    pub fn new(path: &Path, file: &File, header: &[u8], rows: &[u8]) -> io::Result<Self> {
+    /// length, so it gets no header. `rows` is emptied only on success.
+    pub fn new(path: &Path, file: &File, header: &[u8], rows: &mut Vec<u8>) -> io::Result<Self> {
         let metadata = file.metadata()?;
         let offset = metadata.len();
         let prefix = match offset {
@@ -46,7 +48,12 @@ impl Patch {
             _ if rows.is_empty() || has_at(file, offset - 1, b"\n")? => &[],
             _ => &b"\n"[..],
         };
-        let bytes = [prefix, rows].concat();
+        // The next checkpoint's rows are likely to need as much room.
+        let next = Vec::with_capacity(rows.len());
+        let mut bytes = std::mem::replace(rows, next);
+        if !prefix.is_empty() {
+            bytes.splice(..0, prefix.iter().copied());
+        }
         Ok(Self {
             path: path.to_owned(),
             inode: metadata.ino(),
@@ -148,7 +155,7 @@ mod tests {
     fn a_patch_gives_the_same_file_from_any_point_of_a_crash() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "head\nold").unwrap();
-        let patch = Patch::new(file.path(), file.as_file(), b"head\n", b"a\nb\n").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"head\n", &mut b"a\nb\n".to_vec()).unwrap();
         let whole = "head\nold\na\nb\n";
         for written in "head\nold".len()..=whole.len() {
             fs::write(file.path(), &whole[..written]).unwrap();
@@ -163,10 +170,18 @@ mod tests {
     }
 
     #[test]
+    fn a_patch_that_stores_a_list_of_numbers_is_read() {
+        let old = b"\x01\x86\xa4path\xa1f\xa5inode\x01\xa6offset\x02\xa5bytes\x93\x61\xcc\xc8\x0a\
+                    \xaais_segment\xc2\xa7is_last\xc2";
+        let patch: Patch = squall::decode_value(old).unwrap();
+        assert_eq!(patch.bytes, [97, 200, 10]);
+    }
+
+    #[test]
     fn a_patch_replaces_the_zeros_that_a_power_cut_left() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "old\n").unwrap();
-        let patch = Patch::new(file.path(), file.as_file(), b"", b"a\nb\n").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"", &mut b"a\nb\n".to_vec()).unwrap();
         fs::write(file.path(), "old\na\n\0\0").unwrap();
         patch.apply(file.as_file(), &|warning| panic!("{warning}")).unwrap();
         assert_eq!(fs::read_to_string(file.path()).unwrap(), "old\na\nb\n");
@@ -176,7 +191,7 @@ mod tests {
     fn a_truncated_file_gets_the_rows_once_and_no_hole() {
         let (file, warnings) = (tempfile::NamedTempFile::new().unwrap(), Cell::new(0));
         fs::write(file.path(), "a long old line\n").unwrap();
-        let patch = Patch::new(file.path(), file.as_file(), b"", b"a\n").unwrap();
+        let patch = Patch::new(file.path(), file.as_file(), b"", &mut b"a\n".to_vec()).unwrap();
         fs::write(file.path(), "").unwrap();
         for _ in 0..2 {
             patch.apply(file.as_file(), &|_| warnings.set(warnings.get() + 1)).unwrap();

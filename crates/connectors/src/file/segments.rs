@@ -49,7 +49,7 @@ impl Segments {
     }
 
     /// Returns the patch for `rows`. It names the unfinished file even without rows, so that a recovery finishes it.
-    pub fn stage(&mut self, header: &[u8], rows: &[u8]) -> io::Result<Option<Patch>> {
+    pub fn stage(&mut self, header: &[u8], rows: &mut Vec<u8>) -> io::Result<Option<Patch>> {
         self.has_staged = true;
         if self.current.is_none() && !rows.is_empty() {
             let path = self.settings.next_path(&mut self.last_name, &self.writer);
@@ -64,11 +64,12 @@ impl Segments {
             let cause = format!("the unfinished file {} has disappeared, with its committed rows", path.display());
             return Err(io::Error::new(ErrorKind::InvalidData, cause));
         }
-        let mut patch = Patch::new(path, file, header, rows)?;
-        if self.committed.as_ref().is_some_and(|(_, length)| patch.offset < *length) {
+        let found = file.metadata()?.len();
+        if self.committed.as_ref().is_some_and(|(_, length)| found < *length) {
             let cause = format!("the unfinished file {} was truncated, and has lost committed rows", path.display());
             return Err(io::Error::new(ErrorKind::InvalidData, cause));
         }
+        let mut patch = Patch::new(path, file, header, rows)?;
         patch.is_segment = true;
         patch.is_last = self.is_filled_by(&patch) || since.elapsed() >= self.settings.roll_interval;
         self.is_pending = true;
@@ -182,9 +183,9 @@ mod tests {
 
     /// Commits one row and stages another for the next checkpoint.
     fn two_rows(segments: &mut Segments, checkpoint: u64) -> Patch {
-        let first = segments.stage(b"n\n", b"1\n").unwrap().unwrap();
+        let first = segments.stage(b"n\n", &mut b"1\n".to_vec()).unwrap().unwrap();
         commit(segments, checkpoint, &first).unwrap();
-        segments.stage(b"n\n", b"2\n").unwrap().unwrap()
+        segments.stage(b"n\n", &mut b"2\n".to_vec()).unwrap().unwrap()
     }
 
     #[test]
@@ -197,7 +198,7 @@ mod tests {
 
         commit(&mut open(folder.path()), 2, &second).unwrap();
         commit(&mut old, 2, &second).unwrap();
-        assert!(old.stage(b"n\n", b"3\n").is_err());
+        assert!(old.stage(b"n\n", &mut b"3\n".to_vec()).is_err());
         commit(&mut open(folder.path()), 2, &second).unwrap();
         assert_eq!(files(folder.path()), [("n\n1\n2\n".to_owned(), false)]);
     }
@@ -226,7 +227,7 @@ mod tests {
         let recover = || commit(&mut open(folder.path()), 2, &second);
 
         fs::write(&second.path, "n\n").unwrap();
-        assert!(old.stage(b"n\n", b"3\n").is_err_and(|error| error.to_string().contains("truncated")));
+        assert!(old.stage(b"n\n", &mut b"3\n".to_vec()).is_err_and(|error| error.to_string().contains("truncated")));
         assert!(recover().unwrap_err().to_string().contains("truncated"));
 
         fs::remove_file(&second.path).unwrap();

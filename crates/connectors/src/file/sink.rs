@@ -285,24 +285,25 @@ impl Sink for FileSink {
     }
 
     async fn stage(&mut self) -> Result<Option<Patch>, SinkError> {
-        if self.uses_patches && !self.buffer.is_empty() {
+        let has_rows = !self.buffer.is_empty();
+        if self.uses_patches && has_rows {
             self.overwrite().await?;
         }
         let patch = match (&mut self.target, &self.staged_end) {
             (Some(Target::Patched(_)), Some(end)) => Ok(Some(end.followed_by(&self.buffer))),
             (Some(Target::Patched(file)), None) => {
-                Patch::new(&self.options.path, file, &self.header, &self.buffer).map(Some)
+                Patch::new(&self.options.path, file, &self.header, &mut self.buffer).map(Some)
             }
             (Some(Target::Segments(segments)), Some(end)) => {
                 let mut patch = end.followed_by(&self.buffer);
                 patch.is_last |= segments.is_filled_by(&patch);
                 Ok(Some(patch))
             }
-            (Some(Target::Segments(segments)), None) => segments.stage(&self.header, &self.buffer),
+            (Some(Target::Segments(segments)), None) => segments.stage(&self.header, &mut self.buffer),
             _ => return Ok(None),
         };
         let patch = patch.map_err(|error| io_error(&self.options.path, &error))?;
-        if !self.buffer.is_empty() {
+        if has_rows {
             self.staged_end = patch.as_ref().map(|patch| patch.followed_by(&[]));
         }
         self.buffer.clear();
