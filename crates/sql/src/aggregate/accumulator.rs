@@ -83,9 +83,12 @@ impl Accumulator {
     /// Adds one argument. Nulls are ignored.
     #[inline]
     pub fn update(&mut self, value: &Value) {
-        match &mut self.0 {
-            _ if value.is_null() => {}
-            State::Count(count) => *count += 1,
+        match (&mut self.0, value) {
+            (_, Value::Null) => {}
+            (State::Count(count), _) => *count += 1,
+            (State::IntSum { sum, count }, Value::Int(term)) => (*sum, *count) = (*sum + i128::from(*term), *count + 1),
+            (State::Min(Value::Int(least)), Value::Int(number)) => *least = *number.min(least),
+            (State::Max(Value::Int(greatest)), Value::Int(number)) => *greatest = *number.max(greatest),
             _ => self.update_other(value),
         }
     }

@@ -275,6 +275,7 @@ impl Aggregate {
     ///
     /// # Errors
     /// Fails if a sum would overflow, or if the group has too many values.
+    #[inline]
     pub fn admits(&self, accumulator: &Accumulator, value: &Value) -> Result<(), AggregateError> {
         match (self.function, &accumulator.0, value) {
             (Function::SumInt, State::IntSum { sum, .. }, Value::Int(term)) => {

@@ -155,7 +155,10 @@ impl Template {
                 Item::Field { field: Field::Zone, .. } if !zoned => {}
                 Item::Field { field, width, spelling, padded } => {
                     let start = out.len();
-                    write_field(&mut out, time, *field, *width, *padded);
+                    if let Some(number) = write_name(&mut out, time, *field, *width, *padded) {
+                        write_number(&mut out, number, if *padded || *field == Field::Fraction { *width } else { 0 });
+                        continue;
+                    }
                     if !spelling.contains(char::is_lowercase) {
                         out[start..].make_ascii_uppercase();
                     } else if spelling.starts_with(char::is_lowercase) {
@@ -168,12 +171,14 @@ impl Template {
     }
 }
 
-fn write_field(out: &mut CompactString, time: DateTime, field: Field, width: usize, padded: bool) {
-    let padding = if padded || field == Field::Fraction { width } else { 0 };
+/// Writes a field that is text, or returns the number that the field stands for.
+fn write_name(out: &mut CompactString, time: DateTime, field: Field, width: usize, padded: bool) -> Option<i32> {
+    let padding = if padded { width } else { 0 };
     let mut text = |text: &str| {
         let _ = write!(out, "{text:padding$.width$}");
+        None
     };
-    let number: i32 = match field {
+    Some(match field {
         Field::MonthName => return text(MONTHS[time.month() as usize - 1]),
         Field::DayName => return text(DAYS[time.weekday().to_sunday_zero_offset() as usize]),
         Field::Meridiem => return text(if time.hour() < 12 { "AM" } else { "PM" }),
@@ -199,8 +204,20 @@ fn write_field(out: &mut CompactString, time: DateTime, field: Field, width: usi
         Field::Derived(Derived::SecondOfDay) => {
             (i32::from(time.hour()) * 60 + i32::from(time.minute())) * 60 + i32::from(time.second())
         }
-    };
-    let _ = write!(out, "{number:0padding$}");
+    })
+}
+
+/// Writes a number with at least `digits` digits. The most common lengths avoid the cost of the formatting machinery.
+fn write_number(out: &mut CompactString, number: i32, digits: usize) {
+    const PAIRS: &str = "00010203040506070809101112131415161718192021222324252627282930313233343536373839\
+                         40414243444546474849505152535455565758596061626364656667686970717273747576777879\
+                         8081828384858687888990919293949596979899";
+    let pair = |number: i32| &PAIRS[2 * number.unsigned_abs() as usize..][..2];
+    match (digits, number) {
+        (2, 0..100) => out.push_str(pair(number)),
+        (4, 0..10_000) => [number / 100, number % 100].into_iter().for_each(|half| out.push_str(pair(half))),
+        _ => _ = write!(out, "{number:0digits$}"),
+    }
 }
 
 /// A template that has only fields that can be read.

@@ -19,6 +19,7 @@ fn canonical(number: f64) -> f64 {
 
 impl Value {
     /// Returns the variant's position in the order of types.
+    #[inline]
     fn rank(&self) -> u8 {
         match self {
             Self::Null => 0,
@@ -49,13 +50,23 @@ impl Value {
 }
 
 impl Ord for Value {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
-            (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
             (Self::Int(a), Self::Int(b)) => a.cmp(b),
+            (Self::Timestamp(a), Self::Timestamp(b)) => a.cmp(b),
+            _ => self.cmp_other(other),
+        }
+    }
+}
+
+impl Value {
+    /// Compares two values that are neither both ints nor both timestamps.
+    fn cmp_other(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::Bool(a), Self::Bool(b)) => a.cmp(b),
             (Self::Float(a), Self::Float(b)) => canonical(*a).total_cmp(&canonical(*b)),
             (Self::Str(a), Self::Str(b)) => a.cmp(b),
-            (Self::Timestamp(a), Self::Timestamp(b)) => a.cmp(b),
             (Self::List(a), Self::List(b)) => a.cmp(b),
             (Self::Map(a), Self::Map(b)) => a.cmp(b),
             (Self::Bytes(_), _) | (_, Self::Bytes(_)) => self.cmp_with_bytes(other),
@@ -65,6 +76,7 @@ impl Ord for Value {
 }
 
 impl PartialOrd for Value {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -91,6 +103,7 @@ impl PartialEq for Value {
 impl Eq for Value {}
 
 impl Hash for Value {
+    #[inline]
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.rank().hash(state);
         match self {
