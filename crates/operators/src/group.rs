@@ -1,4 +1,6 @@
 //! `GROUP BY` without a window, which emits a key's new result after each of its rows.
+//!
+//! If only its changes have readers, it can compute a key's result once for each flush instead.
 
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use squall::{
     Bolt, BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Timer, Timestamp, Tuple, Value,
 };
 use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
+use squall_types::StreamId;
 
 use crate::changes::{Latest, Retractable, split_weight};
 use crate::decoder::{Decoder, decode};
@@ -36,6 +39,8 @@ pub(crate) struct GroupBolt {
     now: Option<Timestamp>,
     result: Vec<Value>,
     latest: Latest,
+    /// The keys whose result is computed at the next flush, by their place in `latest`. `None` if each row needs one.
+    outdated: Option<Vec<(KeyGroup, Box<[Value]>)>>,
     /// Set if the input has weights.
     retractable: Option<Retractable>,
     /// Set until the first flush if the input has no weights. An earlier version may have filled these tables.
@@ -77,6 +82,7 @@ impl GroupBolt {
             now: None,
             result,
             latest,
+            outdated: None,
             retractable,
             stale: None,
         }
@@ -116,6 +122,28 @@ impl GroupBolt {
         }
     }
 
+    /// Postpones a key's result until the next flush, if the bolt does that.
+    #[inline]
+    fn postpone(&mut self, key: &[Value], place: Option<usize>, out: &Collector<'_>) {
+        if let Some(outdated) = self.outdated.as_mut().filter(|outdated| place == Some(outdated.len())) {
+            outdated.push((out.key_group(), key.into()));
+        }
+    }
+
+    /// Emits the results that were postponed.
+    fn emit_outdated(&mut self, out: &mut Collector<'_>) -> Result {
+        let outdated = self.outdated.as_mut().map(std::mem::take).unwrap_or_default();
+        for (place, (key_group, key)) in outdated.into_iter().enumerate() {
+            out.set_key_group(key_group);
+            let Some(group) = self.keyed.values().get(out, &key)? else { continue };
+            self.result.clear();
+            self.result.extend(key);
+            let finished = self.aggregation.finish(&group.accumulators, &mut self.result);
+            self.emit(finished, Some(place), out);
+        }
+        Ok(())
+    }
+
     /// Makes the groups that never expire do so at `at`, one key group at a time.
     fn apply_ttl(&self, at: i64, out: &mut Collector<'_>) -> Result {
         for (key_group, count) in self.lasting().all(out)? {
@@ -146,6 +174,8 @@ impl Bolt for GroupBolt {
         let tables = Some(Retractable::open(context)?);
         (self.retractable, self.stale) =
             if self.transformer.setup().stage.reads_retractions { (tables, None) } else { (None, tables) };
+        let may_skip = self.retractable.is_none() && self.transformer.setup().skips_unread_results;
+        self.outdated = (may_skip && !has_row_readers(context)).then(Vec::new);
         self.keyed.prepare(context)?;
         let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
         context.on_restore(move |old, out| {
@@ -215,15 +245,20 @@ impl Bolt for GroupBolt {
         }
         let place = self.latest.replace(key, || existed.then(|| group.result(key, &self.aggregation)).flatten());
         group.accumulators.iter_mut().zip(arguments).for_each(|(accumulator, argument)| accumulator.update(argument));
-        self.result.clear();
-        self.result.extend_from_slice(key);
-        let finished = self.aggregation.finish(&group.accumulators, &mut self.result);
+        let finished = (self.outdated.is_none() || place.is_none()).then(|| {
+            self.result.clear();
+            self.result.extend_from_slice(key);
+            self.aggregation.finish(&group.accumulators, &mut self.result)
+        });
         let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
         if let Some(at) = expires.filter(|_| had_no_expiry) {
             self.keyed.set_timer(out, key, at)?;
         }
         self.lasting().add(out, i64::from(expires.is_none()) - i64::from(existed && had_no_expiry))?;
-        self.emit(finished, place, out);
+        match finished {
+            Some(finished) => self.emit(finished, place, out),
+            None => self.postpone(key, place, out),
+        }
         Ok(())
     }
 
@@ -239,7 +274,8 @@ impl Bolt for GroupBolt {
             Some(expires) if expires > at => self.keyed.set_timer(out, key, expires)?,
             Some(_) => {
                 group.upgrade(&self.aggregation);
-                self.latest.replace(key, || group.result(key, &self.aggregation));
+                let place = self.latest.replace(key, || group.result(key, &self.aggregation));
+                self.postpone(key, place, out);
                 self.keyed.values().remove(out, key)?;
             }
             None => {}
@@ -253,9 +289,19 @@ impl Bolt for GroupBolt {
         if let Some(ttl) = self.ttl.filter(|_| !std::mem::replace(&mut self.has_applied_ttl, true)) {
             self.apply_ttl((out.now() + ttl).micros(), out)?;
         }
+        let emitted = self.emit_outdated(out);
         self.latest.flush(&mut self.transformer, out);
-        Ok(())
+        emitted
     }
+}
+
+/// Returns `true` if the bolt's default stream may have a reader.
+fn has_row_readers(context: &BoltContext<'_>) -> bool {
+    let Some((topology, index)) = context.topology().and_then(|it| Some((it, it.index_of(context.component())?)))
+    else {
+        return true;
+    };
+    !topology.consumers(index, &StreamId::new("default")).is_empty()
 }
 
 #[cfg(test)]

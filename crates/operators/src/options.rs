@@ -32,6 +32,9 @@ pub struct QueryOptions {
     /// For `GROUP BY` without a window: whether the query also has the stream [`CHANGES`](crate::CHANGES), which later
     /// queries read.
     pub changes: bool,
+    /// With `changes`: whether the default stream may have only a key's latest result from time to time, if no component
+    /// reads it. That is faster, but a test or a tap then misses the result of each row.
+    pub skips_unread_results: bool,
     /// The tables that the query joins, by name.
     pub tables: BTreeMap<String, Table>,
     /// The functions that the query may call in batches.

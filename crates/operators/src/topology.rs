@@ -205,6 +205,7 @@ pub(crate) fn setup(
         stage: stage.clone(),
         on_error: options.on_error,
         changes: options.changes,
+        skips_unread_results: options.skips_unread_results,
         stream: "default",
         tables,
         error,

@@ -22,6 +22,8 @@ pub(crate) struct Setup {
     pub on_error: OnError,
     /// Whether a `GROUP BY` without a window also emits its changes.
     pub changes: bool,
+    /// See [`QueryOptions::skips_unread_results`](crate::QueryOptions::skips_unread_results).
+    pub skips_unread_results: bool,
     /// The name of the stream that carries the stage's output.
     pub stream: &'static str,
     /// For each step, the table that it joins.

@@ -6,7 +6,7 @@ use squall::testing::{Mock, assert_same_rows};
 use squall::{KeyGroup, StateStore, Value};
 use squall_sql::stage::{Accumulator, Operator};
 
-use crate::common::{Pipeline, event, plan, result, rows, run, second};
+use crate::common::{Pipeline, event, fold, plan, result, rows, run, second};
 
 #[test]
 fn sketches_are_accurate_after_merging_tasks_and_panes() {
@@ -106,6 +106,55 @@ fn a_join_matches_and_expires_many_rows_of_one_key() {
     let mut results = rows(&Pipeline::new(1, 1).query("q", sql).run(left, right), "q");
     results.sort();
     assert!(results.into_iter().eq((0..700).map(|n| vec![n.into(), (n % 2 == 0).then_some(0).into()])));
+}
+
+#[test]
+fn a_join_over_overlapping_pages_finds_each_match_and_each_unmatched_row_once() {
+    // A long key column in each row fills a page after a few rows, whose times are up to 40 seconds out of order.
+    let sql = "SELECT a.n, b.n AS m, length(a.k || b.k) FROM a LEFT JOIN b ON a.k = b.k AND (a.n + b.n) % 3 = 0 \
+               AND b.at BETWEEN a.at - INTERVAL '2s' AND a.at + INTERVAL '3s'";
+    let key = "k".repeat(300);
+    let times = |step: i64, count: i64| Vec::from_iter((0..count).map(|n| (n, n * 600 / count + n * step % 41)));
+    let input = |rows: &[(i64, i64)]| {
+        rows.chunks(rows.len() / 10).zip(0..).fold(Mock::new(), |input, (chunk, round)| {
+            let input = input.watermark(second(round * 60)).wait(Duration::from_secs(1));
+            chunk.iter().fold(input, |input, (n, at)| input.row(event(&key, *n, *at)))
+        })
+    };
+    let (left, right) = (times(17, 300), times(29, 200));
+    let mut results = rows(&Pipeline::new(1, 1).query("q", sql).run(input(&left), input(&right)), "q");
+    results.sort();
+    let mut expected = Vec::new();
+    for (n, at) in left {
+        let matches = right.iter().filter(|(m, other)| (n + m) % 3 == 0 && (at - 2..=at + 3).contains(other));
+        let matches = Vec::from_iter(matches.map(|(m, _)| vec![n.into(), (*m).into(), Value::Int(600)]));
+        expected.extend(if matches.is_empty() { vec![vec![n.into(), Value::Null, Value::Null]] } else { matches });
+    }
+    assert!(expected.iter().filter(|row| row[1].is_null()).count() > 20);
+    assert_eq!(results, expected);
+}
+
+#[test]
+fn a_group_by_that_skips_unread_results_has_the_same_changes() {
+    let run = |skips: bool| {
+        let mut pipeline = Pipeline::new(1, 1);
+        (pipeline.options.changes, pipeline.options.skips_unread_results) = (true, skips);
+        let keys = ["x", "y", "z"];
+        let input = (0..300).fold(Mock::new(), |input, n| {
+            let input = input.row(event(keys[n as usize % 3], n, 0));
+            if n % 100 == 0 { input.wait(Duration::from_secs(1)) } else { input }
+        });
+        let sql = "SELECT k, sum(n) AS total FROM a GROUP BY k HAVING sum(n) % 100 <> 0";
+        let done = pipeline.query("q", sql).run(input, Mock::new());
+        (rows(&done, "q").len(), fold(done.rows("q", squall_operators::CHANGES).iter().map(|row| row.values())))
+    };
+    let ((few, changes), (many, expected)) = (run(true), run(false));
+    assert_eq!(
+        expected,
+        [vec!["x".into(), Value::Int(14_850)], vec!["y".into(), 14_950.into()], vec!["z".into(), 15_050.into()]]
+    );
+    assert_eq!(changes, expected);
+    assert!(few < many / 2, "{few} of {many}");
 }
 
 /// Compares a query over one key with hundreds of open panes or sessions with `windows`, which returns the start and the

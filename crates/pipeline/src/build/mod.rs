@@ -167,6 +167,7 @@ impl Builder<'_> {
                 let retracting = self.retractions.queries.get(id);
                 options.changes = self.pipeline.needs_changes(component) || matches!(self.target, Target::Test(_));
                 options.changes |= retracting.is_some();
+                options.skips_unread_results = !matches!(self.target, Target::Test(_) | Target::Backtest);
                 options.corrections = self.pipeline.corrections(component);
                 if options.corrections == Corrections::Both && retracting.is_none() {
                     self.complete.insert(id.clone(), own(COMPLETE));
