@@ -23,6 +23,7 @@ mod operators;
 mod options;
 mod outline;
 mod problem;
+mod resume;
 mod retractions;
 mod scaffold;
 mod schema;

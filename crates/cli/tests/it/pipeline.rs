@@ -287,6 +287,45 @@ fn a_stateless_run_resumes_and_a_stateful_one_needs_checkpoints() {
 }
 
 #[test]
+fn a_stateless_run_from_file_to_file_writes_each_row_once_across_a_kill() {
+    let file = COPY.replace("scale = 60", "scale = 60\nrate = 1000").replace(
+        "fields = { n = \"int\" }",
+        "fields = { n = 'int', at = 'timestamp' }\nevent_time = { field = 'at', max_delay = '0s' }\nrate = '${rate}'",
+    );
+    let lines = |last| String::from_iter((1..=last).map(|n| format!("{{\"n\": {n}, \"at\": \"2026-01-01\"}}\n")));
+    let folder = Folder::with(&[("copy.toml", &file), ("in.jsonl", &lines(5_000))]);
+    let mut running = Running(folder.command("run copy.toml --state state").stderr(Stdio::null()).spawn().unwrap());
+    while folder.read("out.jsonl").is_empty() && running.0.try_wait().unwrap().is_none() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    drop(running);
+    // The end of the input closes no window, so a later run still reads new records.
+    for last in [5_000, 5_010] {
+        folder.write("in.jsonl", &lines(last));
+        folder.run("run copy.toml --state state --param rate=1000000000", 0);
+        assert_eq!(column(&folder.read("out.jsonl"), "n"), Vec::from_iter(1..=last));
+    }
+}
+
+#[test]
+fn a_state_directory_keeps_the_mode_that_it_started_with() {
+    let without = format!("{COPY}[checkpoints]\nenabled = false");
+    let with_device = format!("{COPY}[sink.null]\ntype = 'file'\ninput = 'inverse'\npath = '/dev/null'");
+    for (first, second, has_checkpoints) in
+        [(&*without, COPY, false), (&*with_device, COPY, false), (COPY, &*with_device, true)]
+    {
+        let folder = Folder::with(&[]);
+        for (file, last) in [(first, 3), (second, 5)] {
+            folder.write("copy.toml", file);
+            folder.write("in.jsonl", &numbers(1..=last));
+            folder.run("run copy.toml --state state", 0);
+        }
+        assert_eq!(column(&folder.read("out.jsonl"), "n"), [1, 2, 3, 4, 5]);
+        assert_eq!(folder.path("state/checkpoints").exists(), has_checkpoints, "{first}");
+    }
+}
+
+#[test]
 fn windows_survive_kills_and_ctrl_c_with_a_state_directory() {
     let file = "name = 't'\n[params]\nrate = 2000\nout = 'out'\n[checkpoints]\ninterval = '50ms'\n\
         [spout.s]\ntype = 'file'\npath = 'in.jsonl'\nrate = '${rate}'\nfields = { n = 'int', at = 'timestamp' }\n\

@@ -276,6 +276,7 @@ impl Builder<'_> {
         if is_stateful && matches!(self.target, Target::Local | Target::Test(_)) {
             settings = settings.replay(false);
         }
+        settings.continues_after_end = !is_stateful && matches!(self.target, Target::Resumable);
         if let Target::Test(fixture) = self.target {
             fixture.add_source(&mut self.topology, &component.id, settings, self.pipeline.schema_of(component));
             return Ok(());

@@ -48,6 +48,9 @@ impl Rewindable for Task {
         }
         let is_rescaled = self.barrier.as_ref().is_some_and(|barrier| barrier.tasks != tasks.len());
         self.tracker.watermark = restored_watermark(tasks, Some(self.index).filter(|_| !is_rescaled));
+        if self.settings.continues_after_end && self.tracker.has_ended() {
+            self.tracker.watermark = Timestamp::MIN;
+        }
         Ok(())
     }
 

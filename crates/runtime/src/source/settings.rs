@@ -155,6 +155,9 @@ pub struct SourceSettings {
     pub rewind: Rewind,
     /// The name of a field that is appended to each row, and holds its [arrival time](super::RecordBatch::arrived_at).
     pub arrival_field: Option<String>,
+    /// Whether a run may read new records after an earlier run has checkpointed the end of the input. Set it only if no
+    /// bolt closes windows, because the final watermark would have closed them for good. Defaults to `false`.
+    pub continues_after_end: bool,
 }
 
 impl Default for SourceSettings {
@@ -168,6 +171,7 @@ impl Default for SourceSettings {
             replay_in_order: true,
             rewind,
             arrival_field: None,
+            continues_after_end: false,
         }
     }
 }

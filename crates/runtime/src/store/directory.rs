@@ -28,6 +28,8 @@ const MAX_NAME: usize = 160;
 const FILES: &str = "checkpoints";
 /// The cell with the name of the topology that uses the directory.
 const NAME_KEY: &str = "topology/name";
+/// An empty cell that exists if the directory was created for a run with checkpoints.
+const MODE_KEY: &str = "topology/uses-checkpoints";
 
 /// A [`Store`] in a local directory. It locks the directory until it is dropped.
 #[derive(Clone, Debug)]
@@ -147,6 +149,27 @@ impl DirectoryStore {
              to continue from its checkpoint, run `squall savepoint --state {path}` and pass the file to --from"
         );
         Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_MISMATCH))
+    }
+
+    /// Returns `true` if the directory was created for a run with checkpoints. A directory without saved progress
+    /// adopts `if_new`. One that a release without this record has written returns `false`.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or written.
+    pub fn uses_checkpoints(&self, if_new: bool) -> Result<bool, StoreError> {
+        let (path, file) = (&self.0.path, self.0.path.join(file_name(MODE_KEY)));
+        if read(&file)?.is_some() {
+            return Ok(true);
+        }
+        let entries = fs::read_dir(path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let is_progress = |entry: &fs::DirEntry| {
+            entry.path().extension().is_some_and(|it| it == "cell") && entry.file_name() != *file_name(NAME_KEY)
+        };
+        if !if_new || entries.map_err(|error| failed("list", path, &error))?.iter().any(is_progress) {
+            return Ok(false);
+        }
+        write(path, &file, &file.with_extension("tmp"), &encode(1, &[])).map_err(|it| failed("write", &file, &it))?;
+        Ok(true)
     }
 
     fn blocking<T: Send + 'static>(

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use squall::{Cause, Runner, Stopper};
+use squall::{Cause, Runner, StartError, Stopper};
 use squall_pipeline::{Pipeline, Session};
 use squall_types::duration;
 use tokio::sync::oneshot;
@@ -69,7 +69,7 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     let loaded = (!args.watch).then(|| Loaded::parse(args, &read(&args.file.file)?)).transpose()?;
     let ui = args.ui.then(|| Ui::start(args.ui_port)).transpose()?;
     match loaded {
-        Some(loaded) => run_once(args, &loaded, ui.as_ref(), output, None),
+        Some(loaded) => run_once(args, loaded, ui.as_ref(), output, None),
         None => super::watch::watch(args, ui.as_ref(), output),
     }
 }
@@ -77,16 +77,20 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
 /// Runs one version of the file. A `supervisor` gets the handle that stops it, and handles the signals.
 pub(super) fn run_once(
     args: &RunArgs,
-    Loaded { pipeline, session }: &Loaded,
+    Loaded { mut pipeline, session }: Loaded,
     ui: Option<&Ui>,
     output: Output,
     supervisor: Option<oneshot::Sender<Stopper>>,
 ) -> Result<ExitCode, CliError> {
-    let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
     let resumes = args.state.is_some() || args.from.path().is_some();
+    if resumes {
+        let prepared = pipeline.prepare_resume(args.state.as_deref());
+        prepared.map_err(|error| PipelineError::Run(StartError::of_topology(error.to_string(), None).into()))?;
+    }
+    let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
     let program = pipeline.local(options.cores, resumes)?.build().map_err(PipelineError::Topology)?;
     args.from.check(program.topology())?;
-    if let Some((ui, session)) = ui.zip(session.clone()) {
+    if let Some((ui, session)) = ui.zip(session) {
         let first = session.inputs().into_iter().find(|input| input.kind == "source");
         ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
         ui.set_topology(&program, guarantees(&outline, args.state.is_some()));

@@ -116,7 +116,7 @@ pub(super) fn watch(args: &RunArgs, ui: Option<&Ui>, output: Output) -> Result<E
         version = std::thread::scope(|scope| {
             scope.spawn(move || {
                 // If the file is invalid, `start` is dropped unused, which tells the watcher that nothing is running.
-                let ran = version.map(move |loaded| run_once(args, &loaded, ui, output, Some(start)));
+                let ran = version.map(move |loaded| run_once(args, loaded, ui, output, Some(start)));
                 if let Some(Err(error)) = ran {
                     report(&error, Some(output));
                 }
