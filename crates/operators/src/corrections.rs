@@ -39,7 +39,11 @@ pub fn can_complete(query: &Query) -> bool {
         match stage.operator {
             _ if stage.is_weighted => false,
             // Stages before the window emit no corrections.
-            Operator::Map | Operator::Call(_) if !reads_window && stage.keys == 0 && query.is_stateful() => true,
+            Operator::Map | Operator::Call(_) | Operator::Watermark
+                if !reads_window && stage.keys == 0 && query.is_stateful() =>
+            {
+                true
+            }
             Operator::Combine(..) => !reads_window,
             Operator::Window(_, Window::Fixed(_)) => stage.transform.steps.is_empty(),
             Operator::Map | Operator::Call(_) => {

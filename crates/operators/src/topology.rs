@@ -15,7 +15,7 @@ use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
 use crate::join::JoinBolt;
 use crate::keyed::limit_lead;
-use crate::map::MapBolt;
+use crate::map::{MapBolt, WatermarkBolt};
 use crate::table::SharedTable;
 use crate::top_n::TopNBolt;
 use crate::transform::{Setup, Transformer};
@@ -239,6 +239,7 @@ fn add_bolt<'a>(
             Some(shape) => builder.bolt(id, move || changes::PartialBolt::new(transformer(), shape.clone())),
             None => builder.bolt(id, move || MapBolt(transformer())),
         },
+        Operator::Watermark => builder.bolt(id, move || WatermarkBolt::new(transformer())),
         Operator::Call(names) => {
             let functions: Vec<_> = names.iter().filter_map(|name| function(options, name)).cloned().collect();
             builder.bolt(id, move || CallBolt::new(transformer(), functions.clone()))

@@ -103,6 +103,11 @@ impl Component {
         }
     }
 
+    /// Returns `true` for a query whose `ORDER BY` has no effect.
+    pub fn ignores_order(&self) -> bool {
+        matches!(&self.kind, Kind::Query { query, .. } if query.ignores_order())
+    }
+
     /// Returns the component's own `event_time`.
     pub fn event_time(&self) -> Option<&EventTimeKeys> {
         match &self.kind {

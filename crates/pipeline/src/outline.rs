@@ -96,12 +96,16 @@ impl Pipeline {
         let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !connector.is_bounded());
         let retractions = Retractions::of(self);
         let components = self.components.iter().map(|component| self.outline_of(component, &retractions));
+        let mut warnings = crate::check::templates::warnings(&self.root);
+        warnings.extend(self.components.iter().filter(|it| it.ignores_order()).map(|it| {
+            format!("ORDER BY in `{}` has no effect, because its result updates; sort where it is read", it.id)
+        }));
         Outline {
             name: self.name().to_owned(),
             bounded: !self.components.iter().any(is_live),
             checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
-            warnings: crate::check::templates::warnings(&self.root),
+            warnings,
         }
     }
 

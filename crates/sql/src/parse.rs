@@ -46,7 +46,8 @@ fn parse_with<T: Visit>(sql: &str, read: fn(&mut Parser<'static>) -> Result<T, P
     }
     let tokens = syntax::rewrite(&tokenize(sql)?);
     let mut parser = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens.clone());
-    let tree = read(&mut parser).map_err(|error| syntax_error(error, &tokens))?;
+    let tree = read(&mut parser)
+        .map_err(|error| syntax::alternative(&tokens).into_iter().fold(syntax_error(error, &tokens), SqlError::help))?;
     // The parser stops without an error at `END`, and after one expression.
     let next = parser.peek_token();
     if next.token != Token::EOF {

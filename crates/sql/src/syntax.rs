@@ -12,6 +12,8 @@ pub(crate) const EXCLUDE: &str = "squall.exclude";
 pub(crate) const AS_OF: &str = "squall.as_of";
 /// The name that `proctime()` becomes after `AS OF`.
 pub(crate) const NOW: &str = "squall.now";
+/// The name that becomes the first condition of an `ASOF JOIN`.
+pub(crate) const ASOF_JOIN: &str = "squall.asof_join";
 /// The named argument that holds the keys in `SESSION(TABLE t PARTITION BY keys, ...)`.
 pub(crate) const PARTITION: &str = "squall.partition";
 
@@ -57,12 +59,29 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         tokens.table_wrapper(at);
         tokens.table_argument(at);
         tokens.exclude(at);
+        tokens.asof_join(at);
         tokens.system_time(at);
         tokens.json_pairs(at);
         tokens.other_words(at);
         at += 1;
     }
     tokens.0
+}
+
+/// Returns an alternative if tokens that fail to parse contain a known form of another system.
+pub(crate) fn alternative(tokens: &[TokenWithSpan]) -> Option<&'static str> {
+    let tokens = Tokens(tokens.to_vec());
+    (0..tokens.0.len()).find_map(|at| {
+        if tokens.is_any(at, &["MATCH_RECOGNIZE"]) {
+            Some("MATCH_RECOGNIZE is not supported; use a `pattern` bolt")
+        } else if tokens.are(at, &["SESSION", "WITH", "GAP"]) {
+            Some("a session cannot be a frame; group by SESSION(stream, time, gap)")
+        } else if tokens.is_any(at, &["MAP"]) && *tokens.token(at + 1) == Token::LBracket {
+            Some("maps are JSON objects; write jsonb_build_object(key, value, ...)")
+        } else {
+            None
+        }
+    })
 }
 
 struct Tokens(Vec<TokenWithSpan>);
@@ -211,6 +230,23 @@ impl Tokens {
         let has_list = *self.token(at + 2) == Token::LParen;
         if *self.token(at) == Token::Mul && follows_list && has_list && self.is_any(at + 1, &["EXCLUDE", "EXCEPT"]) {
             self.replace(at + 1..at + 2, self.0[at + 1].span, [Token::Comma, Token::make_word(EXCLUDE, Some('"'))]);
+        }
+    }
+
+    /// `ASOF JOIN t ON condition` becomes a plain join whose first condition is [`ASOF_JOIN`].
+    fn asof_join(&mut self, at: usize) {
+        let is_alias = at > 0 && self.is_any(at - 1, &["AS"]);
+        if !self.is_any(at, &["ASOF"]) || !self.is_any(at + 1, &["JOIN", "INNER", "LEFT"]) || is_alias {
+            return;
+        }
+        let mut next = at + 1;
+        while next < self.0.len() && !self.is_any(next, &["ON", "USING", "MATCH_CONDITION"]) {
+            next = self.closing(next).unwrap_or(next) + 1;
+        }
+        if self.is_any(next, &["ON"]) {
+            let marker = [Token::make_word(ASOF_JOIN, Some('"')), Token::make_keyword("AND")];
+            self.replace(next + 1..next + 1, self.0[next].span, marker);
+            self.0.remove(at);
         }
     }
 

@@ -41,6 +41,9 @@ pub enum DataType {
     },
     /// A list of anything but strings. Create it with [`list_of`](Self::list_of).
     List(ItemType),
+    /// A length of time, held as an int of microseconds. Only the planner uses it: a query emits it as a float of seconds.
+    #[doc(hidden)]
+    Interval,
 }
 
 /// The type of the items of a [`DataType::List`]. [`DataType::item`] returns it as a `DataType`.
@@ -70,10 +73,10 @@ impl DataType {
     }
 
     /// Returns the type of a list of `item`, or `None` if `item` is a list.
-    pub fn list_of(item: Self) -> Option<Self> {
+    pub const fn list_of(item: Self) -> Option<Self> {
         Some(Self::List(ItemType(match item {
             Self::Text => return Some(Self::TextList),
-            Self::TextList | Self::List(_) => return None,
+            Self::TextList | Self::List(_) | Self::Interval => return None,
             Self::Bool => Item::Bool,
             Self::Int => Item::Int,
             Self::Float => Item::Float,
@@ -114,6 +117,7 @@ impl DataType {
         match self {
             Self::Date => Self::Timestamp,
             Self::Numeric | Self::Decimal { .. } => Self::Float,
+            Self::Interval => Self::Int,
             other => other,
         }
     }
@@ -132,6 +136,7 @@ impl DataType {
             Self::Date => "date",
             Self::Numeric | Self::Decimal { .. } => "decimal",
             Self::List(_) => "list",
+            Self::Interval => "interval",
         }
     }
 }

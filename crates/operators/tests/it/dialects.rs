@@ -1,9 +1,11 @@
 //! The functions and shorthands of other streaming systems give the results of their PostgreSQL equivalents.
 
+use std::time::Duration;
+
 use squall::testing::Mock;
 use squall::{Timestamp, Value};
 
-use crate::common::{Pipeline, event, plan, result, rows};
+use crate::common::{Pipeline, event, plan, result, rows, second};
 
 fn run(sql: &str) -> Vec<Vec<Value>> {
     // A Saturday, the 31st day of 2026.
@@ -55,6 +57,18 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
         ("date_bin(INTERVAL '1 hour', at), UNIX_TIMESTAMP('1970 00:01', 'yyyy HH:mm')", "date_trunc('hour', at), 60"),
         (&format!("JSON_VALUE({doc}, '$.a.b[0]' RETURNING INTEGER), JSON_STRING(ARRAY[1])"), "7, '[1]'"),
         (&format!("JSON_QUERY({doc}, '$.*.b[0]'), STR_TO_MAP('a=1') ->> 'a'"), "'[7]'::json, '1'"),
+        (
+            &format!("json_get_int({doc}, 'a', 'b', 0), json_length({doc}), {doc}::text -> 'a' -> 'b' ->> 1"),
+            "7, 1, 'x'",
+        ),
+        ("left(SHA1('a'), 8), SHA2('a', 256), left(SHA512('a'), 8)", "'86f7e437', sha256('a'), '1f40fc92'"),
+        ("HEX(255), HEX('z'), LOCATE('a', 'äaba', 3), nanvl('NaN', 1)", "'FF', '7A', 4, 1.0"),
+        (
+            "ARRAY_MAX(ARRAY[2, 10, NULL]), ARRAY_MIN(ARRAY['b', 'a']), ARRAY_SLICE(ARRAY[1, 2, 3], -2)",
+            "10, 'a', ARRAY[2, 3]",
+        ),
+        ("(ARRAY[1, 2, 3])[2:9], (ARRAY[1, 2])[:1], cardinality((ARRAY[1])[3:2])", "ARRAY[2, 3], ARRAY[1], 0"),
+        ("DATE_FORMAT(at, 'YYYY-ww Q D'), DATE_FORMAT(TIMESTAMP '2027-01-01', 'YYYY w')", "'2026-05 1 31', '2026 53'"),
         ("TO_BASE64('ab'), FROM_BASE64('YWI=')", "'YWI=', 'ab'"),
         ("JSON_OBJECT(KEY 'k' VALUE upper(k), 'n' VALUE n)", "jsonb_build_object('k', upper(k), 'n', n)"),
         (
@@ -83,6 +97,7 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
 fn order_by_sorts_by_event_time_or_by_window() {
     for (sql, expected) in [
         ("SELECT n, at FROM a ORDER BY at, n DESC", [4, 3, 1, 2]),
+        ("SELECT n FROM a ORDER BY at, -n", [4, 3, 1, 2]),
         ("SELECT n, window_start FROM TUMBLE(a, at, '2s') GROUP BY 1, 2 ORDER BY window_start, 1", [4, 1, 3, 2]),
     ] {
         let input = Mock::rows([(1, 3), (2, 4), (3, 3), (4, 1)].map(|(n, second)| event("k", n, second)));
@@ -118,6 +133,25 @@ fn queries_of_other_systems_match_their_equivalents() {
             "SELECT JSON_OBJECTAGG(KEY k VALUE n), approx_percentile(0.5) WITHIN GROUP (ORDER BY n), mode(k) FROM a",
             "SELECT jsonb_build_object('a/b', 1, 'c', 2), approx_quantile(n, 0.5), 'a/b' FROM a",
         ),
+        ("SELECT generate_series(1, n) FROM a WHERE n = 2", "SELECT DISTINCT n FROM a"),
+        ("SELECT g FROM a, generate_series(n, 0, -2) AS g WHERE n = 2", "SELECT DISTINCT 2 * n - 2 FROM a"),
+        ("SELECT key, value FROM a, jsonb_each_text(jsonb_build_object(k, n)) AS e", "SELECT k, n::text FROM a"),
+        ("SELECT e.* FROM a CROSS JOIN UNNEST(jsonb_build_object(k, n)) AS e(c, v)", "SELECT k, to_jsonb(n) FROM a"),
+        ("SELECT PERCENTILE(n, 0.75) FROM a", "SELECT max(1.5) FROM a"),
+        (r#"SELECT "Total ($)" FROM (SELECT n AS `Total ($)` FROM a)"#, "SELECT n FROM a"),
+        (
+            "SELECT a.n, v.n FROM a ASOF LEFT JOIN (SELECT * FROM a WHERE n = 2) v ON a.k = v.k AND v.at <= a.at",
+            "SELECT n, nullif(n, 1) FROM a",
+        ),
+        (&format!("SELECT window, c FROM {counts}"), &format!("SELECT window_start, window_end, c FROM {counts}")),
+        (
+            &format!("SELECT w.start, w.end, c FROM (SELECT window AS w, sum(c) AS c FROM {counts} GROUP BY 1)"),
+            "SELECT window_start, window_end, count(*) FROM HOP(a, at, '30s', '1m') GROUP BY 1, 2",
+        ),
+        (
+            &format!("SELECT k AS window, sum(c) FROM {counts} GROUP BY window"),
+            "SELECT k, 2 * count(*) FROM a GROUP BY k",
+        ),
         ("SELECT e::int FROM a, jsonb_array_elements(jsonb_build_array(n)) AS t(e)", "SELECT n FROM a"),
         (
             &format!(
@@ -130,4 +164,30 @@ fn queries_of_other_systems_match_their_equivalents() {
         let rows = run(written);
         assert!(!rows.is_empty() && rows == run(equivalent), "{written}: {rows:?}");
     }
+}
+
+#[test]
+fn intervals_keep_their_type_in_a_query_and_leave_it_as_seconds() {
+    let gaps = "(SELECT k, n * INTERVAL '1 minute' AS gap FROM a)";
+    for (written, expected) in [
+        ("gap, gap::text, gap > '90 seconds' FROM @ WHERE k = 'c'", "120.0, '00:02:00', true"),
+        (
+            "sum(gap), avg(gap)::text, max(gap) - min(gap), median(gap), count(gap) FROM @",
+            "240.0, '00:01:20', 60.0, 60.0, 3",
+        ),
+        ("gap, count(*) FROM @ GROUP BY gap ORDER BY gap DESC LIMIT 1", "120.0, 1"),
+        ("avg(gap) OVER () / 2 FROM @ UNION SELECT INTERVAL '40 seconds' FROM a", "40.0"),
+    ] {
+        let written = format!("SELECT {}", written.replace('@', gaps));
+        assert_eq!(run(&written), run(&format!("SELECT {expected} FROM a WHERE n = 2")), "{written}");
+    }
+}
+
+#[test]
+fn current_watermark_tells_which_rows_are_late() {
+    let input = Mock::rows([event("k", 1, 5)]).watermark(second(10)).wait(Duration::from_secs(1));
+    let input = input.row(event("k", 2, 9)).row(event("k", 3, 11));
+    let sql =
+        "SELECT n, CURRENT_WATERMARK(at) FROM a WHERE CURRENT_WATERMARK(at) IS NULL OR at > CURRENT_WATERMARK(at)";
+    assert_eq!(rows(&crate::common::run(sql, input), "q"), [[1.into(), Value::Null], [3.into(), second(10).into()]]);
 }

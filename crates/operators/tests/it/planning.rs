@@ -32,7 +32,12 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT FROM a", "SELECT", "at least one column"),
     ("SELECT k FROM c", "c", "unknown stream"),
     ("SELECT k FROM sites", "sites", "is a table"),
-    (r#"SELECT k AS "a b" FROM a"#, r#""a b""#, "not a valid column name"),
+    (r#"SELECT k AS " a" FROM a"#, r#"" a""#, "not a valid column name"),
+    ("SELECT stddev(at - at) FROM a", "stddev", "does not accept interval"),
+    ("SELECT INTERVAL '1 month' FROM a", "'1 month'", "cannot be stored"),
+    ("SELECT current_watermark(n) FROM a", "current_watermark", "event time"),
+    ("SELECT a.k FROM a ASOF JOIN b ON a.k = b.k AND a.at < b.at", "JOIN", "ASOF JOIN needs"),
+    ("SELECT * FROM (SELECT k, count(*) FROM a GROUP BY k ORDER BY 2) t LIMIT 1", "ORDER BY", "not supported"),
     (r#"SELECT "K" FROM a"#, r#""K""#, "unknown column"),
     ("SELECT z.* FROM a", "z", "no stream or table"),
     ("SELECT k FROM a WHERE n", "n", "bool"),
@@ -152,6 +157,14 @@ fn results_are_named_as_in_postgres() {
     assert_eq!(names, ["k", "n", "upper", "column4", "big", "Big", "at"]);
     assert_eq!(query.output().event_time, Some(6));
     assert_eq!(plan("SELECT count(*), k FROM a GROUP BY k").output().update_key, Some(vec![1]));
+}
+
+#[test]
+fn order_by_leaves_an_updating_result_as_it_is() {
+    let plain = "SELECT k, count(*) AS c FROM a GROUP BY k";
+    let [plain, ordered] = [plain, &format!("{plain} ORDER BY count(*) DESC")].map(plan);
+    assert!(ordered.ignores_order() && !plain.ignores_order());
+    assert_eq!(ordered.output(), plain.output());
 }
 
 #[test]

@@ -219,6 +219,12 @@ impl Statement {
             if tokens.is(at, &["SYSTEM_TIME"]) && tokens.is(at + 2, &["OF"]) {
                 statement.version_times.extend(tokens.column_name(at + 3));
             }
+            if tokens.is(at, &["ASOF"]) {
+                let mut rest = at..tokens.0.len();
+                let comparison = rest.find(|at| matches!(tokens.token(*at), Token::GtEq | Token::LtEq));
+                let operands = comparison.into_iter().flat_map(|at| [at - 1, at + 1]);
+                statement.version_times.extend(operands.filter_map(|at| tokens.column_name(at)));
+            }
         }
         statement.read_final_clauses(&tokens);
         statement

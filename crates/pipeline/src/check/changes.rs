@@ -20,6 +20,13 @@ pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, pro
                 let problem = problems.at(&span("emit"), "the input does not end, so it has no final result");
                 problem.help("write its changes with format = \"debezium-json\", or upsert them");
             }
+            Kind::Sink { reading: Some(reading), .. } if reading.delivery == Delivery::Final => {
+                let is_input = |it: &&Component| component.inputs.contains(&it.id);
+                if let Some(bolt) = components.iter().filter(is_input).find(|it| it.ignores_order()) {
+                    let message = format!("`{}` has ORDER BY, but its final rows are not sorted", bolt.id);
+                    problems.at(&span("emit"), message).help("remove ORDER BY, or run the query with `squall sql`");
+                }
+            }
             Kind::Query { query, .. } => {
                 let steps =
                     query.stages().iter().filter(|it| it.is_weighted).flat_map(|it: &Stage| &it.transform.steps);

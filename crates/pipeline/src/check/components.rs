@@ -164,7 +164,7 @@ impl Checker<'_> {
         Some((type_name?, Kind::Source { connector: connector?, keys: keys? }))
     }
 
-    /// Applies the runtime's rule for field names here, where the names have places.
+    /// Refuses a field name that looks like a column's heading, which belongs in `path`.
     fn check_field_names(&mut self, node: &Node) {
         let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.');
         for field in node.section("fields").iter().filter(|field| !field.key.chars().all(is_legal)) {

@@ -97,6 +97,7 @@ fn a_query_over_files_gives_the_batch_answer() {
         ("SELECT payment, count(*) AS n FROM '@trips.csv' GROUP BY ALL ORDER BY n DESC", "card 3, cash 1, null 1"),
         ("SELECT zone FROM '@trips.csv' ORDER BY trips.tip DESC; -- by a column that is not selected", "1, 3, 1, 2, 2"),
         ("SELECT zone FROM '@trips.csv' GROUP BY zone ORDER BY sum(tip) DESC LIMIT 2", "1, 3"),
+        ("SELECT count(b.tip) FROM '@trips.csv' a ASOF JOIN '@trips.csv' b ON a.zone = b.zone AND a.at >= b.at", "5"),
         ("SELECT DISTINCT payment FROM '@trips.csv' ORDER BY 1 NULLS FIRST", "null, card, cash"),
         ("SELECT count(*) FROM '@trips.csv' WHERE tip > 100", "0"),
         ("SELECT zone FROM '@trips.csv' LIMIT 2", "1, 2"),

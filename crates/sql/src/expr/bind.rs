@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sqlparser::ast::{self, BinaryOperator, CastKind, Expr as Ast, Ident, InTarget, Spanned, UnaryOperator};
 use sqlparser::tokenizer::Span;
-use squall_types::DataType;
+use squall_types::{DataType, Value};
 
 use super::logic::{self, Comparison};
 use super::node::{Bound, Node, Operand, unsupported};
@@ -32,8 +32,17 @@ impl<'a> Binder<'a> {
         let span = expr.span();
         if let Some(column) = self.scope.intercept(expr)? {
             let operand = self.read(column, span);
-            let local = operand.ty == Type::Timestamp && is_local(expr);
-            return if local { Ok(Operand { ty: Type::Local, ..operand }) } else { Ok(operand) };
+            return Ok(match operand.ty {
+                Type::Timestamp if is_local(expr) => Operand { ty: Type::Local, ..operand },
+                // Averages and percentiles of intervals are floats.
+                Type::Interval if matches!(expr, Ast::Function(_)) => {
+                    operand.map(Type::Interval, |micros| match micros {
+                        Value::Float(micros) => functions::interval::round(*micros).map(Value::Int),
+                        whole => Ok(whole.clone()),
+                    })
+                }
+                _ => operand,
+            });
         }
         match expr {
             Ast::AtTimeZone { .. } if !self.is_zoned => self.bind_zoned(expr),
@@ -202,6 +211,10 @@ fn operator(left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> B
         BinaryOperator::And => return logic::connect(left, right, false, span),
         BinaryOperator::Or => return logic::connect(left, right, true, span),
         BinaryOperator::StringConcat => return functions::concatenate(left, right, span),
+        // Arroyo keeps JSON in text columns.
+        BinaryOperator::Arrow | BinaryOperator::LongArrow if left.ty == Type::Text => {
+            return functions::call(&symbol, vec![cast::cast(left, &ast::DataType::JSON, true)?, right], span);
+        }
         BinaryOperator::PGRegexNotMatch => ("~", true),
         BinaryOperator::PGRegexNotIMatch => ("~*", true),
         BinaryOperator::PGLikeMatch => ("LIKE", false),

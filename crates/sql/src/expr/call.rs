@@ -34,6 +34,19 @@ const AGGREGATES: [&str; 6] = ["count", "sum", "avg", "min", "max", "stddev"];
 const CLOCKS: [&str; 7] =
     ["now", "current_timestamp", "current_date", "current_time", "localtime", "localtimestamp", "clock_timestamp"];
 
+/// Functions of other systems that are refused, and the advice for each.
+const ALTERNATIVES: [(&[&str], &str); 6] = [
+    (
+        &["random", "rand", "rand_integer", "uuid", "gen_random_uuid"],
+        "a query must give the same result when rows are replayed; derive the value from a key, as in md5(id::text)",
+    ),
+    (&["collect"], "use array_agg, or count each value and use jsonb_object_agg"),
+    (&["row", "map", "struct", "named_struct"], "nested records are JSON; use jsonb_build_object(key, value, ...)"),
+    (&["age", "datediff"], "subtract the two times, or use timestampdiff(unit, from, to)"),
+    (&["make_interval"], "multiply an interval, as in n * INTERVAL '1 second'"),
+    (&["current_watermark"], "call it in the select list or in WHERE of a query"),
+];
+
 /// Returns the names of the built-in scalar and aggregate functions. A name may appear more than once.
 pub fn function_names() -> impl Iterator<Item = &'static str> {
     functions::names().chain(VARIADIC).chain(crate::aggregate::names())
@@ -91,7 +104,10 @@ impl Binder<'_> {
     }
 
     fn unknown(&self, name: &str, ident: &Ident) -> SqlError {
-        if CLOCKS.contains(&name) || name == "random" {
+        if let Some((_, help)) = ALTERNATIVES.iter().find(|(names, _)| names.contains(&name)) {
+            return unsupported(&format!("`{name}`"), ident.span).help(*help);
+        }
+        if CLOCKS.contains(&name) {
             return unsupported(&format!("`{name}`"), ident.span).help(
                 "a query must give the same result when rows are replayed; use a column, such as the event time",
             );
@@ -151,7 +167,7 @@ impl Binder<'_> {
         functions::call(name, self.bind_all(args)?, span)
     }
 
-    /// Compiles `list[1]` and `t.doc['key'][0]`.
+    /// Compiles `list[1]`, `list[1:2]` and `t.doc['key'][0]`.
     fn subscripts(&mut self, root: &Ast, mut chain: &[AccessExpr], span: Span) -> Bound {
         let mut operand = match (root, chain) {
             (Ast::Identifier(table), [AccessExpr::Dot(Ast::Identifier(column)), rest @ ..]) => {
@@ -161,10 +177,26 @@ impl Binder<'_> {
             _ => self.bind(root)?,
         };
         for access in chain {
-            let AccessExpr::Subscript(Subscript::Index { index }) = access else {
-                return Err(unsupported("a slice or a field of a value", span).help("use `list[1]` or `doc->'field'`"));
+            operand = match access {
+                AccessExpr::Subscript(Subscript::Index { index }) => {
+                    functions::call("[]", vec![operand, self.bind(index)?], span)?
+                }
+                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
+                    let mut bound = |written: &Option<Ast>, default: i64| match written {
+                        Some(position) => self.bind(position),
+                        None => Ok(Operand::constant(default, Type::Int, span)),
+                    };
+                    functions::call(
+                        "SLICE",
+                        vec![operand, bound(lower_bound, 1)?, bound(upper_bound, i64::MAX)?],
+                        span,
+                    )?
+                }
+                _ => {
+                    let help = "use `list[1]`, `list[1:2]` or `doc->'field'`";
+                    return Err(unsupported("a stride or a field of a value", span).help(help));
+                }
             };
-            operand = functions::call("[]", vec![operand, self.bind(index)?], span)?;
         }
         Ok(operand)
     }

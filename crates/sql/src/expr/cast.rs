@@ -105,9 +105,13 @@ pub(super) fn cast(operand: Operand, name: &ast::DataType, lenient: bool) -> Bou
     let Some((to, modifier)) = target(name) else {
         let types =
             ["bool", "int", "float", "decimal", "text", "bytes", "timestamp", "date", "interval", "json", "text[]"];
-        let name = name.to_string().to_lowercase();
-        let error = unsupported(&format!("the type `{name}`"), span).help(format!("use one of {}", types.join(", ")));
-        return Err(error.suggest(&name, types));
+        let written = name.to_string().to_lowercase();
+        let error = unsupported(&format!("the type `{written}`"), span);
+        return Err(match name {
+            Sql::Time(..) => error.help("use to_char(t, 'HH24:MI:SS'), or the interval t - date_trunc('day', t)"),
+            Sql::Char(_) | Sql::Character(_) => error.help("use text or varchar(n), or pad it with rpad(s, n)"),
+            _ => error.help(format!("use one of {}", types.join(", "))).suggest(&written, types),
+        });
     };
     let operand = match (&operand.node, from, to) {
         (Node::Constant(Value::Str(text)), Type::Unknown, Type::Interval) if !lenient => {

@@ -15,6 +15,8 @@ impl Type {
             (Self::Int | Self::Days | Self::Numeric | Self::Decimal(16.., _), Self::Float) => Some(cast::int_to_float),
             (Self::Int | Self::Days, Self::Numeric | Self::Decimal(..)) => Some(cast::exact_to_decimal),
             (Self::Days, Self::Interval | Self::Calendar) => Some(|days| Ok(days.as_i64().map(|it| it * DAY).into())),
+            // Only the results of a query take this step.
+            (Self::Interval, Self::Float) => Some(|micros| Ok(micros.as_f64().map(|it| it / 1e6).into())),
             _ => None,
         }
     }

@@ -102,9 +102,13 @@ pub(super) fn compile(
     if let Some(target) = target {
         operand = operand.coerce(target.into())?;
     }
-    let data_type = target.or(operand.ty.data_type()).ok_or_else(|| {
-        SqlError::new("an interval cannot be stored in a column", operand.span)
-            .help("convert it to seconds with extract(epoch FROM ...)")
+    let interval = (operand.ty == Type::Interval && env.functions.is_in_query).then_some(DataType::Interval);
+    let data_type = target.or(operand.ty.data_type()).or(interval).ok_or_else(|| {
+        let help = match operand.ty {
+            Type::Calendar => "months have no fixed length; add it to a timestamp, or use days",
+            _ => "convert it to seconds with extract(epoch FROM ...)",
+        };
+        SqlError::new(format!("an {} cannot be stored in a column", operand.ty), operand.span).help(help)
     })?;
     let (columns, calls) = (binder.columns, binder.calls);
     let tree = Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target, calls };

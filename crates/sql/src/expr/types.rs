@@ -36,7 +36,7 @@ pub(crate) enum Type {
 }
 
 impl Type {
-    /// Returns the type of a column that holds values of this type.
+    /// Returns the type of a stream's column that holds values of this type.
     pub fn data_type(self) -> Option<DataType> {
         Some(match self {
             Self::Bool => DataType::Bool,
@@ -145,6 +145,7 @@ impl From<DataType> for Type {
             DataType::Numeric => Self::Numeric,
             DataType::Decimal { precision, scale } => Self::Decimal(precision, scale),
             DataType::Date => Self::Date,
+            DataType::Interval => Self::Interval,
             _ => Self::Json,
         }
     }
@@ -161,5 +162,5 @@ impl fmt::Display for Type {
 
 /// Returns the type of a column that holds the values of both types, if no cast is needed.
 pub(crate) fn common_type(a: DataType, b: DataType) -> Option<DataType> {
-    Type::from(a).common(b.into())?.data_type()
+    if a == b { Some(a) } else { Type::from(a).common(b.into())?.data_type() }
 }

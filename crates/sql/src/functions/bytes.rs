@@ -3,10 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::Md5;
-use sha2::{Digest as _, Sha256};
+use sha1::Sha1;
+use sha2::{Digest as _, Sha224, Sha256, Sha384, Sha512};
 
 use super::Builtin;
-use super::param::{Bytes, Compile, Compiled, Text, check_size};
+use super::param::{Bytes, Compile, Compiled, Int, Text, check_size};
 use crate::EvalError;
 use crate::error::excerpt;
 use crate::expr::node::Eval;
@@ -28,6 +29,16 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     // PostgreSQL takes and returns bytes. Flink and DuckDB take text, and return hex digits.
     builtin!("sha256", Bytes, |data: Bytes| Sha256::digest(data).to_vec()),
     builtin!("sha256", Text, |text: Text| hex(&Sha256::digest(text))),
+    builtin!("sha1", Text, |text: Text| hex(&Sha1::digest(text))),
+    builtin!("sha2", Text, |text: Text, bits: Int| match bits {
+        224 => hex(&Sha224::digest(text)),
+        256 => hex(&Sha256::digest(text)),
+        384 => hex(&Sha384::digest(text)),
+        512 => hex(&Sha512::digest(text)),
+        _ => Err(EvalError::new("the length of sha2 must be 224, 256, 384 or 512")),
+    }),
+    builtin!("hex", Text, |number: Int| format!("{number:X}")),
+    builtin!("hex", Text, |text: Text| hex(text.as_bytes())?.to_ascii_uppercase()),
     builtin!("convert_to", Bytes, |text: Text, charset: Compiled<Utf8>| charset.encode(text)),
     builtin!("convert_from", Text, |data: Bytes, charset: Compiled<Utf8>| charset.decode(data)),
 ];

@@ -53,7 +53,7 @@ impl Interval {
 }
 
 /// Rounds a number of microseconds.
-pub(super) fn round(micros: f64) -> Eval<i64> {
+pub(crate) fn round(micros: f64) -> Eval<i64> {
     to_int(micros.round_ties_even()).map_err(|_| out_of_range())
 }
 

@@ -31,6 +31,9 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("jsonb_typeof", Text, |doc: Json| type_name(doc)),
     builtin!("json_array_length", Int, |doc: Json| items(doc)?.len()),
     builtin!("jsonb_array_length", Int, |doc: Json| items(doc)?.len()),
+    builtin!("json_length", Int, |doc: Json| size(doc)),
+    builtin!("json_length", Int, |text: Text| parse(text).ok().as_ref().and_then(size)),
+    builtin!("jsonb_entries", Json, |doc: Json| entries(doc)),
     builtin!("to_jsonb", Json, |value: Text| value),
     builtin!("to_json", Json, |value: Text| value),
 ];
@@ -108,6 +111,18 @@ fn type_name(doc: &Value) -> &'static str {
 
 pub(crate) fn items(doc: &Value) -> Eval<&[Value]> {
     doc.as_list().ok_or_else(|| EvalError::new(format!("expected a JSON array, found {}", type_name(doc))))
+}
+
+/// Returns the number of elements or keys, or `None` for a scalar.
+fn size(doc: &Value) -> Option<usize> {
+    doc.as_list().map(<[Value]>::len).or_else(|| Some(doc.as_map()?.len()))
+}
+
+/// Returns an array `[key, value]` for each key of an object.
+fn entries(doc: &Value) -> Eval<Vec<Value>> {
+    let object =
+        doc.as_map().ok_or_else(|| EvalError::new(format!("expected a JSON object, found {}", type_name(doc))))?;
+    collect_list(object.iter().map(|(key, item)| Ok(Value::List([Value::Str(key.clone()), item.clone()].into()))))
 }
 
 /// Returns a string without its quotes, and any other value as JSON text.

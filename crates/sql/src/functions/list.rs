@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use sqlparser::tokenizer::Span;
-use squall_types::Value;
+use squall_types::{DataType, Value};
 
 use super::param::{Int, IntoValue, List, Param, Text, collect_list};
 use super::text::push;
@@ -14,8 +14,14 @@ use super::{Builtin, hashtags, json_edit, with_nulls};
 use crate::expr::cast;
 use crate::expr::coerce::unify;
 use crate::expr::node::{Eval, Node, Operand, combine};
+use crate::expr::order::total_order;
 use crate::expr::types::Type;
 use crate::{EvalError, SqlError};
+
+const INT_LIST: Type = match DataType::list_of(DataType::Int) {
+    Some(DataType::List(item)) => Type::Array(item),
+    _ => unreachable!(),
+};
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("hashtags", List, |text: Text| collect_list(hashtags(text).iter().map(|tag| tag.as_ref().into_value()))),
@@ -23,6 +29,17 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("array_length", Int, |list: List, dimension: Int| (dimension == 1 && !list.is_empty())
         .then_some(list.len())),
     builtin!("array_distinct", List, |list: List| distinct(list)),
+    builtin!("array_max", Text, |list: List| list.iter().filter(|it| !it.is_null()).max_by(|a, b| total_order(a, b))),
+    builtin!("array_min", Text, |list: List| list.iter().filter(|it| !it.is_null()).min_by(|a, b| total_order(a, b))),
+    builtin!("SLICE", List, |list: List, from: Int, to: Int| slice(list, from, to)),
+    builtin!("array_slice", List, |list: List, from: Int| slice(list, from_either_end(list, from), i64::MAX)),
+    builtin!("array_slice", List, |list: List, from: Int, to: Int| {
+        slice(list, from_either_end(list, from), from_either_end(list, to))
+    }),
+    Builtin {
+        result: INT_LIST,
+        ..builtin!("sequence", List, |from: Int, to: Int, step: Int| sequence(from, to, step))
+    },
     builtin!("array_to_string", Text, |list: List, separator: Text| join(list, separator)),
     builtin!("[]", Text, |list: List, index: Int| usize::try_from(index)
         .ok()
@@ -61,7 +78,10 @@ pub(super) fn call_generic(name: &str, args: &[Operand], span: Span) -> Option<R
             let item = list.ty.item()?;
             call([&[retyped(list, Type::List)], rest].concat(), Some(item).filter(|_| name == "[]"))
         }
-        ("array_distinct", [list]) => call(vec![retyped(list, Type::List)], Some(list.ty)),
+        ("array_max" | "array_min", [list]) => call(vec![retyped(list, Type::List)], list.ty.item()),
+        ("array_distinct" | "array_slice" | "SLICE", [list, rest @ ..]) => {
+            call([&[retyped(list, Type::List)], rest].concat(), Some(list.ty))
+        }
         ("@>" | "<@" | "&&" | "||", [_, _]) => {
             let mut lists = args.to_vec();
             unify(&mut lists, &format!("`{name}`")).and_then(|ty| {
@@ -113,6 +133,27 @@ fn member_of(list: &[Value]) -> impl Fn(&Value) -> bool {
     move |item| {
         !item.is_null() && if sorted.is_empty() { list.contains(item) } else { sorted.binary_search(&item).is_ok() }
     }
+}
+
+/// Returns the items from position `from` to position `to`, counting from 1.
+fn slice(list: &[Value], from: i64, to: i64) -> Vec<Value> {
+    let index = |position: i64| position.clamp(0, list.len() as i64) as usize;
+    list.get(index(from.saturating_sub(1))..index(to)).unwrap_or_default().to_vec()
+}
+
+/// Resolves a negative position, which counts from the end.
+fn from_either_end(list: &[Value], position: i64) -> i64 {
+    if position < 0 { position + list.len() as i64 + 1 } else { position }
+}
+
+fn sequence(from: i64, to: i64, step: i64) -> Eval<Vec<Value>> {
+    if step == 0 {
+        return Err(EvalError::new("the step must not be zero"));
+    }
+    let numbers = std::iter::successors(Some(from), |number| number.checked_add(step));
+    collect_list(
+        numbers.take_while(|number| if step > 0 { *number <= to } else { *number >= to }).map(|it| Ok(it.into())),
+    )
 }
 
 /// Keeps the first copy of each item.

@@ -36,6 +36,7 @@ pub(super) const OPERATORS: &[Builtin] = &[
 ];
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
+    builtin!("nanvl", Float, |x: Float, other: Float| if x.is_nan() { other } else { x }),
     builtin!("abs", Int, |a: Int| int(a.checked_abs())),
     builtin!("abs", Float, |a: Float| a.abs()),
     builtin!("sign", Float, |a: Float| f64::from(i8::from(a > 0.0) - i8::from(a < 0.0))),

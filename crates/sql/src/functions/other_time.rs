@@ -95,6 +95,10 @@ fn template_of(letters: &str) -> Option<&'static str> {
         "dd" => "DD",
         "d" => "FMDD",
         "DDD" => "DDD",
+        "D" => "FMDDD",
+        "ww" => "IW",
+        "w" => "FMIW",
+        "Q" => "Q",
         "EEEE" => "FMDay",
         "E" | "EE" | "EEE" => "Dy",
         "HH" => "HH24",
@@ -136,7 +140,12 @@ impl Compile for JavaPattern {
                             "unsupported pattern {letters}; write one such as 'yyyy-MM-dd HH:mm:ss'"
                         ))
                     };
-                    template.extend(["\"", template_of(&rest[..length]).ok_or_else(unknown)?, "\""]);
+                    let field = match &rest[..length] {
+                        // Without a week, the year of the week is nearly always a mistake for `yyyy`.
+                        "YYYY" if pattern.contains('w') => "IYYY",
+                        letters => template_of(letters).ok_or_else(unknown)?,
+                    };
+                    template.extend(["\"", field, "\""]);
                 }
                 '"' => return Err(EvalError::new("a pattern cannot contain a double quote; add it with `||`")),
                 _ => template.push(first),

@@ -19,7 +19,7 @@ const INLINE_ARGS: usize = 4;
 #[derive(Clone, Default)]
 pub struct Functions {
     by_name: BTreeMap<String, Arc<Function>>,
-    /// Whether the planner binds the expressions. Only its stages can call a function in batches.
+    /// Whether the planner binds the expressions. Only its stages can call a function in batches, or hold an interval.
     pub(crate) is_in_query: bool,
 }
 
@@ -61,10 +61,6 @@ impl Functions {
         let params = args.iter().map(|&arg| arg.into()).collect();
         self.by_name.insert(name.clone(), Arc::new(Function { name, params, result: result.into(), body }));
         self
-    }
-
-    pub(crate) fn has_batched(&self) -> bool {
-        self.by_name.values().any(|function| function.is_batched())
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<Function>> {

@@ -30,6 +30,10 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("overlay", Text, |s: Text, with: Text, from: Int| overlay(s, with, from, length(with))),
     builtin!("overlay", Text, |s: Text, with: Text, from: Int, count: Int| overlay(s, with, from, count)),
     builtin!("strpos", Int, |s: Text, part: Text| s.find(part).map_or(0, |at| length(&s[..at]) + 1)),
+    builtin!("locate", Int, |part: Text, s: Text, from: Int| {
+        let start = offset(s, from.saturating_sub(1));
+        s[start..].find(part).map_or(0, |at| length(&s[..start + at]) + 1)
+    }),
     builtin!("starts_with", Bool, |s: Text, prefix: Text| s.starts_with(prefix)),
     builtin!("^@", Bool, |s: Text, prefix: Text| s.starts_with(prefix)),
     builtin!("replace", Text, |s: Text, from: Text, to: Text| replace(s, from, to)),

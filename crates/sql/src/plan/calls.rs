@@ -159,7 +159,11 @@ impl Binder<'_> {
     }
 
     fn refuse(&self, found: DataType) -> SqlError {
-        error(format!("{} does not accept {found}", self.name), self.span).help("cast the argument")
+        let help = match found {
+            DataType::Interval => "convert it to seconds with extract(epoch FROM ...)",
+            _ => "cast the argument",
+        };
+        error(format!("{} does not accept {found}", self.name), self.span).help(help)
     }
 
     fn value(&mut self, expr: &ast::Expr) -> Result<(Item, DataType), SqlError> {
@@ -170,7 +174,7 @@ impl Binder<'_> {
 
     fn number(&mut self, expr: &ast::Expr) -> Result<Item, SqlError> {
         match self.value(expr)? {
-            (item, found) if matches!(found.base(), DataType::Int | DataType::Float) => {
+            (item, found) if found == DataType::Int || found.base() == DataType::Float => {
                 Ok(Item::Number(found, Box::new(item)))
             }
             (_, found) => Err(self.refuse(found)),
@@ -194,8 +198,14 @@ impl Binder<'_> {
     /// Binds a function of one value whose order does not matter.
     fn simple(&mut self, expr: &ast::Expr, quantile: f64) -> Result<Resolved, SqlError> {
         let (item, found) = self.value(expr)?;
-        let (function, data_type) = Function::resolve(self.name, found, quantile).ok_or_else(|| self.refuse(found))?;
-        Ok((function, if function.is_numeric() { Item::Number(found, Box::new(item)) } else { item }, data_type))
+        let held = if found == DataType::Interval { DataType::Int } else { found };
+        let (function, data_type) = Function::resolve(self.name, held, quantile).ok_or_else(|| self.refuse(found))?;
+        let data_type = match (found, self.name) {
+            (DataType::Interval, "sum" | "avg" | "min" | "max" | "any_value" | "approx_quantile") => found,
+            (DataType::Interval, _) if function.is_numeric() => return Err(self.refuse(found)),
+            _ => data_type,
+        };
+        Ok((function, if function.is_numeric() { Item::Number(held, Box::new(item)) } else { item }, data_type))
     }
 
     /// Binds a function of the sorted values.
@@ -203,7 +213,10 @@ impl Binder<'_> {
         let (kind, item, data_type) = match self.name {
             "percentile_disc" => (Collect::Nearest(rank), self.sort_key(expr)?, self.value(expr)?.1),
             "mode" => (Collect::Mode, self.sort_key(expr)?, self.value(expr)?.1),
-            _ => (Collect::Interpolated(rank), self.number(expr)?, DataType::Float),
+            _ => match self.value(expr)? {
+                (item, DataType::Interval) => (Collect::Interpolated(rank), item, DataType::Interval),
+                _ => (Collect::Interpolated(rank), self.number(expr)?, DataType::Float),
+            },
         };
         // The value is its own key.
         let order = Order::default().then(descending, false).unwrap_or_default();

@@ -29,7 +29,7 @@ pub(super) fn desugar(select: &ast::Select) -> Result<Desugared, SqlError> {
     Ok(Desugared { select, window, unnest })
 }
 
-fn expr_of(item: &SelectItem) -> Option<&ast::Expr> {
+pub(super) fn expr_of(item: &SelectItem) -> Option<&ast::Expr> {
     match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
         _ => None,
@@ -41,7 +41,7 @@ fn column(name: &str, span: Span) -> ast::Expr {
 }
 
 /// Returns the call if the expression calls one of these functions.
-fn as_call<'q>(expr: &'q ast::Expr, names: &[&str]) -> Option<&'q ast::Function> {
+pub(super) fn as_call<'q>(expr: &'q ast::Expr, names: &[&str]) -> Option<&'q ast::Function> {
     let ast::Expr::Function(function) = unparenthesized(expr) else { return None };
     function_name(function).is_some_and(|name| names.contains(&name.as_str())).then_some(function)
 }

@@ -32,6 +32,8 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("ends_with", 2, "starts_with(reverse(c0), reverse(c1))"),
     ("endswith", 2, "starts_with(reverse(c0), reverse(c1))"),
     ("from_base64", 1, "convert_from(decode(c0, 'base64'), 'UTF8')"),
+    ("generate_series", 2, "unnest(sequence(c0, c1, 1))"),
+    ("generate_series", 3, "unnest(sequence(c0, c1, c2))"),
     ("hour", 1, "date_part('hour', c0)::int"),
     ("instr", 2, "strpos(c0, c1)"),
     ("is_digit", 1, "coalesce(c0 ~ '^[0-9]+$', false)"),
@@ -39,11 +41,6 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("json_array_elements", 1, "unnest(c0)"),
     ("json_array_elements_text", 1, "unnest(c0::text[])"),
     ("json_contains", 2, "TRY_CAST(c0 AS json) ? c1"),
-    ("json_get", 2, "TRY_CAST(c0 AS json) -> c1"),
-    ("json_get_bool", 2, "TRY_CAST(TRY_CAST(c0 AS json) -> c1 AS bool)"),
-    ("json_get_float", 2, "TRY_CAST(TRY_CAST(c0 AS json) -> c1 AS float)"),
-    ("json_get_int", 2, "TRY_CAST(TRY_CAST(c0 AS json) -> c1 AS int)"),
-    ("json_get_str", 2, "TRY_CAST(c0 AS json) ->> c1"),
     ("json_string", 1, "to_jsonb(c0)::text"),
     ("jsonb_array_elements", 1, "unnest(c0)"),
     ("jsonb_array_elements_text", 1, "unnest(c0::text[])"),
@@ -57,6 +54,9 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("regexp", 2, "regexp_like(c0, c1)"),
     ("regexp_split_to_table", 2, "unnest(regexp_split_to_array(c0, c1))"),
     ("second", 1, "floor(date_part('second', c0))::int"),
+    ("sha224", 1, "sha2(c0, 224)"),
+    ("sha384", 1, "sha2(c0, 384)"),
+    ("sha512", 1, "sha2(c0, 512)"),
     ("split", 2, "string_to_array(c0, c1)"),
     ("split_index", 3, "(string_to_array(c0, c1))[c2 + 1]"),
     ("startswith", 2, "starts_with(c0, c1)"),
@@ -94,6 +94,11 @@ const ALL_MATCHES: &str = "('[' || array_to_string(extract_json(c0, c1), ',') ||
 const VARIADIC: &[(&str, &str)] = &[
     ("json_extract_path", "c0 #> ARRAY[...]"),
     ("json_extract_path_text", "c0 #>> ARRAY[...]"),
+    ("json_get", "TRY_CAST(c0 AS json) #> jsonb_build_array(...)::text[]"),
+    ("json_get_bool", "TRY_CAST(TRY_CAST(c0 AS json) #> jsonb_build_array(...)::text[] AS bool)"),
+    ("json_get_float", "TRY_CAST(TRY_CAST(c0 AS json) #> jsonb_build_array(...)::text[] AS float)"),
+    ("json_get_int", "TRY_CAST(TRY_CAST(c0 AS json) #> jsonb_build_array(...)::text[] AS int)"),
+    ("json_get_str", "TRY_CAST(c0 AS json) #>> jsonb_build_array(...)::text[]"),
     ("jsonb_extract_path", "c0 #> ARRAY[...]"),
     ("jsonb_extract_path_text", "c0 #>> ARRAY[...]"),
     ("make_array", "ARRAY[c0, ...]"),
@@ -107,8 +112,12 @@ const AGGREGATES: &[(&str, &str)] = &[
     ("approx_percentile_cont", "approx_quantile"),
     ("every", "bool_and"),
     ("listagg", "string_agg"),
+    ("percentile", "percentile_cont"),
     ("var", "variance"),
 ];
+
+/// The table functions that produce the keys and values of a JSON object.
+pub(super) const EACH: [&str; 4] = ["json_each", "json_each_text", "jsonb_each", "jsonb_each_text"];
 
 /// Rewrites a query. Calls to `functions` stay as they are.
 pub(super) fn rewrite(query: &mut ast::Query, functions: &Functions) {
@@ -229,6 +238,12 @@ impl Rewriter<'_> {
                 args.insert(0, argument(key.expr.clone()));
                 function.within_group.clear();
             }
+            ("percentile", [value, fraction]) => {
+                let options = ast::OrderByOptions { sort: None, nulls_first: None };
+                function.within_group =
+                    vec![ast::OrderByExpr { expr: positional(value)?.clone(), options, with_fill: None }];
+                *args = vec![fraction.clone()];
+            }
             ("count", []) => args.push(ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)),
             // A row value, as in `count(DISTINCT (a, b))`.
             ("count", [only]) => {
@@ -299,14 +314,15 @@ fn as_unnest(factor: &ast::TableFactor) -> Option<ast::TableFactor> {
         return None;
     };
     let arguments = args.iter().map(positional).collect::<Option<Vec<_>>>()?;
-    let list = match (idents(name).as_slice(), arguments.len()) {
-        ([name], 1) if name.value.eq_ignore_ascii_case("unnest") => "c0",
-        ([name], count) => definition(&name.value.to_lowercase(), count)?.strip_prefix("unnest")?,
-        _ => return None,
+    let [function] = <[Ident; 1]>::try_from(idents(name)).ok()?;
+    let list = match (function.value.to_lowercase().as_str(), arguments.len()) {
+        ("unnest", 1) => "c0".to_owned(),
+        (each, 1) if EACH.contains(&each) => format!("{each}(c0)"),
+        (other, count) => definition(other, count)?.strip_prefix("unnest")?.to_owned(),
     };
     Some(ast::TableFactor::UNNEST {
         alias: alias.clone(),
-        array_exprs: vec![instantiate(list, &arguments, name.span())?],
+        array_exprs: vec![instantiate(&list, &arguments, name.span())?],
         with_offset: false,
         with_offset_alias: None,
         with_ordinality: *with_ordinality,

@@ -48,6 +48,7 @@ fn describe(plan: &Node) -> (String, Option<String>) {
         Kind::Filter(_, conditions) => format!("filter {}", list(conditions)),
         Kind::Project(..) => format!("select {}", list(plan.columns.iter().map(|column| &column.name))),
         Kind::Extend(input, step, _) => step.describe(&unique_names(&input.columns)),
+        Kind::Watermark(_) => "read the watermark".to_owned(),
         Kind::Union(_) => "union all".to_owned(),
         Kind::Aggregate(input, aggregation) => return aggregate(input, aggregation),
         Kind::Join(.., spec) => return join(spec),

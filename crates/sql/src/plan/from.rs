@@ -4,17 +4,21 @@ use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, Value, nearest};
 
-use super::clauses::{Select, idents, positional, unsupported};
+use super::clauses::{self, Select, function_name, idents, positional, unsupported};
 use super::context::is_subquery;
-use super::desugar::UNNESTED;
+use super::desugar::{UNNESTED, as_call};
+use super::dialects::{EACH, instantiate};
 use super::names::{Name, argument, signature};
 use super::planner::{Branch, Planner, error};
+use super::predicate::template;
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::stage::Step;
-use super::tree::{Kind, Plan, WINDOW_COLUMNS};
+use super::tree::{self, Kind, Plan, WINDOW_COLUMNS};
 use super::walk;
 use super::windowing::Windowing;
 use crate::syntax::AS_OF;
+
+const ONE_LIST: &str = "UNNEST takes one list and produces one column";
 
 /// The rows of a `FROM` clause. The relation has one field for each column of the plan.
 pub(super) struct Rows {
@@ -318,9 +322,10 @@ impl Planner<'_> {
             alias.as_ref().map_or(Some(("unnest".into(), Vec::new())), |it| self.alias(it, 2))?;
         let offset = *with_offset || with_offset_alias.is_some();
         self.refuse_present(span, &[(offset, "WITH OFFSET")]);
-        let ([list], true) = (array_exprs.as_slice(), columns.len() < 2 || *with_ordinality) else {
-            return self.fail(error("UNNEST takes one list and produces one column", span));
-        };
+        let [list] = array_exprs.as_slice() else { return self.fail(error(ONE_LIST, span)) };
+        if !*with_ordinality && (columns.len() == 2 || as_call(list, &EACH).is_some()) {
+            return self.unnest_entries(rows, list, (&qualifier, &columns), outer, span);
+        }
         let (bound, element) = self.list(rows, list)?;
         let element = Field::new(&qualifier, Column::new(columns.first().unwrap_or(&qualifier).as_str(), element));
         if outer || *with_ordinality {
@@ -332,6 +337,41 @@ impl Planner<'_> {
             rows.extend(Step::Unnest(bound), vec![element]);
         }
         self.within_limit(rows.plan.clone(), list.span()).map(drop)
+    }
+
+    /// Adds the keys and values of `jsonb_each(object)` or `UNNEST(object) AS t(key, value)`.
+    fn unnest_entries(
+        &mut self,
+        rows: &mut Rows,
+        source: &ast::Expr,
+        (qualifier, names): (&str, &[String]),
+        outer: bool,
+        span: Span,
+    ) -> Option<()> {
+        let call = as_call(source, &EACH);
+        let object = call.and_then(|call| positional(clauses::call(call).ok()?.arguments.first()?)).unwrap_or(source);
+        let found = self.check(crate::bind(object, &mut rows.relation, &self.catalog.env))?.data_type();
+        if found != DataType::Json {
+            return self.fail(error(ONE_LIST, span).help(format!("keys and values need a JSON object, not {found}")));
+        }
+        let (list, _) = self.list(rows, &instantiate("jsonb_entries(c0)", &[object], span)?)?;
+        let hidden = |name: &str, data_type| Field {
+            visibility: Visibility::Shadowed,
+            ..Field::new(qualifier, Column::new(name, data_type))
+        };
+        let entry = (rows.plan.width(), DataType::Json);
+        let fields = vec![hidden("squall.entry", DataType::Json), hidden("squall.position", DataType::Int)];
+        rows.extend(Step::UnnestNumbered { list, outer }, fields);
+        let is_text = call.and_then(function_name).is_some_and(|name| name.ends_with("_text"));
+        let mut items = Vec::new();
+        for (name, definition) in [("key", "c0 ->> 0"), ("value", if is_text { "c0 ->> 1" } else { "c0 -> 1" })] {
+            let part = self.check(template(definition, &[entry]))?;
+            let column = Column::new(names.get(items.len()).map_or(name, String::as_str), part.data_type());
+            rows.relation.fields.push(Field::new(qualifier, column.clone()));
+            items.push((part.into(), column));
+        }
+        rows.set_plan(self.within_limit(tree::append(rows.plan.clone(), items), span)?);
+        Some(())
     }
 
     /// Adds the elements of an `UNNEST` in the select list. It is refused if the query `combines_rows`, because PostgreSQL

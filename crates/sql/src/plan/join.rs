@@ -11,7 +11,7 @@ use super::relation::{Field, Relation, Visibility, as_name};
 use super::stage::{Item, JoinKind};
 use super::tree::{self, Kind, Plan, Strategy};
 use super::{rules, subquery, temporal};
-use crate::syntax::NOW;
+use crate::syntax::{ASOF_JOIN, NOW};
 use crate::{Scope, SqlError};
 
 /// The two columns of each name in `USING`, as positions in the joined row.
@@ -34,6 +34,10 @@ fn kind(operator: &JoinOperator) -> Option<(JoinKind, bool, &JoinConstraint)> {
         JoinOperator::FullOuter(on) => (JoinKind::Full, false, on),
         _ => return None,
     })
+}
+
+fn marks_asof_join(condition: &ast::Expr) -> bool {
+    as_name(condition).is_some_and(|name| name[0].value == ASOF_JOIN)
 }
 
 /// Plans `RIGHT JOIN` as a left join of the swapped sides.
@@ -128,6 +132,9 @@ impl Planner<'_> {
                 self.check(joined)?
             }
             (None, Some(branch)) => self.check(lateral_join(left, &branch, kind, predicates, span))?,
+            (None, None) if matches!(constraint, JoinConstraint::On(on) if marks_asof_join(conjuncts(on)[0])) => {
+                self.check(temporal::join_asof([left, right.plan], kind, predicates, span))?
+            }
             (None, None) if is_swapped => right_join(left, right.plan, &predicates),
             (None, None) => rules::join(left, right.plan, kind, predicates),
         };
@@ -199,7 +206,8 @@ impl Planner<'_> {
             equality.map_err(|error| SqlError { span: Some(span), ..error })
         };
         let parts = if let JoinConstraint::On(on) = on { conjuncts(on) } else { Vec::new() };
-        let bound = parts.into_iter().map(|part| Predicate::bind(part, joined, env, &|it| names.canonical(it)));
+        let parts = parts.into_iter().filter(|part| !marks_asof_join(part));
+        let bound = parts.map(|part| Predicate::bind(part, joined, env, &|it| names.canonical(it)));
         bound.chain(using.iter().map(equal)).filter_map(|predicate| self.check(predicate)).collect()
     }
 

@@ -10,6 +10,7 @@ mod context;
 mod desugar;
 mod dialects;
 mod entries;
+mod expand;
 mod explain;
 mod from;
 mod group;
@@ -36,7 +37,6 @@ mod walk;
 mod window;
 mod windowing;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
@@ -77,10 +77,8 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     crate::shadowing::qualify(&mut query, &catalog.env.functions);
     dialects::rewrite(&mut query, &catalog.env.functions);
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
-    let mut catalog = Cow::Borrowed(catalog);
-    if catalog.env.functions.has_batched() {
-        catalog.to_mut().env.functions.is_in_query = true;
-    }
+    let mut catalog = catalog.clone();
+    catalog.env.functions.is_in_query = true;
     let mut planner = Planner::new(sql, &catalog);
     let output = planner.query(&query, None);
     planner.into_query(output)
@@ -95,6 +93,7 @@ pub struct Query {
     streams: BTreeMap<String, BTreeSet<usize>>,
     tables: BTreeSet<String>,
     timed_by_arrival: BTreeSet<String>,
+    ignores_order: bool,
     explanation: String,
 }
 
@@ -122,6 +121,11 @@ impl Query {
     /// Returns `true` if a window uses the time of arrival of the stream `input`, which must then be its event time.
     pub fn is_timed_by_arrival(&self, input: &str) -> bool {
         self.timed_by_arrival.contains(input)
+    }
+
+    /// Returns `true` if the query ends with an `ORDER BY` that has no effect, because its result updates.
+    pub fn ignores_order(&self) -> bool {
+        self.ignores_order
     }
 
     /// Returns the plan as indented lines, with the state that each operator keeps.

@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
-use squall_types::{Column, Value};
+use squall_types::{Column, DataType, Value};
 
 use super::predicate::Predicate;
 use super::relation::Relation;
-use super::schema::is_valid_name;
-use super::stage::{Operator, Stage, user_functions};
-use super::tree::{Plan, unique_names};
+use super::stage::{Item, Operator, Stage, user_functions};
+use super::tree::{Kind, Plan, unique_names};
 use super::{Catalog, Query, StreamSchema, explain, lower};
 use crate::SqlError;
 
@@ -20,6 +19,27 @@ const MAX_DEPTH: usize = 200;
 
 pub(super) fn error(message: impl Into<String>, span: Span) -> SqlError {
     SqlError::new(message, span)
+}
+
+/// Returns `true` if a column with this name can be the field of a stream.
+fn is_valid_name(name: &str) -> bool {
+    (1..=128).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control)
+}
+
+/// Converts the results that are intervals to seconds, because streams have no such type.
+fn without_intervals(plan: &Plan) -> Plan {
+    if plan.columns.iter().all(|column| column.data_type != DataType::Interval) {
+        return plan.clone();
+    }
+    let (input, mut items): (_, Vec<_>) = match &plan.kind {
+        Kind::Project(input, items) => (input, items.clone()),
+        _ => (plan, (0..).map(Item::Column).zip(plan.columns.iter().cloned()).collect()),
+    };
+    for (item, column) in items.iter_mut().filter(|(_, column)| column.data_type == DataType::Interval) {
+        *item = Item::Converted(DataType::Interval, DataType::Float, Box::new(item.clone()));
+        column.data_type = DataType::Float;
+    }
+    Kind::Project(input.clone(), items).plan()
 }
 
 /// A result column of one `SELECT`.
@@ -60,6 +80,8 @@ pub(super) struct Planner<'a> {
     pub named_queries: Vec<(String, Option<Branch>)>,
     /// The number of queries around the current one.
     pub nesting: usize,
+    /// See [`Query::ignores_order`].
+    pub ignores_order: bool,
     tokens: Vec<TokenWithSpan>,
     errors: Vec<SqlError>,
 }
@@ -68,7 +90,17 @@ impl<'a> Planner<'a> {
     pub fn new(sql: &str, catalog: &'a Catalog) -> Self {
         let tokens = crate::parse::tokenize(sql).unwrap_or_default();
         let (streams, tables, timed_by_arrival, named_queries, errors) = Default::default();
-        Self { catalog, streams, tables, timed_by_arrival, named_queries, nesting: 0, tokens, errors }
+        Self {
+            catalog,
+            streams,
+            tables,
+            timed_by_arrival,
+            named_queries,
+            nesting: 0,
+            ignores_order: false,
+            tokens,
+            errors,
+        }
     }
 
     /// Records an error and returns `None`.
@@ -127,7 +159,7 @@ impl<'a> Planner<'a> {
         let (names, mut seen) = (unique_names(&branch.plan.columns), BTreeSet::new());
         for (name, Output { span, .. }) in names.iter().zip(&branch.outputs) {
             if !is_valid_name(name) {
-                let help = "use AS with 1 to 128 ASCII letters, digits and underscores";
+                let help = "use AS with 1 to 128 bytes, without control characters, or spaces at either end";
                 self.report(error(format!("{name:?} is not a valid column name"), *span).help(help));
             } else if !seen.insert(name) {
                 self.report(
@@ -145,7 +177,7 @@ impl<'a> Planner<'a> {
     }
 
     fn lower(&mut self, branch: &Branch) -> Option<Query> {
-        let (plan, names) = (&branch.plan, self.field_names(branch));
+        let (plan, names) = (&without_intervals(&branch.plan), self.field_names(branch));
         self.errors.is_empty().then_some(())?;
         let lower::Lowered { mut stages, update_key, lineage, errors } =
             lower::lower(plan, names.clone(), &self.catalog.env);
@@ -180,6 +212,14 @@ impl<'a> Planner<'a> {
         let (streams, tables, timed_by_arrival) =
             (self.streams.clone(), self.tables.clone(), self.timed_by_arrival.clone());
         let explanation = explain::explain(plan, &stages);
-        Some(Query { stages, output, streams, tables, timed_by_arrival, explanation })
+        Some(Query {
+            stages,
+            output,
+            streams,
+            tables,
+            timed_by_arrival,
+            ignores_order: self.ignores_order,
+            explanation,
+        })
     }
 }

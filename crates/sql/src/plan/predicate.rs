@@ -46,7 +46,9 @@ impl Predicate {
             ast::Expr::BinaryOp { left, op, right } => vec![(&**left, op.clone(), &**right)],
             _ => Vec::new(),
         };
-        let mut operand = |syntax| Some((crate::bind(syntax, scope, env).ok()?, canonical(syntax)));
+        // Equal intervals are not a join key, because that would change the state of released queries.
+        let can_be_key = |operand: &Expr| operand.data_type() != DataType::Interval;
+        let mut operand = |syntax| Some((crate::bind(syntax, scope, env).ok().filter(can_be_key)?, canonical(syntax)));
         let equality = match comparisons.as_slice() {
             [(a, BinaryOperator::Eq, b)] => operand(a).zip(operand(b)).map(Into::into),
             _ => None,

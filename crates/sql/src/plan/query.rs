@@ -74,7 +74,8 @@ impl Planner<'_> {
             body => self.body(body).and_then(|branch| self.limit_results(branch, &tail)),
         };
         self.named_queries.truncate(known);
-        let branch = self.sort_results(branch?, &tail)?;
+        let is_sorted = matches!(*query.body, ast::SetExpr::Select(_));
+        let branch = if is_sorted { branch? } else { self.sort_results(branch?, &tail)? };
         Some(Branch { plan: self.within_limit(branch.plan, branch.span)?, ..branch })
     }
 
@@ -96,16 +97,25 @@ impl Planner<'_> {
         Some(Branch { plan: rules::top_n(branch.plan, Vec::new(), order, limit), ..branch })
     }
 
-    /// Applies an `ORDER BY` without `LIMIT`.
+    /// Applies an `ORDER BY` without `LIMIT` to the results of anything but a `SELECT`.
     fn sort_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
         let Some(span) = tail.sort else { return Some(branch) };
-        let order = result_order(tail.order, &branch.plan.columns).ok().filter(|_| self.nesting == 0);
-        let Some(plan) = order.and_then(|order| rules::sort(&branch.plan, order)) else {
-            let help = "only the outermost query can sort, by result columns that start with the event time or a window \
-                        column in ascending order; otherwise add LIMIT, or sort where the results are read";
-            return self.fail(unsupported("this ORDER BY without LIMIT", span).help(help));
-        };
+        let plan = self.sorted(&branch.plan, result_order(tail.order, &branch.plan.columns).ok(), span)?;
         Some(Branch { plan, ..branch })
+    }
+
+    /// Sorts the rows of the outermost query by time. A result that updates has no order, and stays as it is.
+    pub(super) fn sorted(&mut self, plan: &Plan, order: Option<Vec<(Item, SortOrder)>>, span: Span) -> Option<Plan> {
+        let sorted = match order.filter(|_| self.nesting == 0) {
+            Some(_) if plan.updates => {
+                self.ignores_order = true;
+                Some(plan.clone())
+            }
+            order => order.and_then(|order| rules::sort(plan, order)),
+        };
+        let help = "only the outermost query can sort, and its first key must be the event time or a window column in \
+                    ascending order; otherwise add LIMIT, or sort where the results are read";
+        sorted.or_else(|| self.fail(unsupported("this ORDER BY without LIMIT", span).help(help)))
     }
 
     fn body(&mut self, body: &ast::SetExpr) -> Option<Branch> {

@@ -84,8 +84,8 @@ impl StreamSchema {
     }
 }
 
-/// Returns `true` if a column with this name can be the field of a stream.
-pub(super) fn is_valid_name(name: &str) -> bool {
+/// Returns `true` if an intermediate column keeps this name as a field. State refers to those fields, so the rule is fixed.
+pub(super) fn is_plain_name(name: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
     (1..=128).contains(&name.len()) && !name.starts_with(['-', '.']) && name.bytes().all(allowed)
 }

@@ -57,6 +57,8 @@ impl Planner<'_> {
             || select.projection.iter().any(has_aggregate)
             || select.qualify.is_some_and(has_aggregate);
         let mut rows = self.rows(&select, aggregated, plain.window.as_ref())?;
+        let expanded = self.expand(&plain.select, &mut rows)?;
+        let select = self.clauses(&expanded);
         let correlation = select.filter.map(|clause| self.filter(&mut rows, clause, outer)).unwrap_or_default();
         let has_over = select.projection.iter().any(has_over) || select.qualify.is_some();
         if let Some(list) = &plain.unnest {
@@ -107,7 +109,14 @@ impl Planner<'_> {
             }
             _ => None,
         };
-        let plan = arrange(plan, &select, tail.limit, ordering, results..entries.len());
+        let order = ordering.order.iter().map(|(column, order)| (Item::Column(*column), *order)).collect();
+        let mut plan = arrange(plan, &select, tail.limit, ordering, results..entries.len());
+        if let Some(span) = tail.sort {
+            plan = self.sorted(&plan, Some(order), span)?;
+        }
+        if plan.width() > entries.len() {
+            plan = tree::select(plan, 0..entries.len());
+        }
         let position = |column: usize| match column.checked_sub(outer_width) {
             Some(inner) => outer_width + results + correlated.partition_point(|known| *known < inner),
             None => column,
@@ -188,7 +197,7 @@ impl Planner<'_> {
         pending: &mut Pending,
     ) -> Option<Ordering> {
         let on = if let Some(ast::Distinct::On(keys)) = select.distinct { keys.as_slice() } else { &[] };
-        let order = if tail.limit.is_some() || !on.is_empty() { tail.order } else { &[] };
+        let order = if tail.limit.is_some() || tail.sort.is_some() || !on.is_empty() { tail.order } else { &[] };
         let (columns, mut positions) = (Vec::from_iter(selected.iter().map(|it| it.column.clone())), Vec::new());
         for key in on.iter().chain(order.iter().map(|key| &key.expr)) {
             let text = context.relation().canonical(key);
@@ -279,7 +288,7 @@ fn window_top_n(
     Some(Kind::Project(plan, selected.iter().map(result).collect()).plan())
 }
 
-/// Applies `DISTINCT` and `LIMIT` for each value of the `correlated` columns, and drops the columns after those.
+/// Applies `DISTINCT` and `LIMIT` for each value of the `correlated` columns.
 fn arrange(
     mut plan: Plan,
     select: &Select<'_>,
@@ -303,7 +312,7 @@ fn arrange(
         Some(ast::Distinct::All) | None => {}
     }
     if let Some(limit) = limit {
-        plan = top_n(plan, &Vec::from_iter(correlated.clone()), limit);
+        plan = top_n(plan, &Vec::from_iter(correlated), limit);
     }
-    if plan.width() > correlated.end { tree::select(plan, 0..correlated.end) } else { plan }
+    plan
 }

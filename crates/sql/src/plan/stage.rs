@@ -118,6 +118,8 @@ pub enum StageInput {
 pub enum Operator {
     /// Only applies the transform.
     Map,
+    /// Appends the current watermark to each row, or null before the first.
+    Watermark,
     /// Applies a transform that calls these functions in batches. With keys, it follows [`Group`](Self::Group), and stores
     /// each key's last result in order to remove it.
     Call(BTreeSet<String>),

@@ -1,5 +1,6 @@
-//! Plans `FOR SYSTEM_TIME AS OF`.
+//! Plans `FOR SYSTEM_TIME AS OF` and `ASOF JOIN`.
 
+use sqlparser::ast::BinaryOperator::{GtEq, LtEq};
 use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, Value};
 
@@ -65,6 +66,28 @@ pub(super) fn join_version(
     join.others.extend(others.iter().map(|predicate| predicate.test.clone()));
     join.predicates.extend(others);
     Ok(tree::select(Kind::Join(left, versions, join).plan(), 0..width + right_width))
+}
+
+/// Joins each left row with the newest right row of its key that is not later than it.
+pub(super) fn join_asof(
+    [left, right]: [Plan; 2],
+    kind: JoinKind,
+    predicates: Vec<Predicate>,
+    span: Span,
+) -> Result<Plan, SqlError> {
+    let width = left.width();
+    let version = right.times.iter().position(|time| time.is_event_time()).map(|column| width + column);
+    let (keys, others): (Vec<_>, Vec<_>) =
+        predicates.into_iter().partition(|predicate| rules::as_key(predicate, width, true).is_some());
+    if let [Predicate { bounds, .. }] = others.as_slice()
+        && let [Some(((time, 0), GtEq, (earlier, 0)) | ((earlier, 0), LtEq, (time, 0)))] = bounds.as_slice()
+        && left.times.get(*time).is_some_and(|time| time.is_event_time())
+        && version == Some(*earlier)
+    {
+        return join_version([left, right], kind, *time, keys, span);
+    }
+    Err(error("ASOF JOIN needs equalities, and the left event time >= the right event time", span)
+        .help("set event_time on both sources, and write ON a.key = b.key AND a.time >= b.time"))
 }
 
 fn version_columns() -> [Column; 2] {

@@ -13,6 +13,8 @@ use crate::Expr;
 
 /// The columns that a window adds.
 pub(super) const WINDOW_COLUMNS: [&str; 3] = ["window_start", "window_end", "window_time"];
+/// The column that [`Kind::Watermark`] adds.
+pub(super) const WATERMARK: &str = "current_watermark";
 /// A node remembers at most this many unique keys.
 const MAX_KEYS: usize = 16;
 
@@ -73,6 +75,8 @@ pub(super) enum Kind {
     Project(Plan, Vec<(Item, Column)>),
     /// `UNNEST`, a window, or another step that repeats rows or appends columns.
     Extend(Plan, Step, Vec<Column>),
+    /// Appends the watermark at which each row arrives.
+    Watermark(Plan),
     Union(Vec<Plan>),
     Aggregate(Plan, Aggregation),
     Join(Plan, Plan, Join),
@@ -178,6 +182,7 @@ impl Kind {
             Self::Filter(input, _)
             | Self::Project(input, _)
             | Self::Extend(input, ..)
+            | Self::Watermark(input)
             | Self::Aggregate(input, _)
             | Self::Over(input, _) => vec![input],
             Self::Union(inputs) => inputs.iter().collect(),
@@ -204,6 +209,7 @@ impl Kind {
             Self::Filter(..) => {}
             Self::Project(input, items) => it.project(input, items),
             Self::Extend(_, step, columns) => it.extend(step, columns),
+            Self::Watermark(_) => it.append([Column::new(WATERMARK, DataType::Timestamp)]),
             Self::Union(inputs) => it.union(inputs),
             Self::Aggregate(input, aggregation) => it.aggregate(input, aggregation),
             Self::Join(left, right, join) => it.join(left, right, join),

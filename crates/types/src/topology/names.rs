@@ -2,10 +2,6 @@
 
 use std::fmt;
 
-/// Describes valid names, for messages.
-pub(super) const LEGAL: &str =
-    "a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, a digit or '_'";
-
 const LONGEST: usize = 128;
 const RESERVED: &str = "__";
 
@@ -22,6 +18,26 @@ pub enum Named {
     Field,
 }
 
+impl Named {
+    /// Describes valid names, for messages.
+    pub(super) fn rule(self) -> &'static str {
+        match self {
+            Self::Field => "a field name has 1 to 128 bytes, no control characters, and no space at either end",
+            _ => "a name has 1 to 128 ASCII letters, digits, '_', '-' or '.', and starts with a letter, a digit or '_'",
+        }
+    }
+
+    /// Returns `true` if `name` is valid for this kind of thing.
+    pub(super) fn accepts(self, name: &str) -> bool {
+        match self {
+            Self::Field => {
+                (1..=LONGEST).contains(&name.len()) && name.trim() == name && !name.contains(char::is_control)
+            }
+            _ => is_legal(name),
+        }
+    }
+}
+
 impl fmt::Display for Named {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -34,7 +50,7 @@ impl fmt::Display for Named {
 }
 
 /// Returns `true` if `name` is valid. A valid name is safe in a URL, a file name and a metric label.
-pub(super) fn is_legal(name: &str) -> bool {
+fn is_legal(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
     name.len() <= LONGEST && !name.starts_with(['-', '.']) && !name.is_empty() && name.bytes().all(inner)
 }
@@ -62,6 +78,12 @@ mod tests {
             assert!(!is_legal(name), "{name:?}");
         }
         assert!(!is_legal(&"a".repeat(129)));
+    }
+
+    #[test]
+    fn a_field_name_can_be_a_heading() {
+        assert!(["Total sales ($)", "größe"].iter().all(|name| Named::Field.accepts(name) && !is_legal(name)));
+        assert!(!["", " a", "a\tb"].iter().any(|name| Named::Field.accepts(name)));
     }
 
     #[test]

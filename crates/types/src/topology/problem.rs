@@ -4,14 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::Topology;
-use super::names::{LEGAL, Named};
+use super::names::Named;
 use crate::{Code, ComponentId, StreamId};
 
 /// A topology validation error. Its message gives the location and, for a likely typo, a suggestion.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
     /// A name is empty, too long or contains an invalid character.
-    #[error("invalid {0}: {LEGAL}")]
+    #[error("invalid {0}: {rule}", rule = .0.what.rule())]
     IllegalName(Name),
     /// A name is reserved for Squall.
     #[error("{0} starts with the reserved prefix \"__\"")]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checked::Source;
-use super::names::{Named, is_legal, is_reserved};
+use super::names::{Named, is_reserved};
 use super::problem::Name;
 use super::validate_input::BoltInput;
 use super::{Checked, Component, Execution, Grouping, Input, Invalid, Kind, Problem, StreamDecl, Topology};
@@ -74,7 +74,7 @@ impl<'a> Check<'a> {
 
     fn name(&mut self, what: Named, name: &str, component: Option<&ComponentId>) {
         let chosen = || Name { what, name: name.into(), component: component.cloned() };
-        self.find(!is_legal(name), || Problem::IllegalName(chosen()));
+        self.find(!what.accepts(name), || Problem::IllegalName(chosen()));
         self.find(is_reserved(what, name), || Problem::ReservedName(chosen()));
     }
 

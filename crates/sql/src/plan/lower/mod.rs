@@ -19,7 +19,7 @@ use self::flow::Flow;
 use super::stage::{
     Item, Lookup, Operator, Stage, StageInput, Step, Transform, WEIGHT, layout_version, user_functions,
 };
-use super::tree::{Grouping, Join, Kind, Node, Plan, Strategy, unique_names};
+use super::tree::{Grouping, Join, Kind, Node, Plan, Strategy, WATERMARK, unique_names};
 use crate::{Environment, Expr, SqlError};
 
 type Needed = BTreeSet<usize>;
@@ -168,7 +168,7 @@ impl Lowering<'_> {
         let items = needed.iter().map(|column| flow.columns[*column].clone()).collect();
         let names = unique_names(needed.iter().map(|column| &plan.columns[*column]));
         // The name of an intermediate column need not be a valid field name.
-        let is_valid = names.iter().all(|name| super::schema::is_valid_name(name))
+        let is_valid = names.iter().all(|name| super::schema::is_plain_name(name))
             && names.iter().collect::<BTreeSet<_>>().len() == names.len();
         let fields = if is_valid { names } else { numbered("field", needed.len()).collect() };
         self.add_stage(flow, items, fields, needs_weight)
@@ -248,6 +248,15 @@ impl Lowering<'_> {
                 }
                 flow.extend(step, columns.iter().map(|column| column.name.clone()));
                 flow
+            }
+            Kind::Watermark(input) => {
+                // A stream needs at least one field.
+                let kept = with(needed, input.width(), [0]);
+                let flow = self.node(input, &kept);
+                let mut flow = self.restart(flow, input, &kept);
+                flow.columns.push(Item::Column(flow.names.len()));
+                flow.names.push(WATERMARK.to_owned());
+                Flow { role: "watermark", operator: Operator::Watermark, input_width: flow.names.len(), ..flow }
             }
             Kind::Union(inputs) => self.union(plan, inputs, needed),
             Kind::Aggregate(input, aggregation) => self.aggregate(plan, input, aggregation),

@@ -138,7 +138,7 @@ fn syntax_that_has_no_effect_is_refused() {
         "at + INTERVAL '1' DAY TO HOUR",
         "at + INTERVAL '1 day' HOUR",
         "at + INTERVAL n SECOND",
-        "(hashtags(user))[1:2]",
+        "(hashtags(user))[1:2:3]",
         "-n ^ 2",
         "n <=> 1",
         "X'00'",
