@@ -140,6 +140,8 @@ pub struct Coordinator {
     entries: Vec<TaskEntry>,
     all_assigned: bool,
     began_ns: u64,
+    /// The longest pause of a lane in the current checkpoint.
+    pause_ns: u64,
     /// The participants that have found the store or their disk full, and whether the sources were told to wait.
     full: BTreeSet<usize>,
     is_paused: bool,
@@ -189,6 +191,7 @@ impl Coordinator {
             entries: Vec::new(),
             all_assigned: true,
             began_ns: 0,
+            pause_ns: 0,
             full: BTreeSet::new(),
             is_paused: false,
             passed: BTreeSet::new(),
@@ -275,7 +278,10 @@ impl Coordinator {
                 return Ok(());
             }
             Report::Saved { checkpoint, entries, pause_ns, all_assigned } => {
-                if self.protocol.report(participant, Event::Saved { checkpoint, pause_ns }) {
+                // The state store pauses in proportion to its changes, so a longer interval would save it nothing.
+                let copying_ns = if entries.iter().all(|entry| entry.state.is_empty()) { 0 } else { pause_ns };
+                if self.protocol.report(participant, Event::Saved { checkpoint, pause_ns: copying_ns }) {
+                    self.pause_ns = self.pause_ns.max(pause_ns);
                     self.entries.extend(entries);
                     self.all_assigned &= all_assigned;
                     self.handle.explain(participant, None);
@@ -305,7 +311,7 @@ impl Coordinator {
         let command = match action {
             Action::Start => Command::Start,
             Action::Barrier { checkpoint, last } => {
-                (self.began_ns, self.all_assigned) = (self.clock.now_ns(), true);
+                (self.began_ns, self.pause_ns, self.all_assigned) = (self.clock.now_ns(), 0, true);
                 let in_progress = InProgress { number: checkpoint, began: Instant::now(), causes: BTreeMap::new() };
                 self.handle.status().1 = Some(in_progress);
                 Command::Barrier { checkpoint, last }
@@ -347,7 +353,7 @@ impl Coordinator {
         (stats.checkpoint, stats.completed, stats.bytes) = (number, stats.completed + 1, manifest.bytes());
         (stats.committed_at, stats.warning) = (Some(Instant::now()), self.claim.size_warning());
         stats.duration = Duration::from_nanos(self.clock.now_ns() - self.began_ns);
-        stats.pause = Duration::from_nanos(self.protocol.pause_ns());
+        stats.pause = Duration::from_nanos(self.pause_ns);
         let effective = Duration::from_nanos(self.protocol.effective_interval_ns());
         let extended = extension_warning(self.interval, effective, stats.pause);
         if let Some(issue) = extended.as_ref().filter(|_| stats.extended.is_none()) {
