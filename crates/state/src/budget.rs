@@ -65,8 +65,7 @@ impl Store {
     pub(crate) fn check_budget(&mut self) -> Result {
         self.flush_inserts()?;
         self.tree.maintain()?;
-        // A decoded value keeps its record cached, so the other half leaves records that can be evicted.
-        let limit = self.tree.pool.cache_bytes() / 2;
+        let limit = self.tree.pool.decoded_bytes();
         let decoded = |store: &Self| store.caches().map(AnyCache::decoded_bytes).sum::<usize>();
         while decoded(self) > limit {
             let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
@@ -102,6 +101,7 @@ impl Store {
 
     /// Frees about the size of a batch, from the key groups at the hand.
     fn evict(&mut self) -> Result {
+        self.tree.pool.record_eviction();
         self.tree.wait_for_room()?;
         let (mut wanted, limit) = (self.tree.pool.batch_bytes().max(1), self.group_limit());
         let (mut tables, mut batch) = (ordered(&mut self.tables), Batch::with_capacity(wanted));

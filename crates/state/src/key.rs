@@ -10,17 +10,19 @@
 //!
 //! Only sort keys need the order of their values. In the key itself, text that is a lowercase UUID takes 16 bytes.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use memchr::memchr;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use squall_types::{Decimal, Timestamp, Value};
 
 /// A key up to this size, such as one with a UUID, needs no allocation.
-pub(crate) const INLINE_KEY_BYTES: usize = 62;
+const INLINE_KEY_BYTES: usize = 62;
 
 /// A stored key.
 pub(crate) type Key = SmallVec<[u8; INLINE_KEY_BYTES]>;
@@ -113,20 +115,38 @@ fn unpack_uuid(uuid: &[u8]) -> [u8; UUID_TEXT_BYTES] {
     text
 }
 
+/// Returns the first 16 bytes of a key, padded with zeros. If the prefixes of two keys differ, they order the keys.
+#[inline]
+pub(crate) fn prefix(key: &[u8]) -> u128 {
+    match (key.first_chunk(), key.first_chunk().zip(key.last_chunk())) {
+        (Some(first), _) => u128::from_be_bytes(*first),
+        // The halves overlap, which avoids a call of `memcpy`.
+        (None, Some((first, last))) => {
+            u128::from(u64::from_be_bytes(*first)) << 64
+                | u128::from(u64::from_be_bytes(*last)) << (128 - 8 * key.len())
+        }
+        (None, None) => key.iter().zip(1..).map(|(byte, count)| u128::from(*byte) << (128 - 8 * count)).sum(),
+    }
+}
+
 /// Compares two stored keys. Most differ in their first 16 bytes, which needs no call of `memcmp`.
 #[inline]
 pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
-    let prefix = |key: &[u8]| key.first_chunk().copied().map(u128::from_be_bytes);
-    match (prefix(one), prefix(other)) {
-        (Some(one), Some(other)) if one != other => one.cmp(&other),
-        _ => one.cmp(other),
-    }
+    prefix(one).cmp(&prefix(other)).then_with(|| one.cmp(other))
 }
 
 /// Returns the length of the prefix that two keys share.
 #[inline]
 pub(crate) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
-    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+    let mut shared = 0;
+    for (a, b) in one.as_chunks().0.iter().zip(other.as_chunks().0) {
+        let difference = u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+        if difference != 0 {
+            return shared + difference.trailing_zeros() as usize / 8;
+        }
+        shared += 8;
+    }
+    shared + one[shared..].iter().zip(&other[shared..]).take_while(|(a, b)| a == b).count()
 }
 
 /// Returns the key group of a stored key, or of a prefix of one.
@@ -136,11 +156,13 @@ pub(crate) fn group_of(key: &[u8]) -> u16 {
 }
 
 /// Returns the table of a stored key.
+#[inline]
 pub(crate) fn table_of(key: &[u8]) -> u32 {
     key.get(2..).and_then(<[u8]>::first_chunk).map_or(0, |table| u32::from_be_bytes(*table))
 }
 
 /// Returns a stored key without its sort key.
+#[inline]
 pub(crate) fn partition_of(key: &[u8]) -> &[u8] {
     let mut rest = key.get(HEADER..).unwrap_or_default();
     read_slice(&mut rest).map_or(key, |_| &key[..key.len() - rest.len()])
@@ -214,7 +236,7 @@ pub(crate) fn read_int(bytes: &[u8]) -> Option<i64> {
 
 fn write_escaped(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     out.push(tag);
-    if bytes.contains(&0) {
+    if memchr(0, bytes).is_some() {
         bytes.iter().for_each(|byte| if *byte == 0 { out.extend([0, 0xff]) } else { out.push(*byte) });
     } else {
         out.extend_from_slice(bytes);
@@ -296,8 +318,10 @@ impl SortKey {
 
     /// Appends each of the values.
     #[must_use]
-    pub fn values(self, values: &[Value]) -> Self {
-        values.iter().fold(self, Self::value)
+    pub fn values(mut self, values: &[Value]) -> Self {
+        self.0.reserve(values.iter().map(|value| size_of::<Value>() + 3 + value.payload_bytes()).sum());
+        values.iter().for_each(|value| write_value(&mut self.0, value));
+        self
     }
 
     /// Appends a value in the order of an SQL `ORDER BY`.
@@ -342,7 +366,7 @@ pub struct SortKeyReader<'a> {
     mask: u8,
 }
 
-impl SortKeyReader<'_> {
+impl<'a> SortKeyReader<'a> {
     /// Reads an integer.
     pub fn int(&mut self) -> Option<i64> {
         self.word().map(|word| (word ^ SIGN) as i64)
@@ -361,7 +385,7 @@ impl SortKeyReader<'_> {
             },
             TEXT => std::str::from_utf8(&self.escaped()?).ok()?.into(),
             UUID => std::str::from_utf8(&unpack_uuid(self.bytes.split_off(..16)?)).ok()?.into(),
-            BYTES => Value::Bytes(self.escaped()?.as_slice().into()),
+            BYTES => Value::Bytes((&*self.escaped()?).into()),
             TIMESTAMP => Value::Timestamp(Timestamp::from_micros(self.int()?)),
             LIST => Value::List(self.items()?.into()),
             MAP => {
@@ -394,11 +418,17 @@ impl SortKeyReader<'_> {
         Some(u64::from_be_bytes(self.bytes.split_off(..8)?.first_chunk()?.map(|byte| byte ^ self.mask)))
     }
 
-    fn escaped(&mut self) -> Option<Key> {
-        let mut bytes = Key::new();
+    fn escaped(&mut self) -> Option<Cow<'a, [u8]>> {
+        if self.mask == 0
+            && let (bytes, [0, 0, rest @ ..]) = self.bytes.split_at(memchr(0, self.bytes)?)
+        {
+            self.bytes = rest;
+            return Some(bytes.into());
+        }
+        let mut bytes = Vec::new();
         loop {
             match self.byte()? {
-                0 if self.byte()? == 0 => return Some(bytes),
+                0 if self.byte()? == 0 => return Some(bytes.into()),
                 byte => bytes.push(byte),
             }
         }
@@ -416,6 +446,17 @@ impl SortKeyReader<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn prefixes_and_shared_lengths_are_right_for_keys_of_any_length() {
+        let key: Vec<u8> = (201..=230).collect();
+        for length in 0..key.len() {
+            let mut padded = key[..length].to_vec();
+            padded.resize(key.len(), 0);
+            assert_eq!(prefix(&key[..length]).to_be_bytes(), padded[..16]);
+            assert_eq!([shared_bytes(&key, &padded), shared_bytes(&key[..length], &key)], [length; 2]);
+        }
+    }
 
     #[test]
     fn only_a_lowercase_uuid_is_packed_and_every_key_is_read_back() {

@@ -4,7 +4,7 @@
 //! levels:
 //!
 //! 1. A hash table of values, for each [`ValueState`]. Frequent values are decoded, and the others encoded.
-//! 2. A sorted write buffer of map entries and timers.
+//! 2. A write buffer of map entries and timers, which also caches the small maps that have been read.
 //! 3. Immutable sorted [`Run`]s, which background threads write and merge. A run consists of [`Segment`]s, each of which
 //!    is in memory or in a file, depending on the budget of the process's [`Pool`].
 //!

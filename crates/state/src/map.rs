@@ -9,7 +9,7 @@ use squall_types::Value;
 
 use crate::cache::{decode, encode};
 use crate::error::Result;
-use crate::key::{SortKey, write_key};
+use crate::key::{SortKey, partition_of, write_key};
 use crate::store::{Scope, Store, keyed};
 use crate::tree::expiry::{Kind, written_ms};
 
@@ -55,6 +55,7 @@ impl<V: StateValue> MapState<V> {
     /// Returns the value of one entry.
     pub fn get(&self, out: &mut impl Scope, key: &[Value], sort: &[u8]) -> Result<Option<V>> {
         let store = self.select(out, key, sort)?;
+        store.tree.prepare_get(partition_of(&store.key))?;
         let (table, mut found) = (&store.tables[self.table], None);
         store.tree.get(&store.key, &mut |value| {
             found = (written_ms(value) > table.horizon_ms).then(|| decode(&table.name, value)).transpose()?;
@@ -66,9 +67,22 @@ impl<V: StateValue> MapState<V> {
     /// Inserts or replaces an entry.
     pub fn insert(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
         let store = self.select(out, key, sort)?;
-        let (now_ms, is_new) = (store.write_time(self.table), selected_time(store)?.is_none());
-        encode(&mut store.value, &store.tables[self.table].name, value, now_ms, self.compact)?;
-        store.tree.put(&store.key, Some(&store.value), i64::from(is_new))
+        self.encode(store, value)?;
+        store.tree.insert(&store.key, &store.value)
+    }
+
+    /// Inserts an entry that does not exist, which saves a read. If it does exist, it is replaced, but the statistics
+    /// count it twice until the next merge of all runs.
+    pub fn insert_new(&self, out: &mut impl Scope, key: &[Value], sort: &[u8], value: &V) -> Result {
+        let store = self.select(out, key, sort)?;
+        self.encode(store, value)?;
+        store.tree.put(&store.key, Some(&store.value), 1)
+    }
+
+    /// Writes a value to the store's buffer.
+    fn encode(&self, store: &mut Store, value: &V) -> Result {
+        let now_ms = store.write_time(self.table);
+        encode(&mut store.value, &store.tables[self.table].name, value, now_ms, self.compact)
     }
 
     /// Removes an entry. Returns `false` if there was none.
@@ -96,6 +110,7 @@ impl<V: StateValue> MapState<V> {
         };
         let store = self.select(out, key, first)?;
         let (table, partition) = (&store.tables[self.table], &store.key[..store.key.len() - first.len()]);
+        store.tree.prepare_scan(partition)?;
         let mut entries = Vec::new();
         store.tree.scan(&store.key, Some(partition), &mut |key, value| {
             let is_before_end = |sort: &&[u8]| RangeBounds::<[u8]>::contains(&(Bound::Unbounded, end), *sort);

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -16,7 +16,8 @@ use crate::workers::Workers;
 pub(crate) const SMALL_BYTES: usize = 8 << 10;
 /// The maximum size of a write buffer. A larger one is slower to search.
 const MAX_BUFFER_BYTES: usize = 32 << 20;
-/// If files are kept, a larger segment always has one, so that a restart need not download it.
+/// A larger segment always has a file if files are kept, so that a restart need not download it. The same holds once
+/// values have been evicted, because the memory is better spent on the caches.
 const KEPT_BYTES: usize = 1 << 20;
 /// The changed values that all stores together may hold back from checkpoints, and the least that one store may. They
 /// bound the pause at a barrier.
@@ -50,13 +51,18 @@ impl Default for PoolOptions {
     }
 }
 
-/// Divides a memory budget between stores. A quarter is for write buffers. Caches and segments share the rest, of which
-/// segments take at most two thirds, and a store's caches may always use its share of a quarter of the budget.
+/// Divides a memory budget between stores. A quarter is for write buffers, or an eighth while the stores have only
+/// values. Caches and segments share the rest. Segments take at most half of the budget, and a store's caches may
+/// always use its share of a quarter.
 #[derive(Debug)]
 pub struct Pool {
     options: PoolOptions,
     /// The number of stores that have tables.
     pub(crate) stores: AtomicUsize,
+    /// The number of stores that use their write buffers for maps or timers.
+    pub(crate) buffering: AtomicUsize,
+    /// Whether a cache has been too large.
+    has_evicted: AtomicBool,
     /// The memory that segments take or have reserved.
     used: AtomicUsize,
     /// The memory that caches take.
@@ -73,7 +79,20 @@ impl Pool {
     /// Creates a pool. It touches no file yet.
     pub fn new(options: PoolOptions) -> Arc<Self> {
         let (stores, used, cached, files, disk, flushes, small_merges, large_merges) = Default::default();
-        Arc::new(Self { options, stores, used, cached, files, disk, flushes, small_merges, large_merges })
+        let (buffering, has_evicted) = Default::default();
+        Arc::new(Self {
+            options,
+            stores,
+            buffering,
+            has_evicted,
+            used,
+            cached,
+            files,
+            disk,
+            flushes,
+            small_merges,
+            large_merges,
+        })
     }
 
     /// Deletes the kept files whose names `is_needed` refuses. Stores that have them open can still read them.
@@ -116,6 +135,22 @@ impl Pool {
         self.share(self.options.memory / 4)
     }
 
+    /// Returns the memory that one store's decoded values may use. Each keeps its record cached, so they must leave
+    /// records that can be evicted. When memory is short, several encoded values are worth more than a decoded one.
+    pub(crate) fn decoded_bytes(&self) -> usize {
+        self.cache_bytes() / if self.has_evicted.load(Ordering::Relaxed) { 4 } else { 2 }
+    }
+
+    /// Returns the memory of all caches.
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.cached.load(Ordering::Relaxed)
+    }
+
+    /// Records that a store evicts values.
+    pub(crate) fn record_eviction(&self) {
+        self.has_evicted.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the size of the batches in which caches write their changes to the tree.
     pub(crate) fn batch_bytes(&self) -> usize {
         self.buffer_bytes().min(self.share(DIRTY_BYTES).max(MIN_DIRTY_BYTES))
@@ -132,7 +167,10 @@ impl Pool {
     }
 
     fn is_full(&self) -> bool {
-        self.cached.load(Ordering::Relaxed) + self.used.load(Ordering::Relaxed) > self.options.memory / 4 * 3
+        // Each store can have a buffer that is being written. Only maps and timers fill a second one meanwhile.
+        let eighth = self.options.memory / 8;
+        let buffers = eighth + eighth.min(self.share(eighth).saturating_mul(self.buffering.load(Ordering::Relaxed)));
+        self.cached_bytes() + self.used.load(Ordering::Relaxed) > self.options.memory - buffers
     }
 
     /// Returns the size at which a write buffer is full. A store has two while it writes a run.
@@ -152,7 +190,7 @@ impl Pool {
 
     /// Reserves memory for a segment's data, or returns `None` if the segment must go to a file.
     pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        if self.keeps_files() && bytes > KEPT_BYTES {
+        if bytes > KEPT_BYTES && (self.keeps_files() || self.has_evicted.load(Ordering::Relaxed)) {
             return None;
         }
         let reservation = self.charge(bytes);

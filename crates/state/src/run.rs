@@ -5,11 +5,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use crate::error::{Result, StoredError};
-use crate::key::{Key, group_of, read_length, read_slice, shared_bytes};
+use crate::key::{group_of, read_length, read_slice, shared_bytes};
 use crate::segment::Segment;
 
 /// A merge reads about this much of each run at once.
 const BULK_BYTES: usize = 64 << 10;
+/// Most keys fit in this many bytes.
+const KEY_BYTES: usize = 256;
 
 /// An immutable sequence of entries, in ascending order of their keys. It hides the same keys in older runs.
 #[derive(Clone)]
@@ -33,6 +35,7 @@ impl Run {
     }
 
     /// Returns the only segment that can hold `key`. It reads only the indexes of those that begin in the key's group.
+    #[inline]
     fn find(&self, key: &[u8]) -> Result<usize> {
         let (group, mut low, mut high) = (group_of(key), 0, self.segments.len());
         while high - low > 1 {
@@ -57,10 +60,14 @@ impl Run {
 
     /// Returns `false` if no key of the run consists of `partition` and a sort key.
     pub(crate) fn may_extend(&self, partition: &[u8], hash: u64) -> Result<bool> {
-        if self.may_contain(partition, hash)? {
+        if !self.groups.contains(&group_of(partition)) {
+            return Ok(false);
+        }
+        let number = self.find(partition)?;
+        if self.segments.get(number).map_or(Ok(false), |it| it.index().map(|index| index.may_contain(hash)))? {
             return Ok(true);
         }
-        let next = self.segments.get(self.find(partition)? + 1).filter(|it| it.info().groups.0 == group_of(partition));
+        let next = self.segments.get(number + 1).filter(|it| it.info().groups.0 == group_of(partition));
         next.map_or(Ok(false), |segment| Ok(segment.index()?.separator(0).starts_with(partition)))
     }
 
@@ -81,7 +88,7 @@ pub(crate) struct Cursor<'a> {
     data: Cow<'a, [u8]>,
     /// The position of the next entry in `data`.
     next: usize,
-    key: Key,
+    key: Vec<u8>,
     value: Option<Range<usize>>,
     is_valid: bool,
     pub has_read_disk: bool,
@@ -103,7 +110,7 @@ impl<'a> Cursor<'a> {
         let from = from.max(&first[..]);
         let segment = run.find(from)?;
         let block = run.segments.get(segment).map_or(Ok(0), |segment| segment.index().map(|index| index.find(from)))?;
-        let (data, key, value, has_read_disk) = Default::default();
+        let ((data, value, has_read_disk), key) = (Default::default(), Vec::with_capacity(KEY_BYTES));
         let mut cursor =
             Self { run, segment, block, read_bytes, data, next: 0, key, value, is_valid: true, has_read_disk };
         cursor.advance()?;
@@ -125,7 +132,7 @@ impl<'a> Cursor<'a> {
                 let more = shared_bytes(suffix, &target[shared..]);
                 matched = shared + more;
                 if suffix.get(more) >= target.get(matched) {
-                    self.key = Key::from_slice(&target[..shared]);
+                    target[..shared].clone_into(&mut self.key);
                     break;
                 }
             }

@@ -19,6 +19,9 @@ pub use crate::tree::expiry::Horizons;
 use crate::tree::expiry::{Kind, is_counted, is_expired, table_id};
 use crate::tree::{Sealed, Tree};
 
+/// Caches up to this total size are assumed to stay in the CPU's cache.
+const CPU_CACHE_BYTES: usize = if cfg!(test) { 0 } else { 16 << 20 };
+
 /// Gives access to stored state. A bolt's collector implements it.
 pub trait Scope {
     /// Returns the task's store and the current key group.
@@ -77,6 +80,8 @@ pub struct Store {
     pub(crate) value: Vec<u8>,
     pub(crate) usage: Usage,
     pub(crate) inserts: Inserts,
+    /// Whether the current batch of rows prefetches from files.
+    prefetches_files: bool,
     /// Set once timers could not be read. Some may then have been missed, so the store can no longer be saved.
     pub(crate) failure: Option<StoredError>,
 }
@@ -84,8 +89,9 @@ pub struct Store {
 impl Store {
     /// Creates an empty store. `seed` seeds the hashers of its caches.
     pub fn new(pool: Arc<Pool>, seed: u64) -> Self {
-        let (tables, queues, key, value, usage, inserts) = Default::default();
-        Self { tree: Tree::new(pool), tables, queues, seed, key, value, usage, inserts, failure: None }
+        let (tables, queues, key, value, usage, inserts, prefetches_files) = Default::default();
+        let tree = Tree::new(pool, seed);
+        Self { tree, tables, queues, seed, key, value, usage, inserts, prefetches_files, failure: None }
     }
 
     /// Returns `true` if a table has been opened.
@@ -154,21 +160,38 @@ impl Store {
         self.tree.is_backlogged()
     }
 
-    /// Returns `true` if reads have lately waited for the disk or a download. Call it once for each batch of rows.
+    /// Returns `true` if reads have lately waited for main memory, the disk or a download. Call it once for each batch
+    /// of rows, and then [`prefetch`](Self::prefetch) and [`finish_prefetch`](Self::finish_prefetch) if it does.
     #[inline]
     pub fn should_prefetch(&mut self) -> bool {
-        self.tree.should_prefetch()
+        if !self.is_used() {
+            return false;
+        }
+        self.prefetches_files = self.tree.should_prefetch();
+        let is_large = self.tree.pool.cached_bytes() > CPU_CACHE_BYTES;
+        let caches = self.tables.iter_mut().filter_map(|table| table.cache.as_mut());
+        caches.fold(self.prefetches_files, |any, cache| cache.records_mut().begin_batch(is_large) || any)
     }
 
     /// Starts to fetch a key's entries in all tables, so that the reads of a batch wait for them together.
     pub fn prefetch(&mut self, group: KeyGroup, key: &[Value]) {
-        for table in self.tables.iter().filter(|table| group.is_some() && !Kind::Timers.is_of(table.id)) {
-            write_key(&mut self.key, group.get(), table.id, key);
-            let records = table.cache.as_ref().map(|cache| cache.records());
-            if records.is_none_or(|records| !records.is_complete && !records.contains(&self.key)) {
-                self.tree.prefetch(&self.key);
+        for table in self.tables.iter_mut().filter(|table| group.is_some() && !Kind::Timers.is_of(table.id)) {
+            let records = table.cache.as_mut().map(|cache| cache.records_mut());
+            if self.prefetches_files {
+                write_key(&mut self.key, group.get(), table.id, key);
+                if records.is_none_or(|records| !records.is_complete && !records.contains(&self.key)) {
+                    self.tree.prefetch(&self.key);
+                }
+            } else if let Some(records) = records.filter(|records| records.is_warming) {
+                write_key(&mut self.key, group.get(), table.id, key);
+                records.expect(&self.key);
             }
         }
+    }
+
+    /// Loads the cached values of the prefetched keys into the CPU's cache.
+    pub fn finish_prefetch(&mut self) {
+        self.tables.iter_mut().filter_map(|table| table.cache.as_mut()).for_each(|cache| cache.records_mut().warm());
     }
 
     /// Returns the runs that hold the current state. The time that this takes depends only on the cached changes.

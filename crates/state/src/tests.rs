@@ -113,7 +113,7 @@ impl Task {
         let (out, key) = (&mut (&mut self.state.stored, group_of(number)), &key_of(number));
         let (at, text) = (random.below(120) - 60, "v".repeat(random.below(20).pow(2) as usize));
         let (sort, time) = (SortKey::new().int(at), Timestamp::from_micros(at));
-        match random.below(14) {
+        match random.below(15) {
             0 | 1 => {
                 self.values.get_or_insert_with(out, key, String::new).unwrap().push('x');
                 model.values.entry(number).or_default().push('x');
@@ -128,6 +128,10 @@ impl Task {
             }
             3 => assert_eq!(self.values.remove(out, key).unwrap(), model.values.remove(&number)),
             4 => assert_eq!(self.values.get(out, key).unwrap(), model.values.get(&number)),
+            5 if !model.maps.contains_key(&(number, at)) => {
+                self.maps.insert_new(out, key, &sort, &text).unwrap();
+                model.maps.insert((number, at), text);
+            }
             5..8 => {
                 self.maps.insert(out, key, &sort, &text).unwrap();
                 model.maps.insert((number, at), text);
@@ -140,6 +144,14 @@ impl Task {
                 let found = found.iter().map(|(sort, value)| (sort.reader().int().unwrap(), value));
                 let expected = model.maps.range((number, at + 1)..=(number, at + 50)).take(4);
                 assert!(found.eq(expected.map(|((_, at), value)| (*at, value))));
+            }
+            13 => {
+                for (sort, value) in self.maps.scan(out, key, .., random.below(4) as usize).unwrap() {
+                    let first = model.maps.range((number, i64::MIN)..).next().map(|(first, _)| *first).unwrap();
+                    assert_eq!((number, sort.reader().int().unwrap()), first);
+                    assert_eq!(model.maps.remove(&first), Some(value));
+                    assert!(self.maps.remove(out, key, &sort).unwrap());
+                }
             }
             10..13 => {
                 self.timers.set(out, key, time).unwrap();
@@ -190,7 +202,9 @@ fn the_store_matches_a_model() {
         let (mut model, mut saved) = (Model::default(), (Model::default(), Vec::new()));
         let mut tasks = vec![Task::new(&pool, 0..GROUPS, &[])];
         for _ in 0..if memory == 1 { 2_000 } else { 12_000 } {
-            let key = random.below(100);
+            // A few keys have most entries.
+            let among = [4, 100][random.below(2) as usize];
+            let key = random.below(among);
             let task = tasks.iter_mut().find(|task| task.groups.contains(&group_of(key).get())).unwrap();
             match random.below(1_500) {
                 0..12 => saved = (model.clone(), tasks.iter_mut().flat_map(|task| task.save().0).collect()),
@@ -266,6 +280,43 @@ fn values_that_fit_the_budget_stay_in_memory_in_little_space() {
     let stats = task.state.stored.stats();
     assert!(stats.keys == 30_000 && stats.memory_bytes < 30_000 * 70, "{stats:?}");
     assert!(task.state.stored.tree.is_blank());
+}
+
+#[test]
+fn a_map_is_read_from_its_runs_once_and_a_read_is_not_a_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut task = Task::new(&pool(1 << 30, folder.path(), false), 0..GROUPS, &[]);
+    let (maps, key, sort) = (task.maps, key_of(0), |at| SortKey::new().int(at));
+    let mut random = Random(1, 0);
+    let order: Vec<_> = (0..3_000).map(|_| random.below(500)).collect();
+    for at in &order {
+        maps.insert(&mut (&mut task.state.stored, group_of(0)), &key, &sort(*at), &at.to_string()).unwrap();
+    }
+    let expected: Vec<_> = BTreeSet::from_iter(order).into_iter().map(|at| (sort(at), at.to_string())).collect();
+    assert_eq!(task.state.stored.stats().keys, expected.len() as u64);
+    task.save();
+    for _ in 0..5 {
+        assert!(maps.scan(&mut (&mut task.state.stored, group_of(0)), &key, .., usize::MAX).unwrap() == expected);
+    }
+    assert_eq!(task.save().1, 0);
+    let out = &mut (&mut task.state.stored, group_of(0));
+    maps.insert(out, &key, &expected[1].0, &expected[1].1).unwrap();
+    assert!(maps.remove(out, &key, &expected[0].0).unwrap());
+    task.save();
+    assert!(maps.scan(&mut (&mut task.state.stored, group_of(0)), &key, .., usize::MAX).unwrap() == expected[1..]);
+    assert_eq!(task.state.stored.stats().keys, expected.len() as u64 - 1);
+}
+
+#[test]
+fn a_batch_is_prefetched_only_after_lookups_of_values_that_are_not_decoded() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut task = Task::new(&pool(1 << 30, folder.path(), false), 0..GROUPS, &[]);
+    (0..2_000).for_each(|key| task.insert(key, key.to_string()));
+    assert!(task.state.stored.should_prefetch());
+    (1_900..2_100).for_each(|key| task.state.stored.prefetch(group_of(key), &key_of(key)));
+    task.state.stored.finish_prefetch();
+    assert!((0..100).all(|_| task.get(1_950).unwrap() == Some("1950".to_owned())));
+    assert!(!task.state.stored.should_prefetch());
 }
 
 #[test]

@@ -17,13 +17,21 @@ impl Node {
                 && let Some(Input { grouping: Grouping::Fields(names), .. }) = self.inputs.iter().find(is_sender)
             {
                 let columns: Vec<_> = names.iter().filter_map(|name| fields.iter().position(|it| it == name)).collect();
+                let first = columns.first().copied().unwrap_or(0);
+                let are_adjacent = columns.iter().copied().eq(first..first + columns.len());
                 for (row, at) in (0..rows.rows).map(|row| (row, rows.places.at(row))) {
                     if usize::from(at.task) == task {
-                        key.clear();
-                        key.extend(columns.iter().map(|column| rows.values[row * fields.len() + column].clone()));
-                        cell.state.stored.prefetch(at.group, &key);
+                        let values = &rows.values[row * fields.len()..];
+                        if are_adjacent {
+                            cell.state.stored.prefetch(at.group, &values[first..first + columns.len()]);
+                        } else {
+                            key.clear();
+                            key.extend(columns.iter().map(|column| values[*column].clone()));
+                            cell.state.stored.prefetch(at.group, &key);
+                        }
                     }
                 }
+                cell.state.stored.finish_prefetch();
             }
         }
     }

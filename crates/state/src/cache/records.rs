@@ -1,5 +1,7 @@
 //! The encoded values that a table caches, with a shard for each key group.
 
+use std::hash::BuildHasher as _;
+
 use foldhash::fast::FixedState;
 
 use super::shard::{Offset, Place, Shard};
@@ -35,6 +37,11 @@ pub(crate) struct Records {
     next_preload: Option<u16>,
     /// The number of entries that may be preloaded now.
     preload_credit: isize,
+    /// The lookups since the last batch of rows that found no decoded value, less those that found one.
+    cold_lookups: isize,
+    /// Whether [`expect`](Self::expect) collects keys, and the key group and the hash of each.
+    pub is_warming: bool,
+    expected: Vec<(u16, u64)>,
 }
 
 impl Records {
@@ -51,6 +58,9 @@ impl Records {
             is_complete,
             next_preload: (!is_complete).then_some(0),
             preload_credit: 0,
+            cold_lookups: 0,
+            is_warming: false,
+            expected: Vec::new(),
         }
     }
 
@@ -94,6 +104,7 @@ impl Records {
         self.shards.len() as u16
     }
 
+    #[inline]
     fn shard(&self, group: u16) -> Option<&Shard> {
         self.shards.get(usize::from(group))?.as_deref()
     }
@@ -131,10 +142,34 @@ impl Records {
     #[inline]
     pub(super) fn find(&mut self, key: &[u8]) -> Lookup {
         let Some(Some(shard)) = self.shards.get_mut(usize::from(group_of(key))) else { return Lookup::Missing };
-        match shard.find(&self.hasher, &key[HEADER..]) {
+        let lookup = match shard.find(&self.hasher, &key[HEADER..]) {
             Some(at) => shard.touch(at).map_or(Lookup::Encoded(at), Lookup::Decoded),
             None => Lookup::Missing,
-        }
+        };
+        self.cold_lookups += if matches!(lookup, Lookup::Decoded(_)) { -1 } else { 1 };
+        lookup
+    }
+
+    /// Decides whether to warm the CPU's cache for the next batch of rows, by the lookups of the previous one.
+    #[inline]
+    pub fn begin_batch(&mut self, is_large: bool) -> bool {
+        self.is_warming = std::mem::take(&mut self.cold_lookups) > 0 && is_large;
+        self.is_warming
+    }
+
+    /// Records that a row of the batch will look up a stored key.
+    pub fn expect(&mut self, key: &[u8]) {
+        self.expected.push((group_of(key), self.hasher.hash_one(&key[HEADER..])));
+    }
+
+    /// Loads the expected records into the CPU's cache. A lookup waits for three dependent reads from main memory,
+    /// whereas these short loops let the CPU wait for those of many keys at once.
+    pub fn warm(&mut self) {
+        let guess = |(group, hash): &(u16, u64)| self.shard(*group).and_then(|it| Some((it, it.guess(*hash)?)));
+        let mut found = Vec::with_capacity(self.expected.len());
+        found.extend(self.expected.iter().filter_map(guess));
+        std::hint::black_box(found.iter().fold(0, |bits, (shard, at)| bits ^ shard.peek(*at)));
+        self.expected.clear();
     }
 
     /// Reads a key that is not cached. If it has no value, its record has room for `expected` bytes.
@@ -159,11 +194,13 @@ impl Records {
         Ok(offset)
     }
 
+    #[inline]
     pub(super) fn value(&self, place: Place) -> Option<&[u8]> {
         self.shard(place.group)?.value(place.offset)
     }
 
     /// Records that a slot holds the decoded value of a record. The record is not evicted until it is released.
+    #[inline]
     pub(super) fn bind(&mut self, slot: usize, place: Place) {
         self.places.resize(self.places.len().max(slot + 1), Place::default());
         self.places[slot] = place;
@@ -175,6 +212,7 @@ impl Records {
     }
 
     /// Returns `true` if the tree has a value for a slot's key.
+    #[inline]
     pub(super) fn is_stored(&self, slot: usize) -> bool {
         let Place { group, offset } = self.places[slot];
         self.shard(group).is_some_and(|shard| shard.is_stored(offset))

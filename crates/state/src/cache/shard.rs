@@ -11,7 +11,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use crate::key::{HEADER, read_slice};
+use crate::key::{HEADER, prefix, read_slice};
 use crate::tree::Batch;
 
 const SLOT_AT: usize = 1;
@@ -22,15 +22,23 @@ const KEY_AT: usize = 11;
 const NO_SLOT: u16 = u16::MAX;
 /// Lets the integers in a value grow without moving its record.
 const SPARE_BYTES: usize = 3;
+/// The size of a typical record.
+const PEEK_BYTES: usize = 56;
 
-/// Set by a hit, and cleared by an eviction pass.
-const USED: u8 = 1;
 /// The record may differ from the tree.
-const DIRTY: u8 = 2;
+const DIRTY: u8 = 1;
 /// The tree has a value for the key.
-const STORED: u8 = 4;
+const STORED: u8 = 2;
 /// The record has been removed or moved, and only takes up space.
-const DEAD: u8 = 8;
+const DEAD: u8 = 4;
+/// The upper bits count the eviction passes that the record survives. A hit adds two, so a record stays while at least
+/// every second pass finds a hit.
+const PASSES: u8 = 0xe0;
+const ONE_PASS: u8 = 0x20;
+/// An arena grows by this fraction of its size. Doubling would leave up to half of the budget unused.
+const GROWTH: usize = 4;
+/// The fraction once the budget is exhausted.
+const TIGHT_GROWTH: usize = 8;
 
 /// The position of a record in its shard. It changes when the record grows or the shard is compacted.
 pub(super) type Offset = u32;
@@ -52,10 +60,12 @@ impl Arena {
         *self.0[at as usize + field..].first_chunk().expect("a record has a header")
     }
 
+    #[inline]
     fn set(&mut self, at: Offset, field: usize, bytes: &[u8]) {
         self.0[at as usize + field..][..bytes.len()].copy_from_slice(bytes);
     }
 
+    #[inline]
     fn has(&self, at: Offset, flag: u8) -> bool {
         self.0[at as usize] & flag != 0
     }
@@ -71,10 +81,12 @@ impl Arena {
         Some(u16::from_le_bytes(self.field(at, SLOT_AT))).filter(|slot| *slot != NO_SLOT).map(usize::from)
     }
 
+    #[inline]
     fn size(&self, at: Offset) -> usize {
         u32::from_le_bytes(self.field(at, SIZE_AT)) as usize
     }
 
+    #[inline]
     fn key(&self, at: Offset) -> &[u8] {
         let from = &self.0[at as usize + KEY_AT..];
         let mut rest = from;
@@ -82,22 +94,32 @@ impl Arena {
         &from[..from.len() - rest.len()]
     }
 
+    #[inline]
     fn value(&self, at: Offset) -> Option<&[u8]> {
         let length = u32::from_le_bytes(self.field(at, LENGTH_AT)) as usize;
         (length > 0).then(|| &self.0[at as usize + KEY_AT + self.key(at).len()..][..length])
     }
 
     /// Appends a record of zeros.
-    fn allocate(&mut self, size: usize) -> Offset {
-        let (at, end) = (self.0.len(), self.0.len() + size);
+    fn allocate(&mut self, size: usize, growth: usize) -> Offset {
+        let at = self.0.len() as Offset;
+        self.resize_last(at, size, growth);
+        at
+    }
+
+    fn resize_last(&mut self, at: Offset, size: usize, growth: usize) {
+        let end = at as usize + size;
         assert!(Offset::try_from(end).is_ok(), "a value in the state store is too large");
         if end > self.0.capacity() {
-            // Doubling would leave up to half of the budget unused.
-            self.0.reserve_exact(size + at / 4);
+            self.0.reserve_exact(end - self.0.len() + at as usize / growth);
         }
         self.0.resize(end, 0);
-        self.set(at as Offset, SIZE_AT, &(size as u32).to_le_bytes());
-        at as Offset
+        self.set(at, SIZE_AT, &(size as u32).to_le_bytes());
+    }
+
+    /// Returns `true` if a record's space can be resized or reused. A dirty one's cannot, because it is listed.
+    fn is_clean_and_last(&self, at: Offset) -> bool {
+        at as usize + self.size(at) == self.0.len() && !self.has(at, DIRTY)
     }
 
     /// Writes a value that fits its record.
@@ -123,14 +145,21 @@ pub(super) struct Shard {
     /// The sizes of the dirty records, and of the dead ones.
     pub dirty_bytes: usize,
     dead_bytes: usize,
+    has_evicted: bool,
 }
 
 impl Shard {
+    fn growth(&self) -> usize {
+        if self.has_evicted { TIGHT_GROWTH } else { GROWTH }
+    }
+
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         let index = self.index.num_buckets() * (size_of::<Offset>() + 1);
         size_of::<Self>() + index + self.arena.0.capacity() + self.dirty.capacity() * size_of::<Offset>()
     }
 
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.index.is_empty()
     }
@@ -145,28 +174,46 @@ impl Shard {
         self.index.find(hasher.hash_one(key), |at| self.arena.0[*at as usize + KEY_AT..].starts_with(key)).copied()
     }
 
+    /// Returns the record that probably has the key with this hash, without reading it.
+    #[inline]
+    pub fn guess(&self, hash: u64) -> Option<Offset> {
+        self.index.find(hash, |_| true).copied()
+    }
+
+    /// Reads the first two cache lines of a record. The result has no meaning.
+    #[inline]
+    pub fn peek(&self, at: Offset) -> u8 {
+        let byte = |ahead| self.arena.0.get(at as usize + ahead).copied().unwrap_or(0);
+        byte(0) ^ byte(PEEK_BYTES)
+    }
+
     /// Records a hit, and returns the slot of the decoded value if there is one.
     #[inline]
     pub fn touch(&mut self, at: Offset) -> Option<usize> {
-        self.arena.mark(at, USED, true);
+        let flags = &mut self.arena.0[at as usize];
+        *flags = flags.checked_add(2 * ONE_PASS).unwrap_or(*flags | PASSES);
         self.arena.slot(at)
     }
 
+    #[inline]
     pub fn value(&self, at: Offset) -> Option<&[u8]> {
         self.arena.value(at)
     }
 
+    #[inline]
     pub fn is_stored(&self, at: Offset) -> bool {
         self.arena.has(at, STORED)
     }
 
+    #[inline]
     pub fn set_slot(&mut self, at: Offset, slot: Option<usize>) {
         self.arena.set(at, SLOT_AT, &slot.map_or(NO_SLOT, |slot| slot as u16).to_le_bytes());
     }
 
     /// Adds a key with its value in the tree. If it has none, the record has room for `expected` bytes.
     pub fn insert(&mut self, hasher: &FixedState, key: &[u8], stored: Option<&[u8]>, expected: usize) -> Offset {
-        let at = self.arena.allocate(KEY_AT + key.len() + stored.map_or(expected, <[u8]>::len) + SPARE_BYTES);
+        let size = KEY_AT + key.len() + stored.map_or(expected, <[u8]>::len) + SPARE_BYTES;
+        let at = self.arena.allocate(size, self.growth());
         self.set_slot(at, None);
         self.arena.mark(at, STORED, stored.is_some());
         self.arena.set(at, KEY_AT, key);
@@ -178,9 +225,12 @@ impl Shard {
     /// Replaces a value, and returns the new position of its record.
     pub fn write(&mut self, hasher: &FixedState, mut at: Offset, value: Option<&[u8]>) -> Offset {
         let (value, value_at) = (value.unwrap_or_default(), KEY_AT + self.arena.key(at).len());
-        if value_at + value.len() > self.arena.size(at) {
+        if self.arena.is_clean_and_last(at) {
+            // This is usually a new key, whose size was a guess.
+            self.arena.resize_last(at, value_at + value.len() + SPARE_BYTES, self.growth());
+        } else if value_at + value.len() > self.arena.size(at) {
             let old = at;
-            at = self.arena.allocate(value_at + value.len() + value.len() / 8 + SPARE_BYTES);
+            at = self.arena.allocate(value_at + value.len() + value.len() / 8 + SPARE_BYTES, self.growth());
             for field in [0..SIZE_AT, KEY_AT..value_at] {
                 self.arena
                     .0
@@ -205,8 +255,7 @@ impl Shard {
         if let Ok(entry) = self.index.find_entry(hasher.hash_one(self.arena.key(at)), |own| *own == at) {
             entry.remove();
         }
-        // A dirty record's space cannot be reused, because `dirty` still lists it.
-        if at as usize + self.arena.size(at) == self.arena.0.len() && !self.arena.has(at, DIRTY) {
+        if self.arena.is_clean_and_last(at) {
             self.arena.0.truncate(at as usize);
         } else {
             self.kill(at);
@@ -228,13 +277,9 @@ impl Shard {
 
     /// Appends the dirty ones among these records to a batch, in the order of their keys.
     fn write_out(&mut self, records: &[Offset], header: [u8; HEADER], batch: &mut Batch) {
-        let prefix = |key: &[u8]| {
-            let (mut bytes, length) = ([0; 16], key.len().min(16));
-            bytes[..length].copy_from_slice(&key[..length]);
-            u128::from_be_bytes(bytes)
-        };
-        let dirty = records.iter().filter(|at| self.arena.has(**at, DIRTY));
-        let mut order: Vec<_> = dirty.map(|at| (prefix(self.arena.key(*at)), *at)).collect();
+        let (dirty, mut order) =
+            (records.iter().filter(|at| self.arena.has(**at, DIRTY)), Vec::with_capacity(records.len()));
+        order.extend(dirty.map(|at| (prefix(self.arena.key(*at)), *at)));
         order.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| self.arena.key(a.1).cmp(self.arena.key(b.1))));
         for (_, at) in order {
             let (value, was_stored) = (self.arena.value(at), self.is_stored(at));
@@ -256,20 +301,22 @@ impl Shard {
         dirty.into_iter().for_each(|at| self.remove(hasher, at));
     }
 
-    /// Removes about `wanted` bytes of records that have had no hit since the last pass, and appends their changes to a
+    /// Removes about `wanted` bytes of records that have had no recent hit, and appends their changes to a
     /// batch. Returns `true` if it removed any. The shard must then be compacted.
     pub fn evict(&mut self, wanted: usize, header: [u8; HEADER], batch: &mut Batch) -> bool {
         let (mut victims, mut at, mut freed) = (Vec::new(), 0, 0);
         while (at as usize) < self.arena.0.len() && freed < wanted {
-            if !self.arena.has(at, USED | DEAD) && self.arena.slot(at).is_none() {
+            if self.arena.has(at, PASSES) {
+                self.arena.0[at as usize] -= ONE_PASS;
+            } else if !self.arena.has(at, DEAD) && self.arena.slot(at).is_none() {
                 victims.push(at);
                 freed += self.arena.size(at);
             }
-            self.arena.mark(at, USED, false);
             at += self.arena.size(at) as Offset;
         }
         self.write_out(&victims, header, batch);
         victims.iter().for_each(|at| self.kill(*at));
+        self.has_evicted |= !victims.is_empty();
         !victims.is_empty()
     }
 
@@ -279,6 +326,7 @@ impl Shard {
     }
 
     /// Returns `true` if dead records take more than a third of the space.
+    #[inline]
     pub fn is_sparse(&self) -> bool {
         self.dead_bytes > self.arena.0.len() / 3
     }
@@ -298,8 +346,10 @@ impl Shard {
         }
         self.arena.0.truncate(end);
         // An allocator may shrink a block in place without releasing the rest.
-        if end + end / 4 < self.arena.0.capacity() {
-            self.arena.0 = self.arena.0[..end].to_vec();
+        let capacity = end + end / self.growth();
+        if capacity + end / 32 < self.arena.0.capacity() {
+            let old = std::mem::replace(&mut self.arena.0, Vec::with_capacity(capacity));
+            self.arena.0.extend_from_slice(&old);
         }
     }
 }

@@ -88,7 +88,8 @@ impl Index {
 
     #[inline]
     pub fn may_contain(&self, hash: u64) -> bool {
-        probes(self.filter.len(), hash).all(|(byte, bit)| self.filter[byte] & bit != 0)
+        // A branch for each probe would be mispredicted, and keep the CPU from loading several filters at once.
+        probes(self.filter.len(), hash).fold(0, |unset, (byte, bit)| unset | !self.filter[byte] & bit) == 0
     }
 
     /// Appends the index, followed by its length.

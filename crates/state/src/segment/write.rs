@@ -7,7 +7,7 @@ use super::index::{Index, checksum, filter_hash};
 use super::{Data, Local, Segment, SegmentInfo};
 use crate::error::{Result, StoredError};
 use crate::key::{HEADER, group_of, partition_of, shared_bytes, table_of, write_length, write_slice};
-use crate::pool::{Pool, Reservation};
+use crate::pool::{Pool, Reservation, SMALL_BYTES};
 
 /// A lookup scans one block, so blocks are small.
 const BLOCK_BYTES: usize = 2 << 10;
@@ -25,20 +25,25 @@ struct Output {
     reserved: Option<Reservation>,
     file: Option<Local>,
     bytes: usize,
+    /// An estimate of the final size, or 0.
+    expected: usize,
 }
 
 impl Output {
-    fn new(pool: &Arc<Pool>) -> Self {
-        Self { pool: pool.clone(), buffer: Vec::new(), reserved: None, file: None, bytes: 0 }
+    fn new(pool: &Arc<Pool>, expected: usize) -> Self {
+        Self { pool: pool.clone(), buffer: Vec::new(), reserved: None, file: None, bytes: 0, expected }
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result {
         self.bytes += bytes.len();
         if self.file.is_none() && self.reserved.as_ref().is_none_or(|reserved| reserved.bytes < self.bytes) {
             self.reserved = None;
-            self.reserved = self.pool.reserve(self.bytes + self.bytes / 8);
-            if self.reserved.is_none() {
-                self.file = Some(Local::create(&self.pool)?);
+            // Reserving the whole size at once saves copies, and keeps a segment that will not fit out of memory.
+            let expected = if self.bytes > SMALL_BYTES { self.expected } else { 0 };
+            self.reserved = self.pool.reserve(expected.max(self.bytes + self.bytes / 8));
+            match self.reserved {
+                Some(_) => self.buffer.reserve_exact(expected.saturating_sub(self.buffer.len())),
+                None => self.file = Some(Local::create(&self.pool)?),
             }
         }
         self.buffer.extend_from_slice(bytes);
@@ -57,9 +62,18 @@ impl Output {
 
     fn finish(mut self) -> Result<Data> {
         self.flush()?;
-        // An allocator may shrink a block in place without releasing the rest, so the bytes are copied.
-        Ok(self.file.map_or_else(|| Data::Memory(self.buffer.as_slice().to_vec()), Data::File))
+        Ok(match self.file {
+            Some(file) => Data::File(file),
+            None if self.buffer.capacity() <= self.bytes + self.bytes / 16 => Data::Memory(self.buffer),
+            // An allocator may shrink a block in place without releasing the rest, so the bytes are copied.
+            None => Data::Memory(self.buffer.as_slice().to_vec()),
+        })
     }
+}
+
+/// Returns an estimate of the size of the next segment, with its index, if about `bytes` of entries are left.
+fn segment_bytes(bytes: usize) -> usize {
+    bytes.min(SEGMENT_BYTES + SEGMENT_BYTES / 16)
 }
 
 /// Writes entries in ascending order, and splits them into segments.
@@ -72,6 +86,8 @@ pub(crate) struct SegmentWriter {
     separator: Vec<u8>,
     previous: Vec<u8>,
     finished: Vec<Arc<Segment>>,
+    /// An estimate of the size of the segments that are not finished.
+    remaining: usize,
 }
 
 impl SegmentWriter {
@@ -80,7 +96,8 @@ impl SegmentWriter {
         let (index, tables, block, separator, previous, finished) = Default::default();
         // Growing would leave freed blocks of the same total size in the thread's heap.
         let hashes = Vec::with_capacity(bytes.min(SEGMENT_BYTES) / ENTRY_BYTES);
-        Self { output: Output::new(pool), index, hashes, tables, block, separator, previous, finished }
+        let output = Output::new(pool, segment_bytes(bytes));
+        Self { output, index, hashes, tables, block, separator, previous, finished, remaining: bytes }
     }
 
     /// Appends an entry, or a tombstone if `value` is `None`.
@@ -136,8 +153,9 @@ impl SegmentWriter {
         let (pool, mut index) = (self.output.pool.clone(), Vec::new());
         std::mem::take(&mut self.index).encode(&mut index);
         self.output.write(&index)?;
-        let output = std::mem::replace(&mut self.output, Output::new(&pool));
-        let bytes = output.bytes;
+        let bytes = self.output.bytes;
+        self.remaining = self.remaining.saturating_sub(bytes);
+        let output = std::mem::replace(&mut self.output, Output::new(&pool, segment_bytes(self.remaining)));
         let (last_group, tables) = (group_of(&self.previous), std::mem::take(&mut self.tables));
         self.finished.push(Arc::new(Segment::new(&pool, output.finish()?, bytes, last_group, tables)?));
         Ok(())
@@ -150,7 +168,7 @@ pub struct SegmentLoader(Output);
 impl SegmentLoader {
     /// Creates a loader that has no bytes yet.
     pub fn new(pool: &Arc<Pool>) -> Self {
-        Self(Output::new(pool))
+        Self(Output::new(pool, 0))
     }
 
     /// Appends the next bytes. The caller has verified them.

@@ -1,6 +1,8 @@
 //! A log-structured merge tree of encoded entries: a write buffer, the buffers that are being written, and runs.
 
+mod access;
 mod batch;
+mod buffer;
 pub(crate) mod expiry;
 mod job;
 mod merge;
@@ -10,35 +12,29 @@ mod prefetch;
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::Ordering;
+
+use foldhash::fast::FixedState;
 
 pub(crate) use self::batch::Batch;
+use self::buffer::Buffer;
 use self::expiry::Horizons;
 use self::job::{Job, Pending};
-use self::merge::{Buffer, INLINE_VALUE_BYTES, Inputs, Source, Visit, merge};
+use self::merge::Inputs;
 use self::prefetch::Waits;
 use crate::error::Result;
-use crate::key::{INLINE_KEY_BYTES, Key};
 use crate::pool::{Pool, SMALL_BYTES};
-use crate::run::{Cursor, Run};
-use crate::segment::{Segment, filter_hash};
+use crate::run::Run;
+use crate::segment::Segment;
 
-/// The memory of an entry in a buffer, apart from long keys and values. The nodes of a B-tree are about 60% full.
-const ENTRY_BYTES: usize = 176;
 /// With more new runs than this, writes wait for a merge.
 const MAX_RUNS: usize = 48;
 /// A larger merged run replaces its inputs only once checkpoints have copied it, so that it delays none of them.
 const HELD_BYTES: usize = if cfg!(test) { 30 << 10 } else { 32 << 20 };
-/// Finished jobs are collected after this many writes.
+/// Finished jobs are collected after this many uses of the write buffer.
 const COLLECT_EVERY: u32 = 1_024;
 /// The shortest time between two merges that only drop expired entries.
 const SWEEP_EVERY_MS: u64 = 60_000;
-
-/// Returns the memory of an entry in a buffer.
-fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
-    let spilled = |length: usize, inline: usize| if length > inline { length } else { 0 };
-    ENTRY_BYTES + spilled(key.len(), INLINE_KEY_BYTES) + spilled(value.map_or(0, <[u8]>::len), INLINE_VALUE_BYTES)
-}
 
 /// A buffer that is being written as a run.
 struct Frozen {
@@ -93,7 +89,11 @@ pub(crate) struct Tree {
     /// The current time, and that of the last merge of all runs, in Unix milliseconds.
     pub now_ms: u64,
     swept_ms: Option<u64>,
-    writes: u32,
+    uses: u32,
+    /// Whether the pool counts this tree among those that use their write buffers.
+    is_buffering: bool,
+    /// The size of the changes that this process has written to runs.
+    written_bytes: usize,
     /// Whether checkpoints copy the runs.
     pub is_saved: bool,
     waits: Waits,
@@ -103,20 +103,22 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    pub fn new(pool: Arc<Pool>) -> Self {
-        let (buffer, frozen, runs, compactions, horizons, reads, disk_reads) = Default::default();
+    pub fn new(pool: Arc<Pool>, seed: u64) -> Self {
+        let (frozen, runs, compactions, horizons, reads, disk_reads) = Default::default();
         Self {
             is_saved: pool.keeps_files(),
             waits: Waits::default(),
             pool,
-            buffer,
+            buffer: Buffer::new(FixedState::with_seed(seed)),
             frozen,
             runs,
             compactions,
             horizons,
             now_ms: 0,
             swept_ms: None,
-            writes: 0,
+            uses: 0,
+            is_buffering: false,
+            written_bytes: 0,
             reads,
             disk_reads,
         }
@@ -125,6 +127,7 @@ impl Tree {
     /// Adds runs, newest first, whose key groups have no entries yet.
     pub fn adopt(&mut self, runs: Vec<Run>) {
         self.runs.splice(..0, runs.into_iter().map(Arc::new));
+        self.buffer.forget_older();
         self.waits.may_download = true;
     }
 
@@ -132,82 +135,10 @@ impl Tree {
         std::iter::once(&self.buffer).chain(self.frozen.iter().map(|frozen| &*frozen.buffer))
     }
 
-    /// Calls `found` with a key's value, if it has one. The value may have expired.
-    pub fn get(&self, key: &[u8], found: &mut dyn FnMut(&[u8]) -> Result) -> Result {
-        self.reads.update(|reads| reads + 1);
-        if let Some(value) = self.buffers().find_map(|buffer| buffer.get(key)) {
-            return value.map_or(Ok(()), found);
-        }
-        let (hash, mut has_read_disk) = (filter_hash(key), false);
-        for run in &self.runs {
-            if !run.may_contain(key, hash)? {
-                continue;
-            }
-            let cursor = self.seek(run, key)?;
-            if cursor.has_read_disk && !std::mem::replace(&mut has_read_disk, true) {
-                self.disk_reads.update(|reads| reads + 1);
-            }
-            if cursor.key() == Some(key) {
-                return cursor.value().map_or(Ok(()), found);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns a cursor at the first entry from a key on, and records how long reading a file took.
-    fn seek<'a>(&self, run: &'a Run, from: &[u8]) -> Result<Cursor<'a>> {
-        let began = run.segments.first().filter(|segment| segment.is_on_disk()).map(|_| Instant::now());
-        let cursor = Cursor::seek(run, from)?;
-        began.into_iter().for_each(|began| self.waits.record(began.elapsed()));
-        Ok(cursor)
-    }
-
-    /// Visits the entries and tombstones from `from` on, until `visit` returns `false`. If `partition` is given, only
-    /// the keys that extend it are reliable.
-    pub fn scan(&self, from: &[u8], partition: Option<&[u8]>, visit: Visit<'_>) -> Result {
-        let partition = partition.map(|partition| (partition, filter_hash(partition)));
-        let mut sources: Vec<_> = self.buffers().flat_map(|buffer| buffer.sources(from)).collect();
-        for run in &self.runs {
-            if partition.map_or(Ok(true), |(key, hash)| run.may_extend(key, hash))? {
-                sources.push(Source::Run(self.seek(run, from)?));
-            }
-        }
-        merge(&mut sources, visit)?;
-        let has_read_disk = sources.iter().any(|source| matches!(source, Source::Run(it) if it.has_read_disk));
-        self.reads.update(|reads| reads + 1);
-        self.disk_reads.update(|reads| reads + u64::from(has_read_disk));
-        Ok(())
-    }
-
-    /// Writes a value, or removes the key. `added` is the change in the number of keys.
-    ///
-    /// Nothing has changed if this fails.
-    pub fn put(&mut self, key: &[u8], value: Option<&[u8]>, added: i64) -> Result {
-        self.make_room()?;
-        let previous = if value.is_some() || self.may_be_older(key) {
-            self.buffer.bytes += entry_bytes(key, value);
-            self.buffer.entries.insert(Key::from_slice(key), value.map(smallvec::SmallVec::from_slice))
-        } else {
-            self.buffer.entries.remove(key)
-        };
-        self.buffer.bytes -= previous.map_or(0, |previous| entry_bytes(key, previous.as_deref()));
-        self.buffer.keys += added;
-        Ok(())
-    }
-
-    /// Returns `false` if only the write buffer can have the key, so that removing it needs no tombstone.
-    fn may_be_older(&self, key: &[u8]) -> bool {
-        let hash = filter_hash(key);
-        self.runs.iter().any(|run| run.may_contain(key, hash).unwrap_or(true))
-            || self.frozen.iter().any(|frozen| frozen.buffer.get(key).is_some())
-    }
-
     /// Writes a batch of values as a new run, together with the write buffer.
     pub fn add(&mut self, batch: Batch) {
         if !batch.is_empty() {
-            self.buffer.bytes += batch.bytes();
-            self.buffer.keys += batch.keys();
-            self.buffer.batch = batch;
+            self.buffer.set_batch(batch);
             self.freeze();
         }
     }
@@ -230,12 +161,19 @@ impl Tree {
 
     /// Starts a new buffer if the current one is full.
     fn make_room(&mut self) -> Result {
-        self.writes += 1;
+        self.uses += 1;
+        if !std::mem::replace(&mut self.is_buffering, true) {
+            self.pool.buffering.fetch_add(1, Ordering::Relaxed);
+        }
         if self.buffer.bytes > self.pool.buffer_bytes() {
-            self.wait_for_room()?;
-            self.freeze();
+            if self.buffer.is_empty() {
+                self.buffer.take();
+            } else {
+                self.wait_for_room()?;
+                self.freeze();
+            }
             self.maintain()
-        } else if self.writes >= COLLECT_EVERY {
+        } else if self.uses >= COLLECT_EVERY {
             self.maintain()
         } else {
             Ok(())
@@ -268,7 +206,8 @@ impl Tree {
         }
         // A small run is rewritten, so that small state remains one run that fits in the checkpoint's manifest.
         let is_small = self.runs[..self.idle_runs()].first().is_some_and(|run| run.bytes() <= SMALL_BYTES);
-        let (buffer, replaces) = (Arc::new(std::mem::take(&mut self.buffer)), usize::from(is_small));
+        let (buffer, replaces) = (Arc::new(self.buffer.take()), usize::from(is_small));
+        self.written_bytes += buffer.changed_bytes;
         let job = self.start(Some(buffer.clone()), replaces, self.frozen.is_empty());
         self.frozen.push_front(Frozen { buffer, replaces, job });
     }
@@ -294,7 +233,7 @@ impl Tree {
 
     /// Installs the results of finished jobs, and starts the merge that is due. A failed job is tried again later.
     pub fn maintain(&mut self) -> Result {
-        self.writes = 0;
+        self.uses = 0;
         while let Some(result) = self.frozen.back().and_then(|frozen| frozen.job.result.get().cloned()) {
             let Some(Frozen { buffer, replaces, .. }) = self.frozen.pop_back() else { break };
             match result {
@@ -325,10 +264,14 @@ impl Tree {
     }
 
     fn runs_to_merge(&mut self) -> usize {
-        let sizes: Vec<_> = self.runs[..self.idle_runs()].iter().map(|run| run.bytes()).collect();
+        let sizes: Vec<_> = self.runs[..self.idle_runs()].iter().map(|run| (run.bytes(), run.keys)).collect();
         let (has_oldest, swept_ms) = (sizes.len() == self.runs.len(), *self.swept_ms.get_or_insert(self.now_ms));
         let has_expired = self.now_ms >= swept_ms + SWEEP_EVERY_MS && self.horizons.values().any(|it| *it >= swept_ms);
-        let count = if has_oldest && has_expired { sizes.len() } else { policy::runs_to_merge(&sizes, has_oldest) };
+        let count = if has_oldest && has_expired {
+            sizes.len()
+        } else {
+            policy::runs_to_merge(&sizes, has_oldest, self.written_bytes)
+        };
         if count == self.runs.len() {
             self.swept_ms = Some(self.now_ms);
         }
@@ -360,6 +303,7 @@ impl Tree {
 
 impl Drop for Tree {
     fn drop(&mut self) {
+        self.pool.buffering.fetch_sub(usize::from(self.is_buffering), Ordering::Relaxed);
         self.runs.iter().flat_map(|run| &run.segments).for_each(|segment| segment.keep());
     }
 }

@@ -1,45 +1,88 @@
 //! Decides which runs to merge.
 
 /// Runs are merged in groups of about this many. More would slow reads, and fewer would upload each entry more often.
-const FAN_IN: usize = 8;
+const FAN_IN: usize = 12;
 /// More runs than this are merged whatever their sizes.
-const MANY_RUNS: usize = 24;
+const MANY_RUNS: usize = 32;
+/// A merge of up to this size costs little, so it is neither avoided nor postponed.
+const CHEAP_BYTES: usize = 16 << 20;
+/// A larger merge waits until the task has written this fraction of its size. A restored task thus does not begin by
+/// rewriting and uploading the runs whose merge its predecessor had not finished.
+const WRITTEN_FRACTION: usize = 8;
+
+/// The bytes of a run, and the number of keys that it adds.
+pub(super) type Size = (usize, i64);
 
 /// Returns the number of runs to merge, from the newest, or 0. `has_oldest` is `true` if `sizes` ends with the oldest
-/// run.
-pub(super) fn runs_to_merge(sizes: &[usize], has_oldest: bool) -> usize {
-    let total: usize = sizes.iter().sum();
+/// run. `written` is the size of the changes since the task started.
+pub(super) fn runs_to_merge(sizes: &[Size], has_oldest: bool, written: usize) -> usize {
+    let has_many = sizes.len() > MANY_RUNS;
+    let most = if has_many { usize::MAX } else { written.saturating_mul(WRITTEN_FRACTION).max(CHEAP_BYTES) };
+    let total: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
     // Overwritten and removed entries then take at most about half of the space.
-    if has_oldest && sizes.len() > 2 && sizes.last().is_some_and(|oldest| total >= 2 * oldest) {
+    if has_oldest && sizes.len() > 2 && total <= most && total / 2 >= live_bytes(sizes) {
         return sizes.len();
     }
     let (mut sum, mut largest, mut count) = (0, 0, 0);
-    for (number, size) in sizes.iter().enumerate() {
-        (sum, largest) = (sum + size, largest.max(*size));
-        if number + 1 >= FAN_IN && sum >= largest * FAN_IN / 2 {
+    for (number, (bytes, _)) in sizes.iter().enumerate() {
+        (sum, largest) = (sum + bytes, largest.max(*bytes));
+        if number + 1 >= FAN_IN && sum >= largest * FAN_IN / 2 && sum <= most {
             count = number + 1;
         }
     }
-    if count == 0 && sizes.len() > MANY_RUNS { FAN_IN } else { count }
+    if count == 0 && has_many { FAN_IN } else { count }
+}
+
+/// Estimates the size of all runs after a merge. New keys are assumed to be as large as those of the oldest run, so
+/// state that only grows is not rewritten as a whole.
+fn live_bytes(sizes: &[Size]) -> usize {
+    let ((bytes, oldest), all) = (sizes.last().copied().unwrap_or_default(), sizes.iter().map(|(_, keys)| keys).sum());
+    if bytes <= CHEAP_BYTES || oldest <= 0 {
+        return bytes;
+    }
+    (bytes as f64 * oldest.max(all) as f64 / oldest as f64) as usize
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn small_changes_to_a_large_state_are_rewritten_a_few_times_and_leave_few_runs() {
-        let (mut sizes, mut written) = (vec![100], 0);
-        for _ in 0..1_000 {
-            sizes.insert(0, 1);
+    const MIB: usize = 1 << 20;
+
+    /// Adds 1,000 runs of 1 MiB to one of 100 MiB and 100 keys. Each adds `keys`. Returns the MiB written, and the
+    /// greatest number of runs.
+    fn simulate(keys: i64) -> (usize, usize) {
+        let (mut sizes, mut written, mut most) = (vec![(100 * MIB, 100)], 0, 0);
+        for step in 1..=1_000 {
+            sizes.insert(0, (MIB, keys));
             written += 1;
-            while let count @ 1.. = runs_to_merge(&sizes, true) {
-                let merged = sizes.drain(..count).sum::<usize>().min(100);
-                sizes.insert(0, merged);
-                written += merged;
+            while let count @ 1.. = runs_to_merge(&sizes, true, step * MIB) {
+                let (bytes, added) = sizes.drain(..count).fold((0, 0), |sum, run| (sum.0 + run.0, sum.1 + run.1));
+                let bytes = if sizes.is_empty() { added as usize * MIB } else { bytes };
+                sizes.insert(0, (bytes, added));
+                written += bytes / MIB;
             }
-            assert!(sizes.len() <= 16, "{sizes:?}");
+            most = most.max(sizes.len());
         }
-        assert!(written < 4_000, "{written}");
+        (written, most)
+    }
+
+    #[test]
+    fn changes_and_new_keys_are_rewritten_about_twice_and_leave_few_runs() {
+        for (written, runs) in [0, 1].map(simulate) {
+            assert!(written < 3_200 && runs <= MANY_RUNS, "{written} {runs}");
+        }
+    }
+
+    #[test]
+    fn only_overwritten_keys_cause_a_merge_of_all_runs() {
+        let runs = |added| [(50 * MIB, added), (50 * MIB, added), (100 * MIB, 100)];
+        assert_eq!([0, 50].map(|added| runs_to_merge(&runs(added), true, 100 * MIB)), [3, 0]);
+    }
+
+    #[test]
+    fn a_restored_task_postpones_a_large_merge_unless_it_has_many_runs() {
+        let merged = |runs, written| runs_to_merge(&vec![(10 * MIB, 10); runs], false, written * MIB);
+        assert_eq!([merged(12, 1), merged(12, 15), merged(40, 0)], [0, 12, 40]);
     }
 }
