@@ -1,6 +1,9 @@
 //! Collects changes by key, so that an operator reads and writes a key's state once for all of them.
 
-use hashbrown::HashMap;
+use std::hash::BuildHasher as _;
+
+use hashbrown::{DefaultHashBuilder, HashTable};
+use smallvec::SmallVec;
 use squall::{KeyGroup, Value};
 
 /// An operator processes its batch early when it has this many rows, or about this many bytes.
@@ -19,10 +22,11 @@ pub(crate) fn split_weight(change: &[Value]) -> Result<(&[Value], i64), &'static
 /// The changes of one key.
 pub(super) struct Changes {
     pub group: KeyGroup,
-    pub key: Box<[Value]>,
+    pub key: SmallVec<[Value; 2]>,
+    hash: u64,
     /// The rows, one after another.
     values: Vec<Value>,
-    weights: Vec<i64>,
+    weights: SmallVec<[i64; 2]>,
 }
 
 impl Changes {
@@ -35,7 +39,9 @@ impl Changes {
 
 #[derive(Default)]
 pub(super) struct Batch {
-    positions: HashMap<Box<[Value]>, usize>,
+    hasher: DefaultHashBuilder,
+    /// The position of each key in `keys`.
+    positions: HashTable<usize>,
     keys: Vec<Changes>,
     rows: usize,
     bytes: usize,
@@ -44,11 +50,12 @@ pub(super) struct Batch {
 impl Batch {
     /// Adds a change. Returns `true` if the batch is full.
     pub fn add(&mut self, group: KeyGroup, key: &[Value], row: &[Value], weight: i64) -> bool {
-        let position = self.positions.get(key).copied().unwrap_or_else(|| {
-            self.positions.insert(key.into(), self.keys.len());
-            self.keys.push(Changes { group, key: key.into(), values: Vec::new(), weights: Vec::new() });
-            self.keys.len() - 1
-        });
+        let (hash, count) = (self.hasher.hash_one(key), self.keys.len());
+        let entry = self.positions.entry(hash, |at| *self.keys[*at].key == *key, |at| self.keys[*at].hash);
+        let position = *entry.or_insert(count).get();
+        if position == count {
+            self.keys.push(Changes { group, key: key.into(), hash, values: Vec::new(), weights: SmallVec::new() });
+        }
         self.keys[position].values.extend_from_slice(row);
         self.keys[position].weights.push(weight);
         self.rows += 1;
@@ -58,10 +65,12 @@ impl Batch {
 
     /// Removes all changes, in the order of each key's first.
     pub fn take(&mut self) -> Vec<Changes> {
-        if self.rows > 0 {
-            self.positions.clear();
-            (self.rows, self.bytes) = (0, 0);
+        if self.rows == 0 {
+            return Vec::new();
         }
-        std::mem::take(&mut self.keys)
+        self.positions.clear();
+        (self.rows, self.bytes) = (0, 0);
+        let next = Vec::with_capacity(self.keys.len());
+        std::mem::replace(&mut self.keys, next)
     }
 }

@@ -19,6 +19,7 @@ mod partition;
 mod reduce;
 mod retractable;
 mod temporal;
+mod top;
 mod upserts;
 mod values;
 mod versions;

@@ -14,6 +14,7 @@ use squall_sql::stage::{Edge, Over, OverCall, OverMode};
 use super::batch::{Batch, Changes, split_weight};
 use super::frames::{Past, evaluate};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
+use super::top::Top;
 use super::{Output, UNPREPARED};
 use crate::closed::ClosedPartitions;
 use crate::transform::{Checked, event_time, timestamp};
@@ -43,6 +44,8 @@ pub(crate) struct OverBolt {
     late: Option<LateRows>,
     /// Set if the partitions are windows.
     closed: Option<ClosedPartitions>,
+    /// Set if the cheaper Top N applies.
+    top: Option<Top>,
     batch: Batch,
 }
 
@@ -71,6 +74,7 @@ impl OverBolt {
         };
         Self {
             closed,
+            top: Top::new(&over),
             output,
             keys,
             over: Arc::new(over),
@@ -114,6 +118,9 @@ impl OverBolt {
         let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
         let (key, mut net) = (&*changes.key, Entries::new());
         out.set_key_group(changes.group);
+        if let Some(top) = &mut self.top {
+            return top.update((&over, partitions), changes, &mut self.output, out);
+        }
         let known = if over.by_arrival || over.mode == OverMode::InOrder { progress.get(out, key)? } else { None };
         let (mut last, mut next) = known.map_or_else(Default::default, |known| (known.last, known.past.ranks));
         next.advance(false);

@@ -72,21 +72,23 @@ impl PairBolt {
         out: &mut Collector<'_>,
     ) -> Result<i64> {
         let other = self.sides.ok_or(UNPREPARED)?[usize::from(is_left)];
-        let (mut start, mut matches, mut partner) = (Unbounded, 0, Vec::new());
+        let (mut start, mut matches) = (Unbounded, 0);
         loop {
             let mut entries = other.scan(out, key, (start, Unbounded), PAGE)?;
             for (sort, entry) in entries.iter().filter(|(_, entry)| entry.copies > 0) {
                 let (mut reader, copies) = (sort.reader(), self.effective(!is_left, entry.copies));
-                partner.clear();
-                partner.extend(std::iter::from_fn(|| reader.value()));
-                let (left, right) = if is_left { (row, &partner[..]) } else { (&partner[..], row) };
+                let (before, after) = if is_left { (row, &[][..]) } else { (&[][..], row) };
                 self.joined.clear();
-                self.joined.extend(left.iter().chain(right).cloned());
+                self.joined.extend_from_slice(before);
+                self.joined.extend(std::iter::from_fn(|| reader.value()));
+                let partner = before.len()..self.joined.len();
+                self.joined.extend_from_slice(after);
                 match all_hold(&self.join.conditions, &self.joined) {
                     Ok(true) => matches += copies,
                     Ok(false) => continue,
                     Err(reason) => {
-                        let width = if self.join.kind.has_pairs() { self.joined.len() } else { left.len() };
+                        let left_width = if is_left { row.len() } else { partner.len() };
+                        let width = if self.join.kind.has_pairs() { self.joined.len() } else { left_width };
                         self.output.fail(&self.joined[..width], change * copies, reason);
                         continue;
                     }
@@ -98,6 +100,7 @@ impl PairBolt {
                     let (was_matched, is_matched) = (entry.matches > 0, entry.matches + change > 0);
                     other.insert(out, key, sort, &Entry { matches: entry.matches + change, ..*entry })?;
                     if was_matched != is_matched {
+                        let partner = self.joined[partner].to_vec();
                         self.emit_alone((!is_left, &partner), was_matched, -copies, out);
                         self.emit_alone((!is_left, &partner), is_matched, copies, out);
                     }
@@ -131,17 +134,18 @@ impl Bolt for PairBolt {
             return Ok(());
         }
         let (own, sort) = (self.sides.ok_or(UNPREPARED)?[usize::from(!is_left)], SortKey::new().values(row));
-        let mut entry = own.get(out, key, &sort)?.unwrap_or_default();
+        let stored = own.get(out, key, &sort)?;
+        let mut entry = stored.unwrap_or_default();
         let change = self.effective(is_left, entry.copies + weight) - self.effective(is_left, entry.copies);
         entry.copies += weight;
         if change != 0 {
             entry.matches = self.probe(key, (is_left, row), change, out)?;
             self.emit_alone((is_left, row), entry.matches > 0, change, out);
         }
-        if entry.copies == 0 {
-            own.remove(out, key, &sort)?;
-        } else {
-            own.insert(out, key, &sort, &entry)?;
+        match stored {
+            _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
+            Some(_) => own.insert(out, key, &sort, &entry)?,
+            None => own.insert_new(out, key, &sort, &entry)?,
         }
         Ok(())
     }

@@ -28,11 +28,13 @@ pub(super) fn sort_key(over: &Over, row: &[Value]) -> SortKey {
     sort.values(&row[over.order.len().min(row.len())..])
 }
 
-fn decode(over: &Over, sort: &SortKey) -> Vec<Value> {
-    let mut reader = sort.reader();
-    let mut row: Vec<_> = over.order.iter().filter_map(|order| reader.ordered(order.descending)).collect();
-    row.extend(std::iter::from_fn(|| reader.value()));
-    row
+/// Returns the values of the row that [`sort_key`] has encoded.
+pub(super) fn decode<'a>(over: &'a Over, sort: &'a SortKey) -> impl Iterator<Item = Value> {
+    let (mut reader, mut orders) = (sort.reader(), over.order.iter());
+    std::iter::from_fn(move || match orders.next() {
+        Some(order) => reader.ordered(order.descending),
+        None => reader.value(),
+    })
 }
 
 /// Returns each copy of the entries, with its sort key. Beyond the limit, it omits the copies of a row.
@@ -71,7 +73,7 @@ impl Partitions {
             let stored = self.0.scan(out, key, (start, end.clone()), page)?;
             let last = stored.last().filter(|_| stored.len() == page).map(|(sort, _)| sort.clone());
             for (sort, copies) in stored.into_iter().filter(|(_, copies)| *copies > 0) {
-                let row = decode(over, &sort);
+                let row = decode(over, &sort).collect();
                 entries.insert(sort, Entry { row, copies });
             }
             match (cut(over, &mut entries), last) {
@@ -86,7 +88,7 @@ impl Partitions {
         let mut entries = Entries::new();
         for (sort, copies) in self.0.scan(out, key, .., usize::MAX)? {
             self.0.remove(out, key, &sort)?;
-            let row = decode(over, &sort);
+            let row = decode(over, &sort).collect();
             entries.insert(sort, Entry { row, copies });
         }
         Ok(entries)

@@ -1,0 +1,102 @@
+//! Top N by `row_number` over rows that are never removed. It compares encoded rows, and decodes only those whose
+//! results change.
+
+use std::iter::repeat_n;
+
+use smallvec::SmallVec;
+use squall::{Collector, Result, SortKey, Value};
+use squall_sql::stage::{Limit, Over, OverCall, OverMode, Ranking};
+
+use super::Output;
+use super::batch::Changes;
+use super::partition::{Partitions, decode, sort_key};
+
+/// One copy of a row. Only a new one has its values.
+type Candidate<'a> = (&'a SortKey, Option<&'a [Value]>);
+
+pub(super) struct Top {
+    limit: Limit,
+    /// The current result.
+    result: Vec<Value>,
+}
+
+impl Top {
+    /// Returns `None` if the calls need more than the order of the rows.
+    pub fn new(over: &Over) -> Option<Self> {
+        let only_numbers = over.calls.iter().all(|call| matches!(call, OverCall::Rank(Ranking::Row)));
+        let is_simple = over.mode == OverMode::Updating && only_numbers && !over.has_removals && !over.by_arrival;
+        let limit = over.limit.filter(|limit| is_simple && limit.ranking == Ranking::Row && limit.last > 0)?;
+        Some(Self { limit, result: Vec::new() })
+    }
+
+    /// Adds rows to a partition, and emits the changes of its result.
+    pub fn update(
+        &mut self,
+        (over, Partitions(table)): (&Over, Partitions),
+        changes: &Changes,
+        output: &mut Output,
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let (key, last) = (&*changes.key, self.limit.last);
+        let copies = |count: i64| usize::try_from(count).unwrap_or(0).min(last);
+        let stored = table.scan(out, key, .., last)?;
+        let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));
+        let (bound, mut added) = (before().nth(last - 1), SmallVec::<[_; 2]>::new());
+        for (row, weight) in changes.iter() {
+            let sort = sort_key(over, row);
+            if bound.is_none_or(|(bound, _)| sort <= *bound) {
+                added.extend(repeat_n((sort, row), copies(weight)));
+            }
+        }
+        if added.is_empty() {
+            return Ok(());
+        }
+        let mut after: SmallVec<[Candidate<'_>; 4]> =
+            before().chain(added.iter().map(|(sort, row)| (sort, Some(*row)))).collect();
+        after.sort_by_key(|(sort, _)| *sort);
+        let mut position = 0;
+        for equal in after.chunk_by(|a, b| a.0 == b.0) {
+            // The stored copies of a row come first.
+            let (sort, was_stored, has_new) = (equal[0].0, equal[0].1.is_none(), equal[equal.len() - 1].1.is_some());
+            match (position < last, was_stored) {
+                (true, false) => table.insert_new(out, key, sort, &(equal.len() as i64))?,
+                (true, true) if has_new => table.insert(out, key, sort, &(equal.len() as i64))?,
+                (false, true) => _ = table.remove(out, key, sort)?,
+                _ => {}
+            }
+            position += equal.len();
+        }
+        // A reader that replaces rows by key needs the removals first.
+        self.emit_difference(over, (before(), after.iter().copied()), -1, output, out);
+        self.emit_difference(over, (after.iter().copied(), before()), 1, output, out);
+        Ok(())
+    }
+
+    /// Emits the results of `rows` that `others` does not have.
+    fn emit_difference<'a>(
+        &mut self,
+        over: &Over,
+        (rows, others): (impl Iterator<Item = Candidate<'a>>, impl Iterator<Item = Candidate<'a>>),
+        weight: i64,
+        output: &mut Output,
+        out: &mut Collector<'_>,
+    ) {
+        let (skipped, last) = (self.limit.first.saturating_sub(1), self.limit.last);
+        // A row's number is part of its result only if a call returns it.
+        let result =
+            |((sort, row), number): (Candidate<'a>, i64)| ((sort, if over.calls.is_empty() { 0 } else { number }), row);
+        let mut others = others.zip(1..).take(last).skip(skipped).map(|it| result(it).0).peekable();
+        for (own, row) in rows.zip(1..).take(last).skip(skipped).map(result) {
+            while others.next_if(|other| *other < own).is_some() {}
+            if others.next_if_eq(&own).is_none() {
+                self.result.clear();
+                match row {
+                    Some(row) => self.result.extend_from_slice(row),
+                    None => self.result.extend(decode(over, own.0)),
+                }
+                self.result.extend(repeat_n(Value::Int(own.1), over.calls.len()));
+                output.emit(&self.result, weight, out);
+            }
+        }
+    }
+}
