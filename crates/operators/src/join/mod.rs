@@ -158,7 +158,7 @@ impl JoinBolt {
         if sides.arm(due) {
             self.keyed.set_timer(out, key, due)?;
         }
-        Ok(full.iter().try_for_each(|(sort, page)| map.insert(out, key, sort, page))?)
+        Ok(full.iter().try_for_each(|(sort, page)| map.insert_new(out, key, sort, page))?)
     }
 
     /// Removes the rows of a key that nothing can match any more, if `at` is the time of its timer.

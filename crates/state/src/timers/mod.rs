@@ -139,7 +139,7 @@ impl Queue {
         let Some(group) = self.groups.get_mut(&number).filter(|group| group.timers.is_empty()) else { return Ok(()) };
         let Some(from) = &group.rest else { return Ok(()) };
         let (mut timers, mut rest) = (VecDeque::new(), None);
-        tree.scan(from, None, &mut |key, value| {
+        tree.scan(from, Some(&from[..TIME_AT]), &mut |key, value| {
             if !key.starts_with(&from[..TIME_AT]) {
                 return Ok(false);
             }
