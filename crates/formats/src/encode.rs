@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use jiff::tz::Offset;
 use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
 
+use crate::search::find_escapable;
 use crate::{EncodeError, EncodeOptions, Format, FormatError, options};
 
 /// Encodes rows.
@@ -314,7 +315,7 @@ pub fn write_json(value: &Value, out: &mut Vec<u8>) {
 
 #[inline]
 fn json_string(text: &str, out: &mut Vec<u8>) {
-    if any(text.as_bytes(), |byte| (byte < 0x20) | (byte == b'"') | (byte == b'\\')) {
+    if find_escapable(text.as_bytes(), 0).is_some() {
         return serialize(text, out);
     }
     out.reserve(text.len() + 2);
@@ -343,6 +344,16 @@ fn base64(bytes: &[u8], out: &mut Vec<u8>) {
     let _ = BASE64_STANDARD.encode_slice(bytes, &mut out[start..]);
 }
 
+/// The last two digits of each byte.
+static DIGIT_PAIRS: [[u8; 2]; 256] = {
+    let (mut pairs, mut number) = ([[0; 2]; 256], 0);
+    while number < pairs.len() {
+        pairs[number] = [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8];
+        number += 1;
+    }
+    pairs
+};
+
 /// Writes the same text as `Display`, without the cost of the formatting machinery.
 fn timestamp(time: Timestamp, out: &mut Vec<u8>) {
     let civil = jiff::Timestamp::from_microsecond(time.micros()).map(|it| Offset::UTC.to_datetime(it));
@@ -350,25 +361,25 @@ fn timestamp(time: Timestamp, out: &mut Vec<u8>) {
         return out.extend_from_slice(time.to_string().as_bytes());
     };
     let mut text = *b"0000-00-00T00:00:00.000000";
-    let micros = civil.subsec_nanosecond() / 1_000;
-    let mut put = |start: usize, width: usize, mut number: i32| {
-        for digit in text[start..start + width].iter_mut().rev() {
-            *digit = b'0' + (number % 10) as u8;
-            number /= 10;
-        }
-    };
-    put(0, 4, civil.year().into());
-    put(5, 2, civil.month().into());
-    put(8, 2, civil.day().into());
-    put(11, 2, civil.hour().into());
-    put(14, 2, civil.minute().into());
-    put(17, 2, civil.second().into());
-    put(20, 6, micros);
+    let (year, micros) = (civil.year().unsigned_abs(), civil.subsec_nanosecond().unsigned_abs() / 1_000);
+    let mut put = |start: usize, number: u8| text[start..start + 2].copy_from_slice(&DIGIT_PAIRS[usize::from(number)]);
+    put(0, (year / 100) as u8);
+    put(2, (year % 100) as u8);
+    put(5, civil.month().unsigned_abs());
+    put(8, civil.day().unsigned_abs());
+    put(11, civil.hour().unsigned_abs());
+    put(14, civil.minute().unsigned_abs());
+    put(17, civil.second().unsigned_abs());
+    put(20, (micros / 10_000) as u8);
+    put(22, (micros / 100 % 100) as u8);
+    put(24, (micros % 100) as u8);
     let length = match micros {
         0 => 19,
         _ if micros % 1_000 == 0 => 23,
         _ => 26,
     };
-    out.extend_from_slice(&text[..length]);
+    // A copy of constant length needs no call.
+    out.extend_from_slice(&text);
+    out.truncate(out.len() - text.len() + length);
     out.push(b'Z');
 }

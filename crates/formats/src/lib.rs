@@ -16,6 +16,7 @@ mod pattern;
 pub mod pool;
 mod read;
 mod schema;
+mod search;
 mod size;
 
 pub use convert::{parse_json, parse_text, parse_timestamp};

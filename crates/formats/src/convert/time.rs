@@ -137,8 +137,13 @@ pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
         _ => return None,
     };
     let year = i16::from(two(0)?) * 100 + i16::from(two(2)?);
-    let time = DateTime::new(year, two(5)?, two(8)?, two(11)?, two(14)?, two(17)?, nanos).ok()?;
-    resolve(time, offset, zone).ok()
+    let (date, time) = (Date::new(year, two(5)?, two(8)?).ok()?, Time::new(two(11)?, two(14)?, two(17)?, nanos).ok()?);
+    if offset.is_none() && zone.is_some() {
+        return resolve(DateTime::from_parts(date, time), offset, zone).ok();
+    }
+    let midnight = date.duration_since(Date::constant(1970, 1, 1)).as_secs();
+    let seconds = midnight + i64::from(time.hour()) * 3_600 + i64::from(time.minute()) * 60 + i64::from(time.second());
+    Some(Timestamp::from_micros(seconds * 1_000_000 + i64::from(nanos / 1_000)))
 }
 
 /// Parses every unambiguous form.

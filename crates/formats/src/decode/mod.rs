@@ -288,7 +288,7 @@ impl Decoder {
     /// Decodes the records of a chunk. Blank records are ignored. Rejected ones have the position `NAME:LINE`.
     pub fn chunk(&mut self, chunk: &Chunk, out: &mut impl Output) {
         // One pass over the chunk is much faster than one for each record.
-        let text = if self.plan.format == Format::Bytes { None } else { str::from_utf8(chunk.data()).ok() };
+        let text = if self.plan.format == Format::Bytes { None } else { simdutf8::basic::from_utf8(chunk.data()).ok() };
         self.order.recent = chunk.recent.as_deref().copied();
         self.records(chunk, 0..chunk.records(), text, out);
         if let Some((coverage, number)) = &chunk.coverage {
@@ -365,8 +365,8 @@ impl Decoder {
     #[inline]
     fn json(&mut self, text: &str, out: &mut impl Output) -> Decoded {
         let plan = &*self.plan;
-        let is_simple = shape::is_simple(text);
-        let has_shape = is_simple && self.shape.matches(text.as_bytes(), &mut self.slots);
+        let has_shape = self.shape.matches(text.as_bytes(), &mut self.slots);
+        let is_simple = has_shape || shape::is_simple(text);
         if !has_shape {
             plan.tree.scan(text, &mut self.slots)?;
             if is_simple {
@@ -395,10 +395,9 @@ impl Decoder {
             ranges.find(|range| range.start < range.end && text.as_bytes()[range.start] != b'n')
         };
         let convert = |field: usize, converter: &Converter, value: &mut Value| -> Decoded {
-            match find(field).and_then(|range| text.get(range.clone())) {
-                Some(json) if converter.common_cell(json, value) => {}
-                Some(json) => *value = converter.json(json, !is_simple)?,
-                None => *value = Value::Null,
+            match find(field) {
+                Some(range) if is_simple && converter.common_json(text, range.clone(), value) => {}
+                range => *value = converter.any_json(range.and_then(|range| text.get(range.clone())), !is_simple)?,
             }
             Ok(())
         };

@@ -7,6 +7,8 @@ use std::ops::Range;
 
 use jiter::Jiter;
 
+use crate::search::{find_escapable, find_non_digit};
+
 /// After this many consecutive misses, the shape is learned again.
 const LEARN_AT: u8 = 3;
 /// After this many, matching pauses until the count wraps around.
@@ -42,7 +44,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// Fills `slots` as the parser would and returns `true`, if a [simple](is_simple) record has this shape.
+    /// Fills `slots` as the parser would and returns `true`, if a record is [simple](is_simple) and has this shape.
     #[inline]
     pub fn matches(&mut self, record: &[u8], slots: &mut [Range<usize>]) -> bool {
         let matches = self.misses < PAUSE_AT && !self.model.is_empty() && self.compare(record, slots).is_some();
@@ -56,10 +58,15 @@ impl Shape {
         let mut rest = record;
         for leaf in &self.leaves {
             rest = strip_prefix(rest, &self.model[leaf.before.clone()])?;
-            let start = record.len() - rest.len() - usize::from(leaf.is_string);
-            rest = &rest[if leaf.is_string { find_quote(rest)? + 1 } else { scalar_length(rest)? }..];
+            let at = record.len() - rest.len();
+            let value = if leaf.is_string {
+                at - 1..find_escapable(record, at).filter(|end| record[*end] == b'"')? + 1
+            } else {
+                at..at + scalar_length(rest)?
+            };
+            rest = &record[value.end..];
             if let Some(slot) = leaf.slot {
-                slots[slot] = start..record.len() - rest.len();
+                slots[slot] = value;
             }
         }
         strip_prefix(rest, &self.model[self.end..])?.is_empty().then_some(())
@@ -117,23 +124,6 @@ fn ends_match<const N: usize>(a: &[u8], b: &[u8]) -> bool {
     a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
 }
 
-/// Returns the position of the first quote. Most values are too short to repay a call to `memchr`.
-#[inline]
-fn find_quote(text: &[u8]) -> Option<usize> {
-    const ONES: u64 = u64::from_le_bytes([1; 8]);
-    let (words, _) = text[..text.len().min(48)].as_chunks::<8>();
-    for (index, word) in words.iter().enumerate() {
-        // Quotes become zero bytes. The lowest set bit of `zeros` is in the first of them.
-        let word = u64::from_le_bytes(*word) ^ (ONES * u64::from(b'"'));
-        let zeros = word.wrapping_sub(ONES) & !word & (ONES << 7);
-        if zeros != 0 {
-            return Some(8 * index + zeros.trailing_zeros() as usize / 8);
-        }
-    }
-    let searched = 8 * words.len();
-    memchr::memchr(b'"', &text[searched..]).map(|at| searched + at)
-}
-
 /// Returns the length of the valid number, bool or null at the start of `text`.
 #[inline]
 fn scalar_length(text: &[u8]) -> Option<usize> {
@@ -143,7 +133,7 @@ fn scalar_length(text: &[u8]) -> Option<usize> {
 /// Handles the common numbers, which are short and have no exponent, faster than the parser.
 #[inline]
 fn plain_number_length(text: &[u8]) -> Option<usize> {
-    let digits = |from: usize| text[from..].iter().position(|byte| !byte.is_ascii_digit()).filter(|count| *count > 0);
+    let digits = |from: usize| find_non_digit(&text[from..]).filter(|count| *count > 0);
     let start = usize::from(*text.first()? == b'-');
     let mut end = start + digits(start).filter(|count| *count == 1 || text[start] != b'0')?;
     if text[end] == b'.' {
@@ -166,14 +156,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_inline_searches_see_every_position() {
+    fn the_comparison_of_a_prefix_sees_every_position() {
         for length in 0..70 {
             let plain: Vec<u8> = b"a#!\xa2\x01".iter().copied().cycle().take(length).collect();
-            assert_eq!((find_quote(&plain), strip_prefix(&plain, &plain)), (None, Some(&[][..])));
+            assert_eq!(strip_prefix(&plain, &plain), Some(&[][..]));
             for at in 0..length {
                 let mut quoted = plain.clone();
                 quoted[at] = b'"';
-                assert_eq!((find_quote(&quoted), strip_prefix(&quoted, &plain)), (Some(at), None));
+                assert_eq!(strip_prefix(&quoted, &plain), None);
                 assert_eq!(strip_prefix(&quoted, &plain[..at]), Some(&quoted[at..]));
             }
         }
@@ -201,6 +191,7 @@ mod tests {
         }
         assert!(shape.matches(br#"{"n": -2.5, "s":"y:z", "o":[null]}"#, &mut slots));
         assert_eq!(slots, [16..21, 0..0]);
+        assert!(!shape.matches(br#"{"n": 1, "s":"x\", "o":[true]}"#, &mut slots));
         assert!(!shape.matches(br#"{"n": 01, "s":"x", "o":[true]}"#, &mut slots));
     }
 }

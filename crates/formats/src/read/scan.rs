@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 
-use memchr::{memchr, memchr2, memchr3};
+use memchr::{memchr, memchr3};
 
 use super::wrapper::{Boundary, Wrapper};
 use crate::dialect::{Dialect, INNER_QUOTE, UNCLOSED_QUOTE};
+use crate::search::find_line_break;
 
 /// The number of lines after which an open quote in TSV is tested for being ordinary text.
 const OPEN_LINES: u64 = 8;
@@ -191,8 +192,7 @@ impl Scanner {
     #[inline]
     fn line(&mut self, data: &[u8], end: bool) -> Option<Record> {
         let rest = &data[self.at..];
-        let found =
-            if matches!(self.framing, Framing::RawLines) { memchr(b'\n', rest) } else { memchr2(b'\n', b'\r', rest) };
+        let found = if matches!(self.framing, Framing::RawLines) { memchr(b'\n', rest) } else { find_line_break(rest) };
         let at = self.advance(data, found, end)?;
         self.pass_line_break(data, at);
         Some(self.finish(at))

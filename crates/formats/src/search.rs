@@ -1,0 +1,110 @@
+//! Finds bytes with vector instructions. Most values and lines are too short to repay a call to `memchr`.
+
+use wide::u8x16;
+
+const BLOCK: usize = 32;
+
+/// Returns the position of the first byte from `from` on that passes the tests, which must agree.
+#[inline(always)]
+fn find(text: &[u8], from: usize, test_all: impl Fn(u8x16) -> u8x16, test: impl Fn(u8) -> bool) -> Option<usize> {
+    let Some(last) = text.len().checked_sub(BLOCK) else {
+        return text.get(from..)?.iter().position(|byte| test(*byte)).map(|at| from + at);
+    };
+    let mut at = from;
+    while at < text.len() {
+        // The last block overlaps bytes that have been searched, and the shift discards those.
+        let start = at.min(last);
+        let block = &text[start..][..BLOCK];
+        let [low, high] =
+            [block.first_chunk()?, block.last_chunk()?].map(|half| test_all(u8x16::from_array(*half)).to_bitmask());
+        let found = (low | high << 16) >> (at - start);
+        if found != 0 {
+            return Some(at + found.trailing_zeros() as usize);
+        }
+        at = start + BLOCK;
+    }
+    None
+}
+
+/// Returns the position of the first quote, backslash or control character from `from` on. A JSON string escapes those.
+#[inline(always)]
+pub(crate) fn find_escapable(text: &[u8], from: usize) -> Option<usize> {
+    let test_all = |bytes: u8x16| {
+        let is = |byte| bytes.simd_eq(u8x16::splat(byte));
+        is(b'"') | is(b'\\') | bytes.simd_eq(bytes.min(u8x16::splat(0x1f)))
+    };
+    find(text, from, test_all, |byte| matches!(byte, b'"' | b'\\' | 0..0x20))
+}
+
+/// Returns the position of the first line feed or carriage return.
+#[inline(always)]
+pub(crate) fn find_line_break(text: &[u8]) -> Option<usize> {
+    let test_all = |bytes: u8x16| bytes.simd_eq(u8x16::splat(b'\n')) | bytes.simd_eq(u8x16::splat(b'\r'));
+    find(text, 0, test_all, |byte| matches!(byte, b'\n' | b'\r'))
+}
+
+const ONES: u64 = u64::from_le_bytes([1; 8]);
+
+/// Returns the value of each digit, and a word in which the lowest set bit is in the first byte that is no digit.
+#[inline(always)]
+fn digits(word: u64) -> (u64, u64) {
+    let values = word ^ (ONES * u64::from(b'0'));
+    (values, (values | values.wrapping_add(ONES * (0x80 - 10))) & (ONES << 7))
+}
+
+/// Returns the position of the first byte that is no digit.
+#[inline(always)]
+pub(crate) fn find_non_digit(text: &[u8]) -> Option<usize> {
+    match text.first_chunk().map(|word| digits(u64::from_le_bytes(*word)).1) {
+        None | Some(0) => text.iter().position(|byte| !byte.is_ascii_digit()),
+        Some(others) => Some(others.trailing_zeros() as usize / 8),
+    }
+}
+
+/// Parses the last `length` bytes of `text` without a branch for each, if they are one to eight digits.
+///
+/// Also returns `None` if `text` is shorter than eight bytes.
+#[inline(always)]
+pub(crate) fn trailing_number(text: &[u8], length: usize) -> Option<u32> {
+    let word = u64::from_le_bytes(*text.last_chunk().filter(|_| (1..=8).contains(&length))?);
+    let own = u64::MAX << (64 - 8 * length);
+    let (values, others) = digits(word & own | (ONES * u64::from(b'0')) & !own);
+    // Each step joins neighbours, of which the first is the more significant.
+    let pairs = (values.wrapping_mul(10).wrapping_add(values >> 8)) & 0x00ff_00ff_00ff_00ff;
+    let fours = (pairs.wrapping_mul(100).wrapping_add(pairs >> 16)) & 0x0000_ffff_0000_ffff;
+    (others == 0).then_some(fours.wrapping_mul(10_000).wrapping_add(fours >> 32) as u32)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_searches_see_every_position() {
+        for length in 0..100 {
+            let plain: Vec<u8> = b"a# \xa2\xdc\x8a".iter().copied().cycle().take(length).collect();
+            assert_eq!((find_escapable(&plain, 0), find_line_break(&plain)), (None, None));
+            for (at, byte) in (0..length).flat_map(|at| b"\"\\\n\r\x1f\0".map(|byte| (at, byte))) {
+                let mut text = plain.clone();
+                text[at] = byte;
+                let found = [0, at, at + 1].map(|from| find_escapable(&text, from));
+                assert_eq!(found, [Some(at), Some(at), None]);
+                assert_eq!(find_line_break(&text), b"\n\r".contains(&byte).then_some(at));
+            }
+        }
+    }
+
+    #[test]
+    fn numbers_end_at_any_other_byte() {
+        for length in 1..=9 {
+            let number = &"907654321"[..length];
+            for other in (0..=255).filter(|byte: &u8| !byte.is_ascii_digit()) {
+                let after = [number.as_bytes(), &[other], b"12345678"].concat();
+                assert_eq!(find_non_digit(&after), Some(length));
+                let before = [b"12345678", &[other][..], number.as_bytes()].concat();
+                assert_eq!(trailing_number(&before, length), number.parse().ok().filter(|_| length <= 8));
+                assert_eq!(trailing_number(&before, length + 1), None);
+            }
+        }
+    }
+}
