@@ -98,7 +98,10 @@ impl Pipeline {
         let components = self.components.iter().map(|component| self.outline_of(component, &retractions));
         let mut warnings = crate::check::templates::warnings(&self.root);
         warnings.extend(self.components.iter().filter(|it| it.ignores_order()).map(|it| {
-            format!("ORDER BY in `{}` has no effect, because its result updates; sort where it is read", it.id)
+            format!(
+                "ORDER BY in `{}` has no effect, because a stream can only be sorted by time; sort where it is read",
+                it.id
+            )
         }));
         Outline {
             name: self.name().to_owned(),

@@ -143,15 +143,15 @@ impl Tokens {
         }
     }
 
-    /// Drops `EMIT ON WINDOW CLOSE`, which is how windows work anyway. Quotes the `window` of `window.start`, replaces
-    /// the type name `TIMESTAMP_LTZ`, and moves `IGNORE NULLS` out of a call's parentheses.
+    /// Drops `EMIT ON WINDOW CLOSE`, which is how windows work anyway. Quotes `window` where it would start a
+    /// clause, replaces the type name `TIMESTAMP_LTZ`, and moves `IGNORE NULLS` out of a call's parentheses.
     fn other_words(&mut self, at: usize) {
         let Some(span) = self.0.get(at).map(|token| token.span) else { return };
         if self.are(at, &["EMIT", "ON", "WINDOW", "CLOSE"]) {
             self.0.drain(at..at + 4);
         } else if self.is_any(at, &["WINDOW"])
-            && *self.token(at + 1) == Token::Period
-            && self.is_any(at + 2, &["start", "end"])
+            && (at > 0 && self.is_any(at - 1, &["SELECT", "DISTINCT"])
+                || *self.token(at + 1) == Token::Period && self.is_any(at + 2, &["start", "end"]))
         {
             self.replace(at..at + 1, span, [Token::make_word("window", Some('"'))]);
         } else if self.are(at, &["AS", "TIMESTAMP_LTZ"]) && matches!(self.token(at + 2), Token::LParen | Token::RParen)

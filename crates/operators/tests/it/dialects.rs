@@ -69,6 +69,7 @@ fn scalar_functions_have_the_results_that_their_systems_document() {
         ),
         ("(ARRAY[1, 2, 3])[2:9], (ARRAY[1, 2])[:1], cardinality((ARRAY[1])[3:2])", "ARRAY[2, 3], ARRAY[1], 0"),
         ("DATE_FORMAT(at, 'YYYY-ww Q D'), DATE_FORMAT(TIMESTAMP '2027-01-01', 'YYYY w')", "'2026-05 1 31', '2026 53'"),
+        (&format!("extract_json_string({doc}, '$.*.b[1]'), get_first_json_object({doc}, '$.a.b[*]')"), "'x', '7'"),
         ("TO_BASE64('ab'), FROM_BASE64('YWI=')", "'YWI=', 'ab'"),
         ("JSON_OBJECT(KEY 'k' VALUE upper(k), 'n' VALUE n)", "jsonb_build_object('k', upper(k), 'n', n)"),
         (
@@ -151,6 +152,11 @@ fn queries_of_other_systems_match_their_equivalents() {
         (
             &format!("SELECT k AS window, sum(c) FROM {counts} GROUP BY window"),
             "SELECT k, 2 * count(*) FROM a GROUP BY k",
+        ),
+        (
+            "WITH t AS (SELECT k FROM a UNION ALL SELECT k FROM b), u AS (SELECT unnest(SPLIT(k, '/')) AS p FROM t) \
+             SELECT tumble('1 minute') AS window, p, count(*) AS c FROM u WHERE p > 'a' GROUP BY 1, 2 ORDER BY c",
+            "SELECT window_start, window_end, right(k, 1), count(*) FROM TUMBLE(a, at, '1m') GROUP BY 1, 2, 3",
         ),
         ("SELECT e::int FROM a, jsonb_array_elements(jsonb_build_array(n)) AS t(e)", "SELECT n FROM a"),
         (

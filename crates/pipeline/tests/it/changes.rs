@@ -32,6 +32,14 @@ fn a_reader_that_cannot_remove_rows_is_refused() {
 }
 
 #[test]
+fn an_order_without_effect_is_reported() {
+    let sql = "SELECT k, count(*) AS c FROM s GROUP BY k ORDER BY c";
+    let sink = |option: &str| file(sql, &format!("[sink.out]\ninput = 'q'\ntype = 'stdout'\n{option}"));
+    assert!(valid(&sink(""), &[]).outline().warnings[0].starts_with("ORDER BY in `q` has no effect"));
+    assert!(invalid(&sink("emit = 'final'"), &[]).to_string().contains("not sorted"));
+}
+
+#[test]
 fn tests_give_changes_and_check_the_last_result() {
     let rest = "[bolt.total]\nsql = 'SELECT count(*) AS c, sum(n) AS n FROM Q'\n\
                 [bolt.low]\ntype = 'alert'\ninput = 'q'\nkey = ['k']\nwhen = 'n < 0'\n\

@@ -107,6 +107,10 @@ impl Binder<'_> {
         if let Some((_, help)) = ALTERNATIVES.iter().find(|(names, _)| names.contains(&name)) {
             return unsupported(&format!("`{name}`"), ident.span).help(*help);
         }
+        if ["json_value", "json_query", "json_exists", "extract_json_string", "get_first_json_object"].contains(&name) {
+            return SqlError::new(format!("`{name}` needs a query, and a constant path such as '$.a[0]'"), ident.span)
+                .help("use `->` and `->>`, or extract_json(doc, path)");
+        }
         if CLOCKS.contains(&name) {
             return unsupported(&format!("`{name}`"), ident.span).help(
                 "a query must give the same result when rows are replayed; use a column, such as the event time",

@@ -87,8 +87,12 @@ const PATHS: &[(&str, &str)] = &[
     ("json_value", "TRY_CAST(c0 AS json) #>> c1"),
 ];
 
-/// `JSON_QUERY` with a wildcard in its path. Here `c1` is the path itself.
-const ALL_MATCHES: &str = "('[' || array_to_string(extract_json(c0, c1), ',') || ']')::json";
+/// The definitions for a path with a wildcard. Here `c1` is the path itself.
+const WILDCARDS: &[(&str, &str)] = &[
+    ("extract_json_string", "(extract_json(c0, c1))[1]::json #>> '{}'"),
+    ("get_first_json_object", "(extract_json(c0, c1))[1]"),
+    ("json_query", "('[' || array_to_string(extract_json(c0, c1), ',') || ']')::json"),
+];
 
 /// The functions that take any number of arguments after the first. In the definition, `...` stands for those.
 const VARIADIC: &[(&str, &str)] = &[
@@ -182,8 +186,10 @@ impl Rewriter<'_> {
                 (!call.distinct && call.filter.is_none() && call.over.is_none()).then_some(())?;
                 let arguments = call.arguments.iter().map(positional).collect::<Option<Vec<_>>>()?;
                 if let (Some((_, definition)), [doc, keys]) = (PATHS.iter().find(|it| it.0 == name), &*arguments) {
-                    if name == "json_query" && keys.to_string().contains('*') {
-                        return instantiate(ALL_MATCHES, &arguments, expr.span());
+                    if let Some((_, definition)) = WILDCARDS.iter().find(|it| it.0 == name)
+                        && keys.to_string().contains('*')
+                    {
+                        return instantiate(definition, &arguments, expr.span());
                     }
                     return instantiate(definition, &[*doc, &path(keys)?], expr.span());
                 }

@@ -123,7 +123,7 @@ impl Query {
         self.timed_by_arrival.contains(input)
     }
 
-    /// Returns `true` if the query ends with an `ORDER BY` that has no effect, because its result updates.
+    /// Returns `true` if the query ends with an `ORDER BY` that has no effect, because it cannot sort by time.
     pub fn ignores_order(&self) -> bool {
         self.ignores_order
     }

@@ -104,15 +104,16 @@ impl Planner<'_> {
         Some(Branch { plan, ..branch })
     }
 
-    /// Sorts the rows of the outermost query by time. A result that updates has no order, and stays as it is.
+    /// Sorts the rows of the outermost query by time. Other orders have no effect on the results of windows and on
+    /// results that update, which their readers treat as tables.
     pub(super) fn sorted(&mut self, plan: &Plan, order: Option<Vec<(Item, SortOrder)>>, span: Span) -> Option<Plan> {
-        let sorted = match order.filter(|_| self.nesting == 0) {
-            Some(_) if plan.updates => {
-                self.ignores_order = true;
-                Some(plan.clone())
-            }
-            order => order.and_then(|order| rules::sort(plan, order)),
-        };
+        let order = order.filter(|_| self.nesting == 0);
+        let may_ignore = order.is_some() && (plan.updates || plan.times.iter().any(|time| time.window.is_some()));
+        let sorted = order.and_then(|order| rules::sort(plan, order));
+        if sorted.is_none() && may_ignore {
+            self.ignores_order = true;
+            return Some(plan.clone());
+        }
         let help = "only the outermost query can sort, and its first key must be the event time or a window column in \
                     ascending order; otherwise add LIMIT, or sort where the results are read";
         sorted.or_else(|| self.fail(unsupported("this ORDER BY without LIMIT", span).help(help)))

@@ -10,8 +10,8 @@ use super::from::Rows;
 use super::names::{Name, argument, signature};
 use super::planner::{Planner, error};
 use super::relation::{Field, Relation, Visibility, as_name};
-use super::stage::{Spans, Step};
-use super::tree::{Kind, Node, Plan, WINDOW_COLUMNS};
+use super::stage::{Item, Spans, Step};
+use super::tree::{self, Kind, Node, Plan, WINDOW_COLUMNS};
 use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
 use crate::expr::signed_interval;
 use crate::syntax::PARTITION;
@@ -121,6 +121,28 @@ fn timed_by_arrival(plan: &Node) -> Option<(Plan, String)> {
     Some((kind.plan(), stream))
 }
 
+/// Appends the event time that the queries below a plan have not selected. Returns `None` if the rows have none.
+fn with_event_time(plan: &Plan) -> Option<Plan> {
+    let time = |column| (Item::Column(column), Column::new("event_time", DataType::Timestamp));
+    if let Some(column) = plan.times.iter().position(|time| time.is_event_time()) {
+        return Some(tree::append(plan.clone(), [time(column)]));
+    }
+    Some(match &plan.kind {
+        Kind::Filter(input, conditions) => Kind::Filter(with_event_time(input)?, conditions.clone()).plan(),
+        Kind::Project(input, items) => {
+            let items = items.iter().cloned().chain([time(input.width())]).collect();
+            Kind::Project(with_event_time(input)?, items).plan()
+        }
+        Kind::Extend(input, step, columns) => {
+            let extended = Kind::Extend(with_event_time(input)?, step.clone(), columns.clone()).plan();
+            let width = input.width();
+            tree::select(extended, (0..width).chain(width + 1..=plan.width()).chain([width]))
+        }
+        Kind::Union(inputs) => Kind::Union(inputs.iter().map(with_event_time).collect::<Option<_>>()?).plan(),
+        _ => return None,
+    })
+}
+
 impl Planner<'_> {
     /// Applies a window function in `FROM`. `arguments` are those after the stream.
     pub(super) fn table_window(
@@ -174,6 +196,14 @@ impl Planner<'_> {
 
     /// Resolves the time argument of a window.
     fn window_time(&mut self, rows: &mut Rows, argument: Option<&ast::Expr>, span: Span) -> Result<usize, SqlError> {
+        if argument.is_none()
+            && !rows.plan.times.iter().any(|time| time.is_event_time())
+            && let Some(plan) = with_event_time(&rows.plan)
+        {
+            let field = Field::new("", plan.columns[rows.plan.width()].clone());
+            rows.relation.fields.push(Field { visibility: Visibility::Shadowed, ..field });
+            rows.set_plan(plan);
+        }
         let event_time = rows.relation.fields.iter().position(|field| field.time.is_event_time());
         let column = match argument {
             Some(argument) => as_name(argument).map(|name| rows.relation.column(name)).transpose()?.map(|it| it.0),

@@ -95,6 +95,9 @@ pub(super) fn run_once(
         ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
         ui.set_topology(&program, guarantees(&outline, args.state.is_some()));
     }
+    if output != Output::Json {
+        outline.warnings.iter().for_each(|warning| write_stderr(&format!("warning: {warning}\n")));
+    }
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);
     if let Some(folder) = &args.state {
