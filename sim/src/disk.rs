@@ -8,8 +8,9 @@ use squall_raft::store::{Batch, Log};
 use squall_raft::{Contents, Disk, Pause, StorageError};
 use squall_tests::Rng;
 
-/// The longest write in milliseconds, normally and while the disk is slow.
+/// The longest duration of a normal write, in milliseconds.
 const QUICK: usize = 3;
+/// The longest duration of a write while the disk is slow, in milliseconds.
 const SLOW: usize = 250;
 
 /// A simulated disk. Clones share it.
@@ -39,8 +40,8 @@ impl SimDisk {
         self.lock().written.identity.as_ref().map(|identity| identity.id.get())
     }
 
-    /// Returns the term of an entry that is durable on the disk with this Raft id, or was when it was lost. Returns 0
-    /// if a snapshot has replaced the entry.
+    /// Returns the term of an entry on the disk with this Raft id, if the entry is durable. For a lost disk, uses its
+    /// last contents. Returns 0 if a snapshot has replaced the entry.
     pub fn term_at(&self, disk: u64, index: u64) -> Option<u64> {
         let id = self.id();
         let sides = self.lock();

@@ -18,7 +18,8 @@ use crate::disk::SimDisk;
 use crate::net::ConnectionBreaker;
 use crate::plant::Bug;
 
-/// Small limits, so that a run has many snapshots, and a master that is down for a few seconds needs one.
+/// Small retention limits, so that a run takes many snapshots, and a master that is down for a few seconds needs one to
+/// catch up.
 const RETENTION: Retention = Retention { snapshot_every: 60, tail: 10, bytes: 16 << 10 };
 
 /// Returns the simulated wall time.

@@ -30,7 +30,7 @@ use cli::{Cli, Command};
 use plant::Bug;
 use report::Report;
 
-/// The system allocator would take a tenth of a seed's time.
+/// A faster allocator, because the system allocator would take a tenth of a seed's time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -13,8 +13,8 @@ use crate::report::Report;
 use crate::run::STEPS;
 use crate::scenario::Kind;
 
-/// With this many seeds, a missing kind of fault or step is a failure. By chance, that happens less than once in a
-/// million runs.
+/// In a run of at least this many seeds, every kind of fault and step must occur. The chance of missing one at random
+/// is less than one in a million.
 const ENOUGH: usize = 50;
 
 /// Runs the seeds with an injected bug, one per core, and returns their reports in order. If `first` is set, stops at

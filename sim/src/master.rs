@@ -21,8 +21,8 @@ use crate::scenario::Scenario;
 pub const PORT: u16 = 7400;
 /// The feature level before this build's.
 const BEFORE: u32 = Supported::NEWEST.get() as u32 - 1;
-/// The number of revisions between hashes of the whole state, which cost as much as everything else. An idle state is
-/// also hashed.
+/// The number of revisions between two hashes of the whole state. Hashing at every revision would cost as much as the
+/// rest of the simulation. An idle state is always hashed.
 const HASHED: u64 = 8;
 
 /// The host of one master, which outlives its processes. Clones share it.

@@ -8,7 +8,7 @@ use squall_tests::Rng;
 pub const SPAN: Duration = Duration::from_secs(60);
 /// The time of the earliest fault, at which the cluster may still be forming.
 const FIRST: Duration = Duration::from_millis(200);
-/// The minimum number of faults in each of the three lanes.
+/// The minimum number of faults in each of the three sequences: network, processes and workers.
 const FEWEST: usize = 3;
 
 /// A kind of fault. It is repaired when it ends.

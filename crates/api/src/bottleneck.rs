@@ -2,10 +2,11 @@
 
 use crate::rates::{Component, Topology};
 
-/// A queue is congested if this many senders wait for it on average, or if it is `FULL`.
+/// A queue is congested if this many senders wait for it on average, or if it is filled to `FULL`.
 const WAITING: f64 = 0.1;
 const FULL: f64 = 0.8;
-/// A component that is blocked for this share of its time only passes on back-pressure.
+/// A component that is blocked for this share of its time is not the bottleneck: it only passes on back-pressure from
+/// downstream.
 const BLOCKED: f64 = 0.5;
 /// A component that is busy for this share of its time cannot go faster.
 const SATURATED: f64 = 0.9;
@@ -13,7 +14,8 @@ const SATURATED: f64 = 0.9;
 /// Returns the bolt that limits throughput, or `None` if the topology keeps up with its input.
 ///
 /// Back-pressure spreads upstream, so its cause is the last bolt with a congested queue, or a busier bolt that is
-/// chained to it. Without congestion, a limit on pending roots may be hiding a saturated bolt.
+/// chained to that one. If no queue is congested, the limit on pending roots may be keeping the queues short, so a
+/// saturated bolt still counts.
 pub fn bottleneck(topology: &Topology) -> Option<&Component> {
     let bolts = || topology.components.iter().filter(|it| !it.is_spout);
     let Some(head) = bolts().rfind(|it| is_congested(it) && it.blocked < BLOCKED) else {

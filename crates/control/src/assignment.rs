@@ -114,14 +114,16 @@ pub enum Unplaced {
         /// The number of slots on workers that meet the other constraints.
         slots: u32,
     },
-    /// No eligible worker has enough free memory, and this topology or one on the worker makes memory a hard limit.
+    /// No eligible worker has enough free memory, and memory is a hard limit for this topology or for another one on
+    /// the worker.
     NoMemory {
         /// The memory required.
         needed_mib: u64,
         /// The most free memory on any eligible worker.
         most_mib: u64,
     },
-    /// No eligible worker has enough free CPU, and this topology or one on the worker makes CPU a hard limit.
+    /// No eligible worker has enough free CPU, and CPU is a hard limit for this topology or for another one on the
+    /// worker.
     NoCpu {
         /// The CPU required, in hundredths of a core.
         needed_percent: u32,

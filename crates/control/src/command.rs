@@ -187,7 +187,8 @@ pub struct Autoscale {
 pub struct Scale {
     /// The topology.
     pub name: TopologyName,
-    /// The revision of the last change by an operator, which must still be the last.
+    /// The revision of the last change by an operator. The decision is refused if an operator has made another change
+    /// since.
     pub revision: Revision,
     /// The assignment version that must be current.
     pub assignment: AssignmentVersion,
@@ -362,7 +363,7 @@ pub struct Assign {
 /// The properties that a worker reports when it registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The daemon's incarnation. One lower than the registered incarnation is stale.
+    /// The daemon's incarnation. A daemon whose incarnation is lower than the registered one is stale.
     pub incarnation: WorkerIncarnation,
     /// The daemon's listen address.
     pub address: Line,

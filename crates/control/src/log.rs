@@ -65,8 +65,8 @@ impl EventLog {
         self.dropped.next()
     }
 
-    /// Returns an epoch's first revision if `from` lies in the gap between the previous epoch's last known event and
-    /// that revision. Such a revision belongs to a history that this state does not have.
+    /// Returns an epoch's first revision if `from` lies between that revision and the last known event of the previous
+    /// epoch. Revisions in that gap belong to a history that was lost in a recovery.
     fn epoch_after_gap(&self, start: usize, from: Revision) -> Option<Revision> {
         let began = self.events.get(start)?.revision;
         let before = start.checked_sub(1).and_then(|last| self.events.get(last)).map_or(self.dropped, |it| it.revision);

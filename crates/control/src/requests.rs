@@ -82,8 +82,10 @@ impl Requests {
         }
     }
 
-    /// Adjusts the cache after a rewind of the cluster time. The jump ahead evicted the responses to requests that are
-    /// now recent enough to run again, so each of the `applied` requests that has no response is marked as expired.
+    /// Adjusts the cache after the cluster time was rewound.
+    ///
+    /// While the time was too far ahead, responses were evicted whose requests are now inside the window again. To keep
+    /// those requests from running twice, each request in `applied` that has no response is marked as expired.
     pub(crate) fn rewind(
         &mut self,
         from: UnixMillis,

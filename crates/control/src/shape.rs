@@ -20,8 +20,8 @@ use crate::Refusal;
 pub struct Spread {
     /// The number of executors.
     pub executors: u32,
-    /// The number of tasks. `None` selects the behaviour before level 5: one task per executor, unless the topology
-    /// declares a different number.
+    /// The number of tasks. `None` selects the behaviour before feature level 5: one task per executor, unless the
+    /// topology declares a different number.
     pub tasks: Option<u32>,
 }
 

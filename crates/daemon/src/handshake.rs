@@ -22,8 +22,8 @@ use crate::{BoxFuture, Connection, Incoming, chain};
 /// The maximum number of concurrent handshakes.
 const MAX_PENDING: usize = 256;
 
-/// The maximum number of connections per origin. Enough for a cluster's workers behind one address, but a small share
-/// of a daemon's file descriptors.
+/// The maximum number of connections from one origin. It allows for all of a cluster's workers behind one address, and
+/// is still a small share of a daemon's file descriptors.
 const MAX_PER_ORIGIN: usize = 10_000;
 
 /// Rejected clients retry many times a second, so each origin and error is logged at most once per interval.
@@ -35,10 +35,10 @@ const MAX_LOGGED: usize = 1_024;
 const PREFACE_BYTES: u8 = 24;
 
 /// Returns a stream of the connections that have completed their handshake and sent data. Calls `refused` for each
-/// rejected one.
+/// rejected connection.
 ///
-/// A silent client is dropped after [`HANDSHAKE_TIMEOUT`]. When too many handshakes are pending, the origin with the
-/// most loses its oldest.
+/// A silent client is dropped after [`HANDSHAKE_TIMEOUT`]. If too many handshakes are pending, the oldest one from the
+/// origin that has the most is dropped.
 pub fn accept_connections(
     server: Server,
     incoming: Incoming,

@@ -12,16 +12,17 @@ use super::settings::SettingsContext as _;
 
 /// The counter of hashtags that arrived after their last window had closed.
 pub const LATE: &str = "late";
-/// The gauge of counted hashtags. With checkpoints, it and the gauge [`LATE`] hold exact counts, which leave out rows
-/// that were rolled back.
+/// The gauge of counted hashtags. With checkpoints, this gauge and the gauge [`LATE`] hold exact counts, which exclude
+/// rows that were rolled back.
 pub const HASHTAGS: &str = "hashtags";
 
 /// Counts the hashtags of this task's keys. It emits the most frequent ones of each window that the watermark closes,
 /// and of the whole input once that ends.
 pub struct Count {
-    /// The end of the first window that is still open. It follows from the watermark, so it is not part of the state.
+    /// The end of the first window that is still open. It is derived from the watermark, so it is not part of the
+    /// state.
     open: Timestamp,
-    /// The emission time of the newest post since the last partial.
+    /// The emission time of the newest post since the last partial ranking was emitted.
     emitted: Option<Timestamp>,
     prepared: Option<Prepared>,
 }

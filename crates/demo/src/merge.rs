@@ -6,7 +6,7 @@ use squall::{Bolt, BoltContext, Collector, Declarer, Result, StateHandle, Timest
 use super::rows::{Partial, Trending};
 use super::settings::SettingsContext as _;
 
-/// Merges partial tops by window. A window is complete when the watermark has passed it.
+/// Merges partial rankings by window. A window is complete when the watermark has passed it.
 #[derive(Default)]
 pub struct Merge {
     top: usize,

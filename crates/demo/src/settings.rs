@@ -67,7 +67,7 @@ pub struct End {
 }
 
 impl End {
-    /// The time that a spout may take to open without shortening its run.
+    /// The time that a spout may take to open before the absolute deadline shortens its run.
     pub const OPENING: Duration = Duration::from_secs(10);
 
     /// Creates a limit of `after` for a topology that is submitted at `now`.
@@ -81,7 +81,7 @@ impl End {
         self.has_elapsed(opened, now) || now >= self.latest
     }
 
-    /// Returns `true` if a source that remembers its first start has run long enough.
+    /// Returns `true` if the limit has been reached, for a source that saves the time of its first start.
     pub(crate) fn has_elapsed(self, start: Timestamp, now: Timestamp) -> bool {
         now.since(start) >= self.after
     }

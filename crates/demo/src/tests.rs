@@ -92,7 +92,8 @@ fn counted<'a>(posts: impl IntoIterator<Item = &'a (i64, &'a str)>) -> Vec<(Stri
     top(counts)
 }
 
-/// Computes the trend of each non-empty window up to the last post's first window, and of the whole input.
+/// Computes the ranking of the whole input, and of each non-empty window up to the first one that contains the last
+/// post.
 fn naive(posts: Written<'_>) -> Vec<Trend> {
     let (first, last) = (posts[0].0, posts[posts.len() - 1].0);
     let windows = (first..=last).filter_map(|end| {

@@ -6,10 +6,11 @@ use std::time::Duration;
 /// The time that `hashtags` waits for each post, as if it called a service. Waiting needs no core, so more executors
 /// help on any machine.
 pub const DELAY: Duration = Duration::from_millis(5);
-/// The range of `hashtags`.
+/// The range within which the parallelism of `hashtags` scales.
 pub const RANGE: &str = "1..8";
-/// The lowest and highest rate, in posts per second. One executor handles almost 200.
+/// The lowest rate, in posts per second. For comparison, one executor handles almost 200.
 const LOW: f64 = 50.0;
+/// The highest rate, in posts per second.
 const HIGH: f64 = 900.0;
 
 /// Returns the number of posts that have arrived after `seconds`. The rate is lowest at the start of each period.

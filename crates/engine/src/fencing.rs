@@ -31,7 +31,7 @@ pub struct Fence {
     placement: Placement,
     /// The latest incarnation of each peer, including peers that are no longer in the assignment.
     latest: BTreeMap<SlotId, SlotIncarnation>,
-    /// Each slot's executors before the last completed migration, whose final rows may still be in flight.
+    /// Each slot's executors before the last completed migration. Their final rows may still be in flight.
     former: BTreeMap<SlotId, BTreeSet<ExecutorId>>,
     /// The last migration has completed, and no other has begun.
     carried_out: bool,
@@ -94,8 +94,8 @@ impl Fence {
         }
     }
 
-    /// Records that a peer has disconnected from this slot. A peer without executors is then not admitted again,
-    /// because its unsent rows count as lost and may already have been failed.
+    /// Records that a peer has disconnected from this slot. If the peer has no executors, it is not admitted again,
+    /// because its unsent rows count as lost and their roots may already have been failed.
     pub fn parts_from(&mut self, slot: &SlotId) {
         self.former.remove(slot);
     }
@@ -125,8 +125,8 @@ impl Fence {
         Ok(())
     }
 
-    /// Checks that a peer may send for these tasks, given the assignment version in its hello. Call it again whenever
-    /// the fence has learnt something.
+    /// Checks that a peer may send for these tasks, given the assignment version in its hello. Call this again after
+    /// each change to the fence's placement or incarnations.
     ///
     /// # Errors
     /// Returns the reason for rejecting the peer.

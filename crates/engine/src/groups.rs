@@ -38,7 +38,7 @@ impl KeyGroups {
         self.tasks
     }
 
-    /// Returns the group of the key with this hash. It scales the hash's upper half, which favours no group.
+    /// Returns the group of the key with this hash. Scaling the hash's upper half spreads keys evenly over the groups.
     #[inline]
     pub fn group_of(&self, hash: u64) -> KeyGroup {
         KeyGroup::new(scale(hash >> 32, self.owners.len() as u64) as u16)
@@ -46,9 +46,9 @@ impl KeyGroups {
 
     /// Returns a key's second group for partial-key grouping, from the lower half of its hash.
     ///
-    /// It is 3/8 to 5/8 of the way around the ring of groups from the first. The two then belong to different tasks if
-    /// there are at least three, and for 7 keys in 8 if there are two; independent draws would give 1 in 2. With a
-    /// single group, both are the same.
+    /// With the groups arranged in a ring, the second group is 3/8 to 5/8 of the way around from the first. The two
+    /// groups then always belong to different tasks if there are at least three tasks. With two tasks they differ for 7
+    /// keys in 8, compared with 1 in 2 for independent choices. If there is only one group, both are the same.
     #[inline]
     pub fn second_group_of(&self, hash: u64) -> KeyGroup {
         let groups = self.owners.len() as u64;
@@ -81,8 +81,8 @@ fn scale(bits: u64, n: u64) -> u64 {
     (bits * n) >> 32
 }
 
-/// The sender's side of a partial-key grouping. Each key has two groups, and a row goes to the one whose task has been
-/// sent less.
+/// The sender's side of a partial-key grouping. Each key has two groups, and a row goes to the group whose task has
+/// been sent fewer rows.
 ///
 /// Each sender counts only its own rows, so senders need no coordination.
 #[derive(Clone, Debug)]

@@ -25,7 +25,7 @@ pub enum Route {
 pub struct SourceSlot {
     /// The slot that the task leaves.
     pub slot: SlotId,
-    /// The slot's incarnation. If `None`, the first incarnation that becomes known is taken.
+    /// The slot's incarnation. If `None`, it is set to the first incarnation that becomes known.
     pub incarnation: Option<SlotIncarnation>,
 }
 
@@ -72,7 +72,8 @@ impl Handover {
         false
     }
 
-    /// Records that a task waits for its state. Without a source slot, [`lost`](Self::lost) returns it at once.
+    /// Records that a task waits for its state. If the task has no source slot, the next call of [`lost`](Self::lost)
+    /// returns it.
     pub fn waits(&mut self, task: TaskId, source_slot: Option<SourceSlot>) {
         self.waiting.insert(task, source_slot);
     }

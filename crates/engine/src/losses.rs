@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
-/// The longest time for which the first notice of a loss waits for the others: 50 ms.
+/// The longest time that a ledger waits for the remaining notices of a loss after the first one: 50 ms.
 pub const GRACE_NS: u64 = 50_000_000;
 
 /// A slot's notice that it has stopped sending to a lost slot.
@@ -41,10 +41,10 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Records a notice. If it is the last, returns the affected components; roots that can reach them must be failed
-    /// now.
+    /// Records a notice. If it was the last one expected, returns the affected components. The roots that can reach
+    /// those components must then be failed.
     ///
-    /// `expected` holds the live slots that send to the lost one.
+    /// `expected` holds the live slots that send to the lost slot.
     pub fn record(&mut self, notice: LossNotice, expected: &BTreeSet<SlotId>, now_ns: u64) -> Option<BTreeSet<usize>> {
         let key = (notice.lost, notice.incarnation);
         let loss = self.open.entry(key.clone()).or_insert_with(|| Loss { since_ns: now_ns, ..Loss::default() });

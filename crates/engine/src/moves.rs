@@ -105,8 +105,8 @@ impl Moves {
         self.local_after.get(component).copied().unwrap_or(false)
     }
 
-    /// Returns, for each component, whether both ends of one of its input edges are rebuilt. Old lanes then send only
-    /// to old lanes, and new lanes only to new ones. Empty if there is no migration.
+    /// Returns, for each component, whether the lanes at both ends of one of its input edges are rebuilt. On such an
+    /// edge, old lanes send only to old lanes, and new lanes only to new ones. Empty if there is no migration.
     pub fn parted(&self) -> &[bool] {
         &self.parted
     }

@@ -36,7 +36,8 @@ pub fn are_zones_apart(placement: &Placement, from: &SlotId, to: &SlotId) -> boo
 }
 
 /// Returns the positions of the tasks among which an edge balances its rows. `tasks` holds the distance of each
-/// reachable one. A local edge uses those in the slot, local-or-shuffle the nearest, and any other all of them.
+/// reachable task. A local edge uses the tasks in this slot, local-or-shuffle uses the nearest tasks, and other
+/// groupings use all tasks.
 pub fn balanced_tasks(grouping: &Grouping, local: bool, tasks: &[Option<Nearness>]) -> Vec<u16> {
     let farthest = match grouping {
         _ if local => Some(Nearness::Slot),

@@ -31,7 +31,7 @@ pub struct LaneNode {
     pub component: usize,
     /// The component's tasks in this lane, in ascending order.
     pub tasks: Vec<TaskId>,
-    /// For a chained bolt: the node of this lane whose stream it takes, and the stream's index.
+    /// For a chained bolt, the index of the node in this lane that it subscribes to, and the index of the stream.
     pub parent: Option<(usize, usize)>,
 }
 
@@ -205,8 +205,8 @@ pub fn local_edges(topology: &Checked, placement: Option<&Placement>) -> Vec<boo
 impl Distribution<'_> {
     /// Returns the component and stream to which a bolt is chained, if any.
     ///
-    /// Executors with the same index share a core. A shuffle must also cover the cores evenly, or a line of heavy bolts
-    /// would all run on one.
+    /// Chained executors with the same index share a core. Unless the grouping is local-or-shuffle, the executors must
+    /// also cover the cores evenly. Otherwise, a sequence of heavy bolts could all run on one core.
     fn chain_parent(&self, component: usize) -> Option<(usize, usize)> {
         let source = self.topology.local_parent(component).filter(|_| self.local[component])?;
         let executors = &self.here[component];
@@ -216,7 +216,8 @@ impl Distribution<'_> {
         (alike && (covers || *grouping == Grouping::LocalOrShuffle)).then_some((source.component, source.stream))
     }
 
-    /// Returns the input with the same key whose cores a bolt shares, if any. Both must cover the cores evenly.
+    /// Returns the upstream component that is partitioned by the same key as a bolt, if the bolt should share its
+    /// cores. This requires the executors of both to cover the cores evenly.
     fn same_key_parent(&self, component: usize) -> Option<usize> {
         let (parent, executors) = (self.topology.same_key_parent(component)?, &self.here[component]);
         (*executors == self.here[parent] && executors.len().is_multiple_of(self.cores)).then_some(parent)

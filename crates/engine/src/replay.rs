@@ -12,7 +12,8 @@ use squall_types::Backoff;
 use crate::ledger::FailureKind;
 use isolation::Isolation;
 
-/// A row is blamed for a crash once it was lost alone this often. A single loss may have had another cause.
+/// A row is blamed for a crash once it has been lost this many times while it was the only row in flight. A single loss
+/// may have had another cause.
 const SOLO_LOSSES: u32 = 2;
 
 /// The maximum retry delay while draining.
@@ -168,7 +169,7 @@ impl<Row> ReplayQueue<Row> {
         Some(Verdict::Retry { due_ns })
     }
 
-    /// Returns the suspects to the ordinary queue.
+    /// Moves the rows that are suspected of causing a crash back to the ordinary retry queue.
     fn end_isolation(&mut self) {
         let suspects = self.isolation.end().into_iter();
         self.waiting.extend(suspects.filter_map(|id| Some((self.rows.get(&id)?.due_ns?, id))));
@@ -196,7 +197,8 @@ impl<Row> ReplayQueue<Row> {
         Some((id, &kept.row))
     }
 
-    /// Prepares for shutdown: waiting rows become due now, and later failures within a second, whatever the policy.
+    /// Prepares for shutdown. Waiting rows become due now, and rows that fail later are retried within a second,
+    /// regardless of the policy.
     pub fn retry_now(&mut self, now_ns: u64) {
         self.longest_ns = MAX_DRAIN_DELAY_NS;
         self.isolation.retry_now();

@@ -64,7 +64,8 @@ impl WindowSpec {
         }
     }
 
-    /// Returns the slot of a time. Slot k covers the times after (k − 1) · slide, up to and including k · slide.
+    /// Returns the index of the slide-wide bucket that contains a time. Bucket k covers the times after (k − 1) ·
+    /// slide, up to and including k · slide.
     fn slot(&self, at: Timestamp) -> i64 {
         let (slot, rest) = (at.micros().div_euclid(self.slide_us), at.micros().rem_euclid(self.slide_us));
         // At a slide of 1 µs every instant is its own slot, so this can't overflow.

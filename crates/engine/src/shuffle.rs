@@ -81,7 +81,7 @@ impl Shuffler {
         Run { target: self.target, rows }
     }
 
-    /// Ends the run, as at a flush: at low rates the receivers then take turns row by row.
+    /// Ends the current run, for example at a flush. At low rates, receivers therefore take turns row by row.
     #[inline]
     pub fn end_run(&mut self) {
         self.left = 0;

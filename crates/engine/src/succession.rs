@@ -1,8 +1,9 @@
 //! Decides when a lane may accept watermarks from a migrated task's new location.
 //!
 //! During a migration, the old and new locations send on separate channels, so a new watermark could overtake the last
-//! old rows. A receiving lane is notified once that is impossible: the old location is in this slot and has released
-//! the task, has ended its channel to the lane, or has died.
+//! old rows. A receiving lane is notified once that can no longer happen, which is when any of these occurs: this slot
+//! was the old location and has released the task, the old slot has ended its channel to the lane, or the old slot has
+//! died.
 //!
 //! Invariant: each lane is notified once per task, on the first of these events.
 
@@ -13,7 +14,7 @@ use squall_types::cluster::{SlotId, SlotIncarnation};
 
 use crate::handover::SourceSlot;
 
-/// The notifications that a slot still owes its lanes in one migration. Lanes are identified by number.
+/// The notifications that a slot has yet to send to its lanes in one migration. Lanes are identified by number.
 #[derive(Clone, Debug, Default)]
 pub struct Succession {
     /// The tasks that leave each slot.

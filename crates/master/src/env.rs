@@ -38,7 +38,7 @@ pub enum Planning {
     Here,
 }
 
-/// A master's dependencies on its surroundings. It is cheap to clone.
+/// The clock, randomness, network and disks that a master uses. Cheap to clone.
 #[derive(Clone)]
 pub struct Env {
     /// The wall clock.

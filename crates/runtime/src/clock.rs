@@ -7,7 +7,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use squall_types::Timestamp;
 use tokio::time::{Duration, Instant};
 
-/// A smaller correction of the system clock is not followed, so that jitter between readings has no effect.
+/// Corrections of the system clock that are smaller than this are ignored, so that jitter between readings has no
+/// effect.
 const MIN_STEP_MICROS: i64 = 1_000_000;
 
 /// The highest offset of the system clock from the monotonic clock that this process has seen, in microseconds.
@@ -15,8 +16,8 @@ static OFFSET: AtomicI64 = AtomicI64::new(i64::MIN);
 
 /// A monotonic clock that can be simulated. On a paused tokio runtime, it advances only when all tasks are idle.
 ///
-/// The wall-clock time of a [`system`](Self::system) clock follows corrections forward. It never goes back, because
-/// watermarks and timers must not.
+/// The wall-clock time of a [`system`](Self::system) clock jumps forward when the system clock does. It never goes
+/// back, because watermarks and timers must not.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     start: Instant,

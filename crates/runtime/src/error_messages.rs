@@ -49,7 +49,7 @@ fn start_errors() -> Vec<(Code, String)> {
     errors.iter().map(|error| (error.code(), shown(error))).collect()
 }
 
-/// The message with its causes, as an operator sees it.
+/// Returns an error's message with its causes, as an operator sees it.
 fn shown(error: &dyn Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -12,9 +12,9 @@ const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
 
 /// A `prepare` or `open` call is shown once it has run this long.
 const SLOW_PREPARE: Duration = Duration::from_secs(10);
-/// A `prepare` or `open` call is slow or has passed its deadline.
+/// The error code for a `prepare` or `open` call that is slow or has passed its deadline.
 const PREPARE_OVERDUE: Code = Code::new(2405);
-/// A `cleanup` or `close` call has passed its deadline.
+/// The error code for a `cleanup` or `close` call that has passed its deadline.
 const CLEANUP_OVERDUE: Code = Code::new(2406);
 
 /// The time allowed for each [`Stage`].

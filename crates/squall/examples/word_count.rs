@@ -115,7 +115,7 @@ impl Bolt for Counter {
     }
 }
 
-/// Prints all counts, highest first, when there will be no more.
+/// Prints all counts, highest first, once the input has ended.
 #[derive(Default)]
 struct Report {
     lines: Vec<(i64, String)>,

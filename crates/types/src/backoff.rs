@@ -18,7 +18,7 @@ impl Backoff {
         Self { first, max, seed: None, retries: 0 }
     }
 
-    /// Shortens each delay by up to half, so that clients that lose a server together do not return together.
+    /// Shortens each delay by up to half, so that clients that lose a server together do not all reconnect at once.
     ///
     /// Each client needs its own `seed`. The same seed gives the same delays, which keeps simulations repeatable.
     #[must_use]

@@ -38,18 +38,19 @@ impl Route {
 pub enum Mark {
     /// No row with an earlier event time follows. [`Timestamp::MAX`] ends the input.
     Watermark(Timestamp),
-    /// The sender has reached this watermark, if any, and holds back no receiver until it sends another.
+    /// The sender is idle, at this watermark if it has one. It does not hold back its receivers until it sends another
+    /// watermark.
     Idle(Option<Timestamp>),
     /// The lowest time to which the sender's watermark can go back. It is sent before the watermark.
     Floor(Timestamp),
-    /// The sender is active, and takes back its watermarks above this time.
+    /// The sender is active again, and withdraws the watermarks that it sent above this time.
     Rewind(Timestamp),
     /// The barrier of the checkpoint with this number. The checkpoint includes exactly the rows before it.
     Barrier(u64),
     /// No more rows follow on the route with this slot-assigned number. This mark never leaves the slot.
     Ended(u64),
-    /// Everything that this task sent from its location before a migration has arrived. This mark never leaves the
-    /// slot.
+    /// All rows that this task sent from its old slot before a migration have arrived. This mark never leaves the
+    /// receiving slot.
     Left(TaskId),
 }
 
@@ -76,7 +77,8 @@ impl Mark {
         Some(idle.filter(|_| minimum == Timestamp::MAX).unwrap_or(Self::Watermark(minimum)))
     }
 
-    /// Combines an event-time mark with the same sender's previous one: the higher watermark and the later idleness.
+    /// Combines an event-time mark with the same sender's previous mark. The result has the higher watermark, and is
+    /// idle if the newer mark is.
     #[must_use]
     pub fn after(self, previous: Option<Self>) -> Self {
         let before = previous.and_then(Self::watermark);
@@ -87,7 +89,8 @@ impl Mark {
         }
     }
 
-    /// Returns a sender's event-time mark after it has [rewound](Self::Rewind) to `to`. The end of input stays.
+    /// Returns a sender's event-time mark after it has [rewound](Self::Rewind) to `to`. A mark for the end of input is
+    /// unchanged.
     #[must_use]
     pub fn rewound(self, to: Timestamp) -> Self {
         match self.watermark() {
@@ -97,7 +100,8 @@ impl Mark {
     }
 }
 
-/// The state of a row's split when the row was read. Only a row that was behind the split's watermark carries it.
+/// The event-time state of a row's split at the time when the row was read. Only rows that were behind their split's
+/// watermark have one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Behind {
     /// The split's watermark.
@@ -109,7 +113,7 @@ pub struct Behind {
 }
 
 impl Behind {
-    /// Looks a row up in a column such as [`Batch::behind`].
+    /// Returns a row's entry in a column such as [`Batch::behind`], if it has one.
     #[inline]
     pub fn of(column: &[(u32, Self)], row: u32) -> Option<Self> {
         column.binary_search_by_key(&row, |(row, _)| *row).ok().map(|at| column[at].1)

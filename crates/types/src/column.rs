@@ -50,7 +50,7 @@ pub enum DataType {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ItemType(Item);
 
-/// This type is stored. Add new variants at the end.
+/// An item type other than text or a list. It is stored in this form, so add new variants only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Item {
@@ -111,7 +111,7 @@ impl DataType {
     }
 
     /// Returns the closest type that is neither a decimal nor a date: `Float` for a decimal, `Timestamp` for a date,
-    /// and otherwise the type itself. Values can be read as that type.
+    /// and otherwise the type itself. A column's values can also be read as that type.
     #[must_use]
     pub fn base(self) -> Self {
         match self {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A histogram. Each bucket spans at most an eighth of its value, so quantiles are accurate to 7 %.
+/// A histogram. Each bucket's width is at most an eighth of the values in it, so quantiles are accurate to 7 %.
 ///
 /// The sum of two histograms equals one that recorded the values of both. Histograms from several processes can
 /// therefore be merged, and an earlier one subtracted from a later one.

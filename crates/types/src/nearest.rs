@@ -3,7 +3,8 @@
 /// Longer names are not compared, because the time grows with the product of the lengths.
 const LONGEST: usize = 256;
 
-/// Returns the candidate closest to `name`, ignoring case, if at most a third of it differs. The first wins a tie.
+/// Returns the candidate that is closest to `name`, ignoring case, if at most a third of the characters differ. The
+/// first candidate wins a tie.
 pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = fold(name)?;
     candidates

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use squall_daemon::config::Size;
 
-/// The cgroup mount point, and the file that names this process's cgroup.
+/// The cgroup mount point.
 const ROOT: &str = "/sys/fs/cgroup";
+/// The file that names this process's cgroup.
 const SELF_CGROUP: &str = "/proc/self/cgroup";
 /// The daemon's own cgroup, a sibling of the slots' cgroups. A cgroup with children may not contain processes.
 const DAEMON: &str = "daemon";
@@ -135,10 +136,11 @@ fn group(root: &Path, own: &str) -> Option<PathBuf> {
     own.lines().find_map(|line| line.strip_prefix("0::/")).map(|own| root.join(own))
 }
 
-/// Moves a container's other processes, such as its init, out of `base`: cgroup v2 enables controllers only below a
-/// group without processes. Outside a container, other processes are not the worker's to move.
+/// Moves a container's other processes, such as its init, out of `base`, because cgroup v2 enables controllers only
+/// below a group without processes. Does nothing outside a container, where the worker must not move other processes.
 fn empty_container_group(base: &Path, to: &Path) -> Result<(), LimitError> {
-    /// The number of passes that move processes to the subgroup, because one can fork while the others are moved.
+    /// The number of passes that move processes to the subgroup. One pass is not enough, because a process can fork
+    /// during it.
     const ROUNDS: usize = 8;
     let members = || std::fs::read_to_string(base.join("cgroup.procs")).unwrap_or_default();
     // Move processes only in a container. The host's root cgroup, which has no `cgroup.type`, may have both processes

@@ -32,7 +32,7 @@ const MAX_LOGGED_ERRORS: usize = 32;
 /// The maximum number of concurrent probes. Further requests are left to other workers.
 const MAX_PROBES: usize = 256;
 
-/// The slowest transfer of a large message that does not count as silence.
+/// The lowest transfer rate at which a large message may arrive before the master counts as silent.
 const MIN_BYTES_PER_SECOND: u64 = 64 << 10;
 
 /// The current status of the worker and its slots.
@@ -223,7 +223,7 @@ impl Stream<'_> {
                         Ok(None) => Some(Disconnect::Lost("the master closed the stream".to_owned())),
                         Err(status) => Some(Disconnect::Lost(reason(&status))),
                     };
-                    // The time spent on a large message is not the master's silence.
+                    // The time spent receiving a large message does not count as silence from the master.
                     last_message_at = Instant::now();
                     disconnect
                 }

@@ -31,8 +31,8 @@ impl LastSeen {
         self.0.iter().map(witnessed).collect()
     }
 
-    /// Like [`Self::all`], but empty unless a neighbour has been silent for long. Healthy workers report to the leader
-    /// directly.
+    /// Like [`Self::all`], but returns nothing until a neighbour has been silent for [`REPORT_THRESHOLD`]. Until then,
+    /// the leader needs only the workers' own heartbeats.
     pub(crate) fn if_silent(&self, now: Instant) -> Vec<v1::Witnessed> {
         let silent = self.0.values().any(|seen_at| now.saturating_duration_since(*seen_at) >= REPORT_THRESHOLD);
         if silent { self.all(now) } else { Vec::new() }

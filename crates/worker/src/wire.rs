@@ -46,7 +46,8 @@ struct Parsed {
     attachments: Attachments,
 }
 
-/// The parsed descriptions of the latest desired state. The next state repeats most, and each can be a megabyte.
+/// A cache of the parsed descriptions in the latest desired state. The next state usually repeats them, and each can be
+/// a megabyte long.
 #[derive(Debug, Default)]
 pub(crate) struct Descriptions(BTreeMap<String, Parsed>);
 
@@ -380,7 +381,8 @@ pub fn beat(beat: internal::Beat) -> Beat {
     }
 }
 
-/// Limits on a slot's issues, which come from the user's process and travel in every heartbeat.
+/// The most issues that are kept for one slot. Their number and size are limited because they come from the user's
+/// process and are sent in every heartbeat.
 const MAX_SLOT_ISSUES: usize = 8;
 const MAX_ISSUE_BYTES: usize = 512;
 

@@ -104,8 +104,9 @@ pub struct Fault {
     pub hits: [u64; 3],
 }
 
-/// The times of the first fault and of the end of all faults, in milliseconds.
+/// The time of the first fault, in milliseconds.
 pub const FROM: u64 = 3_000;
+/// The time at which all faults have ended, in milliseconds.
 pub const HEALED: u64 = 36_000;
 
 /// Generates at least ten faults, some of which overlap.
@@ -129,7 +130,8 @@ fn fault(random: &SeededRng) -> Fault {
     }
 }
 
-/// A crash at a specific step of a migration or upgrade. The operator starts such changes until one reaches that step.
+/// A crash at a specific step of a migration or upgrade. The operator starts migrations or upgrades until one reaches
+/// that step.
 #[derive(Clone, Debug)]
 pub struct TimedCrash {
     pub begins: Duration,
@@ -158,7 +160,7 @@ impl CrashPoint {
         Moment::Upgrade(Stage::Wait),
     ];
 
-    /// Returns a seed's combination. Consecutive seeds cycle through all of them.
+    /// Returns the crash point of a seed. Consecutive seeds cycle through all crash points.
     pub fn of(seed: u64) -> Self {
         let turn = usize::try_from(seed % 24).unwrap_or(0);
         Self { dies: Self::DEATHS[turn % 4], at: Self::MOMENTS[turn / 4] }

@@ -296,7 +296,7 @@ impl Inbound for Receiving {
     }
 }
 
-/// Rows that are waiting to be accepted. If this is dropped first, they were refused.
+/// Rows that are waiting to be accepted. If this value is dropped before they are, they count as refused.
 struct Waiting<'a> {
     oracle: &'a Oracle,
     rows: Vec<i64>,

@@ -19,8 +19,9 @@ use crate::random::SeededRng;
 
 /// The number of slots on each worker.
 pub const SLOTS: u16 = 3;
-/// The intervals of the daemon's timer and of a process's heartbeats, in milliseconds.
+/// The interval of the daemon's timer, in milliseconds.
 const TICK: u64 = 100;
+/// The interval between a process's heartbeats, in milliseconds.
 const BEAT: u64 = 100;
 /// The wall time at the start of the simulation, in milliseconds.
 pub const EPOCH_MS: u64 = 1_800_000_000_000;

@@ -13,7 +13,7 @@ use crate::fault::{CrashPoint, Kind};
 use crate::plant::Bug;
 use crate::world::Outcome;
 
-/// The number of seeds from which it is a failure if a kind of fault never occurred.
+/// In a run of at least this many seeds, every kind of fault must occur.
 const ENOUGH: usize = 50;
 
 /// The result of one seed, which its process prints as a line of JSON.

@@ -24,7 +24,7 @@ pub struct Masters {
     requests: u128,
     /// The leader, and the start of its term.
     term: Option<(Leader, Instant)>,
-    /// Injects a bug into each leader.
+    /// Whether each leader gets the injected bug that treats unreachable workers as dead.
     treats_unreachable_as_dead: bool,
 }
 

@@ -47,7 +47,7 @@ impl Operator {
         }
     }
 
-    /// Gives each component of the next version one to four tasks, as `which` decides.
+    /// Gives each component of the next version one to four tasks. The random number `which` selects the counts.
     pub fn rescale(&mut self, mut which: u64) {
         let mut topology = self.checked.topology().clone();
         for component in &mut topology.components {
@@ -75,7 +75,7 @@ impl Operator {
         self.rebalance(masters, BTreeMap::new(), true);
     }
 
-    /// Changes the parallelism, as `which` decides.
+    /// Changes the parallelism. The random number `which` selects the change.
     pub fn reshape(&self, masters: &mut Masters, which: u64) {
         let mut rest = which;
         let mut executors = |tasks: u32| {

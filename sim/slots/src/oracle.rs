@@ -102,7 +102,7 @@ struct State {
     /// The last watermark that each spout instance has emitted.
     emitted_watermarks: BTreeMap<Instance, i64>,
     gone: BTreeSet<Process>,
-    /// The newest assignment, and the assignments during which keyed state may have been lost.
+    /// The newest assignment. `losses` lists the assignments during which keyed state may have been lost.
     assigned: AssignmentVersion,
     losses: BTreeSet<AssignmentVersion>,
     groups: BTreeMap<u16, Group>,
@@ -110,7 +110,7 @@ struct State {
     at_switch: BTreeMap<u16, Group>,
     /// The versions that were rolled back, whose counts are ignored.
     undone: BTreeSet<TopologyVersion>,
-    /// Whether a key group has restarted or reverted, and whether the cluster has reported a loss.
+    /// Whether any key group's count has restarted or gone back. If so, `reported_loss` must be set too.
     was_reset: bool,
     reported_loss: bool,
     /// The newest assignment under which each process has counted.
@@ -176,8 +176,8 @@ impl Oracle {
         self.lock().versions.insert(process, version);
     }
 
-    /// Records a process's death. Each source that it was reading passes to the latest live instance of the spout task,
-    /// which may have been opened elsewhere before the task last restarted in this process.
+    /// Records a process's death. Each source that the process was reading passes to the latest live instance of the
+    /// same spout task. That instance may be older than the one that died.
     pub fn gone(&self, process: Process) {
         let mut guard = self.lock();
         guard.lose();
@@ -396,8 +396,8 @@ impl Oracle {
         state.failed += u64::from(failed.is_some());
     }
 
-    /// Checks, once all slots are idle, that each row that was never executed was lost for a reason. `lost` holds the
-    /// number of rows that each live process has counted as lost before sending them.
+    /// Checks, once all slots are idle, that every row that was never executed is accounted for by a loss. `lost` holds
+    /// the number of rows that each live process has counted as lost before sending them.
     pub fn accounts(&self, lost: &BTreeMap<Process, u64>) {
         let mut state = self.lock();
         let mut unsent: BTreeMap<Process, u64> = BTreeMap::new();

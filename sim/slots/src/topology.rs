@@ -21,7 +21,8 @@ use crate::oracle::{Instance, LEGS, Oracle, Process};
 const FIELDS: [&str; 4] = ["root", "leg", "row", "at"];
 /// The index of the field that holds a row's ID.
 pub const ROW: usize = 2;
-/// The message timeout. It is longer than a run, so a root that depends on it never gets its callback.
+/// The message timeout. It is longer than a run, so a root that could only settle by timing out never gets its
+/// callback, which the oracle detects.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The process in which components run, and the oracle that they report to.

@@ -37,10 +37,11 @@ pub const STEP: Duration = Duration::from_millis(5);
 const ENDS: u64 = HEALED + 15_000;
 /// The time by which all slots must be idle.
 const IDLE_BY: u64 = ENDS + 30_000;
-/// The time for which a fault justifies moving executors off the affected machine or slot.
+/// The time after a fault during which executors may move off the affected machine or slot.
 const FAULT_GRACE: Duration = Duration::from_secs(12);
-/// The highest latency, normally and on a slow network.
+/// The highest latency of a normal network.
 const NORMAL_LATENCY: Duration = Duration::from_millis(3);
+/// The highest latency of a slow network.
 const SLOW_LATENCY: Duration = Duration::from_millis(120);
 
 /// Selects the topology and its invariants.
@@ -85,7 +86,7 @@ pub struct World {
     /// The last time at which a fault affected each machine and each slot.
     faulted_at: BTreeMap<WorkerName, Duration>,
     slot_faulted_at: BTreeMap<SlotId, Duration>,
-    /// The intact streams to the leader, each with the last desired state sent on it and that state's arrival time.
+    /// The open streams to the leader, each with the last desired state sent on it and that state's arrival time.
     streams: BTreeMap<WorkerName, Option<(Duration, v1::DesiredState)>>,
     /// The workers whose streams the leader considers open.
     connected: BTreeSet<WorkerName>,
@@ -96,7 +97,7 @@ pub struct World {
     plan_request: Option<Box<PlanRequest>>,
     sent: u64,
     trace: String,
-    /// The time since which the slots' counters have been unchanged, and those counters.
+    /// The slots' counters, and the time since which they have been unchanged.
     rested: Option<(Duration, Vec<(u64, u64)>)>,
 }
 

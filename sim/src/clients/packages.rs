@@ -19,8 +19,9 @@ use super::{ClientState, SPAN};
 const CALL: Duration = Duration::from_secs(3);
 /// The pause between download attempts.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The size of the largest package, and of one chunk, in bytes.
+/// The size of the largest package, in bytes.
 const LARGEST: usize = 40_000;
+/// The size of one chunk, in bytes.
 const CHUNK: usize = 8_000;
 
 /// Uploads packages until the clients stop.

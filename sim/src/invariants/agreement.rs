@@ -9,7 +9,8 @@ use super::{StateChanges, Violation};
 #[derive(Debug, Default)]
 pub struct Agreement {
     digests: BTreeMap<u64, (u64, usize)>,
-    /// The events of each revision up to `known` that has any, with the master that had them first.
+    /// The events of each revision up to `known`, with the master on which they were first seen. Revisions without
+    /// events are omitted.
     events: BTreeMap<u64, (Vec<Event>, usize)>,
     known: u64,
 }

@@ -10,8 +10,8 @@ use crate::master::Site;
 use crate::network;
 use crate::scenario::{Fault, Kind};
 
-/// The shortest delay before the victim of a swing switches sides. During the delay, its vote may reach the disk and
-/// the candidate.
+/// The shortest delay before the victim of a [`Kind::Swing`] switches sides. During the delay, its vote may reach its
+/// disk and the candidate.
 const SOON: Duration = Duration::from_millis(5);
 const LATER: Duration = Duration::from_millis(100);
 
@@ -111,7 +111,7 @@ impl World {
         self.faults += 1;
     }
 
-    /// Starts the victim on the side without a leader, to cause an election.
+    /// Puts the victim of a [`Kind::Swing`] on the side without a leader, to cause an election.
     fn begin_to_swing(&mut self, fault: &Fault, victim: usize) -> Swing {
         self.crash_and_restart(victim);
         let leader = self.leader.map(|(_, place)| place);

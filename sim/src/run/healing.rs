@@ -14,7 +14,7 @@ use crate::workers::WorkerHost;
 
 /// The time that the masters have to converge after the last fault.
 const HEALING: Duration = Duration::from_secs(40);
-/// The number of clients to wait for that do not change topologies: the package uploader.
+/// The number of clients to wait for in addition to those that change topologies. The only one is the package uploader.
 const OTHERS: usize = 1;
 /// The most states that the linearizability check may visit for one topology.
 const LIMIT: usize = 300_000;
@@ -52,8 +52,8 @@ impl World {
         Ok(deadline)
     }
 
-    /// Returns `true` if the watcher has all events but those of the last revision, which it holds until that is
-    /// complete.
+    /// Returns `true` if the watcher has received all events except those of the last revision. It holds those back
+    /// until it knows that the revision is complete.
     fn all_is_watched(&self) -> bool {
         let last = self.invariants.events().last().map(|event| event.revision);
         let before = self.invariants.events().filter(|event| Some(event.revision) < last).count();

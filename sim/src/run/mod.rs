@@ -218,7 +218,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that committed entries are on a majority of disks, and that indexed packages are on theirs.
+    /// Checks that committed entries are on a majority of disks, and that each package is on the disks that the index
+    /// lists for it.
     fn check_disks(&mut self, masters: &[Seen]) -> Result<(), Violation> {
         let sites = &self.sites;
         // Search all disks, including lost ones, because a master may lose its disk before its acknowledgement of an

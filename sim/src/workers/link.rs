@@ -38,7 +38,7 @@ pub struct Link {
     masters: Vec<Channel>,
     seeded_rng: Rng,
     beats: u64,
-    /// The successful probes that were reported, each with the number of the first heartbeat after it.
+    /// The successful probes that were reported, each with the number of the first heartbeat sent after the report.
     reported: Rc<RefCell<Vec<(u64, ProbeReport)>>>,
 }
 

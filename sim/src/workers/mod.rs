@@ -24,11 +24,13 @@ use crate::net::ConnectionBreaker;
 use crate::network;
 use crate::scenario::Scenario;
 
-/// The ports on which a worker's daemon and its slots answer probes.
+/// The port on which a worker's daemon answers probes.
 const DAEMON: u16 = 7500;
+/// The port on which a worker's slots answer probes.
 const SLOTS: u16 = 7501;
 
-/// The leader's term, while exactly one master claims to be the leader. Workers learn it outside the protocol.
+/// The leader's term, while exactly one master claims to be the leader. Workers read it directly from the simulation,
+/// not through the protocol.
 pub type LeaderTerms = watch::Receiver<Option<u64>>;
 
 /// The host of one worker. Clones share it.

@@ -24,8 +24,9 @@ struct Slot {
     topology: String,
     version: u64,
     process_number: u64,
-    /// The newest assignment that the process knows, and the newest whose step it has completed.
+    /// The newest assignment that the process knows.
     known: u64,
+    /// The newest assignment whose step the process has completed.
     done: u64,
     upgraded: u64,
 }

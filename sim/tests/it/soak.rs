@@ -11,7 +11,8 @@ fn violation(seed: u64, bug: &str) -> Option<String> {
     report["violation"].as_str().map(str::to_owned)
 }
 
-/// Tries 200 seeds, starting with the one that last detected the bug. A seed's meaning changes with the simulation.
+/// Tries 200 seeds, starting with the one that last detected the bug. More than one is needed, because any change to
+/// the simulation changes what a seed does.
 fn finds(bug: &str, last: u64) {
     assert!((last..last + 200).any(|seed| violation(seed, bug).is_some()), "{bug} was not found");
 }

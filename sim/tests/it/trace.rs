@@ -30,8 +30,8 @@ mod soak {
         assert_eq!(traces.len(), 4);
     }
 
-    /// These seeds once made an invariant fail wrongly. In the first three, a rebalance rightly does not wait for a dead
-    /// slot. In the last, a disk is lost after it has acknowledged an entry.
+    /// With each of these seeds, an invariant once reported a false violation. In the first three, a rebalance
+    /// correctly does not wait for a dead slot. In the last, a disk is lost after it has acknowledged an entry.
     #[test]
     fn seeds_that_once_failed_pass() {
         for seed in [3_000_053, 3_000_062, 3_000_279, 3_000_326] {

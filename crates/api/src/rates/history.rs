@@ -42,10 +42,11 @@ impl Reports {
 #[derive(Clone, Debug, Default)]
 pub struct History {
     slots: BTreeMap<Incarnation, Reports>,
-    /// Slots that have stopped reporting, with the number of polls since. Most return under the next leader or daemon.
+    /// Slots that have stopped reporting, each with the number of polls since. Most report again once a new leader or
+    /// daemon has taken over.
     silent: BTreeMap<Incarnation, (Reports, u32)>,
-    /// Whether any report has been received. If so, an old process that appears later was only silent or has a new
-    /// leader, so its totals do not count as recent activity.
+    /// Whether any report has been received. After that, a long-running process that appears for the first time has
+    /// only been silent, so its totals do not count as recent activity.
     began: bool,
 }
 
@@ -56,7 +57,8 @@ const YOUNG_NS: u64 = 3_000_000_000;
 const REMEMBERED: u32 = 600;
 
 impl History {
-    /// Records the current reports. A silent slot has no metrics; when it returns, they cover the whole gap.
+    /// Records the current reports. A silent slot has no metrics. When it reports again, its metrics cover the whole
+    /// gap.
     pub fn take(&mut self, slots: Vec<v1::SlotStats>) {
         let mut known = std::mem::take(&mut self.slots);
         for now in slots {

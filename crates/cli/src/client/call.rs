@@ -112,7 +112,7 @@ impl Client {
         Ok(Some(v1::Mutation { request_id: request_id()?.to_string(), expected_revision: None }))
     }
 
-    /// Sends a read-only request, whose timeout leaves no outcome in doubt.
+    /// Sends a read-only request. Unlike a change, it cannot have taken effect if it times out.
     ///
     /// # Errors
     /// Fails if a master refuses, or none answers.

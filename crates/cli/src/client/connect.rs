@@ -14,15 +14,16 @@ use tonic::{Request, Status};
 /// The time allowed for the TCP and TLS handshakes. Name resolution has its own deadline.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The keep-alive interval and timeout. They detect a hung master well before the request's deadline, and tolerate a
-/// slow one.
+/// The interval between keep-alive pings, which detect a hung master well before the request's deadline.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that a master has to answer a keep-alive ping. It is long enough for a slow master.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection that adds the token and the deadline to each request.
 pub type Link = InterceptedService<Channel, Bearer>;
 
-/// Adds the token and the deadline to each request. The deadline lets a master without a leader report that in time.
+/// Adds the token and the deadline to each request. A master without a leader uses the deadline to report that before
+/// the client times out.
 #[derive(Clone)]
 pub struct Bearer {
     token: Option<MetadataValue<Ascii>>,

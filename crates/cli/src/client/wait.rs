@@ -16,7 +16,8 @@ use crate::output::topology_state;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
-/// For this long after a submission, earlier failures are ignored.
+/// For this long after a submission, `--wait` does not give up because of failing processes, whose reports may predate
+/// the change.
 const EARLY: Duration = Duration::from_secs(2);
 
 /// The flags that make a command wait for its effect.

@@ -152,7 +152,7 @@ impl Download {
     }
 }
 
-/// Downloads the rest of a package. Local disk errors are kept apart from the master's errors.
+/// Downloads the rest of a package. Local disk errors are returned separately from the master's errors.
 async fn fetch(
     link: Link,
     id: &str,

@@ -200,8 +200,8 @@ async fn backup(file: &Path, session: &mut Session) -> Result<ExitCode, CliError
     session.show(&BackedUp { file: file.display().to_string(), bytes })
 }
 
-/// Downloads the state from its start, because an earlier attempt may have had another snapshot. Local disk errors are
-/// kept apart from the master's errors.
+/// Downloads the state. Each attempt starts from the beginning, because the snapshot may have changed since the last
+/// one. Local disk errors are returned separately from the master's errors.
 async fn state(link: Link, partial: &RefCell<PartialFile>, deadline: &Deadline) -> Result<io::Result<()>, Status> {
     let mut chunks = ClusterClient::new(link).backup(v1::BackupRequest {}).await?.into_inner();
     let mut written = partial.borrow_mut().start_over();

@@ -21,7 +21,7 @@ pub struct StatusArgs {
     check: bool,
 }
 
-/// The recovery steps follow in the list of issues.
+/// The notice for a stale status. It has no recovery steps, because those follow in the list of issues.
 const STALE: &str = "stale: the masters have no quorum, so this data may be out of date\n";
 
 struct Status(v1::StatusResponse);

@@ -214,7 +214,8 @@ fn counts(metrics: &Metrics) -> String {
     text
 }
 
-/// Returns the last line. With checkpoints, the `lost` counter holds posts that were rolled back, and are read again.
+/// Returns the last line, with the delivery statistics. With checkpoints, the `lost` counter holds posts that were
+/// rolled back and are read again.
 fn delivery(outcome: &Outcome, has_checkpoints: bool) -> String {
     if !has_checkpoints || outcome.books.lost == 0 {
         return outcome.to_string();

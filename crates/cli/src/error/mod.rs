@@ -222,7 +222,7 @@ impl std::fmt::Display for Several {
     }
 }
 
-/// A TLS error, boxed because of its size, whose message is not repeated as its cause.
+/// A TLS error. It is boxed because of its size, and has no `source`, so that its message is not printed twice.
 #[derive(Debug)]
 pub struct Fault(pub Box<TlsFault>);
 

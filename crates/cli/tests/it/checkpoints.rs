@@ -276,7 +276,8 @@ impl Drop for Running {
     }
 }
 
-/// Runs a `dedupe` whose state exceeds its memory, with a full disk at `mount`. Frees the disk once the run has paused.
+/// Runs a `dedupe` whose state exceeds its memory, with a full disk at `mount`. Frees space on the disk once the run
+/// has paused.
 fn check_full_disk(mount: &str, flags: &str) {
     const KEYS: i64 = 12_000;
     let project = Project::new(String::new());

@@ -1,4 +1,4 @@
-//! Input that is oversized, unsorted or meant to mislead.
+//! Tests input that is oversized, unsorted or deliberately misleading.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -11,9 +11,9 @@ use super::{Violation, counted_slots};
 use crate::Assignment;
 use crate::plan::{Input, Plan, Topology};
 
-/// Finds units that the plan splits although one worker could take them whole, and executors placed away from the rest
-/// of their unit although its slot has room. A unit that was already split may stay split. Reports at most one unit for
-/// each tree of components.
+/// Finds units that the plan splits although one worker has room for the whole unit. Also finds executors that are
+/// placed away from the rest of their unit although the unit's slot has room. A unit that was already split may stay
+/// split. Reports at most one unit for each tree of components.
 pub(super) fn needlessly_split(input: &Input, plan: &Plan, usage: &ClusterUsage<'_>) -> Vec<Violation> {
     let mut found = Vec::new();
     for (name, next) in &plan.assignments {

@@ -52,7 +52,8 @@ pub(super) fn needless_moves(input: &Input, plan: &Plan) -> Vec<Violation> {
     found
 }
 
-/// The requirements of a unit that was in one slot: the resources of its leaving members, and the tags of all members.
+/// The requirements of a unit that was in one slot: the resources of the members that leave the slot, and the tags of
+/// all members.
 struct Unit {
     needs: Resources,
     tags: BTreeSet<String>,

@@ -316,7 +316,8 @@ impl Detector {
         self.monitors.remove(worker).map(|_| Effect::Changed(worker.clone())).into_iter().collect()
     }
 
-    /// Records a probe result. A success counts from any prober, but a failure counts only from a live worker.
+    /// Records a probe result. A success counts whoever sent the probe, but a failure counts only if a live worker sent
+    /// it.
     fn probed(&mut self, at: Duration, id: ProbeId, answered: bool) -> Vec<Effect> {
         let Some(PendingProbe { by, worker, target, .. }) = self.probes.take(id) else { return Vec::new() };
         let is_trusted = match &by {

@@ -80,8 +80,8 @@ impl Probes {
     }
 }
 
-/// Chooses live workers to probe `worker`. The choice changes each round, so that no single worker's view decides for
-/// long.
+/// Chooses live workers to probe `worker`. The choice changes each round, so that the verdict does not depend on a
+/// single worker for long.
 pub(super) fn witnesses(
     live: &[WorkerName],
     worker: &WorkerName,

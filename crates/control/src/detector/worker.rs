@@ -87,8 +87,8 @@ pub(super) struct MonitoredWorker {
     last_heartbeat: Duration,
     /// Whether the worker has sent no heartbeat since the election.
     leased: bool,
-    /// The latest time at which a live worker received data from this worker. It is recorded only during the lease
-    /// after an election. If it is earlier than the start of the lease, the timeout counts from it.
+    /// The latest time at which a live worker received data from this worker. It is recorded only during the lease that
+    /// follows an election. If this time precedes the lease, the timeout counts from this time.
     witnessed: Option<Duration>,
     closed: Option<Duration>,
     liveness: Liveness,
@@ -249,7 +249,8 @@ fn is_dead(results: &ProbeResults, now: Duration, settings: &Settings) -> bool {
         && now.saturating_sub(results.began) > settings.probe_timeout()
 }
 
-/// Returns the slots whose process is gone. Returns none while the daemon responds, because it restarts them itself.
+/// Returns the slots whose process is gone. Returns no slots while the daemon responds, because the daemon restarts
+/// such processes itself.
 fn lost(results: &ProbeResults, slots: &BTreeSet<u16>, now: Duration, settings: &Settings) -> BTreeSet<u16> {
     let within = settings.dead_after;
     if !results.silent_target(Target::Daemon, now, within) {

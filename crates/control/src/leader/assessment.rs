@@ -30,7 +30,8 @@ pub struct Assessment {
     pub has_problem: bool,
 }
 
-/// The assumptions for a topology without an assessment, under which no decision loses data.
+/// The assessment that is assumed for a topology that has none. It is cautious, so that no decision based on it loses
+/// data.
 static UNKNOWN: Assessment = Assessment {
     verdict: Verdict::Unknown,
     may_reject_more: true,

@@ -43,7 +43,8 @@ pub struct DesiredSlot {
     pub active: bool,
     /// The version's assignment.
     pub assignment: Arc<Assignment>,
-    /// Whether the assignment's executors run. Those of a new version only prepare until the switch.
+    /// Whether the assignment's executors run. The executors of a new version are only prepared until the upgrade
+    /// switches to it.
     pub runs_executors: bool,
     /// The migration in progress.
     pub migration: Option<Migration>,
@@ -66,7 +67,7 @@ pub struct Peer {
     pub address: String,
     /// The slot's certificate, if it uses TLS.
     pub certificate: Option<Fingerprint>,
-    /// Whether any incarnation that the worker remembers has ended.
+    /// Whether the worker must treat any incarnation of this slot that it knows as ended.
     pub fenced: bool,
 }
 
@@ -110,7 +111,7 @@ impl Source<'_> {
         DesiredState { epoch: self.state.epoch(), revision: self.state.revision(), slots, finished }
     }
 
-    /// Returns `None` for a slot of a new version that is being rolled back.
+    /// Returns a slot's desired state, or `None` for a slot of a new version that is being rolled back.
     fn slot(self, slot: &SlotId, name: &TopologyName) -> Option<DesiredSlot> {
         let topology = self.state.version_in(slot, name)?;
         let standby = self.state.standby(name);
@@ -140,7 +141,7 @@ impl Source<'_> {
         })
     }
 
-    /// Returns the task of a slot of the standby version, or of the current one.
+    /// Returns the part that a slot of the standby or current version plays in an upgrade or a kill.
     fn upgrade_part(self, standby: &StandbyVersion, is_standby: bool) -> Option<UpgradePart> {
         let role = match (standby.stage(), is_standby) {
             (Stage::Drain, false) => UpgradeRole::Close,

@@ -25,7 +25,7 @@ pub(super) struct Finishing {
 }
 
 impl Finishing {
-    /// Takes all topologies that may be finished, and returns the one whose results to collect now.
+    /// Considers all topologies that may be finished, and returns the one whose results must be collected now.
     pub fn next<'a>(&mut self, now: Duration, ended: impl Iterator<Item = &'a Deployed>) -> Option<&'a Deployed> {
         let (earlier, mut first_due) = (std::mem::take(&mut self.due), None);
         for topology in ended {

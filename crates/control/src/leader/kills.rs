@@ -13,7 +13,7 @@ pub(super) fn is_killed(topology: &Deployed) -> bool {
     matches!(topology.lifecycle(), Lifecycle::Killed { .. })
 }
 
-/// Returns a kill without a wait for each waiting topology whose slots have all become idle.
+/// Returns a command that ends the wait of each killed topology whose slots have all become idle.
 pub(super) fn commands(cx: Context<'_>, reports: &SlotReports, assessments: &Assessments) -> Vec<Command> {
     let is_idle = |topology: &&Deployed| {
         let is_waiting = matches!(topology.lifecycle(), Lifecycle::Killed { stops_at } if cx.cluster_time < stops_at);

@@ -23,7 +23,8 @@ pub(super) fn of_worker(state: &State, worker: &WorkerName, reports: &SlotReport
     started.filter_map(|(slot, topology)| of_slot(state, slot, topology, reports)).collect()
 }
 
-/// Returns the commands that record the state which the selected source slots have not transferred when a migration ends.
+/// Returns the commands that record lost state when a migration ends before the selected source slots have transferred
+/// it.
 pub(super) fn of_migration(
     state: &State,
     name: &TopologyName,

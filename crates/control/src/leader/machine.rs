@@ -95,7 +95,8 @@ impl Leader {
         self.rounds.autoscaler.report()
     }
 
-    /// Returns the number of times that the host has called late, which does not count as a worker's silence.
+    /// Returns the number of times that the host has called the leader late. Such delays do not count towards a
+    /// worker's silence.
     pub const fn stalls(&self) -> u64 {
         self.liveness.stalls()
     }

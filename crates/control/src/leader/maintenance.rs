@@ -22,7 +22,7 @@ pub(super) fn commands(cx: Context<'_>, supported: Supported, assessments: &Asse
     expired.cloned().map(Command::FinishKill).chain(collect).chain(raise).collect()
 }
 
-/// Returns the time until a command is due, or `None` if only a change of the state can make one due.
+/// Returns the time until the next command is due, or `None` if no command can become due until the state changes.
 pub(super) fn due_in(cx: Context<'_>, supported: Supported) -> Option<Duration> {
     match next_level(cx.state, supported) {
         Some(_) => Some(Duration::ZERO),

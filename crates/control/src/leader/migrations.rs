@@ -66,9 +66,10 @@ impl SlotProgress {
     }
 }
 
-/// Moves the start of a step forward, so that its `limit` does not pass while a slot is busy at `now`.
+/// Postpones the start of a step, so that its `limit` does not expire while a slot is busy at `now`.
 ///
-/// Slots apply the topology's deadlines to user code. The margin lets peers connect once that code has returned.
+/// A busy slot enforces the topology's own deadlines on user code. The extra margin gives peers time to connect once
+/// that code has returned.
 pub(super) fn extend(since: Duration, limit: Duration, now: Duration) -> Duration {
     const MARGIN: Duration = Duration::from_secs(5);
     since.max((now + MARGIN).saturating_sub(limit))
@@ -179,7 +180,7 @@ mod tests {
         }
     }
 
-    /// Slots by number: incarnation, completed version and transfer progress.
+    /// The report of each slot, by slot number: its incarnation, completed version and transfer progress.
     type Slots = BTreeMap<u16, (u64, u64, u64)>;
 
     struct World {

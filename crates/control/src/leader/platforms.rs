@@ -20,7 +20,8 @@ pub fn host_of(tag: &str) -> Option<Platform> {
     tag.strip_prefix(HOST_PREFIX)?.parse().ok()
 }
 
-/// Returns `true` if a worker with these tags may run `program`. Earlier releases report no platform, and run any.
+/// Returns `true` if a worker with these tags may run `program`. Workers of earlier releases report no platform, and
+/// may run any program.
 pub fn runs<'a>(mut tags: impl Iterator<Item = &'a str> + Clone, program: &Platform) -> bool {
     let host = tags.clone().find_map(host_of);
     host.is_none_or(|host| host.runs(program)) || tags.any(|tag| Platform::from_tag(tag).as_ref() == Some(program))

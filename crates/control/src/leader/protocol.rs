@@ -68,7 +68,7 @@ pub enum Event {
         slots: Vec<SlotReport>,
         /// The worker's observations of other workers.
         witnessed: Vec<Witnessed>,
-        /// Whether it is about to shut down, and waits for its executors to move.
+        /// Whether the worker is about to shut down, and is waiting for its executors to move.
         leaving: bool,
     },
     /// A worker shut down gracefully.

@@ -94,7 +94,8 @@ impl SlotReport {
         SlotId { worker: worker.clone(), number: self.number }
     }
 
-    /// Returns `true` if peers reach the process of both reports in the same way.
+    /// Returns `true` if both reports have the same incarnation, address, topology and certificate, so that peers need
+    /// no update.
     fn is_same_process(&self, other: &Self) -> bool {
         (self.incarnation, &self.address, &self.topology, self.certificate)
             == (other.incarnation, &other.address, &other.topology, other.certificate)

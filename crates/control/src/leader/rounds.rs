@@ -27,7 +27,7 @@ const WHILE_KILLING: Duration = Duration::from_millis(100);
 const MAINTENANCE: Duration = Duration::from_millis(200);
 /// The interval while any topology has slots or waits for them.
 const WHILE_RUNNING: Duration = Duration::from_secs(1);
-/// The shortest interval between measurements. They happen in every second round of a running cluster.
+/// The shortest interval between measurements. While topologies run, every second round takes a measurement.
 const MEASURE: Duration = Duration::from_millis(1_900);
 
 /// The leader's observations of workers and slots.
@@ -111,7 +111,7 @@ impl Rounds {
         assessments: &Assessments,
         actions: &mut Vec<Action>,
     ) {
-        // The interval counts from here, so that a slow assessment cannot make rounds follow each other without a pause.
+        // Measure the interval from here, so that rounds still have a pause between them after a slow assessment.
         self.last = Some(cx.now);
         self.schedule(cx);
         let Observed { liveness, reports } = observed;

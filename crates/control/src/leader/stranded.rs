@@ -25,7 +25,8 @@ pub(super) fn mark_lost(state: &State, workers: &mut Workers) {
     }
 }
 
-/// Returns `true` if each component's tags are on an open worker that has a slot for the topology.
+/// Returns `true` if, for each component, some worker accepts work, has the component's tags and has a slot for the
+/// topology.
 fn has_room(state: &State, workers: &Workers, topology: &Deployed) -> bool {
     let candidates = state.workers().iter().filter(|(name, worker)| {
         let is_open =

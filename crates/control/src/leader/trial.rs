@@ -38,10 +38,10 @@ pub(super) fn extension(new: &Deployed) -> Duration {
     ack_deadline(new).unwrap_or_default().saturating_add(OBSERVE * 3)
 }
 
-/// Returns the command that tells a topology's coordinator whether it may commit rejected records, or `None` if that is
-/// unchanged.
+/// Returns the command that tells a topology's coordinator whether it may commit rejected records, or `None` if the
+/// answer is unchanged.
 ///
-/// A rollback restores the newest checkpoint. Once a checkpoint covers rejected records, the old version never gets to
+/// A rollback restores the newest checkpoint. If that checkpoint covered rejected records, the old version would never
 /// read them.
 pub(super) fn announce(state: &State, topology: &Deployed, may_reject_more: bool, now: UnixMillis) -> Option<Command> {
     let Some(standby) = state.standby(topology.name()) else { return announce_end(state, topology) };

@@ -33,7 +33,8 @@ pub(super) fn is_lost(workers: &Workers, slot: &SlotId) -> bool {
     })
 }
 
-/// Applies a drain or quarantine to a worker's liveness status. They do not matter for a worker that is not responding.
+/// Combines a worker's liveness status with its drain or quarantine. Both are ignored while the worker is not
+/// responding.
 pub(super) fn effective_status(worker: &Worker, view: Option<&WorkerView>, now: UnixMillis) -> WorkerStatus {
     let liveness = view.map_or(WorkerStatus::Unreported, |view| view.status);
     let is_draining = worker.admin == Admin::Draining || view.is_some_and(|view| view.leaving);

@@ -18,7 +18,8 @@ pub(super) struct WorkerCapacity<'a> {
     slots: Vec<(u16, usize)>,
     cpu: u64,
     memory: u64,
-    /// Whether any topology on the worker makes the resource a hard limit, which then applies to all of them.
+    /// Whether any topology on the worker makes CPU a hard limit. The limit then applies to all topologies on the
+    /// worker.
     hard_cpu: bool,
     hard_memory: bool,
 }
@@ -215,7 +216,7 @@ fn conflicts(input: &Input) -> Vec<BTreeSet<usize>> {
     conflicts
 }
 
-/// Returns the rank of a worker's status. Lower is preferred, so quarantined workers come last.
+/// Returns the rank of a worker's status. Lower is preferred, and quarantined workers come last.
 pub(super) const fn status_rank(status: WorkerStatus) -> u8 {
     match status {
         WorkerStatus::Open => 0,

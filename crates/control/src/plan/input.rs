@@ -130,8 +130,8 @@ pub struct Component {
     pub tags: BTreeSet<String>,
     /// The incoming edges.
     pub inputs: Vec<Edge>,
-    /// The index of the upstream component that is joined to this one by a local or same-key edge. If both have the
-    /// same number of executors, those with the same index should share a slot.
+    /// The index of the upstream component that is joined to this one by a local or same-key edge. If both components
+    /// have the same number of executors, their executors with the same index should share a slot.
     pub behind: Option<usize>,
 }
 
@@ -242,8 +242,8 @@ fn component(checked: &Checked, index: usize, places: &[usize]) -> Component {
     }
 }
 
-/// Returns the benefit of co-locating an edge's ends. It is highest if rows then stay in the process, and lowest if
-/// their destination is fixed anyway.
+/// Returns the benefit of placing both ends of an edge in one process. It is highest if that keeps the edge's rows in
+/// the process, and lowest if the grouping fixes each row's destination anyway.
 const fn weight(grouping: &Grouping) -> u64 {
     match grouping {
         Grouping::LocalOrShuffle => 16,

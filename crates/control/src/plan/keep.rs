@@ -25,8 +25,8 @@ pub(super) struct Leaving {
 pub(super) struct Retained {
     pub placements: Placements,
     pub leaving: Vec<Leaving>,
-    /// The units that have no retained executor, for each piece in `whole`. Each unit is stored as the index of its
-    /// first executor in `leaving`, where its other executors come next.
+    /// For each piece in `whole`, the units that have no retained executor. A unit is stored as the index in `leaving`
+    /// of its first executor, which its other executors follow directly.
     pub units: Vec<Vec<usize>>,
     /// For each component, the indexes in `leaving` of executors whose unit is partly retained.
     pub parts: BTreeMap<usize, Vec<usize>>,
@@ -145,7 +145,8 @@ impl Retained {
         self.placements.assign_all(table, at, piece, number)
     }
 
-    /// Marks a piece's executors as leaving. Each gets its own reason if it has one, and the unit's reason otherwise.
+    /// Marks a piece's executors as leaving their slot. An executor without a reason of its own gets the reason of its
+    /// unit.
     fn leave(
         &mut self,
         table: &CapacityTable<'_>,

@@ -72,7 +72,7 @@ pub enum Reason {
     SlotTaken(SlotId),
     /// The worker lacks a required tag.
     Tags(WorkerName),
-    /// The executor shares a slot with this one, which requires a tag that the worker lacks.
+    /// The executor shares a slot with the given executor, which requires a tag that the worker lacks.
     Colocated(ExecutorId),
     /// The worker runs a topology that anti-affinity excludes.
     AntiAffinity {

@@ -112,7 +112,8 @@ impl<'a> Placer<'a> {
         Some(self.placements.slots[slot].at)
     }
 
-    /// Returns the index of the pool for the piece's resources and tags, creating the pool if necessary.
+    /// Returns the index of the pool of workers that match the piece's resources and tags. Creates the pool if
+    /// necessary.
     fn pool(&mut self, table: &CapacityTable<'a>, piece: &'a Piece) -> usize {
         let alike = |it: &Pool<'_>| it.piece.needs == piece.needs && it.piece.tags == piece.tags;
         self.pools.iter().position(alike).unwrap_or_else(|| {

@@ -28,8 +28,8 @@ impl Piece {
         Self { members, needs, tags }
     }
 
-    /// Returns the root component, which receives the piece's external input. Its share and neighbours determine the
-    /// piece's score.
+    /// Returns the root component, which receives the piece's external input. The piece's score is computed from the
+    /// root's share and neighbours.
     pub fn root(&self) -> usize {
         self.members[0]
     }

@@ -5,7 +5,7 @@ use super::place::Placer;
 use super::units::Piece;
 use crate::Unplaced;
 
-/// Returns the reason `piece` cannot be placed, taken from the workers that meet the most constraints.
+/// Returns the reason why `piece` cannot be placed. It is the obstacle on the workers that meet the most constraints.
 pub(super) fn unplaced_reason(table: &CapacityTable<'_>, placer: &Placer<'_>, piece: &Piece) -> Unplaced {
     let met: Vec<_> = table
         .workers

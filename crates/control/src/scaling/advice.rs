@@ -11,9 +11,9 @@ use super::load::Load;
 use super::unit::{Chains, Unit};
 use super::{HIGH, LOW, Policy, Range, TARGET};
 
-/// An executor that is this busy may be holding its sources back.
+/// An executor that is busy for this share of its time may be holding its sources back.
 pub(super) const BUSY: f64 = 0.8;
-/// An executor that is this busy has no idle time.
+/// An executor that is busy for this share of its time counts as having no idle time.
 const SATURATED: f64 = 0.97;
 
 /// The recommended parallelism of a component, or of a chain of them.
@@ -59,16 +59,17 @@ pub enum Limit {
     Tasks(u32),
     /// The workers have no free cores, or no room within a hard limit.
     Cores,
-    /// The component is a sink that holds the topology back.
+    /// The component is a sink that slows down the whole topology.
     SlowSink,
     /// The component's range ends at this parallelism.
     Maximum(u32),
-    /// A recent step gained nothing.
+    /// A recent increase in parallelism did not raise the throughput.
     NoGain,
 }
 
 impl Limit {
-    /// Describes the limit and a next step. A key is part of the topology's data, so it is named only if `names_key`.
+    /// Describes the limit and suggests a next step. A hot key is named only if `names_key` is set, because keys are
+    /// part of the topology's data.
     pub fn describe(&self, names_key: bool) -> String {
         match self {
             Self::HotKey { key, share } => {
@@ -142,7 +143,7 @@ pub(super) struct Advisor<'a> {
     pub cores: &'a Cores,
     /// Returns the number of further executors with the given needs that can be placed.
     pub room: &'a dyn Fn(Resources) -> u32,
-    /// The components that must not grow, because that recently gained nothing.
+    /// The components that must not grow, because a recent increase did not raise their throughput.
     pub backed_off: &'a BTreeSet<ComponentId>,
 }
 
@@ -198,7 +199,8 @@ impl Advisor<'_> {
         Analysis { advice, has_backlog, cores_wanted }
     }
 
-    /// Returns the factor by which a unit's rate can rise at most. Cores are left out, because workers can be added.
+    /// Returns the largest factor by which a unit's rate can rise. Ignores the limit on cores, because workers can be
+    /// added.
     fn ceiling(&self, unit: &Unit, advice: &Advice, work: &[f64]) -> f64 {
         let has_range = self.policy.ranges.contains_key(&advice.components[0]);
         let executors = match advice.limit {
@@ -211,7 +213,8 @@ impl Advisor<'_> {
         (1.0 / (unit.work(work) * unit.peak(executors))).max(1.0)
     }
 
-    /// A sink that commits in batches is busy at any rate, so it counts as slow only if it holds others back.
+    /// Returns the advice for a sink. A sink that commits in batches is busy at any rate, so it counts as slow only if
+    /// other components wait for it.
     fn advise_sink(&self, unit: &Unit, load: &Load, has_backlog: bool, others_busy: f64) -> Advice {
         let sink = &load.components[unit.root()];
         let utilization = sink.weights.iter().copied().fold(sink.work / f64::from(unit.tasks), f64::max);
@@ -268,7 +271,7 @@ impl Advisor<'_> {
         }
     }
 
-    /// Sizes an overloaded unit.
+    /// Chooses the parallelism of an overloaded unit.
     fn grow(&self, unit: &Unit, load: &Load, work: &[f64]) -> (u32, Option<Limit>) {
         let root = self.topology.component(unit.root());
         if self.backed_off.contains(&root.id) {
@@ -302,7 +305,8 @@ impl Advisor<'_> {
         }
     }
 
-    /// Returns the limit of a unit whose busiest task alone is overloaded, if more tasks would not divide its work.
+    /// Returns the limit that applies if a unit's busiest task is overloaded on its own, and more tasks would not
+    /// divide its work.
     fn skew(&self, unit: &Unit, load: &Load, work: &[f64]) -> Option<Limit> {
         let (task, share) = unit.shares.iter().copied().enumerate().max_by(|a, b| a.1.total_cmp(&b.1))?;
         let is_too_much = |share: f64| unit.work(work) * share > HIGH;

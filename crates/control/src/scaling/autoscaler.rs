@@ -15,7 +15,7 @@ use super::{Decision, Policy, Sample, Samples};
 use crate::leader::{Context, Workers};
 use crate::{Command, Deployed, Lifecycle, Scale, State, Supported};
 
-/// An overload must last through this many parts of a window.
+/// A window is divided into this many parts. A component grows only if it is overloaded in all of them.
 const PARTS: usize = 3;
 /// A window holds about this many samples at most.
 const MAX_SAMPLES: u32 = 12;
@@ -36,7 +36,7 @@ pub struct TopologyReport {
     pub waiting: Option<String>,
     /// The advice for each unit, in topological order.
     pub advice: Vec<Advice>,
-    /// Describes a full worker and an idle one, if an even spread would help.
+    /// A description of a full worker and an idle one, if spreading the executors evenly would help.
     pub imbalance: Option<String>,
 }
 
@@ -47,7 +47,7 @@ pub struct Autoscaler {
     report: Arc<Report>,
 }
 
-/// The samples of one topology since it was last disturbed.
+/// The samples of one topology since the last event that made its counters incomparable, such as a restart.
 #[derive(Debug)]
 struct Window {
     /// The assignment, the generation and the slots' incarnations. Counters are comparable while these stay the same.
@@ -124,7 +124,8 @@ fn command(topology: &Deployed, decision: Decision) -> Command {
     Command::Scale(Box::new(Scale { name, revision, assignment, decision }))
 }
 
-/// Returns the reason that a topology is not running in its final shape.
+/// Returns the reason why a topology cannot be measured now: it is not running, is being updated, or its executors are
+/// moving.
 fn unsettled(state: &State, topology: &Deployed) -> Option<&'static str> {
     if topology.is_finished() || topology.lifecycle() != Lifecycle::Active {
         Some("it is not running")
@@ -137,7 +138,8 @@ fn unsettled(state: &State, topology: &Deployed) -> Option<&'static str> {
     }
 }
 
-/// Returns a sample of exactly the topology's slots, or the reason that it would not show the topology's load.
+/// Returns a sample that covers exactly the topology's slots, or the reason why the sample would misrepresent the
+/// topology's load.
 fn usable(state: &State, topology: &Deployed, sample: Option<Sample>) -> Result<Sample, String> {
     if let Some(reason) = unsettled(state, topology) {
         return Err(reason.to_owned());
@@ -204,7 +206,8 @@ impl Window {
             return (whole, imbalance, None);
         }
         let hold = if self.is_evaluated { None } else { decide::hold(policy, record, cx.cluster_time, &whole) };
-        // Stay unjudged while there is a hold, so that it is proposed again until it is applied.
+        // Do not mark the step as evaluated while there is a hold, so that the hold is proposed again until it is
+        // applied.
         self.is_evaluated = hold.is_none();
         let sample = |part: usize| &self.samples[(self.samples.len() - 1) * part / PARTS].1;
         let part = |part| advisor.analyze(&Load::between(checked, sample(part), sample(part + 1)));

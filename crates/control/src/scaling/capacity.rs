@@ -110,8 +110,8 @@ impl Cores {
         )
     }
 
-    /// Returns the number of average workers that would run `cores` at the target load and satisfy all requests. It is
-    /// at least the current number unless `may_shrink`.
+    /// Returns the number of average-sized workers that are needed to supply `cores` at the target load and to satisfy
+    /// all resource requests. The result is at least the current number of workers, unless `may_shrink` is set.
     pub fn workers_wanted(&self, state: &State, cores: f64, may_shrink: bool) -> u32 {
         let open = self.0.len() as f64;
         let registrations = || self.0.keys().filter_map(|name| state.worker(name)).map(|it| &it.registration);

@@ -12,14 +12,14 @@ use super::load::Load;
 use super::{Change, Decision, DecisionKind, HIGH, Limit, Policy, Trial};
 use crate::{Deployed, Line, Scaling};
 
-/// A step has failed if it gains less than this share of the expected throughput.
+/// A scaling step has failed if it achieves less than this share of the expected gain in throughput.
 const LEAST_GAIN: f64 = 0.1;
-/// A step is judged only within this many windows. Later, the input may have changed.
+/// A scaling step is judged only within this many windows after it. After that, the input may have changed.
 const TRIAL_WINDOWS: u32 = 10;
-/// The least time after a failed step for which its components do not grow. It doubles with each recent failure.
+/// The minimum time for which components do not grow after a failed step. It doubles with each recent failure.
 const BACKOFF: Duration = Duration::from_secs(600);
 
-/// A step that has failed its trial.
+/// A scaling step that did not achieve its expected gain.
 struct Failed<'a> {
     at: UnixMillis,
     trial: &'a Trial,
@@ -44,10 +44,10 @@ fn has_gained(trial: &Trial, rows: f64) -> bool {
     rows * 60.0 - before >= (expected - before) * LEAST_GAIN
 }
 
-/// Returns the components that must not grow, because an earlier step gained nothing.
+/// Returns the components that must not grow, because an earlier step did not raise their throughput.
 ///
-/// While the executors of a failed step are still in place, no more are added. The existing ones would show a gain as
-/// soon as one became possible.
+/// No executors are added while those of a failed step are still running: if more throughput became possible, they
+/// would already show it.
 pub(super) fn backed_off(topology: &Checked, record: &Scaling, now: UnixMillis, load: &Load) -> BTreeSet<ComponentId> {
     let still_fails = |trial: &Trial| {
         topology.index_of(&trial.component).is_some_and(|index| !has_gained(trial, load.components[index].rows))
@@ -64,8 +64,8 @@ pub(super) fn clamp(topology: &Checked, policy: &Policy) -> Option<Decision> {
     decision(DecisionKind::Clamp, changes(topology, policy, sizes), "the parallelism was outside its range")
 }
 
-/// Suspends growth if the last step's component is still the bottleneck and hardly faster. The step stays in place,
-/// because the topology has a backlog.
+/// Suspends growth if the component that grew last is still the bottleneck and is barely faster. The step is not
+/// reverted yet, because the topology has a backlog.
 pub(super) fn hold(policy: &Policy, record: &Scaling, now: UnixMillis, analysis: &Analysis) -> Option<Decision> {
     let last = record.decisions().last().filter(|it| it.revision > record.configured())?;
     let DecisionKind::Grow(Some(trial)) = &last.decision.kind else { return None };
@@ -83,7 +83,7 @@ pub(super) fn hold(policy: &Policy, record: &Scaling, now: UnixMillis, analysis:
     Some(Decision { kind, changes: BTreeMap::new(), reason: Line::lossy(&reason) })
 }
 
-/// Reverts a failed step once the backlog has ended, if the earlier executors can carry the load.
+/// Reverts a failed step once the backlog has ended, if the previous number of executors can handle the load.
 pub(super) fn undo(topology: &Checked, policy: &Policy, record: &Scaling, analysis: &Analysis) -> Option<Decision> {
     let fits = |(id, change): (&ComponentId, &Change)| {
         analysis.advice_for(id).is_some_and(|it| {
@@ -128,12 +128,12 @@ pub(super) fn wants_more(policy: &Policy, advice: &Advice) -> bool {
     advice.recommended > advice.executors && policy.ranges.contains_key(&advice.components[0])
 }
 
-/// The units whose load has stayed low: the start of that period, and the highest recommendation in it.
+/// The units whose load has stayed low. Each has the time at which its load fell, and the highest recommendation since.
 #[derive(Debug, Default)]
 pub(super) struct Underused(BTreeMap<ComponentId, (Duration, Advice)>);
 
 impl Underused {
-    /// Records the latest advice, which never recommends fewer executors during a backlog.
+    /// Records the latest advice. During a backlog, the advice never recommends fewer executors.
     pub fn observe(&mut self, now: Duration, policy: &Policy, analysis: &Analysis) {
         let mut before = std::mem::take(&mut self.0);
         for advice in analysis.advice.iter().filter(|it| it.recommended < it.executors) {
@@ -146,8 +146,8 @@ impl Underused {
         }
     }
 
-    /// Returns a decision that shrinks the units which have been underused for long enough. It is postponed while
-    /// another unit is at least halfway through its own period, so that one change shrinks both.
+    /// Returns a decision that shrinks the units which have been underused for long enough. The decision is postponed
+    /// if another unit has been underused for at least half of the required time, so that one change can shrink both.
     pub fn shrink(&self, now: Duration, topology: &Checked, policy: &Policy) -> Option<Decision> {
         let halfway = policy.shrink_after / 2..policy.shrink_after;
         if self.0.values().any(|(since, _)| halfway.contains(&(now - *since))) {
@@ -170,7 +170,8 @@ pub(super) fn spread(record: &Scaling, workers: u64, imbalance: &str) -> Option<
     is_new.then(|| Decision { kind, changes: BTreeMap::new(), reason: Line::lossy(imbalance) })
 }
 
-/// Fits each size into its component's range, and keeps those that differ from the current parallelism.
+/// Clamps each proposed parallelism to its component's range, and returns those that differ from the current
+/// parallelism.
 fn changes<'a>(
     topology: &Checked,
     policy: &Policy,

@@ -39,7 +39,8 @@ pub enum DecisionKind {
     Undo,
     /// Spreads the executors evenly.
     Spread {
-        /// A hash of the workers that accept work. A topology is spread once for each such set and parallelism.
+        /// A hash of the workers that accept work. A topology is spread at most once for the same workers and
+        /// parallelism.
         workers: u64,
     },
     /// Brings components back into their ranges.

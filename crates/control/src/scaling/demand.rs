@@ -5,9 +5,9 @@ use squall_types::topology::{Checked, Kind};
 use super::TARGET;
 use super::load::{ComponentLoad, Load};
 
-/// A source should work off its lag in this many seconds.
+/// The time in which a source should be able to clear its lag, in seconds.
 const CATCH_UP_SECONDS: f64 = 120.0;
-/// A lag is a backlog if it exceeds both this many seconds of reading and [`NEGLIGIBLE_LAG`].
+/// A lag counts as a backlog if it exceeds [`NEGLIGIBLE_LAG`] and takes longer than this many seconds to read.
 const BACKLOG_SECONDS: f64 = 2.0;
 const NEGLIGIBLE_LAG: f64 = 100.0;
 /// A component that waits for this share of its time is under back-pressure.
@@ -25,7 +25,7 @@ pub(super) fn of_source(source: &ComponentLoad, is_saturated: bool) -> f64 {
     if (source.lag > 0.0 || source.lag_growth < 0.0) && read > 0.0 {
         ((read + source.lag_growth).max(0.0) + source.lag / CATCH_UP_SECONDS) / read
     } else if is_saturated || source.blocked >= BLOCKED {
-        // Without a lag the demand is unknown. This doubles a saturated component.
+        // Without a lag, the demand is unknown, so assume that a saturated component needs twice its rate.
         2.0 * TARGET
     } else {
         1.0
@@ -78,7 +78,8 @@ pub(super) fn propagate(
     factors
 }
 
-/// Lowers each component's ceiling to the lowest one downstream of it, since back-pressure would enforce that.
+/// Lowers each component's maximum speed-up to the lowest one downstream of it, because back-pressure would limit it to
+/// that.
 pub(super) fn pass_upstream(topology: &Checked, ceilings: &mut [f64]) {
     for &index in topology.topological_order().iter().rev() {
         for input in 0..topology.component(index).inputs.len() {

@@ -22,18 +22,20 @@ pub(super) struct ComponentLoad {
     pub rows: f64,
     pub inputs: Vec<f64>,
     pub sent: f64,
-    /// The number of executors that the component keeps busy. A source's includes its reader and decoding threads.
+    /// The number of executors that the component keeps busy. For a source, this includes its reader and decoding
+    /// threads.
     pub work: f64,
-    /// The share of time that it waited for downstream queues, in the slot where that is highest.
+    /// The share of time that the component waited for downstream queues, in the slot where it waited most.
     pub blocked: f64,
-    /// The average number of senders that waited for it.
+    /// The average number of senders that waited for the component.
     pub waiting: f64,
     pub is_sink: bool,
-    /// The unread input at the end of the interval, and its growth.
+    /// The unread input at the end of the interval.
     pub lag: f64,
+    /// The growth of the unread input.
     pub lag_growth: f64,
     arrived_bytes: Option<f64>,
-    /// Each task's part of the work, in any unit. Empty if the slots do not report tasks.
+    /// Each task's share of the work, as relative weights. Empty if the slots do not report per-task counters.
     pub weights: Vec<f64>,
     /// The most frequent key of each task that has one, by the task's position.
     pub top_keys: BTreeMap<usize, (String, f64)>,
@@ -93,7 +95,8 @@ impl ComponentLoad {
         for (task, now) in &now.tasks {
             let Some((position, then)) = tasks.position(*task).zip(then.tasks.get(task)) else { continue };
             self.weights.resize(tasks.count().into(), 0.0);
-            // A spout is also busy when it polls in vain, so only its rows show whether a task has input.
+            // A spout also counts as busy while it polls without result, so only its rows show whether a task has
+            // input.
             self.weights[usize::from(position)] += match component.kind {
                 Kind::Spout => rate(now.rows, then.rows, seconds),
                 Kind::Bolt => share(now.busy, then.busy, seconds),

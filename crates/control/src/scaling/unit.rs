@@ -7,14 +7,14 @@ use squall_types::topology::{Checked, Grouping, Kind, executor_task_range};
 use super::load::Load;
 use super::{Policy, TARGET};
 
-/// More executors are not worth adding if the load is already within this factor of the best that is possible.
+/// No more executors are added if the load is already within this factor of the lowest achievable load.
 const CLOSE_ENOUGH: f64 = 1.1;
 
 /// The edges along which components share a lane whenever their parallelism is equal.
 #[derive(Clone, Debug)]
 pub(super) struct Chains {
     parents: Vec<Option<usize>>,
-    /// The first component of each component's tree of such edges.
+    /// For each component, the first component of the tree that these edges connect it to.
     roots: Vec<usize>,
 }
 
@@ -113,7 +113,8 @@ impl Unit {
         self.work(work) * self.peak(executors) + shared / f64::from(executors)
     }
 
-    /// Returns the lowest parallelism up to `most` that meets the target load, or that comes as close to it as any.
+    /// Returns the lowest parallelism up to `most` that meets the target load. If none does, returns the lowest that
+    /// comes closest.
     pub fn size(&self, work: &[f64], most: u32) -> u32 {
         let slack = if self.shares.is_empty() { 1.0 } else { CLOSE_ENOUGH };
         // The margin keeps rounding errors from adding an executor.

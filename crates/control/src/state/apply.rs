@@ -134,7 +134,7 @@ impl State {
     }
 
     /// Checks the envelope's expected revision. If the subject does not exist, a command that could create it must
-    /// expect revision zero. Other commands pass, and report the unknown subject themselves.
+    /// expect revision zero. Other commands pass this check, and their handlers report that the subject is unknown.
     fn check_expected_revision(&self, envelope: &Envelope) -> Result<(), Refusal> {
         let Some((expected, subject)) = envelope.expected.zip(envelope.command.subject()) else { return Ok(()) };
         match self.changed_at(&subject) {

@@ -38,7 +38,7 @@ impl State {
 
     /// Checks that all assignments of a plan can be applied.
     ///
-    /// The plan's topologies may take each other's slots, except those in `retained_slots`, which a topology retains
+    /// The plan's topologies may take each other's slots, except the slots that `retained_slots` says a topology keeps
     /// after the plan. `check_listing` validates the executors that an assignment lists.
     pub(super) fn check_assignments<'s>(
         &'s self,
@@ -146,8 +146,10 @@ fn check_chain(deployed: &Deployed, assignment: &Assignment) -> Result<(), Refus
     Ok(())
 }
 
-/// Returns `true` if the assignment lists the same executors as the current one. After a rebalance, the old executors
-/// run until the new ones take over their tasks, so lost ones may first be restarted elsewhere.
+/// Returns `true` if the assignment lists the same executors as the current one.
+///
+/// Such an assignment is valid even after a rebalance: the old executors run until the new ones take over their tasks,
+/// and any that are lost meanwhile must be restarted elsewhere.
 fn has_same_executors(deployed: &Deployed, assignment: &Assignment) -> bool {
     let executors = |it: &Assignment| {
         let mut executors: Vec<_> = it.places.keys().chain(it.unplaced.keys()).copied().collect();

@@ -106,7 +106,8 @@ impl State {
         missing.map_or(Ok(()), |id| Err(Refusal::UnknownBlob(id)))
     }
 
-    /// Returns a version's package and attachments. At earlier levels, all masters must ignore attachments alike.
+    /// Returns a version's package and attachments. Below the feature level for attachments, it leaves them out, so
+    /// that all masters agree.
     fn blobs_of(&self, version: &Version) -> BTreeSet<BlobId> {
         let attachments = (self.level >= Supported::ATTACHMENTS).then(|| Attachments::of(&version.description));
         let attachments = attachments.and_then(Result::ok).unwrap_or_default();

@@ -16,8 +16,9 @@ use crate::{CellScope, Limit, Refusal, Supported, SwapCell};
 const MAX_KEY_BYTES: usize = 512;
 const MAX_VALUE_BYTES: usize = 1 << 20;
 const MAX_TOPOLOGY_CELLS: usize = 1_024;
-/// Limits on the total size of keys and values.
+/// The maximum total size of one topology's keys and values.
 const MAX_TOPOLOGY_BYTES: usize = 16 << 20;
+/// The maximum total size of the keys and values of all topologies.
 const MAX_CLUSTER_BYTES: usize = 128 << 20;
 
 /// All cells, by topology and key. A topology without cells has no entry.

@@ -113,8 +113,8 @@ impl Deployed {
         self.lifecycle
     }
 
-    /// Returns the revision of the last change by an operator, which compare-and-set checks. New assignments do not
-    /// change it.
+    /// Returns the revision of the last change by an operator, which is compared with a command's expected revision.
+    /// New assignments do not change it.
     pub fn revision(&self) -> Revision {
         self.revision
     }

@@ -110,8 +110,8 @@ impl State {
         }
     }
 
-    /// Appends an assignment to the topology's chain, with the placement of `places` if given, and returns the step's
-    /// event.
+    /// Appends an assignment to the topology's chain, and returns the event of the migration step. The assignment uses
+    /// the placement in `places`, if given.
     fn step(
         &mut self,
         name: &TopologyName,

@@ -223,7 +223,8 @@ impl State {
     }
 
     /// Checks that all members support a command, so that the leader may propose it. [`State::apply`] makes the same
-    /// check, so every build of the cluster's level can read the state, whichever build wrote the log.
+    /// check. Any build that supports the cluster's feature level can therefore read the state, whichever build wrote
+    /// the log.
     ///
     /// # Errors
     /// Fails if the command requires a higher feature level than the cluster has.

@@ -1,9 +1,10 @@
 //! Disaster recovery: starts a new cluster epoch from a backup or a surviving master's disk.
 //!
 //! Workers that still follow the old epoch must see every decision of the new epoch as newer, and identifiers must not
-//! collide between epochs. Decisions made after the backup, by lost masters or in an intervening epoch, are unknown
-//! here. The epoch number is therefore derived from its start time, and so are the counters that order its decisions:
-//! one value per microsecond, which is more than any epoch uses.
+//! collide between epochs. The recovering master does not know the decisions that were made after the backup, whether
+//! by lost masters or in another epoch. The new epoch's number and its counters therefore start at the current time in
+//! microseconds. No epoch uses more than one counter value per microsecond, so these values are higher than all earlier
+//! ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -53,14 +53,15 @@ impl Scaling {
         &self.decisions
     }
 
-    /// Returns the revision at which an operator last changed the settings. Decisions before it cause no backoff.
+    /// Returns the revision at which an operator last changed the settings. Failed steps before that revision no longer
+    /// delay growth.
     pub const fn configured(&self) -> Revision {
         self.configured
     }
 }
 
-/// Returns the policy that the topology declares. Invalid settings can only come from a version that was submitted
-/// before autoscaling existed, and give the default policy, which does not scale.
+/// Returns the policy that the topology declares. If its settings are invalid, returns the default policy, which does
+/// not scale. Only a version that was submitted before autoscaling existed can have invalid settings.
 fn declared(topology: &Deployed) -> Policy {
     Policy::declared(topology.shape.checked().topology()).unwrap_or_default()
 }

@@ -158,7 +158,7 @@ impl State {
         Ok((Reply::Done, vec![what]))
     }
 
-    /// Applies an operator's rebalance. It pauses autoscaling if that would otherwise revert it.
+    /// Applies an operator's rebalance. Pauses autoscaling if the autoscaler would otherwise revert the rebalance.
     pub(super) fn rebalance(&mut self, rebalance: &Rebalance) -> CommandResult {
         let name = &rebalance.name;
         self.resize(rebalance)?;

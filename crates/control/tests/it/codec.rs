@@ -101,7 +101,7 @@ fn matches_golden(file: &str, envelopes: Vec<Envelope>) {
     }
 }
 
-/// Returns a state with every kind of object, as level 3 builds wrote it.
+/// Returns a state with every kind of object, in the form that builds of feature level 3 wrote.
 fn full() -> State {
     let (_, mut log) = history_up_to(FeatureLevel::new(3));
     log.done(crate::common::store(2, &[3]));

@@ -198,7 +198,8 @@ fn observed(state: &State) -> BTreeMap<usize, TopologyModel> {
     state.topologies().iter().map(run).collect()
 }
 
-/// Builds assignments to the `wanted` slots. A missing topology borrows the version and executors of an existing one.
+/// Builds assignments to the `wanted` slots. For a topology that does not exist, uses the version and executors of one
+/// that does.
 fn goals(log: &Log, wanted: &BTreeMap<usize, BTreeSet<u16>>) -> BTreeMap<TopologyName, squall_control::Assignment> {
     let goal = |(of, numbers): (&usize, &BTreeSet<u16>)| {
         let slots: Vec<_> = numbers.iter().map(|it| slot(WORKERS[usize::from(*it / SLOTS)], *it % SLOTS)).collect();

@@ -157,7 +157,7 @@ fn now(log: &Log) -> Assignment {
     Assignment::clone(log.deployed("words").assignment().unwrap())
 }
 
-/// Returns the same placement as the successor of `parent`.
+/// Returns an assignment with the same placement, numbered as the successor of `parent`.
 fn as_step(it: &Assignment, parent: AssignmentVersion) -> Assignment {
     Assignment { version: parent.next(), parent, ..it.clone() }
 }

@@ -44,7 +44,7 @@ pub struct Peer {
     pub address: Option<SocketAddr>,
     /// The identity in the client's certificate.
     pub identity: PeerIdentity,
-    /// The time at which its certificate expires. A connection can outlast it.
+    /// The time at which the client's certificate expires. The connection can stay open after that.
     pub expires_at: Option<UnixMillis>,
 }
 

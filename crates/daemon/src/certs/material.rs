@@ -288,7 +288,8 @@ fn verify(
     verifier.verify_client_cert(&chain[0], &chain[1..], now).map(drop)
 }
 
-/// Checks the extended key usage. Daemons both call and serve. A certificate without the extension may do either.
+/// Checks the extended key usage. A daemon needs both client and server authentication. A certificate without the
+/// extension is valid for both.
 fn check_usages(cert: &CertificateDer<'_>, identity: &Identity, path: &Path) -> Result<(), MaterialError> {
     let malformed = || MaterialError::Malformed { path: path.to_owned(), what: "certificate" };
     let (_, parsed) = X509Certificate::from_der(cert).map_err(|_| malformed())?;

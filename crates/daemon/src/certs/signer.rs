@@ -81,7 +81,8 @@ impl Signer {
         Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
     }
 
-    /// Returns the signed part of `draft` with this CA as its issuer, and its signature algorithm (RFC 5280, 4.1).
+    /// Returns the signed part of `draft` with this CA as its issuer, together with the signature algorithm (RFC 5280,
+    /// 4.1).
     fn with_issuer<'a>(&self, draft: &'a [u8]) -> Option<(Vec<u8>, &'a [u8])> {
         let (_, certificate) = Any::from_der(draft).ok()?;
         let (_, body) = Any::from_der(certificate.data).ok()?;

@@ -201,8 +201,8 @@ impl<C: Configured> Loading<C> {
         }
     }
 
-    /// Applies an environment variable. Ignores one that resembles no setting, because orchestrators set variables such
-    /// as `SQUALL_PORT` for a service named `squall`.
+    /// Applies an environment variable. Ignores a variable whose name is not close to any setting's, because
+    /// orchestrators set variables such as `SQUALL_PORT` for a service named `squall`.
     fn variable(&mut self, name: &str, value: &str) {
         let Some(rest) = name.strip_prefix(PREFIX) else { return };
         let origin = Origin::Variable(name.to_owned());

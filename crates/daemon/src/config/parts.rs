@@ -22,7 +22,7 @@ pub struct Tls {
     pub key: Option<PathBuf>,
     /// The cluster's CA certificate, in PEM.
     pub ca: Option<PathBuf>,
-    /// The number of days before a certificate expires from which health is amber.
+    /// Health turns amber this many days before a certificate expires.
     pub warn_days: u32,
 }
 

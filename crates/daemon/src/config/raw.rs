@@ -4,8 +4,9 @@ use std::fmt;
 
 use toml::de::DeValue;
 
-/// The maximum number of characters and list items shown in an error message.
+/// The maximum number of characters shown in an error message.
 const MAX_SHOWN_CHARS: usize = 60;
+/// The maximum number of list items shown in an error message.
 const MAX_SHOWN_ITEMS: usize = 8;
 
 /// A value before it is parsed as a setting's type.

@@ -81,7 +81,7 @@ impl SettingValue for bool {
     }
 }
 
-/// Zero is rejected, because no setting of this type has a use for it.
+/// Rejects zero, which is not a useful value for any setting of this type.
 impl SettingValue for u32 {
     const KIND: &'static str = "an integer from 1 to 4294967295";
 

@@ -19,7 +19,8 @@ pub(super) fn negotiate(accept: Option<&str>, open_metrics: String) -> (&'static
     }
 }
 
-/// The Prometheus format names a family like its samples, and has no `info` type, units or end marker.
+/// Converts OpenMetrics text to the Prometheus text format, in which a family has the same name as its samples, and
+/// there are no `info` types, units or end marker.
 fn to_prometheus(open_metrics: &str) -> String {
     let types: HashMap<_, _> =
         open_metrics.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' ')).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Counts the holds on one connection. Each request to the application has it as an extension.
+/// Counts the [`Hold`]s on one connection. It is added to the extensions of each request to the application.
 #[derive(Clone, Debug, Default)]
 pub struct Holds(watch::Sender<usize>);
 
@@ -13,7 +13,8 @@ pub struct Holds(watch::Sender<usize>);
 pub struct Hold(Holds);
 
 impl Holds {
-    /// Holds the connection. Call this only for an authenticated client, and bound the number of long holds.
+    /// Keeps the connection open until the returned guard is dropped. Call this only for an authenticated client, and
+    /// limit the number of long-lived guards.
     pub fn hold(&self) -> Hold {
         self.0.send_modify(|count| *count += 1);
         Hold(self.clone())

@@ -35,7 +35,7 @@ const WORDS: [&str; 15] = [
     "dsn",
 ];
 
-/// The word `key` makes a name secret unless it comes first, or after one of these words.
+/// A name that contains the word `key` is secret, unless `key` is its first word or follows one of these words.
 const PUBLIC_KEYS: [&str; 9] =
     ["partition", "primary", "sort", "routing", "group", "message", "record", "public", "by"];
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{REDACTED, is_secret, map_words, text};
 
-/// The amount to remove from settings.
+/// The level of redaction to apply to settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redaction {
     /// Removes every value except the definitions of views, and keeps the names.

@@ -30,7 +30,7 @@ struct Running {
 }
 
 impl Spout for Generated {
-    /// [`squall::Replay`] assigns the IDs.
+    /// The spout has no IDs of its own, because [`squall::Replay`] assigns them.
     type Id = ();
 
     fn declare(&self, streams: &mut Declarer) {

@@ -68,7 +68,7 @@ pub fn live_options(url: &str) -> BlueskyOptions {
     options
 }
 
-/// Returns the watermark that closes the window that ends at `end`, and no later one.
+/// Returns the watermark that closes the window ending at `end`, but no later window.
 fn last_watermark(end: Timestamp) -> Timestamp {
     end + Duration::from_micros(1)
 }

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use squall::{Str, Timestamp, Value};
 use squall_formats::{DecodeOptions, Field, FieldType, Fields, Format, Pushdown, TimeUnit};
 
-/// The first path that a record has wins. Jetstream's own time is used, because clients can set `createdAt` freely.
+/// The paths at which a post's time may be found. The first one that a record has is used. Jetstream's own time is
+/// preferred, because clients can set `createdAt` freely.
 const TIME_PATHS: [&str; 4] = ["created_at", "tweet.created_at", "time_us", "payload.time"];
-/// Twitter truncates `text` in long tweets and retweets, so the full forms come first.
+/// The paths at which a post's text may be found. The full forms come first, because Twitter truncates `text` in long
+/// tweets and retweets.
 const TEXT_PATHS: [&str; 11] = [
     "retweeted_status.extended_tweet.full_text",
     "retweeted_status.full_text",
@@ -68,7 +70,8 @@ impl Post {
     }
 }
 
-/// Replaces HTML tags with spaces. Mastodon puts `span` tags inside hashtags and URLs, so those are only removed.
+/// Replaces HTML tags with spaces. `span` tags are removed without a space, because Mastodon puts them inside hashtags
+/// and URLs.
 fn strip_tags(html: &str) -> String {
     let (mut text, mut rest) = (String::with_capacity(html.len()), html);
     while let Some((before, tag)) = rest.split_once('<')

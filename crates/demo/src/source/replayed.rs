@@ -25,10 +25,11 @@ pub const NEXT_POST: &str = "next_post";
 
 /// The number of bad lines that are shown. The others are only counted.
 const SHOWN: u64 = 5;
-/// A post further ahead of the clock is a bad line. It would otherwise close the windows of all posts after it.
+/// A post that is further ahead of the clock than this counts as a bad line. It would otherwise close the windows of
+/// all later posts.
 const MAX_FUTURE: Duration = Duration::from_secs(3_600);
-/// The maximum number of windows that may end within [`MAX_WAIT`]. One watermark closes them all at once, so this limit
-/// bounds memory.
+/// The maximum number of windows that may end within [`MAX_WAIT`]. One watermark closes all of them at once, so this
+/// limit bounds memory.
 const MAX_WINDOWS: u32 = 100_000;
 
 /// Returns the settings for a [`Replayed`] source.
@@ -74,8 +75,9 @@ pub struct Replayed<S: Source> {
     /// The name of the inner source's split.
     name: String,
     split: Option<(SplitHandle, Position<S::Position>)>,
-    /// The inner source's position and the bad lines up to the end of `queue`.
+    /// The inner source's position after the last post in `queue`.
     read: Option<S::Position>,
+    /// The bad lines up to the end of `queue`.
     bad: BadLines,
     /// The number of posts that are still to be dropped, because they were emitted before a restore.
     repeated: u64,
@@ -85,7 +87,8 @@ pub struct Replayed<S: Source> {
     /// The clock when the first post was emitted, and that post's time.
     start: Option<(Timestamp, Timestamp)>,
     newest: Option<Timestamp>,
-    /// A time on the clock, and the longest span by which event time may advance through windows until then.
+    /// Limits how fast windows close: a time on the clock, and the span of event time that may still pass through
+    /// windows until then.
     allowance: (Timestamp, Duration),
 }
 

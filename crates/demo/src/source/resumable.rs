@@ -17,9 +17,9 @@ use crate::wave;
 
 /// The most posts in one batch.
 const MAX_BATCH: usize = 1_024;
-/// The maximum batch size and the wait between polls while the rate follows a wave. Small batches keep the lag up to
-/// date under back-pressure.
+/// The maximum batch size while the rate follows a wave. Small batches keep the lag up to date under back-pressure.
 const WAVE_BATCH: u64 = 32;
+/// The wait between polls while the rate follows a wave.
 const WAVE_WAIT: Duration = Duration::from_millis(10);
 
 /// Returns the settings for a [`Resumable`] source.
@@ -31,7 +31,7 @@ pub fn source_settings() -> SourceSettings {
 /// The progress of one stream of posts.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Position {
-    /// The time of the first poll. The rate and the end count from it, also after a recovery.
+    /// The time of the first poll. The rate and the time limit are measured from it, even after a recovery.
     start_us: Option<i64>,
     /// The newest event time. It never decreases, even on a machine whose clock is behind.
     newest_us: i64,

@@ -16,16 +16,17 @@
 
 /// The smallest limit: one root in progress and one queued behind it.
 const MIN_LIMIT: usize = 2;
-/// The initial limit of one task, and of all tasks of a spout together.
+/// The initial limit for one task. [`INITIAL_PER_SPOUT`] caps the sum over all tasks of a spout.
 const INITIAL_PER_TASK: usize = 16;
 const INITIAL_PER_SPOUT: usize = 64;
-/// The usual time without a completion before a probe, and the factor by which a probe raises the limit.
+/// The usual time without a completion before a probe.
 const PROBE_NS: u64 = 100_000_000;
+/// The factor by which a probe raises the limit.
 const PROBE_FACTOR: usize = 2;
 /// This many simultaneous completions indicate a flushed batch rather than a slow bolt.
 const BURST: usize = 8;
 
-/// The completion of the roots that were pending at `start_ns`.
+/// A measurement of how fast the roots that were pending at `start_ns` complete.
 #[derive(Clone, Copy, Debug)]
 struct Round {
     start_ns: u64,
@@ -53,7 +54,8 @@ struct Cut {
     latency_ns: u64,
 }
 
-/// Evidence of a moving backlog: roots emitted from `from_ns` on do not time out before `until_ns`.
+/// A postponement of timeouts while a backlog is being worked off: roots emitted from `from_ns` on do not time out
+/// before `until_ns`.
 #[derive(Clone, Copy, Debug, Default)]
 struct Deferral {
     from_ns: u64,
@@ -76,13 +78,15 @@ pub struct Admission {
     completed_ns: u64,
     /// The interval between the last two completions, unless they came as a burst.
     gap_ns: u64,
-    /// The last emit, completion or probe.
+    /// The time of the last emit, completion or probe.
     active_ns: u64,
     demand: bool,
-    /// The current and the previous deferral. They overlap, so that a fast queue cannot displace a slow one's.
+    /// The current and the previous deferral. Both apply, so that the deferral for a fast queue cannot replace that for
+    /// a slow one.
     deferrals: [Deferral; 2],
-    /// The number of roots that timed out and may still be queued, and the time at which the last of them was emitted.
+    /// The number of roots that timed out and may still be queued.
     expired: u64,
+    /// The emit time of the last root that timed out.
     expired_emitted_ns: u64,
 }
 
@@ -133,7 +137,7 @@ impl Admission {
         self.round.completed += usize::from(emitted_ns <= self.round.start_ns);
     }
 
-    /// Records that a root timed out. If nothing completes either, the limit starts small again.
+    /// Records that a root timed out. If no roots are completing either, the limit returns to a small value.
     pub fn timed_out(&mut self, emitted_ns: u64, now_ns: u64) {
         self.expired += 1;
         self.expired_emitted_ns = emitted_ns;
@@ -143,7 +147,7 @@ impl Admission {
         }
     }
 
-    /// Records that a root was lost, which says nothing about the speed of the bolts.
+    /// Records that a root was lost. Losses do not affect the estimate of the bolts' speed.
     pub fn lost(&mut self, emitted_ns: u64) {
         self.round.roots = self.round.roots.saturating_sub(usize::from(emitted_ns <= self.round.start_ns));
     }
@@ -259,7 +263,8 @@ impl Admission {
     }
 }
 
-/// The target latency: 5 s at the default timeout, so that pending roots finish within a migration or a drain.
+/// Returns the target latency: a sixth of the message timeout. At the default timeout that is 5 s, so that pending
+/// roots finish within a migration or a drain.
 const fn default_target(timeout_ns: u64) -> u64 {
     timeout_ns / 6
 }

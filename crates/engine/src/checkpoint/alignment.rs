@@ -1,6 +1,7 @@
 //! Barrier alignment at the entrance of a queue.
 
-/// The senders whose barrier has entered a queue. The queue refuses their messages until all barriers have entered.
+/// The senders whose barrier has entered a queue. The queue refuses further messages from these senders until every
+/// sender's barrier has entered.
 ///
 /// The queue's receiver therefore sees every message from before the barrier ahead of any message from after it.
 #[derive(Clone, Debug, Default)]

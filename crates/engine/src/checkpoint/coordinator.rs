@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-/// The interval is at least this many times the pause, which keeps pauses under 5% of the time. The shorter of the last
-/// two pauses counts, so that a single stall does not delay the next checkpoint.
+/// The checkpoint interval is at least this many times as long as the pause that a checkpoint causes, which keeps
+/// pauses under 5% of the time. The shorter of the last two pauses is used, so that a single stall does not delay the
+/// next checkpoint.
 const PAUSE_FACTOR: u64 = 20;
 
 /// A report from a participant.
@@ -17,7 +18,7 @@ pub enum Event {
     Saved {
         /// The checkpoint's number.
         checkpoint: u64,
-        /// The longest time for which one of its lanes took no rows.
+        /// The longest time for which one of the participant's lanes took no rows.
         pause_ns: u64,
     },
     /// The participant's sinks have committed this checkpoint.
@@ -94,7 +95,7 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Creates a coordinator that continues after checkpoint `latest`, which is 0 for a new lineage.
+    /// Creates a coordinator that continues after checkpoint `latest`, which is 0 if there is no earlier checkpoint.
     pub fn new(participants: usize, latest: u64, interval_ns: u64) -> Self {
         Self {
             participants,

@@ -6,7 +6,7 @@ use squall_types::Timestamp;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BoltClock {
     watermark: Option<Timestamp>,
-    /// The floor that the senders reported last. `None` if none of them rewinds.
+    /// The floor that the senders reported last, or `None` if no sender can rewind its watermark.
     reported: Option<Timestamp>,
     floor: Option<Timestamp>,
     peak: Option<Timestamp>,
@@ -73,8 +73,8 @@ impl BoltClock {
 
     /// Records whether the bolt is idle at the time `now`.
     ///
-    /// While the bolt is idle, other senders can advance its receivers' watermarks as far as the clock. When it becomes
-    /// active again, its peak therefore rises to `now`.
+    /// While the bolt is idle, other senders can advance its receivers' watermarks up to the current time. When it
+    /// becomes active again, its [peak](Self::peak) therefore rises to `now`.
     pub fn set_idle(&mut self, is_idle: bool, now: Timestamp) {
         if std::mem::replace(&mut self.is_idle, is_idle) && !is_idle && self.reported.is_some() {
             self.peak = self.peak.max(Some(now));

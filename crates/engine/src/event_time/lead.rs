@@ -1,6 +1,7 @@
 //! Decides when a split must wait for the window or join that it feeds.
 //!
-//! The bolt's watermark is that of its slowest input in any slot, so sources need no other messages to stay together.
+//! The bolt's watermark is the lowest of its inputs in all slots. Sources can therefore stay in step by watching that
+//! watermark, without messages of their own.
 
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use squall_types::Timestamp;
 const FREE_RECORDS: u64 = 2_048;
 /// A split may read at most this many bytes beyond the bolt's watermark.
 const MAX_BYTES: u64 = 64 << 20;
-/// Smaller batches share an entry.
+/// Batches with fewer records than this share one entry.
 const ENTRY_RECORDS: u64 = 256;
 const MAX_ENTRIES: usize = 4_096;
 /// The period over which a bolt's pace is measured.
@@ -19,7 +20,7 @@ const PERIOD_NS: u64 = 2_000_000_000;
 /// The rows that a split has read beyond a bolt's watermark.
 #[derive(Debug, Default)]
 pub struct Lead {
-    /// The split's watermark after a batch, and the totals before it.
+    /// One entry per batch: the split's watermark after the batch, and the totals read before it.
     entries: VecDeque<(Timestamp, u64, u64)>,
     records: u64,
     bytes: u64,
@@ -47,10 +48,10 @@ impl Lead {
     }
 }
 
-/// Measures whether a bolt's watermark is catching up.
+/// Measures whether a bolt's watermark is catching up with the clock.
 ///
-/// Splits wait only for a bolt that is catching up. Waiting for any other would pass its delay on to other sources, and
-/// could deadlock if the bolt itself waits for a split that is idle, unreachable or behind a barrier.
+/// Splits wait only for a bolt that is catching up. Waiting for a stalled bolt would spread its delay to other sources.
+/// It could also deadlock, if the bolt is itself waiting for a split that is idle, unreachable or behind a barrier.
 #[derive(Debug, Default)]
 pub struct Pace {
     /// The start of the current period, and the watermark then.
@@ -59,7 +60,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Returns `true` unless the watermark gained less than a fifth on the clock in the last period.
+    /// Returns `true` if, in the last period, the watermark advanced at least a fifth faster than the clock.
     pub fn is_catching_up(&mut self, watermark: Timestamp, now_ns: u64) -> bool {
         let (since_ns, before) = *self.since.get_or_insert((now_ns, watermark));
         let elapsed_ns = now_ns - since_ns;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use squall_types::Timestamp;
 
-/// A jump takes effect once this many rows, including the first, have made it.
+/// A jump in event time takes effect once this many rows, including the first, have confirmed it.
 const CONFIRMATIONS: usize = 3;
 
-/// The newest event time of a split, without the rows that are far ahead of their neighbours.
+/// The newest event time of a split, ignoring rows that are far ahead of their neighbours.
 ///
-/// A row *jumps* if it is more than `max_delay` ahead, so that it would make the rows before it late. Each later row
-/// that is on time and does not jump, or jumps less far, cancels one jump.
+/// A row *jumps* if it is more than `max_delay` ahead, so that it would make the rows before it late. A jump counts
+/// only once later rows confirm it. Each later row that is on time, and does not jump or jumps less far, cancels one
+/// unconfirmed jump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SplitClock {
     high: Timestamp,
@@ -43,7 +44,7 @@ impl SplitClock {
         self.jumps().last().map_or(self.high, |last| self.high.max(*last))
     }
 
-    /// Records a row's time without confirmation.
+    /// Records a row's time at once, without waiting for other rows to confirm it.
     #[inline]
     pub fn raise(&mut self, at: Timestamp) {
         self.high = self.high.max(at);

@@ -9,20 +9,20 @@ use squall_types::Timestamp;
 
 use super::SplitClock;
 
-/// One update adds at most this much to a split's quiet time. Longer gaps come from back-pressure or a pause, and say
-/// nothing about the split.
+/// The most that one update adds to a split's quiet time. A longer gap between updates is caused by back-pressure or a
+/// pause, and does not mean that the split is quiet.
 const MAX_QUIET_STEP_NS: u64 = 250_000_000;
 /// A split is ahead if it leads the slowest by this much event time, or by `max_delay` if that is longer.
 const MAX_DRIFT: Duration = Duration::from_secs(60);
-/// A split is paused if the slowest takes this long to catch up with it. Old data can span hours between two updates,
-/// so without this allowance, splits that advance together would take turns.
+/// A split is paused if the slowest split takes this long to catch up with it. In old data, event time can advance by
+/// hours between two updates. Without this allowance, splits that advance together would keep pausing each other.
 const MAX_LEAD_NS: u64 = 500_000_000;
 /// A split that has delivered nothing for this long no longer causes others to pause.
 const STALE_NS: u64 = 2_000_000_000;
 /// The task's watermark follows an unconfirmed jump once its split has been caught up for this long.
 const UNCONFIRMED_NS: u64 = 1_000_000_000;
 /// After a rewind, the watermark stands still for this long. The rewind can reach a bolt by several paths, and a later
-/// watermark on the fastest must not overtake it on the others.
+/// watermark on the fastest path must not arrive before the rewind has arrived on the others.
 const SETTLE_NS: u64 = 500_000_000;
 /// The share of a split's records that are behind is measured over about this many records.
 const RECENT_RECORDS: usize = 2_000;
@@ -49,14 +49,14 @@ pub struct Rules {
     pub idle_after: Duration,
     /// Whether the watermark follows the clock while all splits are idle.
     pub advance_when_idle: bool,
-    /// Whether the watermark goes back for a split that it has passed.
+    /// Whether the task's watermark is rewound when a split that it has passed delivers records again.
     pub rewinds: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct SplitTime {
     clock: SplitClock,
-    /// The number of recent records, and of those that were behind the split's watermark.
+    /// The number of recent records, and how many of them were behind the split's watermark.
     recent: (usize, usize),
     status: Status,
     /// After a rewind, the event time that caps the watermark, and the nanoseconds left until the cap is lifted.
@@ -83,7 +83,7 @@ pub struct Tracker {
     pub floor: Timestamp,
     /// Whether receivers may be ahead of `watermark`, because the task has been idle or has just started.
     may_be_passed: bool,
-    /// Whether no split holds the watermark.
+    /// Whether the task is idle, because no split holds back its watermark.
     pub idle: bool,
     /// Whether the last update found all splits quiet.
     all_quiet: bool,
@@ -128,7 +128,7 @@ impl Tracker {
         self.splits[split].clock
     }
 
-    /// Returns the watermark that a split's own rows support.
+    /// Returns the watermark of a split, computed only from its own rows.
     pub fn split_watermark(&self, split: usize) -> Timestamp {
         self.splits[split].clock.high() - self.rules.map_or(Duration::ZERO, |rules| rules.max_delay)
     }

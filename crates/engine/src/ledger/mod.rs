@@ -37,7 +37,7 @@ use stragglers::{NEVER, Stragglers};
 
 pub use settled::{FailureKind, LedgerStats, Outcome, Settled};
 
-/// How far a root may fall behind before its sequence number is needed again.
+/// The number of later roots after which a pending root times out, because its sequence number will soon be reused.
 const MAX_AGE: u64 = (1 << 36) - (1 << 33);
 /// Ages are checked once per this many roots, which is less than the margin that [`MAX_AGE`] leaves.
 const AGE_CHECK_MASK: u64 = (1 << 32) - 1;
@@ -187,8 +187,8 @@ impl<Id: Default> Ledger<Id> {
         gone
     }
 
-    /// Fails all pending roots as lost, and starts the task's next incarnation. Sequence numbers continue, which keeps
-    /// their distance from those of another process with the same incarnation.
+    /// Fails all pending roots as lost, and starts the task's next incarnation. Sequence numbers are not reset, so they
+    /// stay far from those of any other process that uses the same incarnation.
     pub fn restart(&mut self, on: &mut impl FnMut(Settled<Id>)) {
         self.lose_all(on);
         self.config.incarnation = self.config.incarnation.next();

@@ -38,6 +38,8 @@ impl<Id: Default> Entry<Id> {
     }
 }
 
+/// A ring buffer of pending roots.
+///
 /// Invariants: the oldest slot is never vacant, `pending` counts the occupied slots, slots outside `oldest..next` are
 /// vacant, and the number of slots is zero or a power of two.
 #[derive(Debug)]
@@ -163,7 +165,8 @@ impl<Id: Default> Ring<Id> {
         entry
     }
 
-    /// Doubles the ring. It is full, so each entry either stays or moves by the old length.
+    /// Doubles the ring's capacity. The ring is full when this is called, so each entry either keeps its index or moves
+    /// up by the old length.
     #[cold]
     #[inline(never)]
     fn grow(&mut self) {

@@ -21,8 +21,10 @@ struct Straggler<Id> {
     deadline_ns: u64,
 }
 
-/// Invariant: every root's deadline is in the heap, and the top belongs to a pending root. Other entries are stale, and
-/// number at most the roots plus a constant.
+/// The side table: pending roots by sequence number, and a heap of their deadlines.
+///
+/// Invariant: every root's deadline is in the heap, and the top entry belongs to a pending root. The remaining entries
+/// are stale, and there are at most as many of them as roots, plus a constant.
 #[derive(Debug)]
 pub(super) struct Stragglers<Id> {
     roots: HashMap<u64, Straggler<Id>, FixedState>,

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use super::ReplayId;
 
-/// Suspects go out in groups that double after this long without a loss, so that a bolt that batches still finishes.
+/// After this long without a loss, suspects are replayed in groups that double in size. This lets a bolt that waits for
+/// a full batch finish.
 const WIDEN_NS: u64 = 5_000_000_000;
 
 /// The suspects and the schedule for replaying them.
@@ -17,7 +18,7 @@ pub(super) struct Isolation {
     waiting: BTreeSet<ReplayId>,
     /// The suspects of the current group that are in flight.
     in_flight: BTreeSet<ReplayId>,
-    /// The number of suspects sent in the current group, and the most it may have.
+    /// The number of suspects sent in the current group. `width` is the group's maximum size.
     sent: usize,
     width: usize,
     resume_ns: u64,

@@ -202,7 +202,8 @@ fn write_slice(to: &mut Vec<u8>, bytes: &[u8]) {
     to.extend(bytes);
 }
 
-/// The unread rest of a body. Reading past its end means that the writer was faulty, since the checksum matched.
+/// A cursor over the unread part of a snapshot's body. The checksum has already matched, so reading past the end means
+/// that the writer was faulty.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {

@@ -17,8 +17,8 @@ pub(super) enum Encoding {
     Postcard = 0,
     /// MessagePack with field names.
     MessagePack = 1,
-    /// MessagePack with human-readable forms. Serde expects those for an address or UUID inside a flattened or tagged
-    /// type.
+    /// MessagePack with human-readable forms, such as text for an IP address or a UUID. Serde expects these forms
+    /// inside a flattened or tagged type.
     ReadableMessagePack = 2,
 }
 
@@ -97,7 +97,7 @@ struct UnorderedSum(u64);
 
 impl Write for UnorderedSum {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // The fifth power keeps different bytes with the same sum apart.
+        // Raising to the fifth power keeps different bytes with the same sum from colliding.
         self.0 = bytes.iter().map(|byte| (u64::from(*byte) + 1).pow(5)).fold(self.0, u64::wrapping_add);
         Ok(bytes.len())
     }

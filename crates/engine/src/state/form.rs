@@ -11,8 +11,10 @@ pub fn entry<K: StateKey, V: StateValue>() -> Entry {
     Entry { key: form::<K>(), value: form::<V>() }
 }
 
-/// Describes a type's shape. Field names count, because swapped fields decode without an error. Type names and enum
-/// variants do not, since enums may grow. The shape is unknown if the type rejects zeros or empty text.
+/// Describes a type's serialized shape.
+///
+/// The description includes field names, because swapped fields would decode without an error. It omits type names and
+/// enum variants, so that enums can gain variants. The shape is unknown if the type rejects zeros or empty text.
 fn form<T: DeserializeOwned>() -> Form {
     let mut tracer = Tracer::new(TracerConfig::default());
     let Ok((format, _)) = tracer.trace_type_once::<T>(&Samples::new()) else { return Form::UNKNOWN };

@@ -148,8 +148,8 @@ impl<K: StateKey, V: StateValue> Table<K, V> {
 
     /// Encodes a group with the first encoding that reads it back unchanged.
     ///
-    /// Some types change on purpose when they are read, for example through `skip_deserializing`. They get the last
-    /// encoding that can read them at all.
+    /// Some types deliberately change when they are read, for example through `skip_deserializing`. For those, uses the
+    /// last encoding that can read them at all.
     fn write(&self, group: KeyGroup) -> Result<RawGroup, encoding::Error> {
         let entries = || self.existing(group).into_iter().flat_map(GroupMap::iter);
         if self.primitive

@@ -390,7 +390,7 @@ mod tests {
                         prop_assert!(model.first().is_none_or(|(at, _)| *at > time));
                     }
                     6 => {
-                        // A move that restores some groups before the timers are opened, and some after.
+                        // Simulate a move that restores some groups before the timers are opened, and some after.
                         let mut moved = StateStore::new(4, 2);
                         for number in 0..4 {
                             let bytes = store.snapshot(KeyGroup::new(number)).unwrap();

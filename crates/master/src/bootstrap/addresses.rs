@@ -7,7 +7,8 @@ use squall_types::cluster::{ClusterId, RaftId};
 
 use super::core::Identity;
 
-/// Returns the members that answered, but not at the address that `known` gives. `known` is `None` for non-members.
+/// Returns the members that answered at another address than the one that `known` returns for them. `known` returns
+/// `None` for masters that are not members.
 pub(super) fn moved<'a>(
     cluster: ClusterId,
     known: impl Fn(RaftId) -> Option<&'a str>,
@@ -24,7 +25,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the moves in cluster 7, whose members 1 and 2 are known at `a` and `b`.
+    /// Returns the address changes that are detected in cluster 7, whose members 1 and 2 are known at addresses `a` and
+    /// `b`.
     fn moves(answers: &[(&str, u64, u64)]) -> Vec<(u64, String)> {
         let answer = |(at, id, cluster): &(&str, u64, u64)| {
             let identity = Identity {

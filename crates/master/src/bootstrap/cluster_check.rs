@@ -68,7 +68,8 @@ fn other_addresses(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
     members.chain(dialled.map(str::to_owned)).chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
 }
 
-/// Finds a master in a later epoch of this cluster. A master that has no state yet knows no epoch, and finds none.
+/// Finds a master that is in a later epoch of this cluster. Finds none if this master has no state yet, because it then
+/// knows no epoch.
 fn newer_epoch(core: &Core, answers: &[(String, Identity)]) -> Option<(String, Epoch)> {
     let ours = {
         let state = core.read();

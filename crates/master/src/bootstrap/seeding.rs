@@ -1,4 +1,5 @@
-//! Sends the initial state to all founders. Every master that has it does so, since its creator may lose its disk.
+//! Sends the cluster's initial state (the seed) to all founders. Every master that has the seed sends it, because the
+//! master that created it may lose its disk.
 
 use squall_control::State;
 use squall_proto::internal::{SeedRequest, formation_client::FormationClient};

@@ -180,7 +180,8 @@ struct Node {
 /// One action of a master, with the messages that are delivered.
 #[derive(Clone, Debug)]
 enum Step {
-    /// The master polls all others and acts on the result. Each bit delivers one response or one seed.
+    /// The master polls all others and acts on the result. Each bit of the value decides whether one response or seed
+    /// is delivered.
     Round { node: usize, answers: u8, seeds: u8 },
     /// The master's process restarts.
     Restart { node: usize },

@@ -139,8 +139,8 @@ impl MasterConfig {
 
     /// Returns `true` if `name` may be the default name that this master had at an earlier address.
     ///
-    /// That is not the case if the address is still in the list of masters, because the data directory is then a copy
-    /// of another master's.
+    /// Returns `false` if that address is still in the list of masters, because the data directory is then a copy of
+    /// another master's.
     pub(crate) fn was_named(&self, name: &MasterName) -> bool {
         let is_listed = self.masters.iter().any(|listed| name_of(listed, PORT) == name.as_str());
         self.name.is_none() && !self.masters.is_empty() && !is_listed

@@ -41,9 +41,10 @@ fn can_cause(cause: Code, effect: Code) -> bool {
     }
 }
 
-/// Sorts issues by severity, and puts each one's consequences behind it. A cause is as severe as its worst consequence.
+/// Sorts issues by severity, and lists each issue's consequences directly after it. A cause counts as being as severe
+/// as its worst consequence.
 ///
-/// With `state`, a lost worker also explains the silence of its slots.
+/// If `state` is given, a lost worker also counts as the cause of its slots' silence.
 pub(crate) fn order(state: Option<&State>, concerns: Vec<v1::Concern>) -> Vec<v1::Concern> {
     let link = |it: &v1::Concern| CHAIN.iter().position(|code| it.code.parse() == Ok(*code));
     let links: Vec<_> = concerns.iter().map(|it| topology_of(it).zip(link(it))).collect();

@@ -10,11 +10,12 @@ use super::components::printable;
 use crate::health::issues::{amber, red};
 use crate::soft_state::View;
 
-/// A checkpoint is overdue.
+/// The error code for an overdue checkpoint.
 pub(super) const LATE: Code = Code::new(2903);
-/// The topology has rolled back and has committed nothing since, or keeps failing between commits.
+/// The error code for a topology that has rolled back and has committed nothing since, or keeps failing between
+/// commits.
 pub(super) const ROLLED_BACK: Code = Code::new(2902);
-/// The next generation cannot start.
+/// The error code for a topology whose next generation cannot start.
 pub(super) const WAITING: Code = Code::new(2921);
 
 /// The times after which a wait for the next generation turns amber, and then red.

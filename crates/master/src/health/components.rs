@@ -106,9 +106,11 @@ impl Sender<'_> {
         format!("task {} of spout {} in slot {}", self.time.task, self.name, self.slot)
     }
 
-    /// Returns `true` if this task keeps advancing although `holder` stopped at least `timeout_ms` earlier.
+    /// Returns `true` if this task's watermark keeps advancing although that of `holder` stopped at least `timeout_ms`
+    /// earlier.
     ///
-    /// Two advances are required, so that spouts which all send watermarks rarely do not look stalled in between.
+    /// The watermark must have advanced twice. Otherwise, spouts that rarely send watermarks would look stalled between
+    /// two of them.
     fn overtakes(&self, holder: &Self, timeout_ms: u64) -> bool {
         self.watermark > holder.watermark
             && self.time.unchanged_ms < ADVANCING_MS
@@ -120,7 +122,7 @@ impl Sender<'_> {
 struct Hold<'a> {
     bolt: &'a str,
     holder: Sender<'a>,
-    /// A task that advances while the holder is stalled.
+    /// A task whose watermark advances while the holding task's watermark is stalled.
     overtaken_by: Option<Sender<'a>>,
 }
 
@@ -143,7 +145,7 @@ impl Hold<'_> {
     }
 }
 
-/// Finds the tasks that hold the bolts' watermarks. Bolts without event time upstream have none.
+/// Finds the spout tasks that hold back the bolts' watermarks. Skips bolts whose inputs have no event time.
 fn holds<'a>(topology: &'a Checked, reports: &[&'a ComponentReport]) -> Vec<Hold<'a>> {
     let senders = senders(topology, reports);
     let mut holds: BTreeMap<u32, Hold<'a>> = BTreeMap::new();
@@ -179,7 +181,7 @@ fn senders<'a>(topology: &'a Checked, reports: &[&'a ComponentReport]) -> Vec<Se
     senders
 }
 
-/// Returns each distinct set of spouts whose watermarks meet, with the first bolt at which they do.
+/// Returns each distinct set of spouts that feed a bolt, with the first bolt that combines their watermarks.
 fn upstream_spouts(topology: &Checked) -> Vec<(usize, BTreeSet<usize>)> {
     let mut upstream = vec![BTreeSet::new(); topology.components().len()];
     let mut distinct: Vec<(usize, BTreeSet<usize>)> = Vec::new();

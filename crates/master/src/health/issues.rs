@@ -14,8 +14,8 @@ use crate::soft_state::Roots;
 /// Time for which a state loss or failed upgrade is reported.
 const LOST: Duration = Duration::from_secs(10 * 60);
 
-/// Returns the revision of the last event that is too old to report. An event with a timestamp from a fast clock
-/// expires together with the clock rewind that followed it.
+/// Returns the revision of the last event that is too old to report. An event whose timestamp came from a fast clock
+/// expires when the clock rewind that followed it does.
 fn last_expired(state: &State, now: UnixMillis) -> Revision {
     let events = state.events_since(state.oldest_event()).into_iter().flatten();
     events.filter(|event| event.at.plus(LOST) < now).last().map_or(Revision::ZERO, |event| event.revision)

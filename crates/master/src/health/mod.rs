@@ -115,7 +115,8 @@ impl ClusterSnapshot<'_> {
         self.state.slots().iter().filter_map(|(slot, name)| Some((slot, self.state.version_in(slot, name)?)))
     }
 
-    /// Counts running slots. After an election, those of a worker that has not reconnected count until its lease expires.
+    /// Counts running slots. After an election, the slots of a worker that has not reconnected count as running until
+    /// its lease expires.
     fn slots_running(&self) -> usize {
         let Some(view) = self.view else { return 0 };
         let unreported =

@@ -86,7 +86,8 @@ fn rejecting(deployed: &Deployed, progress: &VersionProgress) -> Option<v1::Conc
     })
 }
 
-/// Describes the last bolt that takes none of its queued rows, in a version that has no acks to show a stall.
+/// Describes the furthest downstream bolt that takes none of its queued rows. This detects a stall in a topology
+/// without acks.
 fn stuck(version: &Deployed, progress: &VersionProgress) -> Option<String> {
     let checked = Some(version.shape().checked()).filter(|_| ack_deadline(version).is_none())?;
     let deadline = checked.topology().message_timeout.max(MIN_PENDING);

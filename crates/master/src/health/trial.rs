@@ -66,7 +66,8 @@ pub(super) fn may_reject_more(state: &State, view: &View, topology: &Deployed) -
     view.progress_of(topology).is_none_or(|after| before.is_some_and(|before| rejects_more(before, after)))
 }
 
-/// Returns `true` if a component rejects clearly more records than in the old version, or all that it has had so far.
+/// Returns `true` if a component rejects clearly more records than it did in the old version, or has rejected every
+/// record so far.
 fn rejects_more(before: &VersionProgress, after: &VersionProgress) -> bool {
     after.components.iter().any(|(name, it)| {
         let (Outcomes { finished, failed }, baseline) = (it.records.recent, baseline(before, name, RECORDS));
@@ -74,7 +75,8 @@ fn rejects_more(before: &VersionProgress, after: &VersionProgress) -> bool {
     })
 }
 
-/// Returns a component's failure rate in the old version. A new component is held to the old version's worst.
+/// Returns a component's failure rate in the old version. For a new component, returns the old version's highest
+/// failure rate.
 fn baseline(before: &VersionProgress, name: &str, measure: Measure) -> f64 {
     let rate = |it: &ComponentProgress| measure(it).recent.failure_rate().max(measure(it).latest.failure_rate());
     before.components.get(name).map_or_else(|| before.components.values().map(rate).fold(0.0, f64::max), rate)
@@ -131,7 +133,7 @@ mod tests {
     use super::*;
     use crate::testing::{History, running, slot, topology, worker};
 
-    /// Judges a version that has run for as many seconds as it has samples.
+    /// Returns the verdict on a version that has run for one second per sample.
     fn verdict<T>(old: &[T], new: &[T], replay: fn(&SlotId, &[T]) -> VersionProgress) -> Verdict {
         let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
         history.registers("w", 1, "w:7500");

@@ -13,9 +13,9 @@ use crate::api::fault::Fault;
 use crate::health::issues::red;
 use crate::soft_state::View;
 
-/// A kill would lose output.
+/// The error code for a kill that would lose output.
 const UNCOMMITTED: Code = Code::new(2923);
-/// A coordinator keeps the output of a removed sink.
+/// The error code for a topology whose coordinator keeps the output of a removed sink.
 const OUTPUT_KEPT: Code = Code::new(2948);
 
 /// The reason why a topology cannot commit the output in its checkpoints now.
@@ -91,9 +91,9 @@ pub(crate) fn kept_output(view: &View, topology: &Deployed) -> Option<String> {
     kept.find_map(|it| Some(it.cause.split_once(&owner)?.1.to_owned()))
 }
 
-/// Returns `true` if a killed topology must stay after its wait, because its last commit is not confirmed.
+/// Returns `true` if a killed topology must not be removed after its wait, because its last commit is not confirmed.
 ///
-/// A sink that waits for a lock reports no problem, so the lack of one is no confirmation.
+/// The absence of a reported problem does not confirm the commit: a sink that waits for a lock reports none.
 pub(crate) fn delays_removal(state: &State, view: &View, topology: &Deployed) -> bool {
     let has_stopped = |slot: &SlotId| {
         view.reported.of_version(slot, topology).is_some_and(|report| report.upgraded >= topology.revision())

@@ -69,7 +69,7 @@ fn agree(one: UnixMillis, other: UnixMillis) -> bool {
     distance(one, other) <= MAX_SKEW
 }
 
-/// Returns the median of `clocks`. Of two middle values, the one nearer to `cluster` wins.
+/// Returns the median of `clocks`. If there are two middle values, returns the one nearer to `cluster`.
 fn median(mut clocks: Vec<UnixMillis>, cluster: UnixMillis) -> UnixMillis {
     clocks.sort_unstable();
     let middle = [clocks.len().saturating_sub(1) / 2, clocks.len() / 2];

@@ -89,7 +89,7 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     (found == id).then_some(Response { id, name, address, level, waiting })
 }
 
-/// Returns the commands that a member's response calls for.
+/// Returns the commands to propose because of a member's response.
 fn commands(core: &Core, response: Response) -> Vec<(ProposalMeta, Command)> {
     let Response { id, name, address, level, waiting: PendingReports { denials, wanted, lost } } = response;
     let lost = (!lost.is_empty()).then(|| Command::LoseBlobs { master: id, ids: lost.into_iter().collect() });

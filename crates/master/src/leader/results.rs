@@ -13,7 +13,7 @@ use crate::core::Core;
 
 /// The time that slots have to send their views.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The size limit of a cell.
+/// The maximum size of a saved view, which must fit in a cell.
 const MAX_VIEW_BYTES: usize = 1 << 20;
 
 /// Fetches a topology's views, and returns them as cells together with the encoded report of `dropped` rows.

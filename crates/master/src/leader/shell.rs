@@ -31,7 +31,8 @@ use crate::soft_state::{AppliedRevisions, SlotMetrics, Stats, View};
 pub(super) const QUEUE: usize = 4_096;
 /// The most messages that are handled in one call of the state machine.
 const BATCH: usize = 256;
-/// A rejected daemon retries several times a second, so one that is silent for this long has been stopped.
+/// A rejected daemon is reported for this long after its last attempt. It retries several times a second, so a longer
+/// silence means that it has been stopped.
 const REJECTION_SHOWN_FOR: Duration = Duration::from_secs(5);
 
 /// The I/O of one leadership term.
@@ -131,7 +132,8 @@ impl Shell {
         self.step_with(|_| None);
     }
 
-    /// Like [`step`](Self::step), with a last event that is derived from the same state as the call sees.
+    /// Like [`step`](Self::step), but appends an event that is computed from the replicated state, under the same lock
+    /// as the step.
     fn step_with(&mut self, last: impl FnOnce(Context<'_>) -> Option<Event>) {
         let (core, stalls) = (self.core.clone(), self.leader.stalls());
         let events = std::mem::take(&mut self.events);

@@ -71,7 +71,7 @@ impl Streams {
         self.streams.contains_key(worker)
     }
 
-    /// Returns the workers whose handler was dropped, which then cannot report that their stream has closed.
+    /// Returns the workers whose stream handler was dropped. Such a handler cannot report that its stream has closed.
     pub fn closed(&self) -> Vec<WorkerName> {
         self.streams.iter().filter(|(_, it)| it.outbound.is_closed()).map(|(name, _)| name.clone()).collect()
     }
@@ -93,7 +93,8 @@ impl Streams {
         self.streams.values_mut().for_each(Stream::flush);
     }
 
-    /// Asks a worker to probe another. The request is dropped if the queue is full, and is then no evidence of anything.
+    /// Asks a worker to probe another. If the queue is full, the request is dropped, which does not count as a failed
+    /// probe.
     pub fn send_probe(&self, worker: &WorkerName, probe: v1::Probe) {
         if let Some(stream) = self.streams.get(worker) {
             let _ = stream.outbound.try_send(message(Kind::Probe(probe)));

@@ -6,12 +6,12 @@ use std::time::Duration;
 use squall_types::cluster::{Revision, WorkerName};
 use tokio::time::Instant;
 
-/// A worker's progress through the desired states sent to it.
+/// A worker's progress in applying the desired states that it was sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
     /// The latest revision that the worker has applied.
     pub revision: Revision,
-    /// The time for which a newer revision has been outstanding.
+    /// The time for which the worker has not applied a newer revision that it was sent.
     pub behind_for: Duration,
 }
 

@@ -25,7 +25,7 @@ struct Times {
     roots: Roots,
 }
 
-/// A spout's roots that have ended, and those of them that failed, timed out or were lost.
+/// The number of a spout's roots that have ended, and how many of those failed, timed out or were lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Roots {
     pub ended: u64,

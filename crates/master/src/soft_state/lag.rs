@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const PERIOD: Duration = Duration::from_secs(15);
 /// The lag is growing if each of this many periods has a higher minimum than the one before.
 const PERIODS: usize = 4;
-/// A lag that the source reads in this many seconds is noise.
+/// A lag is ignored if the source can read it within this many seconds.
 const NOISE_SECONDS: u64 = 5;
 
 /// The rise of a source's lag.
@@ -29,13 +29,13 @@ pub(super) struct LagHistory {
     rate: u64,
     /// The start of the current period, the records read before it, and its minimum so far.
     current: (Instant, u64, u64),
-    /// The number of acked rows, and the number of rows that were pending when it last rose.
+    /// The number of acked rows, and the number of rows that were pending when the acked count last rose.
     ///
     /// Pending rows normally pile up between two checkpoints. Only those that remain after a commit show that the
     /// topology is falling behind.
     committed: (u64, u64),
-    /// The unread input at the start of the current period. A source measures it only when it is polled, which
-    /// back-pressure can make rare, so a period lasts until the value has changed.
+    /// The unread input at the start of the current period. A source measures this only when it is polled, which is
+    /// rare under back-pressure. A period therefore lasts until the value has changed.
     unread: u64,
 }
 

@@ -21,13 +21,14 @@ pub(crate) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Reads the cumulative counts. Roots that were lost with a process say nothing about the code, and are left out.
+    /// Reads the cumulative counts. Leaves out roots that were lost with a process, because they do not indicate a
+    /// fault in the topology's code.
     const fn of(stats: &v1::ComponentStats) -> Self {
         let failed = stats.failed.saturating_add(stats.timed_out);
         Self { finished: if stats.is_spout { stats.acked.saturating_add(failed) } else { stats.executed }, failed }
     }
 
-    /// Reads the cumulative counts of input records, with those of the counter `bad` as failures.
+    /// Reads the cumulative counts of input records. The records that the counter `bad` counts are treated as failures.
     fn of_records(stats: &v1::ComponentStats, bad: &str) -> Self {
         let count = |name| stats.counters.get(name).copied().unwrap_or_default();
         Self { finished: if stats.is_spout { count("records") } else { stats.executed }, failed: count(bad) }
@@ -55,9 +56,9 @@ impl Outcomes {
 /// Outcomes over a long and a short period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Trend {
-    /// The outcomes of the last 30 seconds that had any.
+    /// The outcomes of the last 30 seconds in which any tuple finished.
     pub recent: Outcomes,
-    /// The outcomes of the last second that had any.
+    /// The outcomes of the last second in which any tuple finished.
     pub latest: Outcomes,
 }
 
@@ -93,7 +94,7 @@ impl Samples {
     }
 }
 
-/// A counter since the start of the running processes.
+/// A counter's total since the running processes started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub total: u64,
@@ -132,9 +133,10 @@ impl Tally {
 pub(crate) struct ComponentProgress {
     pub is_spout: bool,
     pub tuples: Trend,
-    /// Input records, with the rejected ones as failures. A rejected record's tuple succeeds.
+    /// The outcomes of input records, counting rejected records as failures. The tuple of a rejected record succeeds,
+    /// so tuple outcomes do not show these.
     pub records: Trend,
-    /// Input records, with the skipped ones as failures.
+    /// The outcomes of input records, counting skipped records as failures.
     pub skips: Trend,
     pub rejected: Count,
     pub skipped: Count,

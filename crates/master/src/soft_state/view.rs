@@ -80,7 +80,8 @@ impl View {
         self.tickets.contains_key(worker)
     }
 
-    /// Returns the number of workers that the load needs. Until that is measured, it is the number of live ones.
+    /// Returns the number of workers that the load needs. Until the load is measured, returns the number of live
+    /// workers.
     pub(crate) fn workers_wanted(&self, state: &State) -> u32 {
         if state.topologies().values().all(Deployed::is_finished) {
             return 1;
@@ -90,7 +91,7 @@ impl View {
         measured.unwrap_or_else(|| u32::try_from(self.alive().max(1)).unwrap_or(u32::MAX))
     }
 
-    /// Counts live workers. One that has not reconnected since an election counts until its lease expires.
+    /// Counts live workers. A worker that has not reconnected since an election counts as live until its lease expires.
     pub(crate) fn alive(&self) -> usize {
         use WorkerStatus::{Draining, Open, Quarantined, Unreported};
         let up = |seen: &&WorkerView| matches!(seen.status, Open | Quarantined | Draining | Unreported);

@@ -21,7 +21,7 @@ fn code(status: tonic::Status) -> Code {
     Failure::from_status(&status).unwrap_or_else(|| panic!("{status}")).code
 }
 
-/// Submits `words` to the worker `w1`, and writes its head.
+/// Submits `words` to the worker `w1`, and writes the cell that holds its checkpoint head.
 async fn start(master: &Master) -> Worker {
     let mut worker = Worker::attach(master, hello("w1")).await.unwrap();
     submit(master, "words", 1).await.unwrap();

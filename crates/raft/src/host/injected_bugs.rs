@@ -21,7 +21,8 @@ pub enum InjectedBug {
     LogCutPastFollower,
     /// Learners count towards the commit quorum.
     LearnerCounted,
-    /// A master that lost its disk rejoins under its old id. The code that assigns ids to disks injects this one.
+    /// A master that lost its disk rejoins under its old id. This bug is injected by the code that assigns ids to
+    /// disks.
     WipedDiskVotes,
 }
 

@@ -49,8 +49,8 @@ pub struct Retention {
     pub snapshot_every: u64,
     /// The number of entries retained before a snapshot, for followers that lag slightly.
     pub tail: u64,
-    /// The approximate memory limit of the log, in bytes. Growth by half of it triggers a snapshot, and compaction
-    /// retains at most half.
+    /// The approximate memory limit of the log, in bytes. A snapshot is taken when the log has grown by half of this
+    /// limit, and compaction retains at most half of it.
     pub bytes: usize,
 }
 
@@ -284,7 +284,7 @@ impl<M: StateMachine> Host<M> {
 
     /// Returns `true` if starting an election now would make the `raft` crate panic.
     ///
-    /// While a received snapshot is being written, it would look for compacted entries. A sole voter would win
+    /// While a received snapshot is being written, the crate would look for compacted entries. A sole voter would win
     /// immediately, which requires its whole log to be durable.
     fn must_not_campaign(&self) -> bool {
         let log = &self.raw.raft.raft_log;

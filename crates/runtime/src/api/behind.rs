@@ -1,4 +1,4 @@
-//! Lets a bolt that buffers rows pass on the state of their splits.
+//! Lets a bolt that buffers rows preserve the fact that a row was behind its split's watermark.
 
 use squall_types::Behind;
 

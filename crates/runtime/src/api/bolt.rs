@@ -36,7 +36,8 @@ pub trait Bolt: Send + 'static {
     /// An error fails the tuple. The runtime discards the call's output and reports the error.
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result;
 
-    /// Executes rows in sequence. As a provided method it is compiled per bolt type, so `execute` can be inlined.
+    /// Executes rows in sequence. Because this is a provided method, it is compiled for each bolt type, and `execute`
+    /// can be inlined.
     #[doc(hidden)]
     fn execute_rows(&mut self, rows: &mut crate::Work<'_>) {
         while let Some((tuple, out)) = rows.next_row() {
@@ -100,8 +101,8 @@ pub trait Bolt: Send + 'static {
         false
     }
 
-    /// Returns `true` if the bolt combines rows until [`flush`](Self::flush). When it is chained, one task per lane
-    /// then receives all rows between two flushes. Called once, after `prepare`.
+    /// Returns `true` if the bolt combines rows until [`flush`](Self::flush). If such a bolt is chained, one task per
+    /// lane receives all rows between two flushes. Called once, after `prepare`.
     fn buffers_rows(&self) -> bool {
         false
     }
@@ -112,11 +113,11 @@ pub trait Bolt: Send + 'static {
         false
     }
 
-    /// Moves restored in-memory state to new keys. After a restore, it is called for every key group of the component
+    /// Moves restored in-memory state to new keys. After a restore, this is called for every key group of the component
     /// that has in-memory tables, including the groups of other tasks.
     ///
-    /// `old` holds a copy of those tables, and the group. `group_of` returns a key's group if the key belongs to this
-    /// task.
+    /// `old` identifies the group and holds a copy of its tables. `group_of` returns a key's group if the key belongs
+    /// to this task.
     #[doc(hidden)]
     fn rekey(
         &mut self,

@@ -114,9 +114,10 @@ impl Collector<'_> {
         }
     }
 
-    /// Returns the tasks that get the last row that this call emitted on `stream`, except those of chained bolts.
+    /// Returns the tasks that receive the last row that this call emitted on `stream`, excluding chained bolts.
     ///
-    /// This routes the row at once, which is slow. From then on, the stream's shuffles no longer bypass a full receiver.
+    /// This routes the row immediately, which is slow. After the first such call, the stream's shuffle groupings no
+    /// longer redirect rows away from a full receiver.
     #[doc(hidden)]
     pub fn last_receivers(&mut self, stream: StreamHandle) -> Vec<TaskId> {
         self.outputs.pin_last(stream)
@@ -152,7 +153,8 @@ impl Collector<'_> {
     /// Defers the input tuple's ack until the returned token is acked. Dropping the token fails the tuple.
     ///
     /// Each call returns a new token, and all of them must be acked. A checkpoint waits for all tokens, and the task
-    /// receives no rows meanwhile, so with checkpoints ack them in `flush`, a tick, a timer or another thread.
+    /// receives no rows meanwhile. A bolt in a topology with checkpoints must therefore ack its tokens in `flush`, a
+    /// tick, a timer or another thread.
     pub fn keep(&mut self) -> Token {
         let mut anchors = Vec::new();
         let ids = &mut self.outputs.ids;
@@ -256,8 +258,8 @@ impl Collector<'_> {
 
     /// Returns the task's watermark. In `timer`, this is the watermark that made an event-time timer due.
     ///
-    /// It goes back only for a source with [`OnLate::Forward`](crate::OnLate::Forward), before a split that it has passed
-    /// delivers rows again.
+    /// The watermark can decrease only if a source uses [`OnLate::Forward`](crate::OnLate::Forward). It then does so
+    /// just before a split that it has already passed delivers rows again.
     #[inline]
     pub fn current_watermark(&self) -> Option<Timestamp> {
         self.event_clock()?.watermark()
@@ -268,8 +270,10 @@ impl Collector<'_> {
         self.run.times.get(usize::from(self.run.node))
     }
 
-    /// Returns the watermark by which to judge the input tuple. It is the task's, or the one that the tuple's split had
-    /// when the tuple was read behind it. Rows that a synchronous bolt emits inherit the latter.
+    /// Returns the watermark that decides whether the input tuple is late.
+    ///
+    /// If the tuple was behind its split's watermark when it was read, this is that watermark, and rows that a
+    /// synchronous bolt emits inherit it. Otherwise it is the task's watermark.
     #[inline]
     pub fn row_watermark(&self) -> Timestamp {
         self.current_watermark().max(self.run.behind.map(|behind| behind.watermark)).unwrap_or(Timestamp::MIN)
@@ -314,7 +318,7 @@ impl Collector<'_> {
 
     /// Sets the key group whose state and timers the rest of this call uses, for example in `flush`.
     ///
-    /// The group must be one that [`key_group`](Self::key_group) has returned to this task. State in any other group is
+    /// Pass only a group that [`key_group`](Self::key_group) has returned to this task. State in any other group is
     /// lost when the number of tasks changes.
     #[inline]
     pub fn set_key_group(&mut self, group: KeyGroup) {
@@ -346,7 +350,7 @@ impl Collector<'_> {
     }
 
     /// Returns `true` in the periodic [`flush`](super::Bolt::flush) of a busy task. The bolt may then keep its rows,
-    /// because another `flush` follows before the task waits, passes a watermark or a barrier, or moves.
+    /// because another `flush` always comes before the task goes idle, forwards a watermark or a barrier, or migrates.
     #[doc(hidden)]
     pub fn is_busy_flush(&self) -> bool {
         self.run.is_busy_flush
@@ -358,7 +362,8 @@ impl Collector<'_> {
         self.run.must_flush_again |= self.run.is_at_barrier;
     }
 
-    /// Asks for an additional checkpoint after `delay`, if the topology takes any. The caller limits its requests.
+    /// Requests an additional checkpoint after `delay`, if the topology takes checkpoints. The caller must avoid
+    /// requesting them too often.
     #[doc(hidden)]
     pub fn request_checkpoint(&self, delay: std::time::Duration) {
         self.run.request_checkpoint.iter().for_each(|request| request(delay));

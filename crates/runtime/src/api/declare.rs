@@ -6,13 +6,14 @@ use squall_types::{IntoRow, StreamId};
 
 use super::reject::{self, OnError, REJECTED};
 
-/// Returns the declaration of a table in the state store. `kind` keeps an update from opening it as another kind.
+/// Returns the declaration of a table in the state store. It includes `kind`, so that a later version cannot open the
+/// table as another kind.
 pub(super) fn stored_entry<V: StateValue>(kind: &str) -> Entry {
     Entry { key: Form::new(kind), ..state::entry::<(), V>() }
 }
 
-/// The labels of the kinds of tables in the state store. Messages show them as a table's key type, and masters
-/// recognize stored tables by the first word.
+/// The label of a value table in the state store. Each kind of table has such a label. Error messages show it as the
+/// table's key type, and masters recognize stored tables by its first word.
 pub(super) const VALUES: &str = "stored key";
 pub(super) const MAPS: &str = "stored key and sort key";
 pub(super) const TIMERS: &str = "stored timer";

@@ -1,4 +1,5 @@
-//! Late rows: their stream, their counter, and the health issue for those that reach no reader.
+//! Handles late rows: the stream that carries them, their counter, and the health issue that is raised if nothing reads
+//! that stream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,11 @@ use crate::metrics::{Counter, Gauge, UserMetrics};
 
 /// The name of the stream that carries a component's late rows.
 ///
-/// A source's has the fields of its default stream. A bolt's has those of [`rejected_columns`](super::rejected_columns).
+/// For a source, the stream has the same fields as its default stream. For a bolt, it has the fields of
+/// [`rejected_columns`](super::rejected_columns).
 pub const LATE: &str = "late";
-/// The setting that makes a component `"report"` its late rows even if they have a reader, or `"fail"` on the first.
+/// The setting that controls what a component does with late rows. `"report"` raises a health issue even if the late
+/// stream has a subscriber, and `"fail"` fails on the first late row.
 pub const LATE_SETTING: &str = "squall.on_late";
 
 /// The share of late rows is computed over about this many recent rows.
@@ -39,19 +42,24 @@ pub(crate) struct LateTally {
     task: TaskId,
     live: Arc<Live>,
     count: Counter,
-    /// In milliseconds: the greatest distance behind the watermark, and behind the newest row of a split.
+    /// The greatest distance of a row behind the watermark, in milliseconds.
     lateness: Gauge,
+    /// The greatest distance of a row behind the newest row of its split, in milliseconds.
     needed_delay: Gauge,
     health: HealthReporter,
-    /// Recent rows: all, those behind their split's watermark, and those that were dropped.
+    /// The number of recent rows.
     pub rows: u64,
+    /// The number of recent rows that were behind their split's watermark.
     pub behind: u64,
+    /// The number of recent rows that were dropped.
     dropped: u64,
     /// The severity of the drops since the last report.
     unreported: Option<Severity>,
 }
 
 impl LateTally {
+    /// Creates the tally of one task.
+    ///
     /// # Errors
     /// Fails if [`LATE_SETTING`] is invalid.
     pub fn new(info: &TaskInfo, metrics: &UserMetrics) -> Result<Self> {
@@ -72,7 +80,8 @@ impl LateTally {
         })
     }
 
-    /// Records a row of time `at` that was late by `watermark`. Returns `false` if that is a fatal error.
+    /// Records a row with event time `at` that is late relative to `watermark`. Returns `false` if late rows are a
+    /// fatal error.
     pub fn record(&mut self, at: Timestamp, watermark: Timestamp, behind: Option<Behind>, has_reader: bool) -> bool {
         if has_reader && self.policy.is_none() {
             self.count.increment();
@@ -130,11 +139,11 @@ impl LateTally {
 
 /// Handles the rows that a bolt cannot use because they are late.
 ///
-/// Such a row is counted as `late` and goes to the stream [`LATE`], or to `rejected` if only that has a reader. If
-/// neither has one, the bolt's health turns amber, or red once most rows of a split are late.
+/// Such a row is counted as `late` and goes to the stream [`LATE`], or to `rejected` if only that stream has a
+/// subscriber. If neither has one, the bolt's health turns amber, or red once most rows of a split are late.
 ///
-/// If no source [forwards](crate::OnLate::Forward) late rows and `late` has no reader, the row is rejected instead, so
-/// the bolt must also declare that stream.
+/// If no source [forwards](crate::OnLate::Forward) late rows and `late` has no subscriber, the row is rejected instead,
+/// so the bolt must also declare the `rejected` stream.
 #[derive(Debug)]
 pub struct LateRows {
     stream: StreamHandle,

@@ -71,12 +71,13 @@ struct State {
     first_fatal: Option<String>,
     /// The raised issues by lane, task and code, each with the time at which it was last raised.
     issues: BTreeMap<(u16, TaskId, Code), (ComponentIssue, Instant)>,
-    /// Set when the slot stops. A problem then outlives its reporter, so that the final metrics have it.
+    /// Set when the slot stops. From then on, dropping a reporter does not clear its problem, so that the final metrics
+    /// include it.
     is_closing: bool,
 }
 
 impl State {
-    /// Returns the most severe of the selected issues of each code, most severe first.
+    /// Returns the most severe selected issue for each error code, ordered by descending severity.
     fn issues(&self, select: impl Fn(Instant) -> bool) -> Vec<ComponentIssue> {
         let mut issues: Vec<_> = self.issues.values().filter(|(_, raised)| select(*raised)).collect();
         issues.sort_by_key(|(issue, raised)| (issue.code, Reverse((issue.severity, *raised))));
@@ -197,12 +198,13 @@ impl HealthReporter {
         self.report(cause, true);
     }
 
-    /// Raises an issue of a task that keeps working, such as rows that it had to drop. Even a red issue does not stop
+    /// Raises an issue for a task that keeps working, such as rows that it had to drop. Even a red issue does not stop
     /// a local run.
     ///
-    /// A task has one issue for each code, apart from its reporters' reports. Raising it again replaces it. It is open
-    /// until it is [resolved](Self::resolve) or the task moves. A cluster's status shows it for ten minutes after it was
-    /// last raised, and a local run prints it at its end. The call takes a lock, so do not make it for every row.
+    /// Issues are separate from the reports of [`problem`](Self::problem) and [`fatal`](Self::fatal). A task has at
+    /// most one issue for each code, and raising it again replaces it. The issue stays open until it is
+    /// [resolved](Self::resolve) or the task moves. A cluster's status shows it for ten minutes after it was last
+    /// raised, and a local run prints it on exit. The call takes a lock, so do not make it for every row.
     pub fn raise(&self, severity: Severity, code: Code, cause: &str, next_step: &str) {
         let Handle { registry, component, id } = &*self.0;
         let issue = ComponentIssue { severity, code, cause: printable(cause), next_step: printable(next_step) };

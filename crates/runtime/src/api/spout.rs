@@ -90,7 +90,8 @@ pub trait Spout: Send + 'static {
         None
     }
 
-    /// Returns the number of rows that share the root with this ID. Admission and metrics count each as a root.
+    /// Returns the number of rows that share the root with this ID. Admission control and metrics count each of these
+    /// rows as one root.
     #[doc(hidden)]
     fn root_rows(_id: &Self::Id) -> usize
     where

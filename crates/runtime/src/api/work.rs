@@ -10,7 +10,7 @@ use squall_types::{Behind, EdgeId, KeyGroup, Route, Schema, TaskId, Tuple, Value
 use crate::api::{Collector, Failure};
 use crate::output::heads::NO_HEAD;
 
-/// A row's receiving task, key group, source task and head.
+/// A row's receiving task, key group and source task, and the chain's input row from which it descends.
 #[derive(Clone, Copy)]
 pub struct At {
     pub task: u16,
@@ -108,7 +108,8 @@ pub struct Work<'a> {
     /// The field list that was last checked against the schema. It is loaded once per run, not per row.
     verified: Verified,
     tracked: bool,
-    /// The value of `Outputs::appended` when a call last began. While it is unchanged, the outputs need no check.
+    /// The value of `Outputs::appended` when the last call began. If it has not changed, that call emitted nothing, and
+    /// the outputs need no check.
     seen: usize,
     collector: Collector<'a>,
     counts: &'a mut RunCounts,

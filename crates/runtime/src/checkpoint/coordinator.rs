@@ -26,7 +26,8 @@ use crate::store::StoreError;
 
 /// A checkpoint is late after this long, or after three intervals if that is longer.
 const LATE_AFTER: Duration = Duration::from_secs(10);
-/// While the store is full, old files are deleted at this interval, because no commit triggers it.
+/// While the store is full, old files are deleted at this interval. Normally a commit triggers the deletion, but none
+/// can succeed then.
 const DELETE_WHILE_FULL: Duration = Duration::from_secs(2);
 /// The time that an ending generation spends on deleting old files.
 const LAST_DELETION: Duration = Duration::from_secs(2);
@@ -53,8 +54,8 @@ struct InProgress {
     number: u64,
     /// The time of the barrier, or of the latest progress of a transaction for which it waits.
     began: Instant,
-    /// The latest explanation from each participant that has not answered, with a flag that is set if it only waits for
-    /// another.
+    /// The latest explanation from each participant that has not answered. The flag is set if the participant is only
+    /// waiting for another one.
     causes: BTreeMap<usize, (bool, String)>,
 }
 
@@ -136,14 +137,15 @@ pub struct Coordinator {
     handle: CoordinatorHandle,
     clock: Clock,
     unassigned: Unassigned,
-    /// The saved tasks of the checkpoint in progress, whether all splits were assigned, and its start.
+    /// The tasks that have been saved for the checkpoint in progress.
     entries: Vec<TaskEntry>,
     all_assigned: bool,
     began_ns: u64,
     /// The longest pause of a lane in the current checkpoint.
     pause_ns: u64,
-    /// The participants that have found the store or their disk full, and whether the sources were told to wait.
+    /// The participants that have found the store or their disk full.
     full: BTreeSet<usize>,
+    /// Whether the sources were told to wait.
     is_paused: bool,
     /// The participants whose lanes have all passed a barrier.
     passed: BTreeSet<usize>,
@@ -224,7 +226,7 @@ impl Coordinator {
             if self.handle.0.request.swap(false, Ordering::AcqRel) {
                 self.protocol.report(0, Event::Request);
             }
-            // Otherwise every later checkpoint would refer to the lost file too.
+            // Upload the runs again, or every later checkpoint would refer to the lost file too.
             if self.claim.newest_lost() >= reuses_from {
                 reuses_from = self.claim.next_id().number;
                 let code = codes::CHECKPOINT_DAMAGED;

@@ -6,23 +6,23 @@ use squall_types::{Backoff, Code};
 
 use crate::store::StoreError;
 
-/// The topology cannot run with checkpoints.
+/// The error code for a topology that cannot run with checkpoints.
 pub(crate) const UNSUPPORTED: Code = Code::new(2901);
-/// A failure has ended a generation.
+/// The error code for a failure that has ended a generation.
 const ROLLED_BACK: Code = Code::new(2902);
-/// A checkpoint is late.
+/// The error code for a late checkpoint.
 pub(super) const LATE: Code = Code::new(2903);
-/// A task's state cannot be saved or restored.
+/// The error code for a task whose state cannot be saved or restored.
 pub(crate) const STATE_FAILED: Code = Code::new(2904);
-/// A newer generation has begun.
+/// The error code for a generation that a newer one has superseded.
 const SUPERSEDED: Code = Code::new(2905);
-/// Long pauses have extended the interval.
+/// The error code for an interval that long pauses have extended.
 pub(super) const LONG_PAUSES: Code = Code::new(2906);
 
-/// The prefix of the cause of a checkpoint that is late because its store is full.
+/// The prefix of the message that explains a checkpoint which is late because its store is full.
 pub(crate) const PAUSED_CAUSE: &str = "the sources are paused until the store has room";
-/// The prefix of the cause of a checkpoint whose barrier waits for a source. The remaining text changes while the
-/// source makes progress.
+/// The prefix of the message that explains a checkpoint whose barrier waits for a source. The rest of the message
+/// changes as the source makes progress.
 pub(crate) const TRANSACTION_CAUSE: &str = "a source is inside a snapshot or transaction";
 
 /// The reason a generation cannot begin or continue.

@@ -22,7 +22,7 @@ pub struct LocalRun {
 }
 
 impl LocalRun {
-    /// A local run fails when this many rollbacks in a row have led to no new checkpoint.
+    /// A local run fails after this many consecutive rollbacks without a new checkpoint.
     pub const MAX_ROLLBACKS: u32 = 3;
 
     /// Restores the newest checkpoint from the program's store. The run continues for `linger` after its input ends.

@@ -17,7 +17,8 @@ pub struct Generation {
     pub manifest: Option<Manifest>,
     /// Whether sinks must repeat the commits of the restored checkpoint.
     pub repeats_commits: bool,
-    /// Output that was kept while its sink was removed, each with its checkpoint's number. Sinks commit it first.
+    /// The output that was kept while its sink was removed, with the number of the checkpoint that holds it. Sinks
+    /// commit this output first.
     pub resumed: Vec<(u64, TaskEntry)>,
 }
 
@@ -67,7 +68,7 @@ pub enum Command {
     Commit(u64),
     /// Stop or resume the sources, because the store or a disk is full or has room again. It needs no answer.
     Pause(bool),
-    /// The store has lost a file, so upload again the runs that checkpoints before this number uploaded. It needs no
+    /// The store has lost a file. Upload again all runs that were uploaded by checkpoints before this number. Needs no
     /// answer.
     Reupload(u64),
     /// Close the transactional sinks. The last checkpoint is committed everywhere.
@@ -110,7 +111,7 @@ pub enum Report {
     },
     /// The store or the slot's own disk is full (`true`), or has room again (`false`).
     Full(bool),
-    /// All lanes of the slot have passed the barrier, but its uploads wait for room.
+    /// All lanes of the slot have passed the barrier, but its uploads are waiting for room in the store.
     Passed,
     /// A row or a state change may be lost, so the generation must end.
     Failed {

@@ -16,14 +16,14 @@ use crate::metrics::Counter;
 use crate::store::Store;
 use crate::token::Notify;
 
-/// The effect of the commands that a slot has received.
+/// The slot's state after the coordinator's commands so far.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     /// Whether any command has arrived. Until then, lanes do nothing.
     pub running: bool,
     /// The latest barrier, or 0.
     pub barrier: u64,
-    /// Whether that barrier is a last one.
+    /// Whether that barrier is the generation's last one.
     pub last: bool,
     /// Whether sources wait because the checkpoint store or a slot's disk is full.
     pub paused: bool,
@@ -42,7 +42,7 @@ pub(crate) struct SealedTask {
     /// Identifies the task's entry.
     pub entry: TaskEntry,
     pub sealed: Sealed,
-    /// The bytes of merged runs that the checkpoint may upload ahead of their use.
+    /// The number of bytes of merged runs that this checkpoint may upload before they are in use.
     pub allowance: usize,
     pub uploaded: Counter,
 }
@@ -68,7 +68,8 @@ pub(crate) enum LaneReport {
     Request,
     /// A bolt needs a checkpoint that begins at this time.
     RequestAt(Instant),
-    /// The state store waits for room on the local disk with this cause, or has found room.
+    /// The state store is waiting for room on the local disk, for the given reason. `None` means that it has room
+    /// again.
     FullDisk(Option<String>),
     Failed,
 }
@@ -183,8 +184,8 @@ impl Participant {
         !progress.last && !progress.paused && !self.has_failed()
     }
 
-    /// Returns `true` if ticks and timers must wait, because their output would follow the last barrier. Once the
-    /// input has ended, no generation will process those rows again, so they may continue.
+    /// Returns `true` if ticks and timers must wait, because their output would come after the last barrier. They may
+    /// continue if the input has ended, because no later generation will then repeat that output.
     pub(crate) fn is_frozen(&self) -> bool {
         let progress = self.progress();
         progress.last && progress.closed != Some(true)

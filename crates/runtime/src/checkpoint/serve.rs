@@ -33,7 +33,8 @@ struct Saving {
     has_passed: bool,
 }
 
-/// Data of the checkpoint in progress. One checkpoint at a time bounds the queue, and runs wait in it without a copy.
+/// Data to upload for the checkpoint in progress. The queue needs no limit, because only one checkpoint runs at a time
+/// and queued runs are not copied.
 enum Upload {
     Part(Part),
     Runs(Box<SealedTask>),
@@ -59,7 +60,7 @@ struct Server {
     uploads: VecDeque<Upload>,
     /// The latest value of [`Report::Full`].
     is_full: bool,
-    /// The cause, while the state store waits for room on the local disk.
+    /// The reason, while the state store is waiting for room on the local disk.
     full_disk: Option<String>,
     /// The sinks that have answered the pending command.
     sinks: BTreeSet<TaskId>,

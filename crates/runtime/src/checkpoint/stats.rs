@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::error::{LATE, LONG_PAUSES};
 use crate::health::Issue;
 
-/// An extended interval is reported once it is this long, and twice the configured one.
+/// An extended interval is reported once it is at least this long and at least twice the configured interval.
 const REPORTED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns a warning if pauses have extended the interval so far that output is noticeably delayed.

@@ -1,6 +1,7 @@
 //! Barriers for a topology that runs in one slot without checkpoints.
 //!
-//! They save nothing. They only give bolts points at which they have all changes for some prefix of each input.
+//! These barriers save no state. They only mark points at which a bolt has received all changes for some prefix of each
+//! input.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

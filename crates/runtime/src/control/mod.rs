@@ -44,11 +44,11 @@ impl Phase {
 /// The slot's phase, and the requests and back-pressure that all its lanes observe.
 pub struct Control {
     phase: AtomicU8,
-    /// The rows queued on edges that close a cycle, and the limit at which they pause the spouts.
+    /// The number of rows that are queued on edges that close a cycle. Spouts pause while it exceeds `feedback_limit`.
     feedback_rows: AtomicI64,
     holding: AtomicBool,
     feedback_limit: i64,
-    /// Whether the state store waits for room on the local disk, and the issue that is shown meanwhile.
+    /// Whether the state store is waiting for room on the local disk. `disk_issue` is shown meanwhile.
     is_disk_full: AtomicBool,
     disk_issue: Mutex<Option<Arc<Issue>>>,
     /// The number of spout lanes that may still emit.
@@ -62,10 +62,10 @@ pub struct Control {
     ended: tokio::sync::Notify,
     stopping: tokio::sync::Notify,
     lanes: Mutex<Vec<Arc<dyn Notify>>>,
-    /// Tasks to kill, and their number, which lanes check before taking the lock.
+    /// The tasks to kill. Lanes check `kill_count` before they take the lock.
     kills: Mutex<Vec<TaskId>>,
     kill_count: AtomicUsize,
-    /// For each loss of a slot, the spouts whose roots were lost. Lanes check the count before taking the lock.
+    /// For each loss of a slot, the spouts whose roots were lost. Lanes check `loss_count` before they take the lock.
     losses: Mutex<Vec<Arc<[ComponentId]>>>,
     loss_count: AtomicUsize,
     /// The token by which other systems distinguish this process from earlier owners of its work.
@@ -324,7 +324,7 @@ impl Control {
         self.is_disk_full.load(Ordering::Acquire)
     }
 
-    /// Returns `true` if spouts must wait, because cycles are too full or the disk is.
+    /// Returns `true` if spouts must wait, because too many rows are queued in cycles or the disk is full.
     pub fn holds_spouts(&self) -> bool {
         self.holding.load(Ordering::Acquire) || self.is_disk_full()
     }

@@ -1,6 +1,6 @@
 //! Detects that the system clock was set back after the slot started.
 //!
-//! A slot's clock follows only corrections forward, because watermarks and timers must not go back.
+//! A slot's clock does not follow such a change, because watermarks and timers must not go back.
 
 use squall_proto::internal::SlotIssue;
 use squall_types::{Timestamp, codes};

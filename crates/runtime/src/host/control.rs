@@ -40,7 +40,7 @@ const LAST_WORDS: Duration = Duration::from_millis(500);
 /// exited.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time without a daemon after which the masters may have moved a topology with checkpoints.
+/// After this long without a daemon, the masters may have restarted a topology with checkpoints on another worker.
 const STRANDED: Duration = Duration::from_secs(5);
 
 /// The state of the process's main thread.
@@ -65,8 +65,9 @@ pub(super) struct Control<'a> {
     last_contact: Instant,
     began: Instant,
     controller: SlotController,
-    /// The socket at which the daemon finds this slot, and the time since which it has been missing.
+    /// The socket at which the daemon finds this slot.
     socket: PathBuf,
+    /// The time since which the socket has been missing.
     orphaned_at: Option<Instant>,
     /// The topology's metrics, once it has started.
     monitor: Option<Monitor>,
@@ -230,8 +231,8 @@ impl<'a> Control<'a> {
         }
     }
 
-    /// Returns `true` if the topology must stop because no master is reachable. It does not drain, because other slots
-    /// may already have its work.
+    /// Returns `true` if the topology must stop because no master is reachable. It then stops without draining, because
+    /// its work may already have moved to other slots.
     fn is_isolated(&self) -> bool {
         let limit = self.orders.as_ref().and_then(|orders| orders.topology.isolated);
         let isolated = self.controller.runs() && limit.is_some_and(|limit| self.last_contact.elapsed() > limit);

@@ -23,7 +23,7 @@ type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 enum State {
     /// The process is waiting for its first desired state.
     Waiting,
-    /// The process started during an upgrade that has paused its version, and runs only if that version resumes.
+    /// The process started while an upgrade had paused its version. It runs the topology only if that version resumes.
     Held,
     /// Components are being prepared.
     Starting { work: Work<Result<Slot, StartError>>, placement: Placement },
@@ -57,9 +57,9 @@ impl Spouts {
 /// The process's progress in an upgrade.
 #[derive(Default)]
 struct Upgrade {
-    /// The upgrade role that the slot has started on.
+    /// The slot's part in the upgrade step that it has started.
     part: Option<Part>,
-    /// The work in progress for that part.
+    /// The work in progress for that step.
     work: Option<Work<Result<(), Misread>>>,
     /// The newest completed step.
     upgraded: Revision,

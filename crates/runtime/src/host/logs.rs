@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use squall_proto::slot;
 
-/// Growth by less than 1/8,192 of a file's size limit is indexed at most this often.
+/// If a log has grown by less than 1/8,192 of its size limit, an index entry is added at most once in this interval.
 const SELDOM: Duration = Duration::from_secs(10);
 const SHARES: u64 = 8_192;
-/// The number of index entries after which an entry is added only if the log has grown.
+/// Once an index has this many entries, another is added only if the log has grown.
 const MAX_ENTRIES: u32 = 16_384;
 
 /// Redirects one of the process's descriptors to a file.

@@ -38,7 +38,8 @@ pub use outcome::{ControllerChange, Ended};
 use crate::Program;
 use control::Control;
 
-/// Builds the program for a topology's description, which came from the same binary, possibly with other settings.
+/// Builds the program for a topology's description. The same binary produced the description, but its settings may have
+/// been changed.
 pub type Build<'a> = dyn Fn(Topology) -> Result<Program, Misfit> + 'a;
 
 /// Runs this process as a slot until it is asked to stop.
@@ -59,7 +60,7 @@ pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
     ended
 }
 
-/// A lock that is held for as long as this process is the folder's slot.
+/// The lock on the slot's folder, which this process holds until it exits.
 struct Lock {
     _file: std::fs::File,
 }

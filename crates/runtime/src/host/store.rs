@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::HostError;
 use crate::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
 
-/// A worker answers within 10 s, but drops responses while the slot does not read them.
+/// The timeout of an operation. A worker answers within 10 s, but it drops responses if the slot is not reading them.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// An operation and the channel for its outcome. Dropping it fails the operation.

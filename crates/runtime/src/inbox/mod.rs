@@ -69,8 +69,8 @@ pub struct Bound {
 impl Bound {
     /// The lowest row limit that `work_ns` can cause.
     const MIN_ROWS: usize = 64;
-    /// The number of recycled messages to keep. It covers the full batches that fit the default bound, so that a sender
-    /// that runs ahead does not allocate.
+    /// The number of recycled messages to keep. It is the number of full batches that fit in the default bound, so a
+    /// sender that runs ahead of its receiver does not allocate.
     const SPARE: usize = 20;
     /// The maximum bytes in recycled messages that their senders have yet to empty.
     const FULL: usize = 512 << 10;
@@ -85,7 +85,7 @@ impl Bound {
     }
 }
 
-/// The time at which a sleeping receiver is woken for a message.
+/// Whether a sleeping receiver is woken for a message at once or later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeReceiver {
     /// Wake the receiver at once.
@@ -360,15 +360,15 @@ impl<T: Message> Inbox<T> {
         self.lock().gate == Gate::Open
     }
 
-    /// Returns the credit and the buffers of a processed message.
+    /// Gives a processed message's credit back to its sender, and recycles its buffers.
     pub fn done(&self, rows: usize, bytes: usize, mut message: T) {
         let sender = message.sender();
         message.recycle();
         self.give_back(rows, bytes, sender, message);
     }
 
-    /// Like `done`, for a message that was only read. The sender empties the message, so that payloads are freed on the
-    /// core that allocated them.
+    /// Like `done`, for a message that still holds its values. The sender empties the message, so that payloads are
+    /// freed on the core that allocated them.
     pub fn have_read(&self, rows: usize, bytes: usize, mut message: T) {
         let sender = message.sender();
         if bytes > Bound::FULL / 4 || self.lock().spare_bytes + bytes > Bound::FULL {

@@ -99,7 +99,8 @@ pub struct AsyncHead {
     ages: Calls,
     /// Finished calls whose output has not been emitted yet.
     done: VecDeque<FinishedCall>,
-    /// Tasks whose tick waits for a free call, and whether a row has the next turn instead.
+    /// The tasks whose tick is waiting because the limit on calls is reached. Ticks and rows take turns, as
+    /// `row_is_next` records.
     ticks: VecDeque<u16>,
     row_is_next: bool,
 }

@@ -12,7 +12,7 @@ const DISK_POLL_NS: u64 = 100_000_000;
 pub struct BoltHead(pub BatchInput);
 
 impl BoltHead {
-    /// Publishes the cost of a row, which sizes the inbox and steers shuffles.
+    /// Publishes the processing time per row, which determines the inbox's size and guides shuffle groupings.
     fn publish_cost(&self, chain: &Chain) {
         if let Some(ns) = chain.head_row_cost_ns() {
             self.0.inbox.set_row_cost_ns(ns);

@@ -51,7 +51,8 @@ impl Node {
         self.outputs.appended > before
     }
 
-    /// Ends a series of calls, and counts its time as busy. The tasks share it in proportion to their rows.
+    /// Ends a series of calls, and counts its time as busy. The time is divided among the tasks in proportion to their
+    /// rows.
     fn end_calls(&self, began_ns: u64, now_ns: u64) {
         self.metrics.run_ends(now_ns);
         let mut metrics = self.metrics.tasks();

@@ -69,9 +69,9 @@ pub struct Chain {
     batch: Option<Batch>,
     /// The subscription to routing changes, or `None` in a standalone slot.
     routing: Option<RouteSubscriber>,
-    /// The migrating tasks of the latest routing table, until `newly_moving` takes them.
+    /// The migrating tasks in the latest routing table, kept until `newly_moving` takes them.
     moving: Option<Arc<Moving>>,
-    /// The tasks that the routing table has switched away from each of the slot's lanes.
+    /// For each of the slot's lanes, the tasks whose rows the routing table now sends to their new location.
     switched: Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>,
     /// The time at which the last step ended, which counts as the start of the next.
     last_ns: u64,
@@ -257,8 +257,8 @@ impl Chain {
 
     /// Runs a stretch of rows through the deepest node that has any.
     ///
-    /// The overhead of a step must not grow with the chain's length. It is measured as part of the next node's cost per
-    /// row, so more overhead would shorten that node's stretches and cause even more steps.
+    /// The overhead of a step must not grow with the chain's length. The overhead is counted in the next node's cost
+    /// per row. A higher cost shortens that node's stretches, which causes even more steps.
     pub fn step(&mut self) -> Step {
         let Some(node) = (0..=self.deepest).rev().find(|node| self.rows_left(*node) > 0) else {
             self.deepest = self.nodes.len() - 1;
@@ -311,7 +311,7 @@ impl Chain {
         self.acks.touch(self.last_ns);
     }
 
-    /// Tells the spouts whose tuples the lane has begun to hold that it is waiting for more.
+    /// Tells the spouts whose tuples the lane has newly begun to hold that the lane is waiting for more tuples.
     pub fn request_more(&mut self) {
         self.run.take_held_spouts().for_each(|spout| self.acks.demand(spout));
     }
@@ -406,7 +406,7 @@ impl Chain {
         self.run.times[node].raise(to)
     }
 
-    /// Records the event-time mark that a node has received, apart from a rise of its watermark.
+    /// Records the event-time mark that a node has received. Raising the node's watermark is a separate step.
     pub fn note_mark(&mut self, node: usize, received: Mark) {
         let (now, times) = (self.run.clock.timestamp(self.last_ns), &mut self.run.times[node]);
         match received {
@@ -443,9 +443,9 @@ impl Chain {
 
     /// Returns the time at which the next processing-time timer is due, on the process clock.
     pub fn timer_deadline_ns(&mut self) -> Option<u64> {
-        /// Keeps the deadline representable. The lane computes it again when it wakes.
+        /// Caps the wait, so that the deadline cannot overflow. The lane computes it again when it wakes.
         const LONGEST_US: i64 = 3_600_000_000;
-        /// A timer is this late at most after the system clock has been set forward.
+        /// The interval between checks of the system clock, which may be set forward past a timer.
         const RECHECK_US: i64 = 1_000_000;
         let longest_us = if self.run.clock.can_jump() { RECHECK_US } else { LONGEST_US };
         let next = self.nodes[0].next_timer(TimeDomain::Processing)?;
@@ -477,7 +477,7 @@ impl Chain {
         }
     }
 
-    /// Turns an idle mark into a watermark while the head holds results that only a later watermark will release.
+    /// Turns an idle mark into a watermark if the head has pending event-time timers, so that their output is not late.
     pub fn keep_active(&mut self, mark: Mark) -> Mark {
         let head = &mut self.nodes[0];
         match mark {

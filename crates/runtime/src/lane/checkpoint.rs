@@ -22,7 +22,8 @@ use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAI
 use crate::clock::nanos;
 use crate::output::target::FlushPolicy;
 
-/// The bytes of large merged runs that each task uploads ahead of their use, per second of the checkpoint interval.
+/// The rate at which each task uploads large merged runs before they are in use, in bytes per second of the checkpoint
+/// interval.
 const MERGED_BYTES_PER_SECOND: f64 = (16 << 20) as f64;
 
 /// A lane's connection to the checkpoints of its slot.
@@ -58,7 +59,7 @@ impl LaneCheckpoints {
     }
 }
 
-/// The entries of a head whose tasks the chain does not run.
+/// The checkpoint entries of a head that runs its own tasks, such as a source or a sink.
 pub struct HeadEntries {
     pub entries: Vec<TaskEntry>,
     /// Whether every source task has been assigned all its listed splits.
@@ -78,7 +79,7 @@ impl<H: Head> Lane<H> {
         Self { checkpoints, ..self }
     }
 
-    /// Returns the effect of the coordinator's commands, or `None` without checkpoints.
+    /// Returns the slot's state after the coordinator's commands so far, or `None` without checkpoints.
     #[inline]
     pub(super) fn progress(&self) -> Option<Progress> {
         self.checkpoints.as_ref().map(|checkpoints| checkpoints.participant.progress())
@@ -149,7 +150,8 @@ impl<H: Head> Lane<H> {
         Ok(())
     }
 
-    /// Shows the in-memory tables of a node's whole component to each of its tasks that [rekeys](crate::Bolt::rekeys).
+    /// Passes the restored in-memory tables of all of a component's tasks to each task in the node that
+    /// [rekeys](crate::Bolt::rekeys).
     async fn rekey_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
         let LaneCheckpoints { participant, topology, .. } = checkpoints;
         let Some(manifest) = &participant.generation().manifest else { return Ok(()) };

@@ -83,7 +83,8 @@ pub trait Head: Sized {
         std::future::pending::<()>().await;
     }
 
-    /// Does the work that cannot wait for a blocked lane or a slow batch. The lane was just blocked for `waited_ns`.
+    /// Does the urgent work that must continue while the lane is blocked or in a slow batch. The lane was just blocked
+    /// for `waited_ns`.
     fn service(&mut self, chain: &Chain, control: &Control, waited_ns: u64);
 
     /// Restores the head's own tasks from the generation's checkpoint.
@@ -125,8 +126,8 @@ pub struct Lane<H> {
     pub(super) turn_began_ns: u64,
     /// When the bolts' `flush` was last called.
     pub(super) flushed_ns: u64,
-    /// Whether the lane handled its commands and tokens in the middle of this iteration. That may have produced work,
-    /// so the lane must not go idle.
+    /// Whether the lane handled its commands and tokens in the middle of this iteration. If so, it may have new work
+    /// and must not go idle.
     pub(super) serviced: bool,
 }
 

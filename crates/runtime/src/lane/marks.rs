@@ -12,7 +12,8 @@ use crate::output::routing::Moving;
 pub struct WatermarkSources {
     /// The number of local sending lanes that existed when this lane was created. Each counts as one source of marks.
     pub lanes: usize,
-    /// The remote tasks, in ascending order. Each is its own source, because the sender for a task can change.
+    /// The remote tasks, in ascending order. Each counts as a separate source of marks, because the lane that sends for
+    /// a task can change.
     pub tasks: Vec<TaskId>,
 }
 
@@ -57,7 +58,7 @@ impl RemoteTask {
     }
 }
 
-/// One input's sources, and their offset among all sources of the lane.
+/// One input's sources of marks, and their offset among all sources of the lane.
 #[derive(Debug)]
 struct Counted {
     first: usize,
@@ -77,9 +78,9 @@ impl Counted {
 /// A remote task holds the watermark back until it sends a mark, even if its slot is not connected. If it restarts
 /// elsewhere, its first new mark replaces its earlier ones.
 ///
-/// While a task migrates, both its locations send, and each stream is ordered only within itself. The old location's
-/// watermark stays valid for the rows that it has yet to send. Marks from the new location wait until those rows have
-/// arrived, because they would otherwise overtake them.
+/// While a task migrates, both its old and its new location send, and the two streams are not ordered relative to each
+/// other. The old location's watermark stays valid for the rows that it has yet to send. Marks from the new location
+/// wait until those rows have arrived, because they would otherwise overtake them.
 #[derive(Debug)]
 pub struct Marks {
     watermarks: Watermarks,
@@ -211,7 +212,8 @@ mod tests {
         TaskId::new(number)
     }
 
-    /// Two inputs. The first closes a cycle, and the second has a local lane and the remote tasks 3 and 4.
+    /// Returns a tracker with two inputs. The first closes a cycle, and the second has a local lane and the remote
+    /// tasks 3 and 4.
     fn marks() -> Marks {
         Marks::new(vec![None, Some(WatermarkSources { lanes: 1, tasks: vec![task(3), task(4)] })])
     }

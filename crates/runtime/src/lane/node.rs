@@ -110,12 +110,12 @@ pub struct Node {
     pub row_cost_ns: u64,
     /// The most rows to execute between two clock readings.
     max_stretch: usize,
-    /// A tick has emitted rows to chained bolts since the node last executed a row.
+    /// Whether a tick has emitted rows to chained bolts since the node last executed a row.
     pub(super) tick_emitted: bool,
     /// The task whose timers fired first in the last step.
     pub(super) timer_turn: usize,
-    /// The number of flushes so far, if the bolt buffers rows. It selects the task that gets all chained rows until the
-    /// next flush.
+    /// The number of flushes so far, if the bolt buffers rows. The number selects the task that gets all chained rows
+    /// until the next flush.
     pub(super) flushes: Option<usize>,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
@@ -158,8 +158,8 @@ impl Node {
         }
     }
 
-    /// Makes the node run fewer rows at a time. A blocking bolt can become slow at any row, and acks are sent only
-    /// between runs.
+    /// Marks the bolt as blocking, so that the node runs fewer rows at a time. Such a bolt can become slow at any row,
+    /// and acks are sent only between runs.
     pub fn set_blocking(&mut self) {
         self.max_stretch = 16;
     }
@@ -312,7 +312,8 @@ impl Node {
         }
     }
 
-    /// Ends the generation if the topology takes checkpoints, because a failed call keeps its state changes.
+    /// Ends the generation after a failed call, if the topology takes checkpoints. The call's state changes cannot be
+    /// undone, so they must not be saved.
     #[cold]
     pub(super) fn roll_back(&self, task: usize, cause: &str) {
         self.participant.iter().for_each(|it| it.fail_task(&self.component, self.outputs.task_ids[task], cause));
@@ -344,7 +345,8 @@ impl Node {
         !failed
     }
 
-    /// Records an error without counting the time, because capturing a backtrace is slow.
+    /// Records an error, and excludes the time that this takes from the bolt's metrics, because capturing a backtrace
+    /// is slow.
     fn record_error_untimed(&self, task: usize, failure: &Failure, panic: bool, clock: &Clock) {
         let in_run = self.metrics.running_since().is_some();
         self.metrics.run_ends(clock.now_ns());
@@ -538,7 +540,7 @@ impl Node {
         }
     }
 
-    /// Selects a task for chained rows, in turn among those that have not moved away.
+    /// Selects the task for the next chained rows, round-robin among the tasks that have not moved away.
     pub fn in_turn(&self, turn: usize) -> usize {
         let (count, turn) = (self.tasks.len(), self.flushes.unwrap_or(turn));
         (0..count).map(|further| (turn + further) % count).find(|task| !self.tasks[*task].gone).unwrap_or(0)

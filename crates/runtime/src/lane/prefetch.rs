@@ -6,8 +6,9 @@ use super::node::Node;
 use crate::api::work::Rows;
 
 impl Node {
-    /// Starts to fetch the state of all rows whose task has had slow reads. A row's key is assumed to consist of the
-    /// fields by which it was grouped. With any other key, the reads are merely not prefetched.
+    /// Starts to fetch the state for all rows whose task has had slow reads. It assumes that a row's state is keyed by
+    /// the fields by which the row was grouped. If the bolt uses another key, its reads still work but are not
+    /// prefetched.
     pub(super) fn prefetch(&mut self, rows: &Rows<'_>) {
         let is_sender =
             |input: &&Input| input.from == *rows.schema.component() && input.stream == *rows.schema.stream();

@@ -26,7 +26,7 @@ use crate::store::Store;
 const QUEUE_BYTES: usize = 8 << 20;
 /// The memory charged for a chunk in addition to its values and anchors.
 const CHUNK_OVERHEAD: usize = 256;
-/// A sink that reports no error is named as a problem once a commit is overdue by this much.
+/// If a commit is overdue by this much, the sink is reported as having a problem even though it has returned no error.
 const OVERDUE_NS: u64 = 10_000_000_000;
 /// The number of anchors that the rejected rows of one commit may carry together.
 const MAX_REJECT_ANCHORS: usize = 1 << 18;
@@ -88,15 +88,15 @@ pub struct SinkHead {
     pub(super) parts: SinkParts,
     pub(super) tasks: Vec<SinkTask>,
     held_bytes: usize,
-    /// Measures the sink's backlog, if barriers wait for this sink's commits.
+    /// Measures the sink's backlog. Set if barriers must wait for this sink's commits.
     meter: Option<BacklogMeter>,
     /// The time of the next check for slow commits, while rows are held.
     check_ns: Option<u64>,
-    /// The final watermark, which must follow the last rejected row.
+    /// The final watermark, which is held back until the last rejected row has been emitted.
     pub(super) final_mark: Option<Mark>,
     /// Whether the tasks commit with checkpoints.
     pub(super) transactional: bool,
-    /// The bytes of the rows since the last barrier, and whether they have caused a request for a checkpoint.
+    /// The size of the rows since the last barrier. `requested` is set once it has caused a request for a checkpoint.
     pub(super) unstaged_bytes: usize,
     pub(super) requested: bool,
 }
@@ -126,7 +126,7 @@ impl SinkHead {
         (self.parts.timeout_ns / 8).clamp(1_000_000, 1_000_000_000)
     }
 
-    /// Makes the sources upstream follow the rate of this lane.
+    /// Limits the rate of the upstream sources to the rate of this lane.
     fn throttle_sources(&mut self, now_ns: u64) {
         let batch_rows = self.tasks.iter().map(|task| task.limits.max_rows).fold(0, usize::saturating_add);
         let meter = self.meter.insert(BacklogMeter::new(self.input.inbox.clone(), batch_rows, now_ns));
@@ -172,7 +172,8 @@ impl SinkHead {
         self.check_ns.get_or_insert(check_ns);
     }
 
-    /// Tells the spouts that their rows are waiting rather than lost, and reports overdue commits.
+    /// Tells the spouts that their rows are waiting for the sink, so that they do not time out. Also reports overdue
+    /// commits.
     pub(super) fn check_slow_commits(&mut self, chain: &mut Chain) {
         let (now_ns, interval_ns) = (chain.now_ns(), self.check_interval_ns());
         if self.check_ns.is_none_or(|check_ns| now_ns < check_ns) {
@@ -370,8 +371,8 @@ impl Lane<SinkHead> {
         self.chain.acks.touch(now_ns);
     }
 
-    /// Emits rejected rows. Their own roots are unknown, so each is anchored to all roots of the commit. If that would
-    /// take too much memory, only the last row is.
+    /// Emits rejected rows. The root of each row is unknown, so each is anchored to all roots of the commit. If that
+    /// would take too much memory, only the last row is anchored.
     async fn emit_rejected(&mut self, source: u16, rejected: Vec<Rejected>, anchors: &mut [Anchor]) {
         let count = rejected.len();
         let anchor_all = count.saturating_mul(anchors.len()) <= MAX_REJECT_ANCHORS;
@@ -405,7 +406,7 @@ impl Lane<SinkHead> {
         }
     }
 
-    /// Stops a task and fails its uncommitted rows. Those without a root are lost, which is a fatal error.
+    /// Stops a task and fails its uncommitted rows. Untracked rows cannot be replayed, so losing any is a fatal error.
     async fn abort(&mut self, index: usize, task: SinkTask) {
         task.writer.abort().await;
         let (mut rows, mut tracked) = (0, 0);

@@ -13,8 +13,9 @@ use crate::output::target::FlushPolicy;
 const BATCHES_PER_CHECKPOINT: usize = 4;
 
 impl Lane<SinkHead> {
-    /// Returns `true` if a transactional sink must take no rows until the next barrier is announced: it has written too
-    /// much since the last one, or has passed the last barrier. It never waits while a barrier is on its way.
+    /// Returns `true` if a transactional sink must take no rows until the next barrier is announced. That is the case
+    /// if it has written too much since the previous barrier, or has passed the generation's last barrier. Returns
+    /// `false` while a barrier is on its way.
     pub(super) fn awaits_checkpoint(&mut self) -> bool {
         let Some(checkpoints) = self.checkpoints.as_ref().filter(|_| self.head.transactional) else { return false };
         let progress = checkpoints.participant.progress();

@@ -20,7 +20,7 @@ use crate::inbox::{Inbox, Message};
 use crate::output::target::FlushPolicy;
 use crate::output::{AckBatch, Run};
 
-/// The time that a leaving spout's pending roots have to complete. They then fail as lost.
+/// The time that a leaving spout's pending roots have to complete. Roots that are still pending then fail as lost.
 pub const TREES: Duration = Duration::from_secs(10);
 const TREES_NS: u64 = TREES.as_nanos() as u64;
 /// A busy lane writes its metrics this often.
@@ -52,7 +52,7 @@ pub struct SpoutHead {
     /// The deadline for the pending roots of spouts that are leaving or closing.
     quiesce_by_ns: Option<u64>,
     recorded_ns: u64,
-    /// The latest checkpoints that the tasks have begun to save and have committed.
+    /// The latest checkpoint that the tasks have begun to save. `committed` is the latest that they have committed.
     pub(super) barrier: u64,
     pub(super) committed: u64,
     /// Whether a barrier waits for a source's transaction to end. The source must then keep reading, even if the

@@ -34,7 +34,8 @@ impl Lane<SpoutHead> {
         true
     }
 
-    /// Returns `true` if a task is inside a transaction. Each task then stops reading as soon as it is outside one.
+    /// Returns `true` if a task is inside a transaction of its input. Each task is told to stop reading as soon as its
+    /// transaction ends.
     fn await_transactions(&mut self) -> bool {
         let records = self.head.cells.iter_mut().filter_map(|cell| cell.open_transaction()).reduce(|a, b| a + b);
         if let Some(checkpoints) = &self.checkpoints {

@@ -86,7 +86,7 @@ pub trait SpoutCell: Send {
     fn ack(&mut self, records: &[(RootId, EdgeId)], now_ns: u64);
     /// Fails a root, with the bolt's error message if it is known.
     fn fail(&mut self, root: RootId, error: Option<Arc<str>>, now_ns: u64);
-    /// Restarts a root's timeout, or records a demand or stall marker.
+    /// Restarts a root's timeout. If the id is a demand or stall marker, records that instead.
     fn extend(&mut self, root: RootId, now_ns: u64);
     /// Adapts the admission limit and fails the roots that have timed out.
     fn expire(&mut self, now_ns: u64);

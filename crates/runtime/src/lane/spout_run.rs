@@ -25,7 +25,7 @@ pub struct SpoutRun {
     pub restarts: u64,
     pub busy_ns: u64,
     pub complete: Latency,
-    /// The latency and length of the current run of equal latencies, which is recorded as one sample.
+    /// The value and number of consecutive equal latencies, which are recorded in the histogram with one call.
     same: (u64, u64),
     pub errors: Errors,
 }

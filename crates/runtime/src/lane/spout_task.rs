@@ -65,7 +65,8 @@ pub struct SpoutTask<S: Spout> {
     leaves: bool,
     /// Whether the topology is draining.
     drains: bool,
-    /// Under checkpoints: the rows since the last barrier, and those before it that are not committed.
+    /// With checkpoints, the number of rows since the last barrier, and the number of rows before it that are not
+    /// committed yet.
     uncommitted: (u64, u64),
     /// The sums of the emit times of the two groups of rows in `uncommitted`.
     emitted_ns: (u128, u128),

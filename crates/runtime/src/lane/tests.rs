@@ -107,7 +107,7 @@ fn the_edge_of_a_derived_row_cancels_out_once_it_is_acked() {
     assert!(heads.branch(1, &mut ids).is_empty(), "what isn't tracked has no branch");
 }
 
-/// An edge to a single task, whose inbox takes a batch at a time.
+/// Returns an edge to a single task, whose inbox holds one batch at a time.
 fn edge() -> (Edge, Arc<Inbox<Batch>>) {
     let inbox = Arc::new(Inbox::new(Bound { rows: 1, ..Bound::DEFAULT }));
     (edge_to(&routing(&[(2, &inbox, 0)]), Router::Global, &[2]), inbox)

@@ -99,7 +99,7 @@ pub struct ThreadedSpout<S: Spout> {
     make: MakeSpout<S>,
     owner: Owner,
     link: Arc<Link<S::Id>>,
-    /// A call whose rows did not all fit, and the index of its next row.
+    /// The output of a call whose rows did not all fit in one batch, and the index of its next row.
     rest: Option<(CallOutput<S::Id>, usize)>,
     ids: Vec<Option<S::Id>>,
     /// Whether the spout is restricted to replays.
@@ -108,7 +108,7 @@ pub struct ThreadedSpout<S: Spout> {
 
 /// The time for which a drain waits for a spout that is blocked in `next` and may have rows to replay.
 const BLOCKED_NS: u64 = 500_000_000;
-/// The interval between checks of that limit.
+/// The interval at which a drain checks whether [`BLOCKED_NS`] has passed.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<S: Spout> ThreadedSpout<S> {
@@ -268,7 +268,8 @@ struct Thread<S: Spout> {
     owner: Owner,
     backoff: RestartPolicy,
     room: Room,
-    /// Set while the spout is restricted to replays. Holds the pause to restore if it is reactivated.
+    /// Set while the spout is restricted to replays. Holds the spout's previous wait condition, which is restored if it
+    /// is reactivated.
     drained: Option<Pause>,
 }
 

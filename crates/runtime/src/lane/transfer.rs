@@ -1,8 +1,8 @@
-//! State transfer inside a lane: the one snapshot and restore path for migrations and upgrades.
+//! State transfer inside a lane. Migrations and upgrades both use this code to snapshot and restore state.
 //!
 //! A migration cannot be undone after its switch, so state is verified while the migration is prepared. If a snapshot
-//! fails all the same, its error travels in place of the key group and fails the restore. That rolls an upgrade back.
-//! After a migration the destination reports the loss, because the source slot may be about to exit.
+//! still fails, its error is sent in place of the key group and makes the restore fail. An upgrade is then rolled back.
+//! In a migration, the destination reports the loss, because the source slot may be about to exit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use super::mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
 use crate::health::{Health, Issue};
 use crate::transport::Copied;
 
-/// Keyed state failed verification, so its task stays where it is.
+/// The error code for keyed state that failed verification. Its task does not move.
 pub const STATE_NOT_MOVABLE: Code = Code::new(2312);
-/// A key group could not be restored after its task had moved.
+/// The error code for a key group that could not be restored after its task had moved.
 const STATE_NOT_RESTORED: Code = Code::new(2313);
-/// A task reported a fatal error while it was being released.
+/// The error code for a task that reported a fatal error while it was being released.
 const FAILED_WHILE_LEAVING: Code = Code::new(2703);
 /// A leaving task has this long to return its tokens. The remaining tuples then fail.
 const TOKENS_NS: u64 = 1_000_000_000;
@@ -49,7 +49,7 @@ pub struct Transfer {
     /// Incoming tasks whose state has not fully arrived.
     waiting: BTreeSet<TaskId>,
     leaving: BTreeSet<TaskId>,
-    /// The end of the wait for the leaving tasks' tokens, until it has passed.
+    /// The deadline for the leaving tasks to return their tokens. It is cleared once it has passed.
     tokens_by_ns: Option<u64>,
     verification: Option<Verification>,
     cancelled: bool,
@@ -78,9 +78,9 @@ impl Transfer {
 
     /// Returns `true` between the switch of a migrating task and its release.
     ///
-    /// During that time, senders send the task's rows to its new location, but still send their watermarks here too.
-    /// Those watermarks must not fire timers here, because the rows before them went elsewhere. The slot learns of the
-    /// switch before any such watermark arrives.
+    /// During that time, senders send the task's rows to its new location, but still send their watermarks to this lane
+    /// too. Those watermarks must not fire timers here, because this lane has not seen the rows before them. The slot
+    /// always learns of the switch before such a watermark arrives.
     fn defers(&self, chain: &Chain) -> bool {
         chain.switched(self.mailbox.lane).is_some_and(|tasks| !tasks.is_subset(&self.released))
     }
@@ -186,7 +186,8 @@ impl Transfer {
         }
     }
 
-    /// Verifies key groups for one time slice. After a failure the lane never confirms, which blocks the switch.
+    /// Verifies key groups for one time slice. After a failure, the lane never reports success, which prevents the
+    /// migration's switch.
     #[cold]
     fn verify(&mut self, mut verification: Verification, chain: &mut Chain, health: &Health) {
         let until_ns = chain.wake() + SLICE_NS;
@@ -240,8 +241,8 @@ impl Transfer {
         self.mailbox.report(LaneEvent::Group(task, group, snapshot(chain, task, group)));
     }
 
-    /// Tells a leaving task's destination how far its watermark has been and can go back. Without that, it could not
-    /// tell which windows have been closed. Only the first node matters, because a chained bolt is never keyed.
+    /// Sends a leaving task's watermark peak and floor to its destination, which needs them to tell which windows are
+    /// already closed. Only the first node matters, because a chained bolt is never keyed.
     pub fn move_event_time(&self, chain: &Chain, task: TaskId) {
         let (head, times) = (&chain.nodes[0], chain.run.times[0]);
         if times.floor().is_some() && head.tasks.iter().any(|it| it.info.task == task && !it.info.keeps.is_empty()) {

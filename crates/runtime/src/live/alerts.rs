@@ -1,4 +1,4 @@
-//! Shares the open episodes of an alert bolt's tasks with readers.
+//! Shares the currently firing alerts (open episodes) of an alert bolt's tasks with readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -11,7 +11,7 @@ use super::cell::shortened;
 
 /// The fields of a sample.
 pub(super) const FIELDS: [&str; 4] = ["kind", "record", "position", "reason"];
-/// The number of samples of each kind that are kept, and the most that are taken in one [`PERIOD`].
+/// The number of samples of each kind that are kept. It is also the most that are taken in one [`PERIOD`].
 const KEPT: usize = 20;
 const PERIOD: Duration = Duration::from_secs(1);
 /// Longer values are truncated.

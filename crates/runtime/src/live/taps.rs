@@ -1,7 +1,7 @@
 //! Samples a component's output for open taps.
 //!
-//! A reader grants credit, one row each. Lanes offer whole runs of rows and copy only those that have credit, so the
-//! cost of a tap does not grow with the stream's rate.
+//! A reader grants one credit for each row that it wants. Lanes offer whole runs of rows and copy only as many as there
+//! is credit for, so the cost of a tap does not grow with the stream's rate.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -50,7 +50,7 @@ struct Sampler {
 }
 
 impl Taps {
-    /// Returns `true` if any tap is open. This is all that a lane pays per run while none is.
+    /// Returns `true` if any tap is open. While none is, this check is the only cost that taps add to a run.
     #[inline]
     pub fn any_open(&self) -> bool {
         self.any_open.load(Relaxed)
@@ -99,7 +99,7 @@ impl Buffer {
 pub(super) struct OpenTap {
     live: Arc<Live>,
     sampler: Arc<Sampler>,
-    /// Rows per second, and the most credit that can accumulate, so that short bursts are seen in full.
+    /// The rate in rows per second. Up to one second's credit can accumulate, so that short bursts are shown in full.
     rate: u32,
     /// Credit below one row that has not been granted yet.
     fraction: f64,
@@ -153,7 +153,7 @@ mod tests {
         let mut tap = OpenTap::new(live.clone(), 1, 4).unwrap();
         offer(&live, 0, &numbers(7));
         offer(&live, 1, &numbers(100));
-        // A reader that does not come back grants no more credit.
+        // If a reader stops polling, it grants no more credit.
         (0..9).for_each(|_| offer(&live, 1, &numbers(100)));
         assert_eq!(take(&mut tap, 125), (vec![0, 25, 50, 75], 996));
         offer(&live, 1, &numbers(10));

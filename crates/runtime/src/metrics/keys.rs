@@ -23,7 +23,7 @@ pub(crate) struct TaskLoad {
     pub task: TaskId,
     pub rows: u64,
     pub busy_ns: u64,
-    /// The key of most recent rows, and its share of them in percent.
+    /// The most frequent key among the task's recent rows, and its share of them in percent.
     pub top_key: Option<(String, u32)>,
 }
 
@@ -41,7 +41,7 @@ struct Sample {
     /// The task's position in the lane.
     task: u16,
     key: String,
-    /// The rows of the sample's batch.
+    /// The number of rows in the batch from which the sample was taken.
     weight: u32,
 }
 
@@ -96,7 +96,7 @@ impl KeySamples {
         samples.push_back(Sample { task: batch.route(row).task, key: key.0, weight: batch.rows });
     }
 
-    /// Returns the key of at least half the recent rows of the task at `position`, and its share in percent.
+    /// Returns the key that at least half of the recent rows of the task at `position` have, and its share in percent.
     pub fn top(&self, position: usize) -> Option<(String, u32)> {
         let samples = self.lock();
         let own = || samples.iter().filter(|it| usize::from(it.task) == position);

@@ -182,7 +182,7 @@ impl NodeMetrics {
     /// Records the end of the current run, and remembers its duration if it was slow.
     #[inline]
     pub fn run_ends(&self, now_ns: u64) {
-        /// About 100 times the duration of a normal run.
+        /// A run counts as slow after this long, which is about 100 times the duration of a normal run.
         const SLOW_CALL_NS: u64 = 10_000_000;
         let Some(since_ns) = self.running_since() else { return };
         self.running_since_ns.store(0, std::sync::atomic::Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The metrics of a task's stored state. They travel as the component's own gauges and counters.
+//! The metrics of a task's stored state. They are reported as ordinary gauges and counters of the component.
 
 use squall_state::StateStats;
 use squall_types::TaskId;

@@ -231,7 +231,7 @@ impl UserMetrics {
             r.gauges.retain(|_, entry| {
                 if let Some(own) = entry.tasks.remove(&(self.lane, task)) {
                     let other = entry.tasks.values().map(|value| value.load(Relaxed)).find(|value| *value != 0);
-                    // A value that another task has set since then stays.
+                    // Keep the value if another task has set it since.
                     let _ = entry.shared.compare_exchange(own.load(Relaxed), other.unwrap_or(0), Relaxed, Relaxed);
                 }
                 !entry.tasks.is_empty()

@@ -26,7 +26,7 @@ impl Message for AckBatch {
         size_of_val(&*self.acked) + size_of_val(&*self.failed) + size_of_val(&*self.extended)
     }
 
-    /// All ack batches share one sender, because ack inboxes have no bound.
+    /// Returns the same sender for all ack batches. Senders need no separate credit, because ack inboxes are unbounded.
     fn sender(&self) -> (u16, u16) {
         (0, 0)
     }
@@ -42,8 +42,8 @@ impl AckBatch {
     /// Returns a special root id which, in `extended`, tells a spout task that a bolt holds its tuples and is waiting
     /// for more.
     ///
-    /// Using the task's highest root id avoids a new kind of frame. A real root with that id cannot have its timeout
-    /// extended.
+    /// The marker is the task's highest root id, so it needs no new kind of frame. As a result, a real root with that
+    /// id cannot have its timeout extended.
     pub(crate) const fn demand_marker(spout: TaskId) -> RootId {
         RootId::new(spout, Incarnation::new(u16::MAX), Sequence::new(u64::MAX))
     }
@@ -103,7 +103,7 @@ pub struct AckOut {
     routes: AckRoutes,
     pending: Vec<AckBatch>,
     since_ns: u64,
-    /// A ledger's lane has been sent records, but not woken yet.
+    /// Whether records have been sent to a ledger's lane without waking it.
     unwoken: bool,
     /// Records that name no spout task of this topology.
     foreign: u64,

@@ -25,8 +25,9 @@ pub struct Place {
 
 /// The parts of a subscription that are fixed for the life of the sending lane.
 pub struct Subscribed {
-    /// The consumer, and the index of its input.
+    /// The index of the consuming component.
     pub component: usize,
+    /// The index of the consumer's input.
     pub input: u16,
     pub grouping: Grouping,
     /// The number of values in a row.
@@ -35,7 +36,7 @@ pub struct Subscribed {
     pub tasks: Arc<[TaskId]>,
     /// The sending lane, and the tasks there that emit.
     pub lane: LaneNumber,
-    /// The assignment version that prepared the lane.
+    /// The assignment version whose migration created the sending lane.
     pub prepared: AssignmentVersion,
     pub sources: Arc<[TaskId]>,
     /// The slot's control, if the edge closes a cycle. Such an edge is unbounded, carries no marks, and reports its
@@ -65,7 +66,7 @@ pub struct Edge {
     pub places: Vec<Place>,
     /// For each entry of `places`, the index of its task in `tasks`.
     receivers: Vec<u16>,
-    /// Whether the sender has been told the receivers of rows, which must then not be redirected.
+    /// Whether the sending bolt has been told which tasks receive its rows. If so, rows must not be redirected.
     pub has_pinned_rows: bool,
     /// For a keyed edge, the destination of each key group.
     pub by_group: Box<[Chosen]>,
@@ -73,7 +74,8 @@ pub struct Edge {
     pub tasks: Arc<[TaskId]>,
     /// The edge closes a cycle.
     pub feedback: bool,
-    /// Rows carry a route: a receiving lane has several tasks, the edge is keyed, or the sending lane has several tasks.
+    /// Whether rows carry a route. They do if a receiving lane has several tasks, the edge is keyed, or the sending
+    /// lane has several tasks.
     pub routed: bool,
     subscribed: Subscribed,
 }
@@ -129,8 +131,8 @@ impl Edge {
         if passes_on && blocked.is_some() { self.pass_on(now_ns, wake) } else { blocked }
     }
 
-    /// Redirects a shuffle's rows from full inboxes to tasks with room, so that one hung task does not stop its senders.
-    /// Marks stay with their targets. Returns the receivers to wait for, if anything is left.
+    /// Redirects a shuffle's rows from full inboxes to tasks with room, so that one hung task does not block its
+    /// senders. Marks are not redirected. If any rows remain, returns the receivers to wait for.
     #[cold]
     fn pass_on(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
         let mut blocked: Option<Blocked> = None;
@@ -199,7 +201,8 @@ impl Edge {
         routing.keeps(self.subscribed.component, self.subscribed.prepared)
     }
 
-    /// Replaces all targets with empty ones for these routes. A lane that keeps its old routes gets only the `lost` inbox.
+    /// Replaces all targets with empty ones for these routes. If the lane must keep its old routes during a migration,
+    /// all receivers map to the `lost` inbox instead.
     fn build_targets(&mut self, routing: &RoutingTable) {
         let keeps = self.keeps(routing);
         let receivers = if keeps { (0..number(self.tasks.len())).collect() } else { self.receivers(routing) };
@@ -235,7 +238,8 @@ impl Edge {
         self.receivers = receivers;
     }
 
-    /// Adds the targets that get no rows because others are nearer. They still need this lane's marks.
+    /// Adds targets for the receivers that get no rows because other receivers are nearer. They still need this lane's
+    /// marks.
     fn add_silent_targets(&mut self, routing: &RoutingTable) {
         if routing.is_local(self.subscribed.component) || self.keeps(routing) {
             return;

@@ -16,7 +16,8 @@ pub const NO_HEAD: u32 = u32::MAX;
 /// The anchors of the head rows: the rows that enter a chain. Empty if nothing is tracked.
 #[derive(Debug, Default)]
 pub struct Heads {
-    /// The first anchor of each head row. Those created inside the chain follow those that arrived in the batch.
+    /// The first anchor of each head row. The rows that arrived in the batch come first, followed by head rows that
+    /// were created inside the chain.
     pub anchors: Vec<Anchor>,
     /// The additional anchors, by head row.
     pub more: Vec<(u32, Anchor)>,

@@ -61,7 +61,7 @@ pub struct OutStream {
 }
 
 impl OutStream {
-    /// Returns `true` if `fields` matches the schema. A prefix has the same address, so the caller must check the width.
+    /// Returns `true` if `fields` matches the schema. A prefix of the fields may match too, so also check the width.
     #[inline(always)]
     fn takes(&mut self, fields: &'static [&'static str]) -> bool {
         self.verified == fields.as_ptr() as usize || self.verify(fields)
@@ -114,7 +114,7 @@ impl OutStream {
         }
     }
 
-    /// Returns `true` if all rows go to one task, so that the columns can be handed over whole.
+    /// Returns `true` if all rows go to one task, so that the buffers can be passed on without routing each row.
     fn passes_through(&self) -> bool {
         self.chained.is_empty() && self.edges.len() == 1 && self.edges[0].takes_all()
     }
@@ -257,7 +257,7 @@ impl Outputs {
         self.streams.iter().map(|stream| stream.rows - stream.mark).sum()
     }
 
-    /// Passes the state of the input row's split on to the rows that the last call emitted.
+    /// Marks the rows that the last call emitted as behind their split's watermark, because its input row was.
     #[cold]
     pub fn inherit(&mut self, behind: Behind) {
         for stream in &mut self.streams {
@@ -413,7 +413,7 @@ impl Outputs {
         self.streams.get(handle.index()).is_some_and(takes)
     }
 
-    /// This is inlined so that the origin is not written to memory for each untracked row.
+    /// Anchors the row just appended. Inlined, so that the origin is not written to memory for each untracked row.
     #[inline(always)]
     pub(super) fn anchor(stream: &mut OutStream, ids: &mut EdgeIds, origin: &mut Origin<'_>) {
         if !stream.chained.is_empty() {
@@ -482,8 +482,8 @@ impl Outputs {
         None
     }
 
-    /// Routes the rows of streams without chained bolts. With `chained_too`, also routes the others, which the chain must
-    /// have processed. `count` gets each task's number of sent copies.
+    /// Routes the rows of streams without chained bolts. If `chained_too` is set, also routes the other streams, whose
+    /// rows the chain must already have processed. `count` is called with each task's number of sent copies.
     pub fn route(&mut self, now_ns: u64, acks: &mut AckOut, chained_too: bool, mut count: impl FnMut(u16, u64)) {
         if let Some(tap) = &self.tap {
             self.streams.iter_mut().for_each(|stream| stream.show(&**tap, &self.task_ids, now_ns));

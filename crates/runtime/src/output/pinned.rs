@@ -6,7 +6,7 @@ use super::outputs::Outputs;
 use super::scatter::choose;
 use crate::api::StreamHandle;
 
-/// The receivers of one row on one edge. Routing uses them instead of choosing again.
+/// The receivers that were chosen for one row on one edge. Routing uses them instead of choosing again.
 pub struct Pinned {
     pub row: u32,
     pub edge: usize,
@@ -21,7 +21,7 @@ pub fn find(pinned: &[Pinned], row: usize, edge: usize) -> Option<&Pinned> {
 }
 
 impl Outputs {
-    /// Fixes and returns the receivers of the last row that the current call emitted on a stream. Chained bolts are
+    /// Chooses and returns the receivers of the last row that the current call emitted on a stream. Chained bolts are
     /// not included.
     pub fn pin_last(&mut self, handle: StreamHandle) -> Vec<TaskId> {
         let Some(stream) = self.streams.get_mut(handle.index()).filter(|it| it.rows > it.mark) else {

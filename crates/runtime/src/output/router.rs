@@ -7,8 +7,8 @@ use squall_types::{KeyGroup, TaskId, Value};
 
 /// A user-defined grouping that chooses the receiving tasks of each row.
 pub trait CustomGrouping: Send {
-    /// Called once before `prepare`. An instance routes the rows of all sending tasks on one core: `index` is the
-    /// zero-based index of the first of them, among the sending component's `tasks` tasks.
+    /// Called once before `prepare`. One instance routes the rows of all sending tasks on a core. `index` is the
+    /// zero-based index of the first of those tasks, and `tasks` is the sending component's task count.
     fn set_sender(&mut self, index: usize, tasks: usize) {
         let _ = (index, tasks);
     }

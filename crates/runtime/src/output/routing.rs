@@ -84,9 +84,9 @@ pub struct RoutingTable {
     local: Arc<[bool]>,
     /// The old routes that stay in use during a migration.
     ///
-    /// The slice tells, for each component, whether old lanes keep their old routes to it, because only the new lanes
-    /// reach it locally. The version is the assignment that prepared those new lanes. The slice is empty without a
-    /// migration.
+    /// The slice has an entry for each component, and is empty without a migration. An entry is `true` if old lanes
+    /// keep their old routes to that component, because only the new lanes can reach it locally. The version is the
+    /// assignment that prepared those new lanes.
     pub kept: (Arc<[bool]>, AssignmentVersion),
     /// The tasks that have left or are leaving each local lane. Their rows are already routed elsewhere, so the lane's
     /// marks cover only its other tasks.
@@ -95,7 +95,7 @@ pub struct RoutingTable {
     pub moving: Arc<Moving>,
     /// Rows for a task without a route wait on this inbox.
     pub nowhere: Arc<Inbox<Batch>>,
-    /// The inbox for rows on a route in `kept` whose receiver is lost. Nothing replaces that receiver, so the rows
+    /// The inbox for rows on a route in `kept` whose receiver is lost. That receiver is never replaced, so the rows
     /// fail.
     pub lost: Arc<Inbox<Batch>>,
     /// The routes to the ledgers.

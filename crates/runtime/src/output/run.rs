@@ -99,7 +99,7 @@ impl Run {
         }
     }
 
-    /// Returns the first node that keeps a tuple, or else the head.
+    /// Returns the first node that holds a token, or the head if none does.
     pub fn keeping_node(&self) -> usize {
         self.kept.iter().find(|(_, kept)| **kept > 0).map_or(0, |((node, _), _)| usize::from(*node))
     }

@@ -112,7 +112,7 @@ pub struct Target {
     pub since_ns: u64,
     /// The number of the current run's rows for this target, counted before any is moved.
     pub assigned_rows: u32,
-    /// The consumer's input. It is copied into each batch, like the sender's number and the row width below.
+    /// The index of the consumer's input. It is copied into each batch, as are `sender` and `width`.
     pub input: u16,
     pub sender: u16,
     pub width: u16,
@@ -222,7 +222,7 @@ impl Target {
         blocked
     }
 
-    /// Sends the rows, and then the mark separately under the sender's number for marks, if it has one.
+    /// Sends the rows, and then sends the mark in a separate batch under `mark_sender`, if that is set.
     #[cold]
     fn send_apart(&mut self, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
         let mark = self.batch.mark.take();

@@ -17,7 +17,8 @@ struct SavedContext {
     waker: SpoutWaker,
 }
 
-/// Forwards calls of the inner spout's waker, so that they can be distinguished from the wrapper's own.
+/// Forwards calls of the inner spout's waker, and records them so that they can be told apart from the wrapper's own
+/// wake-ups.
 struct Pass(SpoutWaker);
 
 impl Notify for Pass {
@@ -31,7 +32,8 @@ pub struct Inner<S> {
     make: Box<dyn Fn() -> S + Send>,
     spout: S,
     context: Option<SavedContext>,
-    /// Counts the instances, so that none gets callbacks for another's rows.
+    /// The number of the current instance. It ensures that an instance gets no callbacks for the rows of an earlier
+    /// one.
     instance: u64,
     panicked: bool,
     active: bool,

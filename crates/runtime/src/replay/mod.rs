@@ -56,7 +56,7 @@ pub struct Replay<S: Spout> {
     made: Vec<EmittedRow<S::Id>>,
     /// The number of abandoned rows.
     given_up: u64,
-    /// Set while draining. It holds the time at which the inner spout is due, in case the drain is cancelled.
+    /// Set while draining. Holds the time of the inner spout's next call, which is restored if the drain is cancelled.
     drained: Option<Due>,
 }
 

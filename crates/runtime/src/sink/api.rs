@@ -87,15 +87,15 @@ pub trait Sink: Send + 'static {
 
     /// Checks the target against the last output that a transactional sink committed before a clean stop.
     ///
-    /// The runtime calls it after `open`, where it would repeat the commit after a failure. Return a fatal error if
-    /// the target has later output, because the topology would write those rows again.
+    /// After a clean stop, the runtime calls this after `open`, instead of repeating the last commit. Return a fatal
+    /// error if the target has later output, because the topology would write those rows again.
     fn verify(&mut self, committed: &Self::Staged) -> impl Future<Output = Result<(), SinkError>> + Send {
         let _ = committed;
         ready(Ok(()))
     }
 
     /// Called before `close` if all input has ended and all rows are committed. It is not called if the run is stopped
-    /// or a source fails first, so it can tell an empty result from a missing one.
+    /// or a source fails first, so a sink can use it to mark its output as complete, even if that is empty.
     fn finish(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {
         ready(Ok(()))
     }
@@ -119,7 +119,7 @@ pub struct Batching {
     pub max_bytes: usize,
     /// A batch ends once its first row was written this long ago.
     pub max_age: Duration,
-    /// A batch ends once no row has arrived for this long. A task's first batch does not wait.
+    /// A batch ends once no row has arrived for this long. A task's first batch is committed without this wait.
     pub linger: Duration,
 }
 
@@ -248,7 +248,7 @@ pub struct SinkError {
 }
 
 impl SinkError {
-    /// Creates an error that may pass. The runtime reports it and repeats the call with backoff, without a limit.
+    /// Creates a transient error. The runtime reports it and repeats the call with backoff, without a limit.
     pub fn retry(error: impl Into<Failure>) -> Self {
         Self { message: error.into().chain(), fatal: false }
     }

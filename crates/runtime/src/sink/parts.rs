@@ -1,10 +1,12 @@
 //! Staged output that is too large for memory.
 //!
-//! A barrier can wait for a long time, for example for a source's snapshot, and a sink must keep taking rows meanwhile.
-//! Its output is then staged in several parts, which go to the checkpoint store at once.
+//! A barrier can be delayed for a long time, for example by a source's snapshot, and a sink must keep taking rows
+//! meanwhile. Its output is then staged in several parts, each of which is uploaded to the checkpoint store
+//! immediately.
 //!
-//! Ordinary output is one record without a key group. Parts are records of [`GROUP`], after an empty one. A release
-//! without parts cannot decode that record, so it does not take the first part for the whole.
+//! Ordinary output is stored as one record without a key group. Parts are stored as records of [`GROUP`], preceded by
+//! an empty record. A release that does not support parts fails to decode the empty record, so it cannot mistake the
+//! first part for the whole output.
 
 use std::sync::Arc;
 

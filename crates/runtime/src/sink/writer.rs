@@ -78,7 +78,7 @@ pub(crate) type Rejected = [Value; 3];
 /// A writer's results since the lane last took them.
 #[derive(Default)]
 pub(crate) struct Progress {
-    /// The number of chunks committed or, by a transactional sink, written.
+    /// The number of chunks that have been committed. For a transactional sink, the number that have been written.
     pub chunks: usize,
     pub rejected: Vec<Rejected>,
     pub busy_ns: u64,
@@ -137,7 +137,7 @@ impl Stopped {
 
 /// A handle to a sink task. Dropping it cancels the sink's current call.
 pub(crate) struct Writer {
-    /// The lane bounds this queue by the bytes that are not committed.
+    /// The queue of chunks. The lane limits its length by the number of uncommitted bytes.
     chunks: mpsc::UnboundedSender<Message>,
     /// The task, until it is started.
     task: Option<Boxed<'static, ()>>,
@@ -210,7 +210,7 @@ impl Writer {
         drop(cancel);
     }
 
-    /// Cancels the sink's current call and drops the sink. A sink that blocks its thread is left behind.
+    /// Cancels the sink's current call and drops the sink. If the sink is blocking its thread, the thread is abandoned.
     pub async fn abort(self) {
         let Self { task, ended, cancel, .. } = self;
         drop((cancel, task));

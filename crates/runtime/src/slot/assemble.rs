@@ -38,7 +38,8 @@ use crate::sink::SinkFactory;
 use crate::source::SourceRegistry;
 use crate::token::Returns;
 
-/// Simulated time moves only while every lane waits, so there a spout that always has more is called once a millisecond.
+/// Under simulated time, a spout that always has more rows is called at this interval, because that time advances only
+/// while every lane waits.
 const SIMULATED_PACE_NS: u64 = 1_000_000;
 
 /// The future that runs a lane, from preparing its components to cleaning them up.

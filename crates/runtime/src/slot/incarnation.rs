@@ -9,17 +9,19 @@ use crate::transport::LaneNumber;
 
 /// The seeds and id ranges of one slot process.
 ///
-/// A root id has 12 bits for its spout task's incarnation. The upper 8 derive from the slot's incarnation and the
-/// assignment's version, so they differ for the next 255 restarts of either kind. The lower 4 count restarts within the
-/// process. A task that moves to another slot reuses its bits once in 256 moves, so its sequence numbers also start at
-/// a hashed position among the 2³⁶, which keeps the roots of two incarnations apart. The hash includes the lane,
-/// because a slot that starts during a migration can have two lanes for one task: its current one and its future one.
+/// A root id has 12 bits for its spout task's incarnation. The upper 8 bits derive from the slot's incarnation and the
+/// assignment's version, so they do not repeat for 255 changes of either. The lower 4 bits count restarts within the
+/// process.
+///
+/// A task that moves to another slot gets the same bits once in 256 moves. To keep the roots of the two incarnations
+/// apart, its sequence numbers also start at a hashed position among the 2³⁶. The hash includes the lane, because a
+/// slot that starts during a migration can have two lanes for one task: its current one and its future one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IdSpace {
     /// The seed for edge ids and hash maps.
     pub seed: u64,
-    /// The slot's incarnation, the assignment version, and a hash of both with the slot's name. `None` in a standalone
-    /// slot.
+    /// The slot's incarnation, the assignment version, and a hash of these two and the slot's name. `None` in a
+    /// standalone slot.
     of: Option<(u64, u64, u64)>,
 }
 
@@ -29,7 +31,7 @@ impl IdSpace {
         Self { seed, of: None }
     }
 
-    /// Returns the id space of a slot in a cluster, where all slots may have the same seed.
+    /// Returns the id space of a slot in a cluster. It differs between slots even if they all have the same seed.
     pub fn among_others(seed: u64, slot: &SlotId, incarnation: SlotIncarnation, version: AssignmentVersion) -> Self {
         let worker = slot.worker.as_str().bytes().fold(u64::from(slot.number), |hash, byte| mix(hash, u64::from(byte)));
         let own = mix(mix(worker, incarnation.get()), version.get());

@@ -45,7 +45,7 @@ pub struct LocalLane {
     pub inlet: Inlet,
     /// The senders of each of the head's inputs.
     pub senders: Arc<[Arc<Senders>]>,
-    /// For each of the head's inputs, the senders whose marks count. `None` if the edge closes a cycle.
+    /// For each of the head's inputs, the senders whose marks the lane waits for. `None` if the edge closes a cycle.
     pub sources: Vec<Option<WatermarkSources>>,
     /// The lane's mailbox for migration commands.
     pub mailbox: Arc<Mailbox>,
@@ -156,7 +156,8 @@ impl Lanes {
         self.lanes.len()
     }
 
-    /// Counts the pairs of an input of `component` and a lane here that sends on it. Each sends one barrier.
+    /// Counts the barriers that `component` gets from this slot in each checkpoint: one from each local sending lane on
+    /// each of its inputs.
     pub fn sending_to(&self, topology: &Checked, component: usize) -> usize {
         let sources = (0..topology.component(component).inputs.len()).map(|input| topology.source(component, input));
         sources.map(|source| self.iter().filter(|lane| lane.node_of(source.component).is_some()).count()).sum()
@@ -171,8 +172,8 @@ impl Lanes {
         self.iter().filter_map(ledger).collect()
     }
 
-    /// Builds the routes to the slot's own tasks and to the given ledgers. If a task has two lanes, the later one is
-    /// used, unless its migration is still being prepared.
+    /// Builds the routes to the slot's own tasks and to the given ledgers. If a task has two lanes, uses the newer one,
+    /// unless the migration that created it is still being prepared.
     pub fn routing(
         &self,
         topology: &Checked,

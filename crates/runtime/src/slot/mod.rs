@@ -72,7 +72,7 @@ pub struct SlotActivity {
     pub rests: bool,
     /// The number of pending roots.
     pub pending: u64,
-    /// A counter that changes with every message.
+    /// A counter that changes whenever a message is sent.
     pub moved: u64,
     /// The traffic to and from other slots.
     pub traffic: Traffic,
@@ -314,7 +314,7 @@ impl Slot {
         }
     }
 
-    /// Returns the component, tasks and duration of the oldest running call. Awaiting counts; backpressure does not.
+    /// Returns the component, tasks and duration of the oldest running call, not counting time lost to back-pressure.
     pub fn longest_call(&self) -> Option<(ComponentId, Vec<TaskId>, Duration)> {
         self.pool.registry.longest_call()
     }
@@ -336,10 +336,10 @@ impl Slot {
         self.pool.control.set_phase(Phase::Inactive);
     }
 
-    /// Stops the spouts and closes them when their trees complete, or after 10 s.
+    /// Stops the spouts, and closes them when their trees have completed or after 10 s.
     ///
-    /// The future then waits up to 2 s for the slot to become idle, since ticks may keep it busy. It does not borrow
-    /// the slot.
+    /// The future then waits for the slot to become idle, but for at most 2 s, because ticks may keep it busy. The
+    /// future does not borrow the slot.
     pub fn close_spouts(&self) -> impl Future<Output = ()> + use<> {
         const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
         self.pool.control.close_spouts(true);

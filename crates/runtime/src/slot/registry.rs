@@ -52,7 +52,8 @@ pub struct NodeEntry {
 }
 
 impl NodeEntry {
-    /// Returns the rows received on each input. A chained bolt has one input, so that is its number of executed rows.
+    /// Returns the number of rows received on each input. A chained bolt has only one input, whose count is the number
+    /// of executed rows.
     fn taken(&self) -> Vec<u64> {
         if self.chained {
             vec![self.metrics.tasks().iter().map(|task| task.executed).sum()]
@@ -71,7 +72,8 @@ impl NodeEntry {
             .collect()
     }
 
-    /// Returns the nanoseconds that senders have waited for the lane's inbox, which count for its head only.
+    /// Returns the nanoseconds that senders have waited for the lane's inbox. This time is attributed only to the
+    /// lane's head.
     fn senders_blocked_ns(&self, inbox: &dyn AnyInbox) -> u64 {
         if self.chained { 0 } else { inbox.blocked_ns() }
     }
@@ -205,7 +207,7 @@ impl Registry {
         components.into_iter().map(|component| self.topology.component(component).id.clone()).collect()
     }
 
-    /// Like `running`, without spouts, because one that blocks in `next` holds no rows in flight.
+    /// Like `running`, but without spouts, because a spout that blocks in `next` holds no rows in flight.
     pub fn running_bolts(&self) -> Vec<ComponentId> {
         let is_bolt = |id: &ComponentId| {
             self.topology.index_of(id).is_some_and(|index| self.topology.component(index).kind == Kind::Bolt)
@@ -261,7 +263,7 @@ impl Registry {
         self.read(|_| TaskMetrics::default())
     }
 
-    /// Keeps the problems that tasks report now, although the tasks are about to close.
+    /// Preserves the problems that tasks currently report, so that closing the tasks does not clear them.
     pub(crate) fn keep_problems(&self) {
         self.user.iter().for_each(UserMetrics::close);
     }

@@ -19,8 +19,8 @@ use crate::lane::StartError;
 /// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
 pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
 const INVALID_MEMORY: Code = Code::new(2317);
-/// A smaller budget turns off transparent huge pages. The allocator has a heap for each thread, and each heap would
-/// round its memory up to several pages of 2 MiB.
+/// Transparent huge pages are turned off if the budget is below this size. The allocator has a heap for each thread,
+/// and each heap would round its memory up to several pages of 2 MiB.
 #[cfg(target_os = "linux")]
 const HUGE_PAGES_FROM_BYTES: u64 = 256 << 20;
 
@@ -66,8 +66,8 @@ pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>)
     Ok(pool)
 }
 
-/// Returns a quarter of the process's limit, or an eighth of the machine's memory if that is less. Several slots may
-/// share a machine.
+/// Returns the default budget: a quarter of the process's memory limit, or an eighth of the machine's memory if that is
+/// less. The share of the machine is small because several slots may run on it.
 fn default_memory(limit: Option<u64>, machine: Option<u64>) -> u64 {
     limit.map(|limit| limit / 4).into_iter().chain(machine.map(|memory| memory / 8)).min().unwrap_or(512 << 20)
 }

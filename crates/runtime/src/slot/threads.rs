@@ -14,9 +14,10 @@ use super::assemble::{Assembled, LaneFuture};
 use super::registry::Registry;
 use crate::lane::StartError;
 
-/// A busy lane's turn takes 100 µs. With tokio's default, a lane woken from another core would wait for 31 turns.
+/// The number of task polls between checks for lanes that another core has woken. With tokio's default, such a lane
+/// would wait for 31 turns of 100 µs each.
 const REMOTE_EVERY: u32 = 2;
-/// The polling interval for timers and I/O, which would otherwise wait for 61 turns.
+/// The number of task polls between checks for timers and I/O. With tokio's default, they would wait for 61 turns.
 const EVENTS_EVERY: u32 = 8;
 
 /// All threads of a slot, or its tasks where it runs on the caller's thread.
@@ -39,7 +40,8 @@ impl Threads {
         Self { here: JoinSet::new(), threads, cores, blocking: 0, running, watcher: None }
     }
 
-    /// Starts one thread per core. Each holds `running`, as the threads of blocking spouts do.
+    /// Starts one thread per core. Each thread holds a clone of `running` until it exits, as the threads of blocking
+    /// spouts do.
     ///
     /// # Errors
     /// Fails if a thread cannot be spawned.

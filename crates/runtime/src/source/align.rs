@@ -1,7 +1,7 @@
 //! Keeps the splits of a task from running ahead of the windows and joins that they feed.
 //!
-//! The batches of a split that is ahead are parked, and the source pauses the split only when many have gathered,
-//! because resuming can be expensive.
+//! The batches of a split that is ahead are parked in memory. The source is asked to pause the split only when many
+//! batches are parked, because resuming can be expensive.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,9 +17,9 @@ pub const LEAD_SETTING: &str = "squall.max_lead";
 
 /// The source is asked to pause a split that has this many parked bytes.
 const PAUSE_BYTES: usize = 2 << 20;
-/// Beyond this many parked bytes, batches are read although they are ahead.
+/// Once this many bytes are parked, batches are read even if they are ahead.
 const MAX_PARKED_BYTES: usize = 16 << 20;
-/// A split whose rows are this close to the clock is not reading a backlog, and never waits.
+/// A split whose event time is within this distance of the clock is not reading a backlog, and never waits.
 const LIVE: Duration = Duration::from_secs(60);
 /// A task sends its watermark after this many records, if that lets other splits continue.
 pub(super) const MARK_RECORDS: usize = 1_024;
@@ -69,13 +69,13 @@ impl Aligner {
         self.splits.push(SplitLead::default());
     }
 
-    /// Takes note of the bolts' progress. `None` releases all splits.
+    /// Records the bolts' progress. `None` releases all splits.
     pub fn follow(&mut self, consumers: Option<Consumers>, now_ns: u64) {
         self.consumers = consumers.filter(|consumers| self.pace.is_catching_up(consumers.watermark, now_ns));
     }
 
-    /// Records that a split has read `(records, bytes)` and has reached `watermark`. Returns `true` if the task should
-    /// send its own watermark now, which was `sent` last.
+    /// Records that a split has read `(records, bytes)` and has reached `watermark`. `sent` is the last watermark that
+    /// the task has sent. Returns `true` if the task should send a new one now.
     pub fn read(&mut self, split: usize, size: (usize, usize), [watermark, sent, now]: [Timestamp; 3]) -> bool {
         let split = &mut self.splits[split];
         split.lead.read(watermark, size.0, size.1);

@@ -10,8 +10,9 @@ use super::RecordBatch;
 use crate::api::{Next, Result, SpoutContext};
 use crate::clock::Clock;
 
-/// The records and bytes that a source may hand over before they are emitted.
+/// The number of records that a source may hand over before they are emitted.
 const QUEUE_RECORDS: usize = 2_048;
+/// The size of the records that a source may hand over before they are emitted.
 const QUEUE_BYTES: usize = 2 << 20;
 
 /// A connector that reads records from an external system.
@@ -41,10 +42,10 @@ pub trait Source: Send + 'static {
         false
     }
 
-    /// Receives the saved positions of all tasks by split ID, once and before the first discovery.
+    /// Receives the saved positions of all tasks by split ID. Called once, before the first discovery.
     ///
-    /// `is_durable` tells whether positions outlive the process. Without checkpoints, they must then fit in 1 MiB
-    /// together.
+    /// `is_durable` tells whether positions outlive the process. If they do and the topology has no checkpoints, all
+    /// positions together must fit in 1 MiB.
     fn saved_positions(&mut self, positions: Vec<(String, Self::Position)>, is_durable: bool) {
         let _ = (positions, is_durable);
     }
@@ -70,8 +71,8 @@ pub trait Source: Send + 'static {
     /// The runtime keeps the batches that were handed over, reports the error and retries with backoff.
     fn poll(&mut self, out: &mut SourceCollector<'_, Self::Position>) -> Result<Next>;
 
-    /// Pauses or resumes a split that is far ahead of the others in event time. Ignoring this only costs memory in
-    /// windows.
+    /// Pauses or resumes a split that is far ahead of the others in event time. A source may ignore this, in which case
+    /// windows use more memory.
     fn pause(&mut self, split: SplitHandle, paused: bool) {
         let _ = (split, paused);
     }
@@ -131,7 +132,8 @@ pub struct Split<P> {
     pub ordinal: Option<u32>,
     /// The position from which to read if none is saved.
     pub start: P,
-    /// Replaces `start` if the split appears after the source has saved its first positions.
+    /// The position that is used instead of `start` if the split appears after the source has saved its first
+    /// positions.
     pub beginning: Option<P>,
 }
 
@@ -253,8 +255,9 @@ impl<'a, P> SourceCollector<'a, P> {
         self.reports.events.push_back((split, SourceEvent::Batch(position_after, batch)));
     }
 
-    /// Reports that the source is connected and has handed over all that the split holds. This lasts until the split's
-    /// next record or [`behind`](Self::behind). Only a split that is caught up can become idle.
+    /// Reports that the source is connected and has handed over all records that the split currently holds. The split
+    /// stays caught up until its next record or a call of [`behind`](Self::behind). Only a split that is caught up can
+    /// become idle.
     pub fn caught_up(&mut self, split: SplitHandle) {
         self.reports.events.push_back((split, SourceEvent::CaughtUp));
     }
@@ -290,7 +293,8 @@ impl<'a, P> SourceCollector<'a, P> {
         (gauges.done, gauges.total) = (done, total);
     }
 
-    /// Takes back the reports of this poll, in order. A source that wraps another can change or delay them.
+    /// Removes and returns the reports of this poll, in order. A source that wraps another can use this to change or
+    /// delay them.
     pub fn take_events(&mut self) -> Vec<(SplitHandle, SourceEvent<P>)> {
         (self.records, self.bytes) = (0, 0);
         self.reports.events.drain(..).collect()

@@ -82,9 +82,11 @@ impl RecordBatch {
         self.rejected.push(RejectedRecord { record: record.to_vec(), position, reason });
     }
 
-    /// Sets the time at which the server stored the next records. Without it, a record arrives when it is read.
+    /// Sets the time at which the server stored the records that are appended next. By default, a record's arrival time
+    /// is the time at which it is read.
     ///
-    /// A row advances event time no further than its arrival time, so a wrong clock does no harm even in a backlog.
+    /// A row never advances event time beyond its arrival time. A timestamp from a wrong clock therefore does no harm,
+    /// even while the source reads a backlog.
     #[inline]
     pub fn arrived_at(&mut self, at: Timestamp) {
         if self.arrivals.last().is_none_or(|(_, last)| *last != at) {
@@ -92,11 +94,12 @@ impl RecordBatch {
         }
     }
 
-    /// Declares that the records belong to transactions, which no checkpoint may divide. Set `commits` if the last
+    /// Declares that the records belong to transactions, which a checkpoint must not split. Set `commits` if the last
     /// record ends its transaction.
     ///
-    /// A barrier waits until the split has delivered a batch that commits, and saves that batch's position. End a batch
-    /// at the first commit after one that does not, or the barrier may never pass.
+    /// A barrier waits until the split has delivered a batch that commits, and saves that batch's position. After a
+    /// batch that ends inside a transaction, end the next batch at the first commit. Otherwise the barrier may never
+    /// pass.
     #[must_use]
     pub fn transactional(self, commits: bool) -> Self {
         Self { commits: Some(commits), ..self }
@@ -155,7 +158,7 @@ impl RecordBatch {
         &self.rejected
     }
 
-    /// Takes the gaps and frees unused capacity, because the rows stay in memory until they are acked.
+    /// Removes and returns the gaps. Also frees unused capacity, because the rows stay in memory until they are acked.
     pub(super) fn compact(&mut self) -> Vec<Gap> {
         if self.values.len() < self.values.capacity() / 2 {
             self.values.shrink_to_fit();

@@ -4,7 +4,7 @@ use squall_engine::groups::KeyGroups;
 use squall_engine::hash::key_hash;
 use squall_types::Value;
 
-/// The last field of an updating source. It holds a [`Change`].
+/// The name of the last field of an updating source, which holds a [`Change`].
 pub const CHANGE: &str = "squall.change";
 
 /// The effect of a source's row on the table that the source follows.
@@ -20,8 +20,8 @@ pub enum Change {
     Partial {
         /// The columns that keep their previous values.
         unchanged: Vec<usize>,
-        /// The columns that could not be converted, each with the reason. Their values are shown in the rejected row.
-        /// The key has no row until later changes have replaced them all.
+        /// The columns that could not be converted, each with the reason. Their values appear in the rejected row. The
+        /// table has no row for this key until later changes have replaced all these columns.
         invalid: Vec<(usize, String)>,
     },
     /// Deletes the row with this key, if there is one. The other columns are ignored.
@@ -85,7 +85,7 @@ impl From<Change> for Value {
     }
 }
 
-/// Returns one int for each key group. A key of `width` copies of that int belongs to the group.
+/// Returns one int for each key group. A key that consists of `width` copies of a group's int belongs to that group.
 #[doc(hidden)]
 pub fn key_of_each_group(groups: u16, width: usize) -> Vec<i64> {
     let (assignment, positions) = (KeyGroups::new(groups, 1), vec![0; width]);

@@ -59,7 +59,7 @@ impl Cursor {
         skipped
     }
 
-    /// Returns a run without rows.
+    /// Returns a run that has no rows.
     pub fn empty_run(&self) -> Run {
         Run::new(StreamHandle::DEFAULT, self.batch.clone(), 0..0)
     }
@@ -78,7 +78,8 @@ pub(super) struct Times {
 }
 
 impl Times {
-    /// Advances the split's event time by a record. Returns the split's state instead if the record is behind.
+    /// Advances the split's event time with a record's time. If the record is behind the split's watermark, returns the
+    /// split's state instead.
     #[inline]
     fn observe(
         &mut self,
@@ -112,7 +113,7 @@ pub(super) struct Sorted {
     pub failed: bool,
 }
 
-/// The rows that need more than to be emitted on the default stream.
+/// The rows that need special handling, instead of just being emitted on the default stream.
 struct Exceptions {
     /// The indices in the batch of the rows that leave the default stream.
     diverted: Vec<usize>,
@@ -126,7 +127,8 @@ struct Exceptions {
 pub(super) struct Intake {
     component: ComponentId,
     fields: Vec<String>,
-    /// The rules, and the index of the event time field unless the time is computed.
+    /// The event-time rules, and the index of the field that holds the event time. There is no index if the time is
+    /// computed.
     event_time: Option<(EventTime, usize)>,
     pub late_stream: StreamHandle,
     pub has_late_reader: bool,
@@ -138,6 +140,8 @@ pub(super) struct Intake {
 }
 
 impl Intake {
+    /// Creates the intake of one task.
+    ///
     /// # Errors
     /// Fails if the event time field does not exist.
     pub fn new(fields: Vec<String>, settings: &SourceSettings, context: &SpoutContext<'_>) -> Result<Self> {

@@ -6,7 +6,7 @@ use super::spout::{Task, UPDATE_NS};
 use super::{OnLate, Rewind, SourceEvent, SplitHandle};
 
 impl Task {
-    /// Returns `true` if the watermark can go back, and rows behind it flow on.
+    /// Returns `true` if rows behind the watermark are forwarded, and the watermark can therefore go back.
     pub(super) fn forwards_late_rows(&self) -> bool {
         self.settings.event_time.as_ref().is_some_and(|time| time.on_late == OnLate::Forward)
     }
@@ -41,7 +41,8 @@ impl Task {
         wake_ns
     }
 
-    /// Takes back the watermarks that have passed a split. Returns `true` if a mark must precede its next rows.
+    /// Rewinds the task's watermark if it has passed this split. Returns `true` if a mark must be sent before the
+    /// split's next rows.
     pub(super) fn rewind_for(&mut self, split: usize) -> bool {
         let Some(to) = self.tracker.rewind_for(split) else { return false };
         self.window.lower_watermarks(to);
@@ -50,7 +51,7 @@ impl Task {
         true
     }
 
-    /// Queues the watermark if it has changed. It stays behind all rows that may still be emitted.
+    /// Queues the watermark if it has changed. The watermark never passes a row that may still be emitted or replayed.
     pub(super) fn queue_marks(&mut self, now_ns: u64) {
         let mark = match self.window.watermark(self.settings.replay) {
             // A source without event time must not hold back the other inputs of its receivers.

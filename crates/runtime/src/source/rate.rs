@@ -1,8 +1,9 @@
-//! Limits the rate of a source. The tasks in a slot draw on one budget, and slots divide the rate by their splits.
+//! Limits the rate of a source. The tasks in a slot share one budget, and each slot gets a share of the rate in
+//! proportion to its splits.
 
 use std::collections::BTreeSet;
 
-/// A reservation covers this much time, or one record.
+/// One reservation covers the records of this much time, and at least one record.
 const STEP_SECONDS: f64 = 0.01;
 /// Budget that was not used within this time expires.
 const BURST_NS: u64 = 20_000_000;

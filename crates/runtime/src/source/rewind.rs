@@ -19,8 +19,9 @@ pub(super) struct Barrier {
     pub in_transaction: BTreeSet<SplitHandle>,
     /// The number of records that were read since the last barrier.
     pub records: u64,
-    /// The newest position of each split since the last barrier, and the positions that the last barrier saved.
+    /// The newest position of each split since the last barrier.
     pub unsaved: BTreeMap<SplitHandle, Position>,
+    /// The positions that the last barrier saved.
     uncommitted: BTreeMap<SplitHandle, Position>,
     tasks: usize,
 }
@@ -106,8 +107,8 @@ fn micros(at: Timestamp) -> Option<i64> {
 
 /// Returns the watermark with which a task resumes. `index` is `None` if the number of tasks has changed.
 ///
-/// A task that had finished may get new splits, so it resumes with the source's lowest watermark. That is the final
-/// one only if the whole source had finished.
+/// A task that had finished may get new splits, so it resumes with the lowest watermark of the whole source. That is
+/// the final watermark only if all tasks had finished.
 fn restored_watermark(tasks: &[TaskEntry], index: Option<usize>) -> Timestamp {
     let own = index.and_then(|index| tasks.get(index)).filter(|task| task.watermark != Some(Timestamp::MAX.micros()));
     let saved = own.map_or_else(|| tasks.iter().map(|task| task.watermark).min().flatten(), |own| own.watermark);

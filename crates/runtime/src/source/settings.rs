@@ -17,9 +17,11 @@ pub enum OnLate {
     /// task's watermark because its split is new or was idle.
     #[default]
     Divert,
-    /// The row flows on with its [watermark](crate::Collector::row_watermark), and each bolt decides whether it can use
-    /// it. The watermark goes back for a split that idleness has passed, and a row far ahead of its neighbours advances
-    /// it only when the next two rows confirm the jump.
+    /// The row is emitted with its split's [watermark](crate::Collector::row_watermark), and each bolt decides whether
+    /// it can still use the row.
+    ///
+    /// If the task's watermark has passed an idle split, it goes back when that split delivers rows again. A row far
+    /// ahead of its neighbours advances the watermark only if the next two rows confirm the jump.
     Forward,
 }
 
@@ -78,8 +80,9 @@ impl EventTime {
         }
     }
 
-    /// Derives watermarks from times that a later bolt extracts from each row. `times` must pass the same times to its
-    /// second argument. No row is diverted or rejected for its time.
+    /// Derives watermarks from event times that a later bolt extracts from each row. `times` receives a row, and must
+    /// call its second argument with each time that the bolt will extract. No row is diverted or rejected because of
+    /// its time.
     pub fn computed(
         max_delay: Duration,
         times: impl Fn(&[Value], &mut dyn FnMut(Timestamp)) + Send + Sync + 'static,
@@ -146,8 +149,8 @@ pub struct SourceSettings {
     /// With `false`, rows never time out, and a failed or lost row is a fatal error. Use it where a replay would count
     /// rows twice.
     pub replay: bool,
-    /// Whether a replay includes all rows after the failed one, so that their last copies arrive in order. Defaults to
-    /// `true`.
+    /// Whether a replay also repeats all rows after the failed one, so that the last copy of each row arrives in order.
+    /// Defaults to `true`.
     ///
     /// With `false`, only the failed row is emitted again. Each row is then tracked separately, which is slower.
     pub replay_in_order: bool,
@@ -189,7 +192,7 @@ impl SourceSettings {
         Self { arrival_field: Some(name.into()), ..self }
     }
 
-    /// Returns the fields of the rows that a source with the fields `own` emits.
+    /// Returns the fields of the emitted rows, given the source's own fields in `own`.
     pub(super) fn fields(&self, mut own: Vec<String>) -> Vec<String> {
         own.extend(self.arrival_field.clone());
         own

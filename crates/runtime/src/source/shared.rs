@@ -26,7 +26,8 @@ pub(crate) struct Shared {
     pub(super) unacked_bytes: AtomicUsize,
     /// Becomes `true` when any component of the slot reports a fatal error.
     pub(super) slot_failed: watch::Receiver<bool>,
-    /// Whether a task that cannot replay has crashed with unacked rows. Its replacement must then not read.
+    /// Whether a task that cannot replay has crashed with unacked rows. If so, its replacement must not read any more
+    /// input.
     pub(super) restarted_with_unacked_rows: AtomicBool,
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
@@ -122,8 +123,8 @@ impl SourceRegistry {
 
     /// Makes a bolt's upstream sources follow the watermark of one of its lanes, if the bolt has [`LEAD_SETTING`].
     ///
-    /// A bolt downstream of another stateful bolt is not followed, because its watermark lags behind even the slowest
-    /// source.
+    /// Sources do not follow a bolt that is downstream of another stateful bolt, because its watermark lags behind even
+    /// the slowest source.
     pub fn followers(&self, topology: &Checked, bolt: usize, lane: u16) -> Option<Followers> {
         let lead = duration::parse(topology.component(bolt).config.get(LEAD_SETTING)?.as_str()?).ok()?;
         let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![bolt]);

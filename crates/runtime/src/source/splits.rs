@@ -15,8 +15,9 @@ use super::shared::Shared;
 use super::{Discovery, Split, SplitHandle};
 use crate::api::{Failure, HealthReporter, SpoutContext, SpoutWaker};
 
-/// The interval between discoveries while more splits may appear, and while the source has no answer.
+/// The interval between discoveries while more splits may appear.
 const OPEN_NS: u64 = 500_000_000;
+/// The interval between discoveries while the source has no answer.
 const PENDING_NS: u64 = 20_000_000;
 
 /// The reason a task cannot make progress.
@@ -100,7 +101,7 @@ impl Splits {
         self.discover_ns.filter(|_| self.loading.is_none())
     }
 
-    /// Records a split's acked position, if it has changed, and raises its event time. Both are saved later.
+    /// Records a split's acked position if it has changed, and raises the split's event time. Both are saved later.
     pub fn record(&mut self, split: usize, position: Option<serde_json::Value>, high: Timestamp) {
         let saved = &mut self.progress[split];
         saved.event_time = saved.event_time.max((high > Timestamp::MIN).then(|| high.micros()));

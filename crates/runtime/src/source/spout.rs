@@ -169,16 +169,16 @@ pub(super) struct Task {
     /// The end of the backoff after an error from the source.
     retry_ns: Option<u64>,
     retries: RestartPolicy,
-    /// The end of the backoff after a failed row, and the number of failures of that row.
+    /// The end of the backoff after a failed row. `failures` counts how often that row has failed.
     replay_ns: u64,
     failures: u32,
     update_ns: u64,
-    /// The last watermark that was sent and whether the task was idle, and the earliest time for the next mark.
+    /// The last watermark sent, and whether the task was idle. The next mark may be sent at `mark_ns`.
     pub mark: (Timestamp, bool),
     pub mark_ns: u64,
     /// The last floor sent.
     pub floor: Option<Timestamp>,
-    /// Marks that must leave before any more rows. A call can send only one.
+    /// Marks that must be sent before any more rows. Each call of `next` can send only one.
     pub outbox: VecDeque<Mark>,
     /// Whether the last call asked to wait, so that an ack must wake the task.
     waiting: bool,
@@ -189,7 +189,7 @@ pub(super) struct Task {
     source_health: HealthReporter,
     replay_health: HealthReporter,
     fatal: HealthReporter,
-    /// `lag`, `progress_done` and `progress_total`, each with the sum to which it was last set.
+    /// The gauges `lag`, `progress_done` and `progress_total`, each with the value to which it was last set.
     gauges: [(Gauge, Option<u64>); 3],
     _saver: AbortOnDropHandle<()>,
 }
@@ -308,8 +308,8 @@ impl Task {
         has_memory && !all_wait && !self.draining && !self.is_held() && !self.has_input() && !self.window.has_unsent()
     }
 
-    /// Returns `true` if records that the source has handed over may be read. A draining task reads them all. If it has
-    /// a rate limit, it only completes a batch that would otherwise be repeated in the next run.
+    /// Returns `true` if the task may read the records that the source has handed over. A draining task reads them all,
+    /// unless it has a rate limit. It then only completes the current batch, which the next run would otherwise repeat.
     fn may_read(&self) -> bool {
         let limited = self.draining && self.settings.rate.is_some();
         !self.is_held() && if limited { self.shared.durable && self.current.is_some() } else { self.has_input() }
@@ -409,8 +409,8 @@ impl Task {
         wake_ns
     }
 
-    /// Processes the next report, and returns `true` if it had records. The error is the time until which the rate
-    /// limit or a slow sink holds them back.
+    /// Processes the next report, and returns `true` if it had records. If the rate limit or a slow sink holds the
+    /// records back, returns the time to try again as an error.
     fn read(&mut self, now_ns: u64) -> Result<bool, u64> {
         if self.current.is_none() {
             self.take_report(now_ns);
@@ -529,7 +529,7 @@ impl Task {
         }
     }
 
-    /// Commits the positions behind the acked prefix.
+    /// Commits the position up to which all rows are acked.
     fn commit_acked(&mut self) {
         while let Some(BatchEnd { split, position, high, bytes, .. }) = self.window.pop_acked() {
             self.unacked_bytes -= bytes;

@@ -20,7 +20,7 @@ use crate::output::BATCH;
 const TARGET_NS: u64 = 1_000_000_000;
 /// A task reads one burst in this time. It is also the interval at which a paused task checks its sinks.
 const STEP_NS: u64 = 5_000_000;
-/// The longest time between two checks that counts as a pause. After a longer one, the task was probably inactive.
+/// The longest time between two checks that counts as a pause. A longer gap probably means that the task was inactive.
 const MAX_PAUSE_NS: u64 = 20 * STEP_NS;
 
 /// The rows that wait for one sink lane.
@@ -55,8 +55,9 @@ impl Pressure {
 pub(crate) struct BacklogMeter {
     pub backlog: Arc<Backlog>,
     min_limit: usize,
-    /// The start of the current measurement, and the rows committed since.
+    /// The start of the current measurement.
     began_ns: u64,
+    /// The rows committed during the current measurement.
     committed: usize,
     /// The rows per [`TARGET_NS`] in the previous measurement.
     rate: usize,
@@ -100,8 +101,9 @@ impl BacklogMeter {
 pub(super) struct Throttle {
     /// The records that may be read in one step, or 0 after a pause.
     burst: usize,
-    /// The records read in the current step, and the end of that step.
+    /// The records read in the current step.
     pub read: usize,
+    /// The end of the current step.
     until_ns: u64,
     /// The time of the last check, if it found a sink at its limit.
     paused_at_ns: Option<u64>,
@@ -113,7 +115,8 @@ impl Throttle {
     pub fn new(paused_us: Counter) -> Self {
         Self { paused_us, ..Self::default() }
     }
-    /// Returns the most records to read at once, which the caller adds to `read`. The error is the time to ask again.
+    /// Returns the most records that the caller may read at once. The caller adds the number that it reads to `read`.
+    /// If it must wait, returns the time to ask again as an error.
     pub fn admit(&mut self, pressure: Option<Pressure>, now_ns: u64) -> Result<usize, u64> {
         let Some(Pressure { limit, is_full }) = pressure else { return Ok(usize::MAX) };
         if let Some(at_ns) = self.paused_at_ns.take() {

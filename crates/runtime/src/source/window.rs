@@ -48,7 +48,7 @@ struct Entry<T> {
     /// The root of the latest attempt.
     root: u64,
     acked: bool,
-    /// The value to return once this entry and all before it are acked.
+    /// The value that is returned once this entry and all earlier ones are acked.
     end: Option<T>,
 }
 
@@ -89,12 +89,13 @@ impl<T> Window<T> {
         self.in_flight
     }
 
-    /// Returns the watermark that holds for all unacked rows, or only for the unsent ones.
+    /// Returns the watermark from before the first unacked row if `unacked` is set, and otherwise from before the first
+    /// unsent row.
     pub fn watermark(&self, unacked: bool) -> Option<Timestamp> {
         self.entries.get(if unacked { 0 } else { self.sent }).map(|entry| entry.watermark)
     }
 
-    /// Lowers the entries' watermarks to at most `to`, so that they also hold for the rows that come next.
+    /// Lowers each entry's watermark to at most `to`, so that the rows that come next are not behind any of them.
     pub fn lower_watermarks(&mut self, to: Timestamp) {
         self.entries.iter_mut().for_each(|entry| entry.watermark = entry.watermark.min(to));
     }
@@ -186,7 +187,7 @@ impl<T> Window<T> {
         (low < self.sent && self.entries[low].root == root.number).then_some(low)
     }
 
-    /// Returns the end value of a root that is a single row, unless the window was rewound past it.
+    /// Returns the `end` value of a root that consists of a single row, unless the window was rewound past it.
     pub fn end_of_row(&self, root: Root) -> Option<&T> {
         self.entries[self.find(root).filter(|_| root.rows == 1)?].end.as_ref()
     }
@@ -199,8 +200,8 @@ impl<T> Window<T> {
         true
     }
 
-    /// Rewinds to a failed root, and with `narrow` reduces the rows in flight. Returns `false` if the root belongs to
-    /// an earlier attempt.
+    /// Rewinds to a failed root. If `narrow` is set, also lowers the limit on rows in flight. Returns `false` if the
+    /// root belongs to an earlier attempt.
     pub fn fail(&mut self, root: Root, narrow: bool) -> bool {
         let Some(index) = self.settle(root) else { return false };
         if !self.ordered {
@@ -214,7 +215,8 @@ impl<T> Window<T> {
         true
     }
 
-    /// Removes acked entries from the front, up to the next that has an end value, and returns that value.
+    /// Removes acked entries from the front, up to and including the first that has an `end` value, and returns that
+    /// value.
     pub fn pop_acked(&mut self) -> Option<T> {
         while self.sent > 0 && self.entries[0].acked {
             self.sent -= 1;
@@ -233,7 +235,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The receiver processes roots in order, loses some, and its answers arrive in any order.
+        /// In this model, the receiver processes roots in order and loses some, and its acks and failures arrive in any
+        /// order.
         #[test]
         fn the_last_copies_of_all_rows_arrive_in_order_and_before_their_positions(
             sizes in prop::collection::vec(0..20usize, 1..8),

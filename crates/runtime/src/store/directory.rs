@@ -40,7 +40,7 @@ struct Directory {
     path: PathBuf,
     /// The locked file. The mutex makes swaps atomic within the process.
     lock: Mutex<File>,
-    /// Numbers temporary files, because a retry may overlap the write that it repeats.
+    /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
     writes: AtomicU64,
 }
 

@@ -110,7 +110,7 @@ pub struct StoreError {
 }
 
 impl StoreError {
-    /// Creates an error for a condition that may pass, such as a lost quorum or a full disk.
+    /// Creates a transient error, such as a lost quorum or a full disk.
     pub fn unavailable(message: impl ToString) -> Self {
         Self { message: message.to_string(), permanent: false, code: codes::CHECKPOINT_STORE_FAILED }
     }

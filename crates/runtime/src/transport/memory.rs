@@ -27,7 +27,7 @@ const WINDOW: usize = 2;
 #[error("cannot connect to {0}")]
 struct NoListener(String);
 
-/// A connection between two addresses, which is intact while this is `true`.
+/// The state of a connection between two addresses: `true` while it is intact.
 type Intact = watch::Sender<bool>;
 
 #[derive(Default)]

@@ -39,8 +39,8 @@ impl LaneNumber {
         Self(number.expect("a process's threads and memory end long before its lanes are 32,768"))
     }
 
-    /// Returns the number under which a lane sends marks once they cover only some of its tasks. Its rows keep the
-    /// original number, because they refer to tasks by index.
+    /// Returns the number under which a lane sends marks after some of its tasks have left. The lane's rows keep the
+    /// original number, because they refer to its tasks by index.
     #[must_use]
     pub const fn for_marks(self) -> Self {
         Self(self.0 | Self::MARKS)
@@ -67,7 +67,8 @@ pub struct RemoteLane {
     pub component: u16,
     /// That component's tasks in the lane, in ascending order. A [`Route`](squall_types::Route) selects one by index.
     pub tasks: Vec<TaskId>,
-    /// The assignment that prepared the lane, or zero. It receives nothing until that migration switches.
+    /// The assignment version of the migration that created the lane, or zero. The lane receives nothing until that
+    /// migration switches.
     pub prepared: AssignmentVersion,
 }
 
@@ -171,7 +172,7 @@ pub struct Handed {
 /// The position of a part within a task's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// More parts of this group follow.
+    /// More parts of this key group follow.
     Some,
     /// This part completes its group.
     LastOfGroup,

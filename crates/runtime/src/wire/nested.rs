@@ -36,7 +36,7 @@ fn write_at(out: &mut BytesMut, value: &Value, depth: usize) -> Result<(), Unsen
     }
 }
 
-/// Oversized rows are never written, so the count fits in 32 bits.
+/// Writes the header of a list or a map. Its item count fits in 32 bits, because oversized rows are never written.
 fn head(out: &mut BytesMut, tag: u8, count: usize) {
     out.put_u8(tag);
     out.put_u32_le(count as u32);
@@ -76,8 +76,8 @@ impl Nested {
         Ok(Value::Map(Arc::new(BTreeMap::from_iter(entries))))
     }
 
-    /// Reserves space for the announced items, if the rest of the frame can hold that many of at least `least` bytes
-    /// each.
+    /// Reserves space for the announced number of items, if the rest of the frame is long enough to hold them. Each
+    /// item takes at least `least` bytes.
     fn set_aside<T>(&mut self, reader: &mut Reader<'_>, least: usize) -> Result<(Vec<T>, usize), FrameError> {
         let count = reader.u32()? as usize;
         if count > reader.left() / least {

@@ -23,8 +23,8 @@ pub(super) const SHORT: u8 = 0x80;
 const SHORTEST: u8 = SHORT;
 const LONGEST: u8 = SHORT | MAX_SHORT as u8;
 const MAX_SHORT: usize = 63;
-/// Byte strings up to this size are not copied out of the frame, because the allocation would cost more than the rest
-/// of the row.
+/// Byte strings up to this size point into the frame instead of being copied, because an allocation would cost more
+/// than decoding the rest of the row.
 const PART: usize = 1 << 10;
 
 /// Writes a value at the top level of a row.

@@ -15,14 +15,15 @@ pub const SAVEPOINT_ATTACHMENT: &str = "squall-savepoint";
 
 /// The maximum size of one file.
 pub const MAX_FILE_BYTES: usize = 2 << 20;
-/// Occurs in the cause of a checkpoint that waits for room in its store, if a kill would lose no output.
+/// A phrase in the health issue of a checkpoint that waits for room in its store. Its presence means that a kill would
+/// lose no output.
 pub const OUTPUT_COMMITTED: &str = ", but all earlier output is committed";
 /// The topology setting with the newest checkpoint format that its program reads. Release 0.2.0 does not set it.
 pub const FORMAT_SETTING: &str = "squall.checkpoint_format";
-/// The format of a checkpoint that has runs of the state store. Format 2 encodes keys differently, and no release
-/// writes it.
+/// The format number of a checkpoint that contains sorted runs of the state store. Format 2 encodes keys differently,
+/// and no release writes it.
 pub const FORMAT_WITH_RUNS: u16 = 3;
-/// Begins the form of the keys of every table in the state store.
+/// The prefix of the key type's description, for every table that is kept in the state store.
 pub const STORED_FORM: &str = "stored ";
 
 const MAX_NAME_BYTES: usize = 128;

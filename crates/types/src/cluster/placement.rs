@@ -20,13 +20,14 @@ pub struct Placement {
     pub change: Option<Change>,
 }
 
-/// A live migration of executors. Tuples are routed to the slots' [`executors`](Peer::executors).
+/// A live migration of executors. During it, tuples are routed to the [`executors`](Peer::executors) that each slot
+/// lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The current step.
     pub step: Step,
-    /// Each slot's executors on the other side of the migration: future or past, depending on [`step`](Self::step). All
-    /// these slots are also in the placement.
+    /// Each slot's executors on the other side of the migration: its future executors before the switch, and its
+    /// previous ones after it (see [`step`](Self::step)). All these slots are also in the placement.
     pub others: BTreeMap<SlotId, BTreeSet<ExecutorId>>,
     /// The number of executors of each component on the other side. If empty, the topology's own parallelism applies.
     pub parallelism: Vec<u32>,
@@ -205,7 +206,7 @@ mod tests {
     }
 
     proptest! {
-        /// Checked for each task. A slot that is not in the placement has no tasks.
+        /// Checks each task. A slot that is not in the placement has no tasks.
         #[test]
         fn a_slot_has_its_tasks_from_both_sides_of_a_migration(
             now in prop::collection::vec(0..3u16, 1..9),
@@ -231,7 +232,7 @@ mod tests {
             }
         }
 
-        /// Compares with a plain list of assignments.
+        /// Compares the placement's lookups with a plain list of assignments.
         #[test]
         fn each_task_is_found_where_it_was_put(
             executors in prop::collection::vec((0..3u16, 1..4u16, 0..3u16), 0..12),

@@ -28,16 +28,16 @@ pub enum Refusal {
     /// The sender does not own the tasks for which it sends.
     #[error("the sending slot does not own that executor in assignment {version}")]
     NotOwner {
-        /// The newest assignment known here.
+        /// The newest assignment version that the rejecting slot knows.
         version: AssignmentVersion,
     },
     /// The sender has a newer assignment, under which its data may be valid.
     #[error("this slot is still at assignment {version}")]
     NotYet {
-        /// The newest assignment known here.
+        /// The newest assignment version that the rejecting slot knows.
         version: AssignmentVersion,
     },
-    /// There is no such lane here, or not yet.
+    /// The slot has no such lane, or has not started it yet.
     #[error("this slot has no such lane")]
     NoSuchLane,
     /// The data is malformed.

@@ -16,7 +16,8 @@ use super::UnixMillis;
 pub struct RequestId(u128);
 
 impl RequestId {
-    /// Creates an id from a time and random bits. The time, version and variant overwrite their parts of `random`.
+    /// Creates an id from a time and random bits. The time, version and variant fields replace the corresponding bits
+    /// of `random`.
     pub const fn new(at: UnixMillis, random: u128) -> Self {
         let [_, _, _, _, _, _, random @ ..] = random.to_be_bytes();
         Self(Builder::from_unix_timestamp_millis(at.get(), &random).into_uuid().as_u128())

@@ -137,7 +137,8 @@ pub trait FromTuple<'a>: Sized {
     note = "derive `Tuple` for a struct, or emit a Rust tuple of values: a single one as `(value,)`"
 )]
 pub trait IntoRow {
-    /// The number of values that [`write`](Self::write) appends, if constant, which saves counting them. Internal.
+    /// The number of values that [`write`](Self::write) appends, if it is constant. This avoids counting them. For
+    /// internal use.
     #[doc(hidden)]
     const WIDTH: Option<usize> = None;
 

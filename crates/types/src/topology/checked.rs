@@ -44,7 +44,7 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// `sources` has an entry for each input of each component.
+    /// Creates a validated topology. `sources` has an entry for each input of each component.
     pub(super) fn new(topology: Topology, sources: Vec<Vec<Source>>) -> Self {
         let components = &topology.components;
         let by_id = components.iter().enumerate().map(|(index, component)| (component.id.clone(), index)).collect();

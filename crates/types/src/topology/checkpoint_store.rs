@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum CheckpointStore {
-    /// The masters on a cluster. A local run uses its state directory, or memory if it has none.
+    /// On a cluster, the masters store the checkpoints. A local run uses its state directory, or memory if it has none.
     #[default]
     Default,
     /// An S3 bucket. Convert a `squall::S3Store` to create it; masters do not interpret the settings.

@@ -185,10 +185,10 @@ pub struct Component {
     pub keeps: Tables,
 }
 
-/// The setting in which a bolt lists earlier state versions that it can read. It maps each version to a description of
-/// the parts that its state lacks.
+/// The setting in which a bolt lists the earlier state versions that it can read. It maps each version to a description
+/// of the parts that state of that version lacks.
 ///
-/// The range in [`StateFormat`] cannot express this, because the versions of a query's bolts are hashes.
+/// The range in [`StateFormat`] cannot express this, because the state versions of a query's bolts are hashes.
 pub const EARLIER_STATE_SETTING: &str = "squall.earlier_state";
 
 /// The setting in which a bolt names an input whose rows are already partitioned by the bolt's key.

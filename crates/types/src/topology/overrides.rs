@@ -27,7 +27,7 @@ impl NoSuchComponent {
 }
 
 impl Topology {
-    /// Sets a component's number of executors. If it had one task per executor, its task count follows.
+    /// Sets a component's number of executors. If it had one task per executor, it gets the same number of tasks.
     ///
     /// # Errors
     /// Fails if there is no such component. Whether the number is legal is for [`validate`](Topology::validate).

@@ -237,8 +237,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Returns `true` for a spout, and for a bolt with invalid inputs, which are already reported and cause no further
-    /// problems.
+    /// Returns `true` if a component counts as receiving tuples without an upstream component: a spout, or a bolt with
+    /// invalid inputs. The latter has already been reported, and must not also be reported as unreachable.
     fn may_get_tuples_itself(&self, index: usize) -> bool {
         let component = &self.topology.components[index];
         component.kind == Kind::Spout

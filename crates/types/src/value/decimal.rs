@@ -11,9 +11,9 @@ use crate::row::{FromValue, ToValue};
 
 /// The first bytes of a wide decimal. They are not valid UTF-8.
 const WIDE_TAG: [u8; 8] = *b"\xFFdec\x00\x9C\x1E\xF7";
-/// The tag, the scale and the digits.
+/// The length of a wide decimal: the tag, the scale and the digits.
 const WIDE_BYTES: usize = WIDE_TAG.len() + 1 + 16;
-/// Floats distinguish all numbers with up to 15 significant digits.
+/// The smallest number with 16 digits. Floats distinguish all decimals with up to 15 significant digits.
 const FLOAT_LIMIT: u64 = 10u64.pow(15);
 /// The powers of ten that are exact as floats.
 const POWERS: [f64; 23] = [
@@ -37,7 +37,7 @@ const POWERS: [f64; 23] = [
 /// ```
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Decimal {
-    /// Does not end in a zero unless the scale is 0.
+    /// The digits, without the point. They do not end in a zero unless the scale is 0.
     digits: i128,
     scale: u8,
 }
@@ -183,8 +183,8 @@ impl Decimal {
         (number.scale == *scale).then_some(number)
     }
 
-    /// Returns a key by which a wide value sorts among the floats: its nearest float, the side of that float on which it
-    /// lies, and bytes that sort by number. The side is never `Equal`.
+    /// Returns a key by which a wide decimal sorts among the floats. The key consists of the nearest float, whether the
+    /// decimal is below or above that float (never `Equal`), and bytes that sort in numeric order.
     pub fn sort_key(self) -> (f64, Ordering, [u8; 32]) {
         let (nearest, (whole, fraction), mut bytes) = (self.to_f64(), self.parts(), [0; 32]);
         bytes[..16].copy_from_slice(&(whole ^ i128::MIN).to_be_bytes());

@@ -55,7 +55,8 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D, depth: usi
     Levels { depth }.deserialize(deserializer)
 }
 
-/// Deserializes a value with a depth limit. At zero, only a tag's scalar content is allowed, which counts as no level.
+/// Deserializes a value with a depth limit. At a limit of zero, only the scalar content of a tag is allowed, because it
+/// does not count as a level.
 #[derive(Clone, Copy)]
 struct Levels {
     depth: usize,

@@ -36,7 +36,8 @@ impl Value {
         }
     }
 
-    /// This is separate, so that the case of flat values is small enough to be inlined where rows are written.
+    /// Returns the size of a list or map. It is a separate function, so that the code for flat values is small enough
+    /// to be inlined where rows are written.
     #[cold]
     fn nested_size(&self, with_room: bool) -> usize {
         let size = |item: &Self| if with_room { item.heap_bytes() } else { item.payload_bytes() };

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// read them without copying, and keep a clone without retaining the whole buffer.
 pub struct Bytes {
     of: Arc<bytes::Bytes>,
-    /// The start and length of the view, or [`ALL`](Self::ALL).
+    /// The offset of the view in the buffer, or [`ALL`](Self::ALL) for the whole buffer.
     start: u32,
     length: u32,
 }

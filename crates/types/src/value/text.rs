@@ -65,8 +65,11 @@ impl Str {
     }
 }
 
-/// A separate function keeps the allocation out of the inlined short case. It returns an `Arc` because a `Str` would be
-/// returned through memory, which would stop the short case from being built in registers.
+/// Allocates the shared copy of a long string. A separate function keeps the allocation out of the inlined code for
+/// short strings.
+///
+/// It returns an `Arc` because a `Str` would be returned through memory, which would stop short strings from being
+/// built in registers.
 #[inline(never)]
 fn shared(text: &str) -> Arc<str> {
     Arc::from(text)
@@ -129,7 +132,7 @@ impl From<String> for Str {
     }
 }
 
-/// Long text stays shared with the other owners.
+/// Shares a long string with its other owners instead of copying it.
 impl From<Arc<str>> for Str {
     #[inline]
     fn from(text: Arc<str>) -> Self {

@@ -26,7 +26,7 @@ use copies::Copies;
 /// The time allowed for a cell operation on one master. The attempts on all masters together may take twice as long.
 const CELL_TIMEOUT: Duration = Duration::from_secs(3);
 const FILE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an old master is reported after it last refused an operation.
+/// The time for which the worker reports a master as too old, after that master last refused an operation.
 const REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// Identifies the cells that a slot may access.
@@ -44,7 +44,7 @@ pub(crate) struct Cells {
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
-    /// The last time that a master was found to have no store, unless an operation has succeeded since.
+    /// The last time that a master turned out to have no store. A successful operation clears it.
     unsupported_at: Mutex<Option<Instant>>,
 }
 

@@ -53,7 +53,7 @@ pub struct DesiredSlot {
     /// The slot's part in an upgrade of its topology, if any.
     #[serde(default)]
     pub upgrade: Option<UpgradePart>,
-    /// The slot's latest incarnation known to the masters. The next incarnation must not be lower.
+    /// The slot's latest incarnation known to the masters. The slot's next incarnation must not be lower than this.
     #[serde(default)]
     pub latest: Option<SlotIncarnation>,
     /// The files that the description lists, which must be downloaded before the process starts.
@@ -153,8 +153,8 @@ pub struct Program {
 impl Program {
     /// Returns `true` if a process that runs this program can switch to `other` without a restart.
     ///
-    /// Executors may differ, because a running process can gain and release them. If it cannot, it reports that and
-    /// exits.
+    /// The executors may differ, because a running process can gain and release executors. A process that cannot do so
+    /// reports that and exits.
     pub fn is_compatible_with(&self, other: &Self) -> bool {
         (&self.topology, self.version, self.package, self.shape)
             == (&other.topology, other.version, other.package, other.shape)

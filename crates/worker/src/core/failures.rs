@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use squall_types::Backoff;
 
-/// The delays from the second failure on.
+/// The restart delays for the second and later failures.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// A process that runs this long resets the failure count.
 const STABLE_UPTIME: Duration = Duration::from_secs(60);

@@ -63,7 +63,7 @@ impl Liveness {
         neighbours.iter().filter_map(|(name, targets)| Some((name.clone(), target(targets)?))).collect()
     }
 
-    /// Discounts a stall of this daemon, during which it probed no neighbour.
+    /// Excludes a stall of this daemon from each neighbour's silence, because no probes were sent during the stall.
     fn discount_stall(&mut self, now: Duration) {
         let stall = now.saturating_sub(self.last).saturating_sub(PROBE_INTERVAL);
         if stall > PROBE_INTERVAL {

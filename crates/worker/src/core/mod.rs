@@ -194,7 +194,7 @@ struct Slot {
     disk_full: Option<String>,
     /// The number of starts since the daemon started.
     restarts: u32,
-    /// The time at which the program was last killed for its memory.
+    /// The time at which the kernel last killed the program for using too much memory.
     out_of_memory_at: Option<Duration>,
 }
 
@@ -219,9 +219,10 @@ pub struct Core {
     persisted: PersistedState,
     slots: BTreeMap<u16, Slot>,
     packages: Packages,
-    /// Until this time, a new daemon waits for a desired state before it starts processes. `None` once one has arrived.
+    /// Until this time, a new daemon waits for a desired state before it starts processes. `None` once a desired state
+    /// has arrived.
     ///
-    /// The persisted state may be older than the running processes, so it never causes one to be stopped.
+    /// The persisted state may be older than the running processes, so it never causes a process to be stopped.
     startup_deadline: Option<Duration>,
     started_at: Duration,
     last_tick: Duration,
@@ -306,7 +307,7 @@ impl Core {
         self.persisted.masters = masters;
     }
 
-    /// Takes a higher incarnation that the leader has assigned.
+    /// Adopts the higher incarnation that the leader has assigned to this worker.
     pub fn raise_incarnation(&mut self, incarnation: WorkerIncarnation) {
         self.persisted.incarnation = self.persisted.incarnation.max(incarnation);
         self.dirty = true;

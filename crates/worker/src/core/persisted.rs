@@ -30,8 +30,8 @@ impl PersistedState {
     /// Begins a new worker incarnation: the wall-clock time in milliseconds, or the last incarnation plus one if that
     /// is higher.
     ///
-    /// The number therefore increases even after the disk is lost. If two daemons share a name, the one that started
-    /// last wins.
+    /// The number therefore increases even after the disk is lost. If two daemons share a name, the masters accept the
+    /// one that started last.
     pub fn begin_incarnation(&mut self, now_ms: u64) {
         let next = self.incarnation.get().saturating_add(1);
         self.incarnation = WorkerIncarnation::new(next.max(now_ms));

@@ -58,7 +58,7 @@ pub struct Beat {
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
     pub active: Option<bool>,
-    /// Generations that a component ended since the last committed checkpoint.
+    /// The number of generations that failed in a component since the last committed checkpoint.
     pub failed_generations: u32,
     /// Problems that the slot has detected.
     pub issues: Vec<HealthIssue>,
@@ -87,7 +87,7 @@ pub struct Exit {
 }
 
 impl Exit {
-    /// The end of [`how`](Self::how) if the kernel killed the process for its memory.
+    /// The suffix of [`how`](Self::how) if the kernel killed the process for using too much memory.
     pub const OUT_OF_MEMORY: &str = "out of memory (slots.memory)";
 }
 

@@ -129,7 +129,7 @@ impl Core {
         self.failed_exits += u64::from(wait.is_some());
     }
 
-    /// Discounts a stall of this daemon, so that its processes do not time out because of it.
+    /// Excludes a stall of this daemon from the timeouts of its processes.
     pub(super) fn discount_stall(&mut self, now: Duration) {
         let elapsed = now.saturating_sub(self.last_tick);
         self.last_tick = now;

@@ -9,7 +9,8 @@ use super::desired::{DesiredSlot, Program};
 use super::process::{Activity, HealthIssue, Phase, Process, ProcessState};
 use super::{Core, Slot};
 
-/// A kill for memory is reported for this long. The restarted process looks healthy until it has grown again.
+/// An out-of-memory kill is reported for this long, because the restarted process looks healthy until its memory has
+/// grown again.
 const OUT_OF_MEMORY_SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
 
 /// A slot's reported state.
@@ -48,7 +49,7 @@ pub struct Report {
     pub lifecycle_busy: bool,
     /// Whether the spouts may emit, if the slot reports it.
     pub active: Option<bool>,
-    /// Generations that a component ended since the last committed checkpoint.
+    /// The number of generations that failed in a component since the last committed checkpoint.
     pub failed_generations: u32,
     /// The slot has reached the end of its input.
     pub finished: bool,
@@ -147,8 +148,8 @@ impl Core {
         }
     }
 
-    /// Returns the worker's health issues. The masters attribute one that begins with `slot NUMBER of TOPOLOGY` to that
-    /// topology.
+    /// Returns the worker's health issues. If an issue's cause begins with `slot NUMBER of TOPOLOGY`, the masters
+    /// attribute the issue to that topology.
     pub fn health_issues(&self) -> Vec<HealthIssue> {
         let refused = self.refused.iter().map(|cause| HealthIssue {
             code: codes::STATE_REFUSED,
@@ -176,7 +177,7 @@ impl Core {
         self.failed_exits
     }
 
-    /// Returns an issue for each slot that was recently killed for its memory.
+    /// Returns an issue for each slot that was recently killed for using too much memory.
     fn memory_issues(&self) -> impl Iterator<Item = HealthIssue> {
         self.slots.iter().filter_map(|(number, slot)| {
             slot.out_of_memory_at.filter(|at| self.last_tick.saturating_sub(*at) < OUT_OF_MEMORY_SHOWN_FOR)?;

@@ -22,8 +22,8 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     if file.metadata()?.is_file() { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
 }
 
-/// Rotates the stdout and stderr logs that exceed `bytes`, and keeps `kept` older files of each. A process that exits
-/// immediately cannot do this itself.
+/// Rotates the stdout and stderr logs that exceed `bytes`, and keeps `kept` older files of each. The worker must do
+/// this because a process that exits immediately cannot rotate its own logs.
 pub(crate) fn rotate_if_large(folder: &Path, (bytes, kept): (u64, u32)) {
     for name in [slot::STDOUT, slot::STDERR] {
         let log = folder.join(name);

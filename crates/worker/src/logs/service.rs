@@ -25,8 +25,9 @@ const MAX_STREAMS: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of chunks buffered for a slow client.
 const CHUNK_QUEUE_CAPACITY: usize = 4;
-/// Size limits for a pattern and for its compiled form.
+/// The maximum length of a pattern.
 const MAX_PATTERN_BYTES: usize = 1 << 10;
+/// The maximum size of a compiled pattern.
 const MAX_REGEX_BYTES: usize = 1 << 20;
 /// The maximum number of lines for `tail`.
 const MAX_TAIL_LINES: u32 = 100_000;

@@ -8,7 +8,7 @@ use std::time::Duration;
 const TICK: Duration = Duration::from_millis(10);
 /// The depth to which child processes are followed, such as a launcher and its Python interpreter.
 const MAX_DEPTH: usize = 3;
-/// The starts of the names of threads that read or decode a source's input.
+/// The name prefixes of the threads that read or decode a source's input.
 const READERS: [&str; 9] = [
     "squall-decode",
     "squall-file",

@@ -28,8 +28,9 @@ pub(super) enum Process {
 pub(super) struct Start {
     pub program: PathBuf,
     pub folder: PathBuf,
-    /// The topology to run, and the file that records which topology last ran in the slot.
+    /// The topology to run.
     pub topology: TopologyName,
+    /// The file that records which topology last ran in the slot.
     pub owner: PathBuf,
     /// The user to run as. `None` means the daemon's user.
     pub user: Option<SlotUser>,

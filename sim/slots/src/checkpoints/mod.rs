@@ -49,7 +49,7 @@ pub enum Crash {
     Kill,
     /// The process of another slot is killed.
     KillOther,
-    /// The machine is cut off until it has been replaced, and then the operation continues.
+    /// The machine is disconnected until its slot has been replaced, and then the operation continues.
     Zombie,
     /// The operation returns an error or panics, whether or not it took effect.
     Error,
@@ -109,7 +109,7 @@ struct State {
     markers: BTreeMap<(String, usize), u64>,
 }
 
-/// The systems around the topology: its store and its sink's target. Clones share them.
+/// The external systems of the topology: its store and its sink's target. Clones share them.
 #[derive(Clone)]
 pub struct Audit {
     oracle: Oracle,
@@ -152,7 +152,8 @@ impl Audit {
         Some(trap.crash)
     }
 
-    /// Like [`reach`](Self::reach), but stays at the point until the fault has struck. Returns `false` for an error.
+    /// Like [`reach`](Self::reach), but waits at the point until the fault has struck. Returns `false` if the operation
+    /// must fail.
     async fn pass(&self, slot: &SlotId, point: Point) -> bool {
         let pause = match self.reach(slot, point) {
             None => return true,

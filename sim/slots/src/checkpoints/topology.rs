@@ -27,10 +27,11 @@ const EVERY_MS: i64 = 100;
 const RECORDS: i64 = 400;
 const KEYS: i64 = 23;
 const WINDOW_MS: i64 = 3_000;
-/// Makes some tasks' state large enough for separate files, and leaves the others' state in the manifest.
+/// Padding that makes some tasks' state large enough for separate files, while the state of the others stays in the
+/// manifest.
 const PADDING: usize = 1_100;
 
-/// A key, its window's end or `RUNNING`, and the window's sum or the running count.
+/// An output row: a key, the end of its window and the window's sum. For a running count, the end is `RUNNING`.
 pub type Row = (i64, i64, i64);
 const RUNNING: i64 = -1;
 

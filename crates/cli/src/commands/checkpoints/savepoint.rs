@@ -21,7 +21,7 @@ use crate::output::{View, size, utc, write_stderr};
 const POLL: Duration = Duration::from_millis(200);
 /// The time to wait for a checkpoint, in addition to the intervals.
 const CHECKPOINT_GRACE: Duration = Duration::from_secs(30);
-/// A topology with a newer checkpoint than this is not yet reported as stalled.
+/// A topology is not reported as stalled until its latest checkpoint is this old.
 const STALLED_AFTER_MS: u64 = 3_000;
 /// A topology extends its interval to at most this many times a checkpoint's duration.
 const MAX_STRETCH: u64 = 20;

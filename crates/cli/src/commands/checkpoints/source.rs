@@ -84,7 +84,8 @@ impl SourceArgs {
 
     /// Combines the topology's bucket with the caller's credentials.
     ///
-    /// The description's references are never resolved here, or its author could read this machine's files.
+    /// References to secrets in the description are never resolved here, because its author could otherwise read this
+    /// machine's files.
     fn s3(&self, url: &str, settings: &Value) -> Result<S3Store, CliError> {
         let mut store = S3Store::new(url);
         if let Some(endpoint) = settings["endpoint"].as_str() {

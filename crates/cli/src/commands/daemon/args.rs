@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches};
 use squall_daemon::config::{Configured, Setting};
 
-/// Makes a child daemon exit when its stdin pipe closes, however its parent ended.
+/// The flag that makes a child daemon exit when its stdin pipe closes, which happens however its parent ends.
 pub(super) const UNTIL_STDIN_ENDS: &str = "until-stdin-ends";
 
 /// The command-line part of a daemon's configuration.

@@ -15,7 +15,8 @@ use crate::error::CliError;
 /// The offset of the workers' first port from the masters' first port. Clusters with different `--listen` ports
 /// therefore get different worker ports.
 const WORKERS: u16 = squall_worker::config::PORT - squall_master::config::PORT;
-/// Settings that are refused, because each master would need its own value or the workers could not use them.
+/// Settings that a multi-process cluster refuses, because each master would need its own value or the workers could not
+/// use them.
 const REFUSED_SETTINGS: [&str; 10] = [
     "name",
     "masters",

@@ -11,8 +11,9 @@ const LOCK: &str = "up.lock";
 
 /// Returns the data directory for a cluster at `listen`, and a lock to hold while it runs.
 ///
-/// A cluster uses the `default` directory, so that it keeps its data when its address changes. If a cluster at another
-/// address is running there, it gets a directory named after its address and returns to that one from then on.
+/// A cluster normally uses the directory `default`, so that it keeps its data when its address changes. If a cluster
+/// with another address is already using that directory, the new cluster gets one that is named after its address, and
+/// keeps using it in later runs.
 pub(super) fn data_dir(default: &Path, listen: SocketAddr) -> (PathBuf, Option<File>) {
     let mut own = default.as_os_str().to_owned();
     own.push(format!("-{}-{}", listen.ip(), listen.port()).replace(':', "-"));

@@ -189,7 +189,7 @@ fn leading_json(output: &str) -> Option<(Value, &str)> {
 /// Removes the values of all settings from the output of `describe`.
 fn without_values(output: &str) -> String {
     let Some((mut topology, messages)) = leading_json(output) else {
-        // An error is kept, but JSON that was cut short could hold any value.
+        // Keep an error message, but drop truncated JSON, which cannot be redacted and could hold any value.
         return if output.starts_with('{') { "the output of `squall describe` is incomplete\n" } else { output }.into();
     };
     topology.get_mut("description").into_iter().for_each(|it| Redaction::AllValues.description(it));

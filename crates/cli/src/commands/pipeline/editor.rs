@@ -15,8 +15,9 @@ use super::progress::counter;
 use super::runtime_options;
 use super::summary::Summary;
 
-/// The most rows in a snapshot, and the longest value that is sent whole.
+/// The most rows in a snapshot of a query's result.
 const MAX_ROWS: usize = 200;
+/// Longer values are truncated in a snapshot.
 const MAX_VALUE_BYTES: usize = 1_024;
 /// The memory for the result of a preview that sorts or updates its rows.
 const MAX_RESULT_BYTES: usize = 128 << 20;

@@ -1,4 +1,5 @@
-//! Commands for pipelines: `sql`, `run`, `check`, `test`, `backtest` and `schema`, and the file side of `submit`.
+//! Commands for pipelines: `sql`, `run`, `check`, `test`, `backtest` and `schema`, and the part of `submit` that
+//! handles pipeline files.
 
 mod backtest;
 mod deploy;
@@ -76,8 +77,8 @@ fn load(path: &Path, params: &[(String, String)]) -> Result<Pipeline, CliError> 
 fn runtime_options(cores: Option<NonZeroUsize>) -> Options {
     let mut options = Options::default();
     options.cores = cores.map_or(options.cores, NonZeroUsize::get);
-    // Warn late about a busy component. The warning is meant for Rust code, and in a pipeline a short stall only means
-    // that the machine is loaded.
+    // Raise the threshold of the warning about a busy component. The warning is meant for Rust code, and in a pipeline
+    // a short stall only means that the machine is loaded.
     options.stuck_after = Duration::from_secs(10);
     options
 }

@@ -114,7 +114,7 @@ fn style(template: &str) -> ProgressStyle {
     ProgressStyle::with_template(template).expect("the template is valid").progress_chars("=> ")
 }
 
-/// Returns `false` for a terminal, and for a pipe, whose reader may print to the terminal.
+/// Returns `true` if the output goes to a file. A pipe does not count, because its reader may print to the terminal.
 fn is_file(stream: &impl std::os::fd::AsFd) -> bool {
     rustix::fs::fstat(stream).is_ok_and(|stat| rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file())
 }

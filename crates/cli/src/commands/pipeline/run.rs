@@ -74,7 +74,8 @@ pub fn run(args: &RunArgs, output: Output) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Runs one version of the file. A `supervisor` gets the handle that stops it, and handles the signals.
+/// Runs one version of the file. If a `supervisor` is given, it receives the handle that stops the run, and is
+/// responsible for signals.
 pub(super) fn run_once(
     args: &RunArgs,
     Loaded { mut pipeline, session }: Loaded,

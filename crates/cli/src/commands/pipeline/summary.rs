@@ -24,7 +24,7 @@ struct Counts {
     written: u64,
     rejected: u64,
     skipped: u64,
-    /// Messages without a value that a source has passed over.
+    /// Messages without a value that a source has skipped.
     tombstones: u64,
     late: u64,
     open_windows: u64,
@@ -111,7 +111,7 @@ impl<'a> Summary<'a> {
     fn warnings(&self) -> Vec<String> {
         let (mut warnings, issues) = (Vec::new(), self.issues());
         for (ComponentOutline { name, loses_late, .. }, counts) in &self.counts {
-            // Say nothing if the component reports its late rows itself, because its advice is more precise.
+            // Print nothing if the component reports its late rows itself, because its advice is more precise.
             let is_reported =
                 issues.iter().any(|(of, issue)| of == name && issue.code == squall_types::codes::LATE_ROWS_DROPPED);
             if counts.late > 0 && *loses_late && !is_reported {

@@ -47,7 +47,7 @@ impl Run {
 }
 
 impl Ui {
-    /// Starts the server. It listens only on loopback, because only its query editor has authentication.
+    /// Starts the server. It listens only on loopback, because only its query editor requires authentication.
     pub fn start(port: Option<u16>) -> Result<Self, CliError> {
         let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
         let listener = match port {
@@ -73,7 +73,8 @@ impl Ui {
         Ok(Self { run, editor, address, token, announced: Once::new(), _server: server })
     }
 
-    /// Prints the URL of a page, unless one has been printed. The token is in the fragment, which is never sent.
+    /// Prints the URL of a page, unless one has been printed. The token is in the URL's fragment, which browsers never
+    /// send to a server.
     pub fn announce(&self, page: &str) {
         let Self { address, token, .. } = self;
         self.announced.call_once(|| write_stderr(&format!("dashboard: http://{address}/#/{page}?token={token}\n")));

@@ -10,10 +10,10 @@ use squall_proto::v1::topologies_client::TopologiesClient;
 use crate::client::Session;
 use crate::commands::top::LARGEST;
 
-/// Metrics that take longer must not delay the kill.
+/// The time to wait for the metrics, which must not delay the kill for long.
 const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns a warning for each source that reports something in its metrics.
+/// Returns a warning for each source whose metrics name a resource that it leaves behind.
 pub async fn warnings(session: &mut Session, name: &str) -> Vec<String> {
     let call = |link| {
         let request = v1::StatsRequest { topology: name.to_owned() };

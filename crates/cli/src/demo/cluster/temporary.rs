@@ -20,7 +20,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// A `squall up` child process that exits when this process does.
 pub(super) struct TemporaryCluster {
     child: Child,
-    /// The cluster exits when this is closed.
+    /// The child's standard input. The cluster exits when it is closed.
     _stdin: ChildStdin,
     /// The masters' addresses.
     connect: String,

@@ -24,7 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const FIRST: Duration = Duration::from_secs(20);
 /// The time allowed for rows in flight to finish.
 const DRAIN: Duration = Duration::from_secs(10);
-/// The time that the input gets to end by itself after its limit. It exceeds the time that a restarted spout needs.
+/// The time that the input gets to end by itself after its time limit. It is longer than a restarted spout needs to do
+/// so.
 const LATE: Duration = End::OPENING.saturating_add(Duration::from_secs(5));
 
 /// The time of each process's last report, by its own clock. A change shows that it has reported again.
@@ -135,7 +136,7 @@ impl<'a> Watch<'a> {
         })
     }
 
-    /// Starts a drain at the first stop request. Returns `true` at a second one, which skips the wait for rows in
+    /// Starts a drain at the first stop request. Returns `true` at the second request, which skips the wait for rows in
     /// flight.
     async fn is_interrupted_again(&mut self, stop: &mut Stop) -> Result<bool, CliError> {
         if self.draining.is_some() {

@@ -12,7 +12,7 @@ use crate::commands::fake::ClusterState;
 /// A topology's description, as its program prints it.
 pub const DESCRIPTION: &str = r#"{"name": "word-count", "components": []}"#;
 
-/// 2026-01-31, half past twelve in UTC.
+/// A fixed time: 2026-01-31 12:30 UTC.
 const THEN: u64 = 1_769_862_600_000;
 /// The SHA-256 of `some bytes`.
 const PACKAGE: &str = "0d22cdcc10e6d049dbe1af5123d50873fdfc1a4f58306e58cb6241be9472014d";

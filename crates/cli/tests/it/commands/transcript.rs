@@ -73,7 +73,7 @@ impl Transcript {
     }
 }
 
-/// Replaces times that are relative to now. The fixed ones are in January 2026.
+/// Replaces times that are relative to now with a placeholder. Fixed times, which are all in January 2026, are kept.
 fn moments(line: &str) -> String {
     const LONG: usize = "2026-01-31T12:30:00.000Z".len();
     let is_moment = |text: &str| text.starts_with("20") && text.ends_with('Z') && text.as_bytes()[10] == b'T';

@@ -41,9 +41,10 @@ pub(super) fn order(state: &State, input: &Input, decisions: Decisions) -> Decis
 }
 
 /// Makes immediate assignments independent of migrations. An executor whose slot is occupied starts in another slot of
-/// the same worker, or stays unplaced. Returns the assignments that remain, and the owners once they apply.
+/// the same worker, or stays unplaced. Returns the remaining assignments, and the owner of each slot once they are
+/// applied.
 ///
-/// Only executors that are not running are affected, because an immediate assignment moves no others.
+/// This affects only executors that are not running, because an immediate assignment moves no others.
 fn avoid_occupied_slots(mut owners: Owners<'_>, now: Assignments) -> (Assignments, Owners<'_>) {
     let state = owners.state;
     owners.slots.retain(|slot, owner| {

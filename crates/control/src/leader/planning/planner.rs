@@ -24,7 +24,7 @@ enum Phase {
     #[default]
     Idle,
     Computing,
-    /// `again` is set if another plan must follow even if all commands succeed.
+    /// The plan's commands are being proposed. `again` is set if another plan must follow even if they all succeed.
     Proposing {
         again: bool,
     },
@@ -39,7 +39,8 @@ pub(in crate::leader) struct Planner {
     /// The last revision whose events have been processed, or `None` before the first plan.
     revision: Option<Revision>,
     is_outdated: bool,
-    /// The latest request for a plan, and the latest that arrived before the current plan started.
+    /// The sequence number of the latest request for a plan. `covered` is the latest that arrived before the current
+    /// plan started.
     requested: u64,
     covered: u64,
     status: PlannerStatus,

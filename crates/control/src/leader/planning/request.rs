@@ -1,4 +1,4 @@
-//! A run of the planner, which the leader's host performs off the leader's thread, and its results.
+//! Defines a request to run the planner, and its results. The leader's host runs the planner on another thread.
 
 use squall_types::cluster::{Revision, WorkerName};
 

@@ -56,7 +56,7 @@ pub(super) fn enforce(input: &Input, decisions: Decisions) -> Decisions {
 
 /// Returns the proposed assignments that add no violation once `applied` has taken effect.
 ///
-/// The others wait for executors that have yet to leave, and are planned again once those have left.
+/// The other assignments need room that executors still occupy. They are planned again once those executors have left.
 pub(super) fn feasible_assignments(input: &Input, applied: &Assignments, proposed: Assignments) -> Assignments {
     let before = check_places(input, applied);
     let is_new = |it: &Violation| match it {

@@ -68,7 +68,8 @@ pub(super) fn split(state: &State, input: &Input, workers: &Workers, goals: Assi
     decisions
 }
 
-/// Returns `true` if two assignments cover the same tasks, possibly with other executors, so that they can migrate live.
+/// Returns `true` if two assignments cover the same tasks, even if they group them into different executors. A live
+/// migration requires this.
 pub fn has_same_tasks(topology: &Deployed, current: &Assignment, goal: &Assignment) -> bool {
     let checked = topology.shape().checked();
     let executors = || current.places.keys().chain(current.unplaced.keys());

@@ -58,14 +58,15 @@ impl FakeWorker {
 struct Cluster {
     history: History,
     leader: Leader,
-    /// The time since the cluster's start, and the time at which the leader's term began.
+    /// The time since the cluster's start.
     now: Duration,
+    /// The time at which the leader's term began.
     elected_at: Duration,
     /// The live workers.
     workers: BTreeMap<WorkerName, FakeWorker>,
     assessment: Assessment,
     has_input_ended: bool,
-    /// The work of the keyed bolt, if slots report metrics.
+    /// The number of executors that the keyed bolt keeps busy, if slots report metrics.
     busy: Option<f64>,
     /// The answer to requests for results.
     results: Option<Vec<(String, Vec<u8>)>>,

@@ -87,7 +87,7 @@ fn a_ramp_is_followed_without_a_large_lag() {
     assert!((21..=27).contains(&world.executors(WORK)), "{:?}", world.made);
 }
 
-/// Returns a world with few tasks and rare samples, in which a day is quick to simulate.
+/// Returns a simulation with few tasks and infrequent samples, so that a day is quick to simulate.
 fn for_a_day() -> World {
     let mut world = World::new(Model::default(), |it| {
         it["components"][WORK]["tasks"] = json!(10);

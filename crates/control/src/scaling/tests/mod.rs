@@ -40,7 +40,7 @@ struct Model {
     hot: f64,
     /// The number of source tasks that have input.
     partitions: usize,
-    /// The highest rates of a service that `work` calls, of the sink, and of the source itself.
+    /// The maximum rate of a service that `work` calls. `sink_rate` and `source_rate` limit the sink and the source.
     service_rate: f64,
     sink_rate: f64,
     source_rate: f64,

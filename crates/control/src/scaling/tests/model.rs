@@ -166,7 +166,7 @@ fn a_unit_ends_at_a_keyed_edge_or_where_the_range_or_the_parallelism_changes() {
     assert_eq!(units(&uneven, &[]), [(vec![0, 1, 2], 2), (vec![3], 4), (vec![4], 4)]);
 }
 
-/// Returns the size of a keyed bolt whose tasks have these weights, for this much work.
+/// Returns the parallelism that is chosen for a keyed bolt, given its tasks' weights and its total work.
 fn size(weights: &[f64], work: f64) -> u32 {
     let topology = graph(&[("a", 1, &[]), ("b", weights.len() as u32, &["#a"])]);
     let mut load = idle(&topology);

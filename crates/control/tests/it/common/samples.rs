@@ -16,7 +16,8 @@ use squall_types::cluster::{
 
 use super::{blob, executor, name, raft_id, registration, slot, store, submission, token, worker};
 
-/// Returns the name of a command's kind. A kind without a name fails to compile, and one without a sample fails a test.
+/// Returns the name of a command's kind. Adding a kind without a name here is a compile error, and adding one without a
+/// sample fails a test.
 pub fn kind(command: &Command) -> &'static str {
     match command {
         Command::Submit(_) => "submit",

@@ -219,8 +219,8 @@ fn written(steps: &[Step]) -> Vec<Envelope> {
 /// A command that is built from the current state.
 type Next = Box<dyn Fn(&State) -> Command>;
 
-/// Returns commands that run `t0` on a cluster at the newest level. Half of the histories start with them, because few
-/// would reach an upgrade by chance.
+/// Returns commands that run `t0` on a cluster at the newest feature level. Half of the histories start with these
+/// commands, because few random histories would reach an upgrade.
 fn running() -> Vec<Next> {
     let report = |of: usize| -> Box<dyn Fn(&State) -> Command> {
         Box::new(move |state| {

@@ -37,7 +37,7 @@ enum Op {
     /// The last few roots are withdrawn.
     Withdraw(u64),
     Restart,
-    /// A record for a root that has settled.
+    /// A record arrives for a root that has already settled.
     Late(Index, u64),
     Foreign(Index),
 }
@@ -167,7 +167,7 @@ impl World {
         self.settle(done, to_fail, Outcome::Failed(FailureKind::Lost));
     }
 
-    /// Only trailing roots whose trees are untouched can be withdrawn.
+    /// Withdraws the last roots. Only roots whose trees are untouched can be withdrawn.
     fn withdraw(&mut self, count: u64) {
         let next = self.ledger.next_sequence();
         let to_fail: Vec<u64> = self.trees.keys().rev().copied().take(count as usize).collect();

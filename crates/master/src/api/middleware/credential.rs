@@ -64,7 +64,7 @@ impl Credential {
         }
     }
 
-    /// Makes a response end with an error as soon as the credential does.
+    /// Wraps a response so that it ends with an error as soon as the credential is revoked or expires.
     pub(super) fn guard(self, core: Arc<Core>, response: Response<Body>) -> Response<Body> {
         // A response whose status is in its headers has no body.
         if response.headers().contains_key("grpc-status") {

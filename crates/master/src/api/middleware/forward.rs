@@ -48,7 +48,7 @@ impl Forwarding<'_> {
         }
     }
 
-    /// Gives the call an id in case it has none. All attempts share it, so a retry on the next leader is safe.
+    /// Gives the call a request id if it has none. All attempts share the id, so a retry on the next leader is safe.
     fn assign_request_id(&self, request: &mut Request<Body>, forwarded: bool) {
         let received = request.headers().get(REQUEST_ID).filter(|_| forwarded);
         let id = received.and_then(|id| id.to_str().ok()?.parse().ok());

@@ -48,7 +48,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 pub(crate) struct Middleware {
     /// The master's core and its services. Set once the master has a cluster.
     formed: OnceLock<(Arc<Core>, Routes)>,
-    /// The reason why the master has no cluster yet.
+    /// The master's readiness, which explains why it has no cluster yet.
     readiness: watch::Receiver<Readiness>,
     security: Security,
     limiter: Arc<Limiter>,

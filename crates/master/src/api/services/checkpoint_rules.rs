@@ -1,6 +1,7 @@
 //! Refuses new topology versions that would lose the state in checkpoints.
 //!
-//! The leader checks before it proposes. `apply` cannot, because masters of an older release would decide differently.
+//! The leader runs these checks before it proposes a version. They cannot run in `apply`, because masters of an older
+//! release would decide differently.
 
 use squall_control::{Deployed, State, Supported, Target};
 use squall_types::Code;
@@ -12,7 +13,7 @@ use super::read;
 use super::upgrade::UpgradeOptions;
 use crate::api::fault::{Answer, Fault};
 
-/// An update would not find the topology's checkpoints.
+/// The error code for an update that would not find the topology's checkpoints.
 pub(super) const CHECKPOINTS_LEFT_BEHIND: Code = Code::new(2922);
 
 /// Checks that the cluster can run a version, and that the version continues from the current one's checkpoints.

@@ -275,8 +275,8 @@ fn protocol_error(cause: &str) -> Fault {
     )
 }
 
-/// A stream that the worker has abandoned may arrive after its current one and replace it. This error makes the worker
-/// reconnect.
+/// Returns the error for a stream that another stream has replaced. The error makes the worker reconnect, which matters
+/// if the replacement is a stream that the worker had abandoned and that arrived late.
 fn replaced_by_another() -> Fault {
     let cause = "a newer stream from this worker replaced this one";
     let next_step = "wait for the worker to reconnect";

@@ -29,7 +29,7 @@ use crate::core::Core;
 
 /// The interval at which the placement is checked and broken streams are reopened.
 const RETRY: Duration = Duration::from_millis(500);
-/// Messages that wait for a slow caller. Beyond that, slots skip rows and updates.
+/// The number of messages that may wait for a slow caller. When the queue is full, slots skip rows and updates.
 const QUEUE: usize = 4;
 
 /// The `Live` service.

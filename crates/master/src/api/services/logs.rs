@@ -102,7 +102,7 @@ impl LogReader {
             tokio::pin!(until);
             loop {
                 tokio::select! {
-                    // The processes of a removed topology have had time to write their last lines.
+                    // By now, the processes of a removed topology have had time to write their last lines.
                     () = &mut until => if is_gone { return Ok(()) } else { break },
                     () = self.lines.closed() => return Ok(()),
                     Some(ended) = readers.join_next() => {

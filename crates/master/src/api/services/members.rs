@@ -16,7 +16,7 @@ use crate::core::{Core, Leader, ProposalMeta};
 
 /// The time that a master has to identify itself.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time to wait for the new leader to become known.
+/// The time to wait until this master learns who the new leader is.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Looks up a member by name.
@@ -35,7 +35,7 @@ pub(crate) fn named(state: &State, name: &MasterName) -> Answer<RaftId> {
 enum RequestStatus {
     /// The request was already applied, at this revision.
     Done(Revision),
-    /// The change must be made, on condition that the members are still these.
+    /// The change has not been made yet. It may be applied only if the membership still equals this one.
     ToDo(Arc<Members>),
 }
 
@@ -54,7 +54,8 @@ async fn begin(core: &Core, meta: &ProposalMeta) -> Answer<RequestStatus> {
     Ok(RequestStatus::ToDo(members))
 }
 
-/// Returns the conditions of a membership change. Its note names the author, once all masters can decode that.
+/// Returns the conditions of a membership change. They include a note with the change's author, if all masters can
+/// decode such notes.
 fn conditions(core: &Core, meta: &ProposalMeta, members: Arc<Members>) -> ChangeConditions {
     let ProposalMeta { request, actor, origin, .. } = meta.clone();
     let author = Author { request, at: core.wall_time(), actor, origin };
@@ -124,8 +125,8 @@ fn first_step(whole: RequestId) -> RequestId {
     RequestId::new(whole.made_at(), whole.to_bits() ^ 1)
 }
 
-/// Waits until Raft's status reflects a committed removal, which it does only after the response, and returns the
-/// members.
+/// Waits until Raft's status reflects a committed removal, and returns the members. Raft updates its status only after
+/// it has responded.
 async fn wait_for_removal(core: &Core, removed: RaftId) -> Arc<Members> {
     let mut status = core.log.status();
     // If the log has stopped or is this slow, the next step fails.

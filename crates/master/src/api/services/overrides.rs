@@ -1,7 +1,7 @@
-//! Carries the parallelism and slot limit that rebalances have set over to a topology's next version.
+//! Copies the parallelism and slot limit that rebalances have set into a topology's next version.
 //!
-//! The operator's values are written into the new version. Its description keeps the submitted values under the key
-//! `before_rebalance`, so that the version after it can be compared with them.
+//! The new version's description contains the operator's values. It also keeps the submitted values under the key
+//! `before_rebalance`, so that a later submission can be compared with them.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,8 @@ impl Submitted {
         submitted
     }
 
-    /// Adds the current version's values of these components, and of the slot limit, unless older ones are known.
+    /// Records the current version's values for these components and for the slot limit. Values that are already
+    /// recorded are kept.
     fn add<'a>(&mut self, topology: &Deployed, ids: impl ExactSizeIterator<Item = &'a ComponentId>, max_slots: bool) {
         let version = topology.current();
         if ids.len() > 0
@@ -114,18 +115,20 @@ pub(super) fn rebalanced(topology: &Deployed, rebalance: &Rebalance) -> Answer<S
     overridden(topology, &rebalance.parallelism, rebalance.max_slots.is_some(), size)
 }
 
-/// Returns the description of a version in which components have these task counts, and their current parallelism.
+/// Returns the description of a version that gives components these task counts and keeps their current parallelism.
 pub(super) fn with_tasks(topology: &Deployed, tasks: &BTreeMap<ComponentId, u32>) -> Answer<String> {
     overridden(topology, tasks, false, |running, tasks| Size { tasks, ..running })
 }
 
-/// Returns `description` with the parallelism and task count of some components changed, as if it had declared them.
+/// Returns `description` with a new parallelism and task count for some components, as if they had been submitted with
+/// those values.
 pub(super) fn resized(description: &str, sizes: impl Iterator<Item = (ComponentId, u32, u32)>) -> Answer<String> {
     let sizes = sizes.map(|(id, parallelism, tasks)| (id, Size { parallelism, tasks })).collect();
     rewrite(description, &sizes, &Submitted::read(description))
 }
 
-/// Returns the running description, in which `resize` has combined each component's size with its entry in `numbers`.
+/// Returns the running version's description with new sizes. For each component in `numbers`, `resize` computes the new
+/// size from the current size and the component's number.
 fn overridden(
     topology: &Deployed,
     numbers: &BTreeMap<ComponentId, u32>,
@@ -207,7 +210,7 @@ mod tests {
         history.state.topology(&topology("words")).unwrap()
     }
 
-    /// Returns the first version with another size for `count`.
+    /// Returns a topology's first version, with the given size for the component `count`.
     fn version(history: &History, parallelism: u32, tasks: u32) -> Submit {
         let first = deployed(history).versions().next().unwrap();
         let sizes = [("count".into(), Size { parallelism, tasks })].into();

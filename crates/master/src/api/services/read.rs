@@ -96,8 +96,8 @@ pub(crate) fn durations(state: &State, description: &str) -> Answer<()> {
     Ok(())
 }
 
-/// Returns `true` if `written` has a duration such as `1.5s`, `1m30s` or `1d`. Only durations are spelled differently
-/// in `canonical`, and never in these forms.
+/// Returns `true` if `written` contains a duration such as `1.5s`, `1m30s` or `1d`. `canonical` differs from `written`
+/// only in its durations, and never uses these forms.
 fn has_compound_duration(written: &Value, canonical: &Value) -> bool {
     match (written, canonical) {
         (Value::Object(entries), _) => entries.iter().any(|(key, it)| has_compound_duration(it, &canonical[key])),
@@ -162,7 +162,7 @@ pub(crate) fn rebalance(request: v1::RebalanceRequest) -> Answer<Rebalance> {
     })
 }
 
-/// Returns the wait of a kill.
+/// Reads the time that a kill waits before it stops the topology.
 pub(crate) fn wait(millis: Option<u64>) -> Option<Duration> {
     millis.map(Duration::from_millis)
 }

@@ -42,11 +42,11 @@ pub(super) fn target(
     Ok((if is_same { Target::Earlier(to) } else { Target::Submitted(copy) }, warnings))
 }
 
-/// A rollback that hands the current keyed state to a copy of the standby version.
+/// A rollback that transfers the current keyed state to a new copy of the standby version.
 pub(super) struct HandBack {
-    /// Stops the standby processes, which frees their slots.
+    /// The command that stops the standby processes and frees their slots.
     pub finish: Command,
-    /// The state after `finish`.
+    /// The cluster state after `finish` is applied.
     pub after: State,
     pub upgrade: Upgrade,
     pub warnings: Vec<String>,
@@ -136,7 +136,8 @@ mod tests {
     use super::*;
     use crate::testing::{History, slot, topology, worker};
 
-    /// Returns the warning of a rollback from a version that writes a newer state version than its predecessor reads.
+    /// Returns the rollback warning for a new version whose process has failed `failures` times, and whose state the
+    /// old version cannot read.
     fn warning(failures: u32) -> String {
         let (mut history, name, mut view) = (History::new(1), topology("words"), View::default());
         history.registers("w", 1, "w:7500");

@@ -1,4 +1,4 @@
-//! Validates autoscaling settings, reserves tasks for them, and describes advice and decisions.
+//! Validates autoscaling settings, reserves tasks for autoscaling, and describes its advice and decisions.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,8 @@ fn invalid(cause: impl ToString) -> Fault {
     Fault::new(tonic::Code::InvalidArgument, codes::BAD_REQUEST, cause.to_string(), next_step)
 }
 
-/// Checks a submission's ranges, and gives each component a parallelism in its range and tasks for its maximum.
-/// Returns a warning for each chain that scaling will split.
+/// Checks a submission's autoscaling ranges. Gives each component a parallelism within its range, and enough tasks for
+/// its maximum. Returns a warning for each chain that scaling will split.
 pub(super) fn reserve(state: &State, submit: &mut Submit) -> Answer<Vec<String>> {
     let mut topology = read::topology(&submit.description)?;
     for component in &mut topology.components {
@@ -69,8 +69,8 @@ pub(super) fn change(request: v1::AutoscaleRequest) -> Answer<Autoscale> {
     Ok(Autoscale { name: read::parsed("name", &request.name)?, ranges, paused: request.paused })
 }
 
-/// Returns a version with tasks for each new maximum, or `None` if the current one has enough. An unknown component is
-/// left for the replicated state to refuse.
+/// Returns a version with enough tasks for each component's new maximum, or `None` if the current version has enough.
+/// Ignores unknown components, which the replicated state refuses later.
 pub(super) fn with_more_tasks(state: &State, change: &Autoscale) -> Answer<Option<Submit>> {
     state.require_level(Supported::AUTOSCALING)?;
     let is_known = |topology: &&Deployed| change.ranges.keys().all(|id| topology.tasks(id).is_some());
@@ -103,7 +103,8 @@ pub(crate) fn describe(state: &State, view: &View, topology: &Deployed, sees_row
     }
 }
 
-/// Describes the topologies that scale automatically or have advice to follow, with only that advice.
+/// Describes the topologies that scale automatically or have advice that needs action. Omits past decisions and all
+/// other advice.
 pub(super) fn notable(state: &State, view: &View, sees_rows: bool) -> Vec<v1::Scaling> {
     let running = state.topologies().values().filter(|it| !it.is_finished());
     let trimmed = running.map(|topology| {

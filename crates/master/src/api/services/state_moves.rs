@@ -47,7 +47,7 @@ pub(crate) fn missing_from_checkpoint(old: &Deployed, new: &Deployed) -> Option<
     })
 }
 
-/// Lists all keyed state of a version, with `text` as its outcome.
+/// Lists all keyed state of a version as lost. `text` describes the outcome.
 pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
     let lost = |(_, component): (usize, String)| state(topology, component, groups(topology), text);
     keyed(topology).map(lost).collect()

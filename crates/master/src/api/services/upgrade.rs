@@ -84,9 +84,10 @@ pub(crate) fn has_package(state: &State, name: &TopologyName, to: Option<Topolog
     earlier.into_iter().find(|it| wanted(it.version)).is_some_and(|it| it.package.is_some())
 }
 
-/// Returns the revision of the stage and the old version of the upgrade that a rollback undoes, if one is in progress.
+/// If an upgrade is in progress, returns the revision at which its stage began and the old version, which a rollback
+/// restores.
 ///
-/// An upgrade that is already being undone is an error, unless `again` marks a retry of the request that undid it.
+/// Fails if the upgrade is already being undone, unless `again` marks a retry of the request that undid it.
 pub(crate) fn to_undo(
     state: &State,
     name: &TopologyName,

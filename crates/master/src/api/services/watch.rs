@@ -66,8 +66,8 @@ pub(crate) async fn events(core: &Arc<Core>, request: v1::WatchRequest) -> Answe
 }
 
 impl Watcher {
-    /// Returns the next event, or `None` after the last requested one. A master that stops or loses the leader returns
-    /// an error, so that the caller does not mistake that for the end or for silence.
+    /// Returns the next event, or `None` after the last requested one. Returns an error if this master stops or loses
+    /// its leader, so that the caller does not mistake either for the end of the stream or for a quiet cluster.
     async fn next(&mut self) -> Option<Result<v1::Event, Status>> {
         let mut applied = self.core.shared.applied();
         loop {
@@ -129,7 +129,7 @@ async fn leaderless(mut leader: watch::Receiver<Leader>) {
     }
 }
 
-/// The next step for a watcher whose master can send no more events.
+/// The advice for a watcher whose master can send no more events.
 const ELSEWHERE: &str = "resume watching on another master, from the revision of the last event";
 
 fn stopping() -> Fault {

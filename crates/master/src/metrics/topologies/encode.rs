@@ -161,7 +161,8 @@ impl Topologies {
         family(out, "component_watermark_timestamp_seconds", "The lowest watermark of the active tasks.", watermarks)
     }
 
-    /// A user metric's name is a label, so it can be any text and cannot collide with a built-in metric.
+    /// Writes the user metrics. Each name is exported as a label, so it can be any text and cannot collide with a
+    /// built-in metric.
     fn encode_user_metrics<'a>(&'a self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let mut write = |name, help, samples: fn(&'a Component) -> Vec<(&'a String, Sample<'a>)>| {
             let samples = self.labelled().flat_map(|(labels, it)| {

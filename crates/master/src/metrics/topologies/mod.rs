@@ -31,7 +31,7 @@ const fn field(name: &'static str, help: &'static str, read: fn(&ComponentStats)
     Field { name, help, read }
 }
 
-/// Fields whose name ends in `_seconds` are read in nanoseconds.
+/// The fields that are exported as counters. For names that end in `_seconds`, the sample's value is in nanoseconds.
 const COUNTERS: [Field; 12] = [
     field("executed", "Rows received by a bolt, or calls to a spout.", |it| it.executed),
     field("emitted", "Rows emitted.", |it| it.emitted),

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::fault::{Answer, Fault};
 
-/// Checkpoints leave this much of the disk free for the Raft log, or a twentieth of it if that is less.
+/// Checkpoints leave this many bytes of the disk free for the Raft log, or a twentieth of the disk if that is less.
 const RESERVED_BYTES: u64 = 512 << 20;
 /// A file counts as at least this size, which limits the number of files.
 const MIN_FILE_BYTES: u64 = 64 << 10;
@@ -48,7 +48,7 @@ struct Folder {
     quota: u64,
     /// Loaded on first use.
     index: Mutex<Option<Index>>,
-    /// Numbers temporary files, because a retry may overlap the write that it repeats.
+    /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
     writes: AtomicU64,
     /// The earliest time of the next write.
     next_write: tokio::sync::Mutex<Instant>,
@@ -109,7 +109,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Deletes files of a topology that no longer exists, and its folder if no others have been written since.
+    /// Deletes files of a topology that no longer exists. Also deletes the topology's folder, unless other files have
+    /// been written to it since.
     pub(super) async fn remove(&self, topology: TopologyName, names: Vec<String>) -> Answer<()> {
         self.blocking(move |folder| {
             folder.delete(&topology, &names)?;

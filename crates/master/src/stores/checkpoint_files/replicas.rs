@@ -71,7 +71,8 @@ pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind
     }
 }
 
-/// Reads a file from any master. It counts as missing only if every master says so, because members may have changed.
+/// Reads a file from any master. The file counts as missing only if every master lacks it, because the membership may
+/// have changed since it was written.
 pub(super) async fn get(core: &Core, topology: &TopologyName, name: &str) -> Answer<FileResult> {
     let (own, others): (Vec<_>, Vec<_>) = replicas(core).into_iter().partition(|replica| replica.id == core.me.id);
     let mut failed = None;

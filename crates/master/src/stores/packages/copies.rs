@@ -24,8 +24,9 @@ use crate::stores::blobs::{BlobError, StoredBlob};
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest interval between the leader's checks for missing copies.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval between scans of this master's packages, and the time for which unused ones are kept.
+/// The interval between scans of this master's packages.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
+/// The time for which an unused package is kept.
 const UNUSED_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// Makes sure that an indexed package is on a majority of disks, and returns its size. Returns `None` if no reachable
@@ -222,7 +223,7 @@ async fn copy(core: &Core, missing: Missing) -> bool {
     held.is_ok()
 }
 
-/// The size of each unused package or partial upload, and the time since which it has had that size.
+/// The size of each unused package or partial upload, and the time at which that size last changed.
 #[derive(Default)]
 struct Idle(BTreeMap<BlobId, (u64, Instant)>);
 

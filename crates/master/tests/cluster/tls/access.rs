@@ -43,8 +43,8 @@ fn upload(size: usize) -> (String, [v1::PutBlobRequest; 2]) {
     (id, [header, Part::Chunk(bytes.into())].map(|part| v1::PutBlobRequest { part: Some(part) }))
 }
 
-/// Submits a topology with secrets that no rule recognizes. Returns the ids of its program, its attachment and an
-/// unused blob.
+/// Submits a topology with secrets that no redaction rule recognizes. Returns the ids of its program, its attachment
+/// and an unused blob.
 async fn submit_secrets(admin: &Channel) -> [String; 3] {
     let [program, attachment, unused] = [10, 11, 12].map(upload);
     for (_, parts) in [&program, &attachment, &unused] {
@@ -61,10 +61,10 @@ async fn submit_secrets(admin: &Channel) -> [String; 3] {
     [program.0, attachment.0, unused.0]
 }
 
-/// Returns the number of unrecognizable secrets that a caller sees, and the blobs that it may download.
+/// Returns how many of the secrets from [`submit_secrets`] a caller sees, and the blobs that it may download.
 async fn visible(channel: Channel, blobs: &[String; 3]) -> (usize, Vec<bool>) {
     let mut get = Request::new(v1::GetTopologyRequest { name: "words".to_owned() });
-    // Only a master is believed about a role.
+    // Only a master is trusted to state a caller's role.
     get.metadata_mut().insert("squall-role", "admin".parse().unwrap());
     let shown = format!("{:?}", within(TopologiesClient::new(channel.clone()).get(get)).await.unwrap().into_inner());
     assert!(shown.contains("motto") && shown.contains("override") && !shown.contains("hunter"), "{shown}");

@@ -81,7 +81,7 @@ fn name() -> MasterName {
     "m1".parse().unwrap()
 }
 
-/// Returns a seed, appends, a snapshot with compaction, and entries that overwrite earlier ones.
+/// Returns batches that contain a seed, appends, a snapshot with compaction, and entries that overwrite earlier ones.
 fn batches() -> Vec<Batch> {
     let identity = Identity { name: name(), id: RaftId::new(1).unwrap(), cluster: ClusterId::new(7) };
     let member = Member { id: identity.id, name: name(), address: "m1:7400".to_owned() };
@@ -167,7 +167,7 @@ fn acknowledged_batches_survive_any_power_cut() {
     }
 }
 
-/// Returns `true` if each part of the log was written at some point, though not necessarily together.
+/// Returns `true` if each part of the log was written at some point, even if the parts never existed at the same time.
 fn is_made_of(found: &Contents, states: &[Contents]) -> bool {
     let Some(log) = &found.log else { return states.iter().any(|it| it.identity == found.identity) };
     let logs = || states.iter().filter_map(|it| it.log.as_ref());

@@ -15,8 +15,8 @@ use crate::store::{Store, StoreError};
 
 /// The number of parts that are fetched at once while tasks wait for them.
 const WANTED_PARTS: usize = 4 * CONCURRENT_PARTS;
-/// A slot downloads segments of up to this total size before it starts. That takes less time than waiting for their
-/// parts one by one.
+/// Before it starts, a slot downloads segments up to this total size. For so little data, that is faster than fetching
+/// parts on demand.
 const EAGER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 16 << 20 };
 
 /// The unfinished downloads of one slot.
@@ -34,7 +34,7 @@ struct Segments {
     eager_bytes: usize,
 }
 
-/// Releases the tasks that wait for a download, because nothing will finish it.
+/// Wakes the tasks that wait for a download when it is dropped, because the download will then never finish.
 struct StopOnDrop<'a>(&'a Downloads);
 
 impl Drop for StopOnDrop<'_> {
@@ -79,7 +79,7 @@ impl Downloads {
         Ok(segment)
     }
 
-    /// Returns a piece that a task waits for, or else any missing one.
+    /// Returns a missing piece to download, preferring one that a task is waiting for.
     fn claim(&self, is_wanted: bool) -> Option<(Arc<Download>, Arc<Section>, usize)> {
         let unfinished = &mut self.segments().unfinished;
         unfinished.retain(|(download, _)| download.upgrade().is_some_and(|download| download.missing_bytes() > 0));

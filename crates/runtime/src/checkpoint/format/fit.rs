@@ -33,7 +33,8 @@ enum Key {
 
 /// Describes the undeclared table in which a view saves its rows. Returns `None` if the component is not a view.
 ///
-/// The description identifies the components that feed the view, because rows that others sent would never be replaced.
+/// The description names the components that feed the view. If those change, the saved rows must not be restored,
+/// because no new row would ever replace them.
 pub(super) fn view_table(topology: &Checked, index: usize) -> Option<Entry> {
     topology.component(index).config.get(VIEW_SETTING)?;
     let (mut upstream, mut queue) = (BTreeSet::new(), vec![index]);

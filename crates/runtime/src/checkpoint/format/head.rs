@@ -44,9 +44,9 @@ pub struct Head {
     pub generation: u64,
     /// The fencing token of the coordinator that claimed `generation`.
     pub token: u128,
-    /// Identifies the topology that writes here. It matters only in stores that outlive topologies.
+    /// Identifies the topology that owns these checkpoints. It matters only in stores that outlive topologies.
     pub owner: String,
-    /// Recent owners that were replaced, and may not take the store back.
+    /// Recent owners that another topology has replaced. They may not become the owner again.
     pub former_owners: Vec<String>,
     /// The savepoint that the lineage started from.
     pub origin: Option<CheckpointId>,
@@ -58,7 +58,7 @@ pub struct Head {
     pub pinned: Option<Checkpoint>,
     /// True if the sources have stopped at `latest`, and sinks have committed its output.
     pub at_rest: bool,
-    /// Output that waits for a version with its sinks, oldest first.
+    /// The uncommitted output of removed sinks, oldest first. It is kept until a version has those sinks again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<KeptOutput>,
 }
@@ -108,7 +108,8 @@ impl Head {
         Self { latest: Some(checkpoint), previous: self.latest.clone(), pinned, at_rest: false, ..self.clone() }
     }
 
-    /// Drops the kept output of the sinks in `manifest`. Those sinks commit that output before their first barrier.
+    /// Removes the kept output of the sinks that `manifest` lists. Those sinks have committed it, because they do so
+    /// before their first barrier.
     pub(crate) fn without_delivered(mut self, manifest: &Manifest) -> Self {
         for kept in &mut self.kept {
             kept.sinks.retain(|sink| manifest.components.iter().all(|component| component.name != *sink));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Begins the section names of the files of runs.
+/// The prefix of the section names of files that hold sorted runs.
 pub(super) const RUN_SECTION: &str = "run";
 /// The section name of the files that came from a savepoint.
 pub(super) const IMPORTED_SECTION: &str = "imported";

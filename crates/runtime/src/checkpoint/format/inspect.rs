@@ -18,15 +18,15 @@ use crate::store::{Store, StoreError};
 pub struct KeyState {
     /// The table's name.
     pub table: Arc<str>,
-    /// The form of its values.
+    /// A description of the table's value type.
     pub form: Form,
     /// The entries, in the order of the table.
     pub items: Vec<Item>,
 }
 
 impl Manifest {
-    /// Returns up to `limit` entries of a key from each table of a bolt that has some. It downloads only the segments
-    /// that can hold the key's group.
+    /// Returns up to `limit` entries of a key from each of a bolt's tables that contains the key. Downloads only the
+    /// segments that can hold the key's group.
     ///
     /// # Errors
     /// Fails if the bolt has no stored state, the key has the wrong number of values, or the checkpoint is damaged.

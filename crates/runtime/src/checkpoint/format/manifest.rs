@@ -72,7 +72,7 @@ pub struct SplitEntry {
     pub event_time: Option<i64>,
     /// The number of records after the position that have already been read.
     pub skip: u64,
-    /// Later event times that the following rows have yet to confirm.
+    /// Event times far ahead of `event_time` that later rows have not confirmed yet.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jumps: Vec<i64>,
 }
@@ -137,8 +137,8 @@ impl Manifest {
         &rest[..rest.partition_point(|task| task.component == component)]
     }
 
-    /// Returns the entries of the tasks whose keys now belong to task `index` of a component of `topology`. If a
-    /// component without keys has been rescaled, those are all its tasks.
+    /// Returns the entries of the saved tasks whose keys now belong to task `index` of a component of `topology`. For
+    /// an unkeyed component that has been rescaled, returns the entries of all its saved tasks.
     pub fn predecessors<'a>(
         &'a self,
         topology: &Checked,
@@ -192,7 +192,8 @@ impl Manifest {
         sections.flat_map(|section| &section.parts).map(|part| part.name.clone()).collect()
     }
 
-    /// Returns the lowest format that can hold the manifest. Release 0.2.0 would ignore runs, so it must refuse them.
+    /// Returns the lowest format number that can represent the manifest. A manifest with runs needs a newer number, so
+    /// that release 0.2.0 refuses it instead of ignoring the runs.
     pub(super) fn format(&self) -> u16 {
         if self.tasks.iter().all(|task| task.runs.is_empty()) { FORMAT } else { FORMAT_WITH_RUNS }
     }

@@ -1,8 +1,8 @@
-//! The runs of a task's stored state in a checkpoint.
+//! The sorted runs of a task's stored state in a checkpoint.
 //!
-//! Invariant: once a checkpoint has uploaded a segment, each checkpoint of the generation lists it until it is no longer
-//! in use. A checkpoint begins only after the one before has committed, so it refers only to its own files and to those
-//! of the latest committed checkpoint.
+//! Invariant: once a segment has been uploaded, every later checkpoint of the generation lists it for as long as it is
+//! in use. A checkpoint begins only after the previous one has committed, so it refers only to its own files and to
+//! those of the latest committed checkpoint.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -91,7 +91,8 @@ impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> 
         Self { id, task, upload, reuses_from: 0, segments: 0, uploaded: 0 }
     }
 
-    /// Uploads the runs' new segments, and then those of merged runs for about `allowance` more bytes.
+    /// Uploads the new segments of the runs in use. Then uploads about `allowance` bytes of the segments that a merge
+    /// has produced but that are not in use yet.
     pub async fn write(&mut self, mut sealed: Sealed, allowance: usize) -> Result<Runs, StoreError> {
         let (merged, horizons) = (std::mem::take(&mut sealed.merged), std::mem::take(&mut sealed.horizons));
         let mut entry = Runs { horizons: horizons.into_iter().collect(), ..Runs::default() };

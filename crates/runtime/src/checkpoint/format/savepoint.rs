@@ -70,7 +70,8 @@ pub struct SavepointReader {
 }
 
 impl SavepointReader {
-    /// Opens a savepoint and reads its manifest. If `path` is its first attachment, the others continue it.
+    /// Opens a savepoint and reads its manifest. If `path` is the first of several attachments that hold a savepoint,
+    /// the other attachments are read after it.
     ///
     /// # Errors
     /// Fails if the file cannot be read, is not a savepoint, or has a damaged manifest.

@@ -53,7 +53,7 @@ pub struct Section {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PartRef {
     pub name: String,
-    /// The size and xxh3-64 before compression.
+    /// The part's size before compression. `checksum` is the xxh3-64 hash of the same bytes.
     bytes: u32,
     checksum: u64,
 }
@@ -138,8 +138,8 @@ impl Part {
     }
 }
 
-/// Returns an LZ4 block. Large data is only compressed if a sample shrinks by a third, because random keys cost much
-/// CPU time and save little space.
+/// Returns an LZ4 block. Large data is compressed only if a sample of it shrinks by a third, because compressing random
+/// keys costs much CPU time and saves little space.
 fn compress(data: &[u8]) -> Vec<u8> {
     let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * 2 / 3;
     if data.len() < 16 * SAMPLE_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {

@@ -30,7 +30,7 @@ pub(crate) fn topology(tasks: u32, change: impl FnOnce(&mut Component)) -> Check
     Topology { key_groups: GROUPS, components: vec![words, count], ..Topology::new("words") }.validate().unwrap()
 }
 
-/// Returns the state of one key group. Half of the groups together are too large to be inline.
+/// Returns the state of one key group. It is large enough that half of the groups do not fit inline in the manifest.
 fn record(group: u16) -> Vec<u8> {
     vec![group as u8; 700 * usize::from(group)]
 }
@@ -242,7 +242,7 @@ async fn a_savepoint_in_several_attachments_needs_all_of_them() {
     assert_eq!(read().unwrap_err().code(), codes::CHECKPOINT_DAMAGED);
 }
 
-/// Files of format 1 must stay readable. Write them again only while that format is unreleased.
+/// Files of format 1 must stay readable. Regenerate the golden files only for a format that has not been released.
 #[tokio::test]
 async fn format_1_matches_its_golden_files() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/checkpoint-1");

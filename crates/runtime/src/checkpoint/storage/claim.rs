@@ -19,7 +19,7 @@ const WARNING_PERCENT: u64 = 60;
 const MAX_KEPT: usize = 2;
 /// The topology setting with the number of a checkpoint whose kept output is discarded.
 const DISCARD_SETTING: &str = "squall.discard_output";
-/// The output of a removed sink is kept.
+/// The error code for output that is kept for a removed sink.
 const OUTPUT_KEPT: Code = Code::new(2948);
 
 /// An operation on the head failed.
@@ -46,13 +46,14 @@ impl ClaimError {
 /// The right to commit the checkpoints of one generation. It ends when the next generation is claimed.
 pub struct Claim {
     store: Arc<dyn Store>,
-    /// The newest head that is known to be stored, and its version.
+    /// The newest head that is known to be stored. `version` is the version of its cell.
     head: Head,
     version: u64,
-    /// True if a swap may have taken effect without an answer.
+    /// Whether the last swap of the head may have succeeded although its response was lost.
     in_doubt: bool,
     restored: Option<Manifest>,
-    /// The kept output of sinks that the topology has again, each with its checkpoint's number.
+    /// The kept output of removed sinks that the topology has added back, with the number of the checkpoint that holds
+    /// it.
     resumed: Vec<(u64, TaskEntry)>,
     shared: SharedFiles,
 }
@@ -158,7 +159,7 @@ impl Storage {
             let (resumed, shared) = Default::default();
             let mut claim = Claim { store, head, version, in_doubt: false, restored, resumed, shared };
             claim.keep_output(topology).await?;
-            // Otherwise the uploads of generations that never commit would fill the store.
+            // Delete old files here too, or the uploads of generations that never commit would fill the store.
             if has_failed && let Err(error) = claim.delete_old_files().await {
                 tracing::warn!(%error, "cannot delete the files of failed checkpoints");
             }
@@ -241,8 +242,8 @@ impl Claim {
         }
     }
 
-    /// Returns the number of the newest checkpoint with a run file that is still needed but was missing from the store
-    /// during a clean-up, or 0.
+    /// Returns the number of the newest checkpoint that wrote a run file which is still needed, but which a clean-up
+    /// found missing from the store. Returns 0 if there is none.
     pub fn newest_lost(&self) -> u64 {
         self.shared.newest_lost()
     }
@@ -279,7 +280,8 @@ impl Claim {
         })
     }
 
-    /// Keeps the restored checkpoint if it has output of removed sinks, and reads that of sinks that have returned.
+    /// Retains the restored checkpoint if it holds output of removed sinks. Also reads the kept output of sinks that
+    /// have been added back.
     async fn keep_output(&mut self, topology: &Checked) -> Result<(), ClaimError> {
         let uncommitted = self.restored.as_ref().filter(|_| !self.head.at_rest);
         let sinks = uncommitted.map(|manifest| manifest.removed_sinks(topology)).unwrap_or_default();

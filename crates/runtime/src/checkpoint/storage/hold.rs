@@ -47,7 +47,8 @@ impl Hold {
     }
 }
 
-/// Selects expired holds, and the parts of obsolete checkpoints that are not held. Retained checkpoints may share some.
+/// Selects the files to delete: expired holds, and the parts of obsolete checkpoints that are not held. The result may
+/// include files that retained checkpoints still share.
 pub(super) fn unused_files(head: &Head, mut names: Vec<String>, now_ms: u64) -> Vec<String> {
     let holds = names.iter().filter_map(|name| parse(name));
     let held: Vec<u64> = holds.filter(|(_, expiry)| *expiry > now_ms).map(|(number, _)| number).collect();

@@ -29,7 +29,7 @@ struct Location {
 impl Storage {
     /// Returns the head and its version, ready to be claimed.
     ///
-    /// Each round makes one change and reads again, so a concurrent or interrupted call is harmless.
+    /// Each iteration makes one change and then reads the head again, so a concurrent or interrupted call is harmless.
     pub(super) async fn open(&self, topology: &Checked) -> Result<(u64, Head), StoreError> {
         let first_version = self.read_first_version().await?;
         loop {

@@ -15,7 +15,8 @@ use crate::store::{Cell, StoreError, StoreFuture, Swap};
 /// A store that fails one write, either before or after applying it.
 struct Faulty {
     inner: Arc<dyn Store>,
-    /// Writes pass while this is 2 or more, and after the failure. 0 fails before the write, and 1 after it.
+    /// Decreases by 2 with each write. The write that finds it at 0 fails without being applied, and the write that
+    /// finds it at 1 fails after being applied.
     countdown: AtomicI64,
     limit: Option<u64>,
 }

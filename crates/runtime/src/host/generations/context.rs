@@ -12,7 +12,7 @@ pub struct Setup {
     pub program: Program,
     /// The options of each generation's slot.
     pub options: Options,
-    /// The slot's identity and transport. Each generation has its own placement.
+    /// The slot's identity and transport. Each generation replaces the placement in it with its own.
     pub membership: Membership,
     /// The address at which peers reach this process.
     pub address: String,

@@ -29,10 +29,10 @@ fn same_layout(one: &Placement, other: &Placement) -> bool {
     executors(one) == executors(other)
 }
 
-/// The work of a slot that is not coordinating a generation yet.
+/// The work that a slot must do while it is not coordinating a generation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Role<'a> {
-    /// Another slot coordinates, or this version is not to run.
+    /// Do nothing, because another slot coordinates or this version must not run.
     Idle,
     /// Start a generation.
     Run,

@@ -13,13 +13,14 @@ use crate::transport::{Acceptor, Channel, Hello, Inbound, Session, Welcome};
 /// A session that the gate has admitted.
 pub(super) struct Admitted {
     pub session: Session,
-    /// The gate considers the session live for as long as this exists.
+    /// The session's coordinator. The gate considers the session live for as long as this value exists.
     pub coordinator: Arc<SlotId>,
 }
 
 /// The acceptor of a slot process with checkpoints. It outlives the generations.
 ///
-/// Its checks only keep an outdated coordinator from interrupting the topology. The store fences commits.
+/// Its checks only keep an outdated coordinator from interrupting the topology. Correctness does not depend on them,
+/// because the store rejects an outdated coordinator's commits.
 pub(super) struct Gate {
     own: Identity,
     fingerprint: String,

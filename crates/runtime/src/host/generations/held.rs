@@ -1,6 +1,7 @@
-//! Holds back the checkpoints in which a version on trial has rejected records, until the leader has judged them.
+//! Delays any checkpoint in which a version on trial has rejected records, until the leader has accepted that version.
 //!
-//! If the version is rolled back instead, its predecessor restores the checkpoint before and reads those records again.
+//! If the version is rolled back instead, the old version restores the previous checkpoint and reads those records
+//! again.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,12 +13,12 @@ use crate::Monitor;
 use crate::checkpoint::Report;
 use crate::checkpoint::storage::Storage;
 
-/// The time after which the leader has seen a rejection. Slots send their metrics once a second.
+/// The time by which the leader has learnt of a rejected record. Slots send their metrics once a second.
 const REPORTED_IN: Duration = Duration::from_millis(2_500);
 /// The interval at which the leader's verdict is read.
 const POLL: Duration = Duration::from_millis(200);
 
-/// The reason that status gives if a held checkpoint is late.
+/// The cause that `squall status` shows if a held checkpoint is late.
 pub(super) const CAUSE: &str = "the new version rejects records, so its output waits until its trial is decided";
 
 /// Returns the number of records that a slot has rejected in its generation.
@@ -26,7 +27,7 @@ pub(super) fn rejections(monitor: &Monitor) -> u64 {
     totals.components.iter().filter_map(|component| component.user.counters.get("rejected")).sum()
 }
 
-/// The reports that the coordinator must not receive yet.
+/// The reports that are withheld from the coordinator, so that the checkpoint cannot commit yet.
 pub(super) struct Held<'a> {
     storage: &'a Storage,
     version: u64,
@@ -59,7 +60,7 @@ impl<'a> Held<'a> {
         !self.is_over
     }
 
-    /// Returns the report unless it would let a held checkpoint commit.
+    /// Returns the report, or withholds it if it would let a held checkpoint commit.
     pub(super) fn filter(&mut self, index: usize, report: Report) -> Option<(usize, Report)> {
         if self.verdict.is_none() || !matches!(report, Report::Saved { .. }) {
             return Some((index, report));

@@ -55,7 +55,7 @@ struct Started {
     on_trial: bool,
 }
 
-/// The coordinator of generations. It is idle in all slots but one.
+/// Coordinates generations. Every slot has one, but it is active in only one slot of the topology.
 pub(super) struct Lead {
     pub context: Rc<Context>,
     pub gate: Arc<Gate>,

@@ -205,7 +205,8 @@ struct Run {
     joined: mpsc::Sender<Box<Slot>>,
     progress: watch::Sender<Progress>,
     leaving: CancellationToken,
-    /// The slot's metrics, if the coordinator must know of its rejected records.
+    /// The slot's metrics. Set only while the version is on trial, because the coordinator must then learn of rejected
+    /// records.
     on_trial: OnceCell<Monitor>,
 }
 

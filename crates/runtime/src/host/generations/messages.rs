@@ -16,7 +16,7 @@ use crate::checkpoint::{Command, Generation, Report};
 pub(super) struct Invitation {
     /// The coordinator's [`Setup::fingerprint`](super::Setup::fingerprint).
     pub fingerprint: String,
-    /// Asks the slot to refuse while another coordinator is still taking its last checkpoint.
+    /// Asks the slot to refuse the session if it is still taking its last checkpoint for another coordinator.
     pub patient: bool,
 }
 

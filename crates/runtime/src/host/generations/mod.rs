@@ -51,7 +51,7 @@ pub(super) struct Generations {
     orders: watch::Sender<Option<Wanted>>,
     status: watch::Receiver<Status>,
     stopping: bool,
-    /// The process has run a generation, or has had nothing to run. It stays up through rollbacks.
+    /// Whether the process has run a generation, or has had nothing to run. This stays `true` during rollbacks.
     is_up: bool,
 }
 

@@ -62,12 +62,13 @@ impl From<CheckpointError> for Failure {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Failures {
     pub count: u32,
-    /// The failures that another version of the program might not have.
+    /// The failures that components caused, which another version of the program might avoid.
     pub by_components: u32,
     pub last: Option<Failure>,
 }
 
-/// Component failures in quick succession. A commit does not end a streak, because it may cover no new row.
+/// Component failures in quick succession. A commit does not end a streak, because a checkpoint can commit without any
+/// new row having been processed.
 #[derive(Default)]
 struct Streak {
     count: u32,
@@ -93,8 +94,8 @@ impl Streak {
 /// The coordinator's progress.
 #[derive(Default)]
 pub(super) struct Status {
-    /// The newest assignment that is complete here, which means that this slot coordinates no generation of an earlier
-    /// layout.
+    /// The newest assignment that is complete in this slot. It is complete once the slot no longer coordinates a
+    /// generation with an earlier layout.
     pub done: AssignmentVersion,
     /// The newest upgrade step that is complete here.
     pub upgraded: Revision,

@@ -28,7 +28,7 @@ pub struct ViewBolt {
     pending: Vec<Value>,
     /// The rows that changes have removed since the last flush.
     removed: Vec<Value>,
-    /// The table that checkpoints save, by the layout's signature.
+    /// The table that checkpoints save. Its key is the layout's signature.
     table: Option<StateHandle<String, Saved>>,
     /// The content has changed since it was last copied to `table`.
     is_unsaved: bool,
@@ -45,7 +45,8 @@ impl ViewBolt {
 
 /// Opens the table that checkpoints save, and arranges for a restore to fill the view.
 ///
-/// The table is not declared. A declaration would need keyed inputs, and would let a view block upgrades.
+/// The table is not declared, because a declared table requires keyed inputs, and a change to it would block an
+/// upgrade.
 fn open_table(context: &mut BoltContext<'_>, live: Arc<Live>) -> Result<Option<StateHandle<String, Saved>>> {
     let has_checkpoints = context.has_checkpoints();
     let Some(state) = context.state.as_mut().filter(|_| has_checkpoints) else { return Ok(None) };

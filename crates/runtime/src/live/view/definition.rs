@@ -29,7 +29,7 @@ pub struct View {
     pub(super) key: Vec<String>,
     pub(super) window: Option<String>,
     pub(super) limit: u32,
-    /// Rows beyond the limit are thinned out instead of cut off.
+    /// Whether rows beyond the limit are downsampled instead of dropped.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) downsample: bool,
 }

@@ -1,4 +1,4 @@
-//! Thins out the rows of a line chart, and keeps its range and its peaks.
+//! Downsamples the rows of a line chart, preserving its range and its peaks.
 
 use squall_types::Value;
 

@@ -10,7 +10,7 @@ use super::downsample::downsample;
 
 /// A bar chart keeps this many labels, so that hidden bars can replace visible ones whose values fall.
 const BAR_CANDIDATES: usize = 2_000;
-/// Rows that may accumulate beyond twice the kept ones before they are compacted.
+/// The stored rows are compacted once there are this many more than twice the number to keep.
 const SLACK: usize = 256;
 /// The field in which an updating query gives each change its weight.
 const WEIGHT: &str = "squall.weight";
@@ -112,12 +112,12 @@ impl Layout {
     }
 
     /// Drops the rows that are no longer needed, once enough have accumulated to amortize the work. Returns `true` if
-    /// the view lacks rows from now on.
+    /// it also dropped rows that no other row replaces, so that the view is now incomplete.
     pub fn compact(&self, values: &mut Vec<Value>) -> bool {
         values.len() >= (2 * self.capacity() + SLACK) * self.fields.len() && self.retain(values, self.capacity())
     }
 
-    /// Like [`compact`](Self::compact), but drops rows at once, and until the rest take at most `max_bytes`.
+    /// Like [`compact`](Self::compact), but drops rows immediately, until the remaining ones take at most `max_bytes`.
     pub fn shrink(&self, values: &mut Vec<Value>, max_bytes: usize) -> bool {
         let mut is_partial = self.retain(values, self.capacity());
         while values.iter().map(Value::payload_bytes).sum::<usize>() > max_bytes {

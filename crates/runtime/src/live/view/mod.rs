@@ -42,7 +42,7 @@ struct Content {
     values: Vec<Value>,
     received: u64,
     updated_ms: u64,
-    /// Rows have been dropped that no other row replaces.
+    /// Whether rows have been dropped although no newer row replaced them.
     is_partial: bool,
 }
 

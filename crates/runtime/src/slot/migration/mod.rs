@@ -53,8 +53,8 @@ struct Switching {
     handover: Handover,
     /// The lanes that release tasks, each with the tasks that it still has.
     lanes: BTreeMap<LaneNumber, BTreeSet<TaskId>>,
-    /// The state of released tasks. It is kept until the migration ends, because their new slot may die and need it
-    /// again.
+    /// The state of released tasks. It is kept until the migration ends, so that it can be sent again if their new slot
+    /// dies.
     kept: BTreeMap<TaskId, SentState>,
     /// The local lanes that have received this slot's end marker for the old routes.
     notified_self: BTreeSet<LaneNumber>,
@@ -62,15 +62,16 @@ struct Switching {
     empty: BTreeSet<SlotId>,
     /// The version that prepared the migration's new lanes.
     since: AssignmentVersion,
-    /// The moves at the start of the migration. Any other task that arrives was lost elsewhere, and gets no state.
+    /// The moves that were planned at the start of the migration. A task that arrives without being listed here was
+    /// lost in another slot, and gets no state.
     planned: Moves,
-    /// The incoming tasks whose lanes exist.
+    /// The incoming tasks whose lanes have been created.
     met: BTreeSet<TaskId>,
     /// State that arrived for tasks whose lanes do not exist yet.
     early: BTreeMap<TaskId, Vec<Option<(KeyGroup, Bytes)>>>,
     /// The notifications that local lanes need once a task's old location has sent its last row.
     succession: Succession,
-    /// The number of lanes that `succession` knows.
+    /// The number of lanes that have been registered with `succession`.
     counted: usize,
 }
 
@@ -82,7 +83,8 @@ struct SentState {
     to: Option<SlotId>,
 }
 
-/// Notifies lanes, after all queued rows, of tasks whose old location has sent its last row.
+/// Notifies lanes of the tasks whose old location has sent its last row. Each notification is queued behind the lane's
+/// waiting rows.
 fn notify_of_left(lanes: &Lanes, left: Vec<(u16, TaskId)>) {
     for (lane, task) in left {
         if let Some(Inlet::Batches(inbox)) = lanes.get(LaneNumber(lane)).map(|lane| &lane.inlet) {
@@ -199,7 +201,8 @@ impl Migration {
         }
     }
 
-    /// Ends the migration, even if it is incomplete here. Any source slot that has not sent its state by now is gone.
+    /// Ends the migration, even if it is incomplete in this slot. A source slot that has not sent its state by now has
+    /// been lost.
     fn finish(&mut self, peers: &mut PeerMap, missed: bool) {
         self.notify_all_left();
         let has_departures = match &self.progress {
@@ -336,7 +339,7 @@ impl Migration {
         }
     }
 
-    /// Returns the tasks that a placement moves, and records those that leave local lanes as gone from them.
+    /// Returns the tasks that a placement moves, and marks those that leave local lanes as gone from their lanes.
     pub fn moving(&self, lanes: &Lanes, placement: &Placement) -> Arc<Moving> {
         if placement.step() != Some(Step::Switch) {
             return Arc::default();
@@ -432,7 +435,7 @@ impl Migration {
     }
 
     /// Sends an end marker after the last row on each old route, once local lanes use the new table. If both ends of an
-    /// edge are rebuilt, the sender keeps its old route until it has left.
+    /// edge are rebuilt, the old sender keeps using its old route until its own tasks have left.
     fn send_end_markers(&mut self, peers: &mut PeerMap) {
         let Self { progress: Progress::Switching(switching), common, moves, .. } = self else { return };
         let lanes = common.lanes();

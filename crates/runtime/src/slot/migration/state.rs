@@ -58,7 +58,7 @@ impl Migration {
         self.resend_if(peers, |_, now| now == slot);
     }
 
-    /// Resends the state of tasks whose owner has changed, or that have a slot again.
+    /// Resends the state of tasks whose new slot has changed, or that were unplaced and have been placed again.
     pub(super) fn resend_to_new_owners(&mut self, peers: &PeerMap) {
         self.resend_if(peers, |before, now| before != Some(now));
     }

@@ -128,7 +128,7 @@ pub struct Mail {
 struct Open {
     lane: Option<LaneNumber>,
     from: SlotId,
-    /// Whether the peer's leaving lanes have sent their last message on this channel.
+    /// Whether the peer's lanes that are being released have sent their last message on this channel.
     flushed: bool,
 }
 
@@ -155,7 +155,7 @@ pub struct Common {
     pub clock: Clock,
     pub control: Arc<Control>,
     pub shared_routes: Arc<SharedRoutes>,
-    /// Receives the rows for lost receivers that nothing replaces.
+    /// The inbox for rows whose receiver is lost and will not be replaced.
     pub lost: Arc<Inbox<Batch>>,
     lanes: RwLock<Lanes>,
     pub counts: Counts,
@@ -166,13 +166,13 @@ pub struct Common {
     mail: Mutex<Mail>,
     /// Notified when there is mail.
     pub arrived: Notify,
-    /// The assignment whose routes have been published to the lanes.
+    /// The latest assignment version whose routes have been published to the lanes.
     routes_changed: watch::Sender<AssignmentVersion>,
     unreached: Mutex<Unreached>,
     /// The inboxes of outgoing messages.
     outlets: Mutex<Vec<Arc<dyn AnyInbox>>>,
     inlets: Mutex<Inlets>,
-    /// The range of assignments that created lanes for the last migration that switched in this slot.
+    /// The range of assignment versions that created the lanes of the last migration to switch in this slot.
     carried_out: Mutex<RangeInclusive<AssignmentVersion>>,
     left_behind: AtomicBool,
     /// Rows for unplaced tasks fail instead of waiting.
@@ -181,7 +181,7 @@ pub struct Common {
     gone: RwLock<Arc<BTreeMap<LaneNumber, BTreeSet<TaskId>>>>,
     /// The channel on which lanes report migration events.
     pub events: mpsc::UnboundedSender<LaneEvent>,
-    /// The upgrade step in which local keyed state may be copied.
+    /// The upgrade step during which slots of another version may copy this slot's keyed state.
     keeps: Mutex<Option<Revision>>,
     /// The assignment whose step is complete here: its lanes are prepared, or its tasks have moved.
     pub done: watch::Sender<AssignmentVersion>,
@@ -287,12 +287,12 @@ impl Common {
         self.topology.topology().is_tracked()
     }
 
-    /// Reads the fence.
+    /// Runs a query on the fence.
     pub fn ask<T>(&self, question: impl FnOnce(&Fence) -> T) -> T {
         question(&lock(&self.fence))
     }
 
-    /// Records a peer's hello. If it has no channel here, it is a new connection.
+    /// Records a peer's hello. If the peer has no channel to this slot, the hello counts as a new connection.
     pub fn record_hello(&self, slot: &SlotId) {
         if !lock(&self.inlets).open.values().any(|open| open.from == *slot) {
             lock(&self.fence).parts_from(slot);
@@ -312,7 +312,7 @@ impl Common {
         lock(&self.unreached)
     }
 
-    /// Updates the fence, which makes admitted peers be checked again.
+    /// Updates the fence. Peers that were already admitted are then checked again.
     pub fn update_fence<T>(&self, update: impl FnOnce(&mut Fence) -> T) -> T {
         let result = update(&mut lock(&self.fence));
         self.fence_version.fetch_add(1, Ordering::AcqRel);
@@ -383,8 +383,8 @@ impl Common {
         lock(&self.inlets).open.values().any(|open| open.lane.is_none() && open.from == *slot)
     }
 
-    /// Records that a peer's ack channel has closed. Returns `true` if the channel was unused, because the peer has no
-    /// executors until a migration switches.
+    /// Records that a peer's ack channel has closed. Returns `true` if the channel was unused, which is the case if the
+    /// peer has no executors until a migration switches.
     pub fn close_unused_acks(&self, slot: &SlotId, incarnation: SlotIncarnation) -> bool {
         let unused_at = self.ask(|fence| {
             let placement = fence.placement();
@@ -398,7 +398,8 @@ impl Common {
     /// Returns `true` if the peer may have sent acks on its previous channel after this slot closed it. That can happen
     /// because a sender may detect a broken connection later than its receiver.
     ///
-    /// A channel that was unused counts only if the peer has since learnt a later assignment.
+    /// If the channel was unused when it closed, acks can have been lost only if the peer has since learnt a later
+    /// assignment.
     pub fn closed_acks_may_be_lost(&self, from: &Hello) -> bool {
         let closed = lock(&self.inlets).closed_acks.remove(&from.from);
         closed.is_some_and(|(incarnation, unused_at)| {
@@ -524,7 +525,8 @@ impl Common {
         *lock(&self.outlets) = outlets;
     }
 
-    /// If no message waits to be sent, returns a number that changes with every message sent or received.
+    /// Returns a counter that changes with every message sent or received, or `None` if any message is waiting to be
+    /// sent.
     pub fn rest(&self) -> Option<u64> {
         let mut moved = 0u64;
         for outlet in &*lock(&self.outlets) {

@@ -1,6 +1,8 @@
-//! The rules for peers under checkpoints: only slots of one generation connect, and no channel is ever reopened.
+//! The rules for peer connections in a topology with checkpoints: only slots of the same generation connect, and no
+//! channel is ever reopened.
 //!
-//! A reopened channel could carry a barrier behind lost rows, so every loss ends the generation.
+//! On a reopened channel, a barrier could arrive although earlier rows were lost. Every lost channel therefore ends the
+//! generation.
 
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use crate::Slot;
 use crate::control::Phase;
 use crate::transport::Hello;
 
-/// Begins the cause of a failure that is due to another slot or the network.
+/// The prefix of the error message for a failure that another slot or the network caused.
 pub(crate) const PEER_LOST: &str = "lost the connection";
 
 impl Common {
@@ -20,7 +22,8 @@ impl Common {
         self.control.participant.as_ref().map_or(0, |participant| participant.generation().number)
     }
 
-    /// Refuses a peer of another generation. It may retry, because either slot may be about to catch up.
+    /// Refuses a peer of another generation. The peer may retry, because either slot may be about to start the other's
+    /// generation.
     pub fn check_generation(&self, hello: &Hello) -> Result<(), Refusal> {
         let is_other_placement = || hello.version != self.ask(|fence| fence.placement().version);
         if hello.generation != self.generation() || hello.generation != 0 && is_other_placement() {

@@ -61,7 +61,8 @@ impl Membership {
         placement.slots.get(&self.own).map(|peer| peer.executors.clone()).unwrap_or_default()
     }
 
-    /// Returns the executors that this slot runs from its start, without those that a migration in progress brings.
+    /// Returns the executors that this slot runs when it starts. Excludes those that a migration in progress is moving
+    /// here.
     pub(super) fn initial_executors(&self, topology: &Checked, placement: &Placement) -> BTreeSet<ExecutorId> {
         let now = self.executors(placement);
         match placement.step() {
@@ -101,7 +102,7 @@ pub(super) struct Peers {
     membership: Membership,
     options: Options,
     seed: u64,
-    /// The executors that have permanent lanes here.
+    /// The executors that have lanes in this slot, excluding those that a migration is preparing.
     runs: BTreeSet<ExecutorId>,
     /// The executors that a migration brings here, and the version that prepared their lanes.
     coming: Option<(AssignmentVersion, BTreeSet<ExecutorId>)>,
@@ -290,8 +291,9 @@ impl Peers {
         self.runs.is_empty()
     }
 
-    /// If all executors have moved away, waits up to two seconds until the peers have stopped sending here. A peer that
-    /// did not know yet would treat this slot as lost, and fail every root that can reach it.
+    /// If all executors have moved away, waits up to two seconds until the peers have stopped sending to this slot. A
+    /// peer that has not learnt of the move would otherwise treat this slot as lost, and fail every root that can reach
+    /// it.
     pub async fn parted(&self) {
         const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
         const POLL_INTERVAL: Duration = Duration::from_millis(5);

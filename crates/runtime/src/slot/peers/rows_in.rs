@@ -124,8 +124,8 @@ impl RowsIn {
         Ok(())
     }
 
-    /// Checks that the sender owns `tasks`. If a newer assignment could allow that, waits for it, so that a peer that
-    /// learnt it first is not refused.
+    /// Checks that the sender owns `tasks`. If the sender may be acting on a newer assignment, waits for that
+    /// assignment instead of refusing it.
     async fn admit(&self, tasks: &[TaskId]) -> Result<(), Refusal> {
         let admitted = async {
             loop {

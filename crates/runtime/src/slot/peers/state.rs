@@ -35,7 +35,7 @@ pub struct LinkLane {
     pub lane: RemoteLane,
     pub inbox: Arc<Inbox<Batch>>,
     pub(super) carrier: AbortHandle,
-    /// Whether the end markers for old routes, and for leaving lanes, have been sent.
+    /// Whether the end marker for old routes has been sent, and whether the one for leaving lanes has.
     pub ended: [bool; 2],
 }
 

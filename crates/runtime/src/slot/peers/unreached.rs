@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::transport::ConnectError;
 
-/// A peer is reported after it has been unreachable for this long. A dead one is replaced sooner.
+/// A peer is reported after it has been unreachable for this long. A dead peer is normally replaced before then.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// The time since which each peer has been unreachable, and the last error.

@@ -33,7 +33,7 @@ use crate::transport::{
 };
 use crate::wire;
 
-/// HTTP requires a host, but the hello identifies the peer.
+/// The origin of every request. HTTP requires a host, but its value is unused, because the hello identifies the peer.
 const ORIGIN: &str = "http://slot";
 
 /// A connection to a peer.

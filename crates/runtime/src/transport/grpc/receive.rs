@@ -23,12 +23,13 @@ pub(super) struct Receiver {
     pub(super) packed: bool,
     pub(super) messages: Messages,
     pub(super) reported_cost: ReportedCost,
-    /// Marks the channel as open. It is dropped last, so that the channel cannot be reopened while the other fields
-    /// exist.
+    /// Marks the channel as open. This field is dropped last, so that the channel cannot be reopened while the other
+    /// fields exist.
     pub(super) _open: Open,
 }
 
-/// The row cost last reported to the sender. It is reported again after a rise by half or a fall by a third.
+/// The row cost that was last reported to the sender. A new cost is reported once it is half as high again, or a third
+/// lower.
 #[derive(Default)]
 pub(super) struct ReportedCost(u32);
 
@@ -69,7 +70,7 @@ impl Receiver {
         Ok(None)
     }
 
-    /// Returns the next frame. Before waiting for one, it tells the receiver to pause.
+    /// Returns the next frame. If it has to wait for one, it first calls the receiver's `pause`.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let Self { messages, inbound, .. } = self;
         poll_fn(|cx| {

@@ -11,7 +11,7 @@ pub struct Settings {
     pub channels: u32,
     /// The idle time after which a peer is pinged.
     pub silence: Duration,
-    /// The time that it has to answer the ping.
+    /// The time that a peer has to answer a ping.
     pub patience: Duration,
     /// The time limit for connecting to a peer, and then for each hello or new channel.
     pub reach: Duration,
@@ -31,8 +31,8 @@ impl Settings {
         reach: Duration::from_secs(2),
     };
 
-    /// Returns the connection's window, which covers a thousand channels, so that none blocks another until that many
-    /// are full.
+    /// Returns the connection's flow-control window. It is as large as those of a thousand channels, so a full channel
+    /// cannot block another until that many are full.
     pub(super) fn connection_window(&self) -> u32 {
         const MOST: u32 = i32::MAX as u32;
         self.window.saturating_mul(self.channels.min(1_024)).min(MOST)

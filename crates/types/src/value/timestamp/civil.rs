@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(date, Date { year: 800, month: 1, day: 1 });
     }
 
-    /// Applies the calendar's rules directly, independently of the arithmetic above.
+    /// Returns the next date by applying the calendar's rules directly, independently of the arithmetic above.
     fn next_by_the_rules(date: Date) -> Date {
         let leap = date.year % 400 == 0 || date.year % 4 == 0 && date.year % 100 != 0;
         let lengths = [31, if leap { 29 } else { 28 }, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];

@@ -45,7 +45,7 @@ fn fields<R: IntoRow>() -> &'static [&'static str] {
 
 /// Reads a row of a stream with these fields.
 fn read<'a, T: FromTuple<'a>>(names: &[&str], row: &'a [Value]) -> Result<T, RowError> {
-    // The schema lives as long as the row, so that what is read may borrow for as long.
+    // The schema must live as long as the row, because values that are read from the row may borrow from both.
     let schema = Box::leak(Box::new(schema(names)));
     squall_types::Tuple::new(row, schema, TaskId::new(1), KeyGroup::NONE).read()
 }
@@ -87,7 +87,7 @@ fn a_struct_is_read_by_name_from_a_stream_with_more_fields_in_another_order() {
     assert_eq!(read::<Word<'_>>(&["x", "n", "y", "word"], &row).ok(), Some(Word { word: "a", n: 7 }));
 }
 
-/// Both lists have two fields of matching types: only the names tell them apart.
+/// Both field lists have two fields of the same types, so only the names tell them apart.
 #[test]
 fn fields_of_one_type_are_not_confused_when_a_stream_swaps_them() {
     #[derive(Tuple, Debug, PartialEq)]

@@ -90,7 +90,7 @@ fn a_schema_matches_equal_lists_only() {
     }
 }
 
-/// Both lists begin at the same address.
+/// The fields and their prefix begin at the same address, so the cached match must also compare lengths.
 #[test]
 fn a_schema_does_not_match_a_prefix_of_its_fields() {
     static LONGER: [&str; 3] = ["word", "n", "x"];

@@ -23,7 +23,7 @@ fn each_type() -> [Value; 9] {
     ]
 }
 
-/// `T` reads exactly the types with these names.
+/// Asserts that `T` can be read from exactly the value types with these names.
 fn assert_reads_only<T: for<'a> FromValue<'a>>(names: &[&str]) {
     for value in each_type() {
         let read = T::from_value(&value).is_some();

@@ -64,7 +64,7 @@ fn every_leaf_may_be_the_innermost_level_of_the_deepest_value() {
     }
 }
 
-/// At the last level a tag holds its content, but a map's item would be one level more.
+/// At the deepest allowed level, a tag may still hold its content, but a map's item would exceed the limit.
 #[test]
 fn an_escaped_map_has_the_same_depth_limit_as_other_maps() {
     for map in [

@@ -197,7 +197,7 @@ fn written_out() -> impl Strategy<Value = (String, i64)> {
     let clock = (0..24_i64, 0..60_i64, 0..60_i64, 0..1_000_000_i64);
     let offset = (-23..=23_i64, 0..60_i64);
     (day, clock, offset).prop_map(|((year, month, day), (hour, minute, second, fraction), (ahead, minutes))| {
-        // Days by counting the years and months one by one.
+        // Compute the days by counting the years and months one by one.
         let leap = |year: i64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
         let years: i64 = (1900..year).map(|year| 365 + i64::from(leap(year))).sum();
         let lengths = [31, 28 + i64::from(leap(year)), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];

@@ -15,11 +15,12 @@ use crate::commands::pipeline::progress::REFRESH;
 use crate::error::CliError;
 use crate::output::{Grouped, write_exact};
 
-/// The first rows of input that is not live are held back, up to this many and for this long. They set the widths of the
-/// columns, and a query that ends meanwhile can still be repeated with corrected types.
+/// If the input is not live, up to this many rows are held back before any is printed. They set the widths of the
+/// columns, and a query that ends while they are held can still be repeated with corrected types.
 const HELD_ROWS: usize = 20_000;
+/// The longest time for which the first rows are held back.
 const HELD_TIME: Duration = Duration::from_secs(1);
-/// The width at which a terminal's table cuts a value, unless it is wide.
+/// The width at which a table on a terminal truncates a value, unless `-o wide` is given.
 const MAX_CELL: usize = 60;
 
 /// The format of results.
@@ -49,12 +50,12 @@ pub(super) struct Printer {
     written: Result<bool, CliError>,
     /// The table that is redrawn in place.
     display: Option<ProgressBar>,
-    /// The time of the start, and later of the last redraw.
+    /// The time of the last redraw, or of the start if there has been none.
     since: Instant,
 }
 
 impl Printer {
-    /// With `redraws`, the current rows are shown in place until the query ends.
+    /// Creates a printer. If `redraws` is set, it redraws the current rows in place until the query ends.
     pub fn new(results: &Results, style: Style, is_live: bool, redraws: bool) -> Self {
         let (mut columns, is_terminal) = (results.columns().to_vec(), io::stdout().is_terminal());
         let has_changes = results.form() == Form::Changes;

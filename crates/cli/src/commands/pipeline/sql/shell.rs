@@ -120,7 +120,8 @@ fn history_file() -> Option<PathBuf> {
     OpenOptions::new().append(true).create(true).mode(0o600).open(&path).ok().map(|_| path)
 }
 
-/// Reads one line. The caller reuses `keys` for the next line, because the key decoder reads ahead in pasted text.
+/// Reads one line. The caller must pass the same `keys` for the next line, because the key decoder reads ahead in
+/// pasted text.
 fn read_line(context: &mut Context, keys: &mut Keys<io::Stdin>, mut completion: Completion<'_>) -> io::Result<String> {
     let prompt = Prompt::from(if completion.earlier.is_empty() { "squall> " } else { "   ...> " });
     let terminal = io::stdout().into_raw_mode()?;

@@ -53,7 +53,7 @@ pub struct Dial {
     pub slot: SlotId,
     pub address: String,
     pub hello: Hello,
-    /// Whether frames to it may be compressed.
+    /// Whether frames to the peer may be compressed.
     pub compress: bool,
     /// The components in the peer to which this slot sends.
     pub components: BTreeSet<usize>,
@@ -61,7 +61,7 @@ pub struct Dial {
     pub acks: bool,
     /// Whether to open its state channel.
     pub state: bool,
-    /// An existing connection, on which the peer is only asked for more lanes.
+    /// An existing connection. If set, the dial only asks the peer for its new lanes.
     pub connection: Option<Arc<dyn Connection>>,
     /// The peer's lanes that already have a channel.
     pub open: BTreeSet<LaneNumber>,
@@ -199,15 +199,15 @@ impl Channelled {
     }
 }
 
-/// Rows that a sending task has taken from the inbox. If the task ends while it holds them, they count as lost with the
-/// peer.
+/// Rows that a sending task has taken from the inbox. If the task ends while it holds them, they are counted as lost.
 struct InFlightRows<'a> {
     counts: &'a Counts,
     rows: usize,
 }
 
 impl InFlightRows<'_> {
-    /// Records that flow control accepted `rows` of these rows. The rest were left out, and do not count as lost.
+    /// Records that flow control accepted `rows` of these rows. The transport left out the others, which are not
+    /// counted as lost here.
     fn record_sent(mut self, rows: usize) {
         self.counts.rows_sent(rows);
         self.rows = 0;
@@ -293,7 +293,8 @@ fn ended(common: &Common, which: u64) -> Ended {
     Ended { version: common.ask(|fence| fence.placement().version), what }
 }
 
-/// The cost of sending a row to a lane, including flow control, so that shuffles also see the load from other senders.
+/// The time per row that sending to a lane takes. It includes waiting for flow control, so that shuffle groupings also
+/// see the load that other senders cause.
 #[derive(Default)]
 struct RowCost(u64);
 

@@ -103,7 +103,7 @@ fn rows_not_accepted_by_flow_control_count_as_lost_with_their_link() {
     assert_eq!([0, 1, 2, 3].map(left_after), [(0, 5), (0, 5), (2, 3), (5, 0)]);
 }
 
-/// Records the row count and mark of each batch, and leaves out a row of each if `Some`.
+/// Records the row count and mark of each batch. If set to `Some`, it also leaves out one row of each batch.
 struct Records(mpsc::UnboundedSender<(u32, Option<Mark>)>, Option<Unsendable>);
 
 impl Outbound for Records {

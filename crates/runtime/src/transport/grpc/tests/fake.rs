@@ -27,7 +27,7 @@ pub enum Event {
     Dropped(Channel),
 }
 
-/// Any lane from this number on exists, and is never slow.
+/// The fake slot also has all lanes from this number on. They are never slow.
 pub const FURTHER: u16 = 1_000;
 
 /// A fake slot that accepts incoming messages. It has lanes 0 and 1, and the [further](FURTHER) ones.

@@ -49,7 +49,7 @@ impl Line {
         self.state.send_replace(State::Cut);
     }
 
-    /// Bytes carried from near to far.
+    /// The number of bytes forwarded from the caller to the slot.
     pub fn carried(&self) -> usize {
         self.carried.load(Relaxed)
     }
@@ -76,6 +76,6 @@ async fn carry(
             count.fetch_add(read, Relaxed);
         }
     }
-    // Silent until it is cut, or the test has ended.
+    // Drop all traffic until the connection is cut, or the test has ended.
     let _ = state.wait_for(|state| *state == State::Cut).await;
 }

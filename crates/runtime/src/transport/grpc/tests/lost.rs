@@ -32,7 +32,7 @@ async fn both_ends_detect_a_silent_connection_within_the_keepalive() {
     assert!(expected.contains(&silent.elapsed()), "{:?}", silent.elapsed());
     assert_eq!(soon(lane.send(Outgoing::Rows(&rows(1, 1)))).await, Err(Lost));
     assert!(soon(connection.open(LANES[1])).await.is_err());
-    // In any order.
+    // The two ends may notice in either order.
     for _ in 0..2 {
         assert!(matches!(peer.event().await, super::fake::Event::Dropped(_)));
     }
