@@ -22,27 +22,61 @@ fn format_options(file_table: &Value) -> Value {
     schema
 }
 
-/// Renders a table. Options that equal those of `formats` become one row, which links to `formats_page`.
-fn table(schema: &Value, formats: &Value, formats_page: &str) -> String {
-    let is_required = |key: &str| schema["required"].as_array().is_some_and(|keys| keys.iter().any(|it| it == key));
-    let (shared, mut options): (Vec<_>, Vec<_>) = (schema["properties"].as_object().unwrap().iter())
-        .partition(|(key, option)| schema != formats && formats["properties"][key.as_str()] == **option);
-    options.sort_by_key(|(key, _)| !is_required(key));
-    let mut table = "| Option | Type | Default | Description |\n|---|---|---|---|\n".to_owned();
-    for (key, option) in options {
-        let default = match &option["default"] {
-            _ if is_required(key) => "required".to_owned(),
-            Value::Null | Value::Array(_) | Value::Object(_) => String::new(),
-            value => format!("`{value}`"),
-        };
-        let description = option["description"].as_str().unwrap_or_else(|| panic!("`{key}` has no doc comment"));
-        let description = description.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
-        table += &format!("| `{key}` | {} | {default} | {description} |\n", option_types(option).join(", "));
+/// Renders one option as a row.
+fn row(key: &str, option: &Value, is_required: bool) -> String {
+    let default = match &option["default"] {
+        _ if is_required => "required".to_owned(),
+        Value::Null | Value::Array(_) | Value::Object(_) => String::new(),
+        value => format!("`{value}`"),
+    };
+    let description = option["description"].as_str().unwrap_or_else(|| panic!("`{key}` has no doc comment"));
+    let description = description.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|");
+    format!("| `{key}` | {} | {default} | {description} |\n", option_types(option).join(", "))
+}
+
+/// Renders the tables of one page, and replaces the options that are documented elsewhere with references.
+struct Page<'a> {
+    /// The options that sources with a format share.
+    formats: &'a Value,
+    /// The options that sinks with a format share.
+    output: &'a Value,
+    /// The relative path of the page that lists `formats` and `output`.
+    formats_page: String,
+    /// The rows of the page's earlier tables.
+    earlier: BTreeSet<String>,
+}
+
+impl Page<'_> {
+    fn table(&mut self, name: &str, schema: &Value) -> String {
+        let is_required = |key: &str| schema["required"].as_array().is_some_and(|keys| keys.iter().any(|it| it == key));
+        let (shared, mut options): (Vec<_>, Vec<_>) = (schema["properties"].as_object().unwrap().iter())
+            .partition(|(key, option)| name != "formats" && self.formats["properties"][key.as_str()] == **option);
+        options.sort_by_key(|(key, _)| !is_required(key));
+        let mut table = "| Option | Type | Default | Description |\n|---|---|---|---|\n".to_owned();
+        let (mut repeated, mut output) = (Vec::new(), Vec::new());
+        for (key, option) in options {
+            let line = row(key, option, is_required(key));
+            let common = self.output["properties"].get(key.as_str()).filter(|_| name != "output");
+            if common.is_some_and(|common| row(key, common, false) == line) {
+                output.push(format!("`{key}`"));
+            } else if self.earlier.insert(line.clone()) || is_required(key) {
+                table += &line;
+            } else {
+                repeated.push(format!("`{key}`"));
+            }
+        }
+        let formats_page = &self.formats_page;
+        if !repeated.is_empty() {
+            table += &format!("| {} | | | As above. |\n", repeated.join(", "));
+        }
+        if !output.is_empty() {
+            table += &format!("| {} | | | The [output options]({formats_page}#output). |\n", output.join(", "));
+        }
+        if !shared.is_empty() {
+            table += &format!("| `format`, `fields`, … | | | The [format options]({formats_page}#options). |\n");
+        }
+        table
     }
-    if !shared.is_empty() {
-        table += &format!("| `format`, `fields`, … | | | The [format options]({formats_page}#options). |\n");
-    }
-    table
 }
 
 #[test]
@@ -50,18 +84,22 @@ fn option_tables_are_current() {
     let mut schemas = option_schemas();
     let formats = format_options(&schemas["table file"]);
     schemas.insert("formats".to_owned(), formats.clone());
+    // The `stdout` sink has no options except those of its format.
+    let output = schemas["sink stdout"].clone();
+    schemas.insert("output".to_owned(), output.clone());
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let mut documented = BTreeSet::new();
     let mut stale = Vec::new();
     for path in pages(&docs) {
         let formats_page = "../".repeat(path.strip_prefix(&docs).unwrap().iter().count() - 1) + "formats.md";
+        let mut tables = Page { formats: &formats, output: &output, formats_page, earlier: BTreeSet::new() };
         let page = std::fs::read_to_string(&path).unwrap();
         let mut parts = page.split(START);
         let mut current = parts.next().unwrap().to_owned();
         for part in parts {
             let (name, rest) = part.split_once(" -->").unwrap();
             let schema = schemas.get(name).unwrap_or_else(|| panic!("{}: unknown options `{name}`", path.display()));
-            let table = table(schema, &formats, &formats_page);
+            let table = tables.table(name, schema);
             current += &format!("{START}{name} -->\n{table}{END}{}", rest.split_once(END).unwrap().1);
             documented.insert(name.to_owned());
         }
