@@ -215,7 +215,7 @@ squall_daemon::settings! {
         "Tags that components can require for placement, such as `gpu`.";
     "insecure", insecure, None,
         "Allow plain-text connections from other machines to the worker and its slots. Anyone who can reach their \
-         ports can read and inject tuples. Logs a warning at every startup.";
+         ports can read and inject rows. Logs a warning at every startup.";
     "token_file", token_file, Some("\"/etc/squall/worker.token\""),
         "File containing a token with the `read` role, for masters that require tokens without TLS. With TLS, the \
          worker authenticates with its certificate.";

@@ -142,8 +142,8 @@ pub enum Warning {
     /// Anyone who can reach the port has full access.
     #[error("insecure = true: anyone who can reach {0} has full access to this cluster")]
     Insecure(SocketAddr),
-    /// Anyone who can reach a slot's port can inject tuples.
-    #[error("insecure = true: anyone who can reach the slot ports on {0} can read and inject tuples")]
+    /// Anyone who can reach a slot's port can inject rows.
+    #[error("insecure = true: anyone who can reach the slot ports on {0} can read and inject rows")]
     PlainSlots(IpAddr),
 }
 
