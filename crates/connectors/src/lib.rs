@@ -30,6 +30,15 @@ mod loss;
 #[cfg(any(feature = "kafka", feature = "postgres", feature = "s3"))]
 #[cfg_attr(not(any(feature = "kafka", feature = "postgres")), allow(dead_code, reason = "S3 uses only `Marker`"))]
 mod marker;
+#[cfg(any(
+    feature = "kafka",
+    feature = "mqtt",
+    feature = "nats",
+    feature = "redis",
+    feature = "sse",
+    feature = "websocket"
+))]
+mod message_buffer;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
 #[cfg(feature = "nats")]

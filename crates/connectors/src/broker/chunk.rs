@@ -7,6 +7,7 @@ use squall::{Column, DataType, RecordBatch, Timestamp, Value};
 use squall_formats::{DecodeOptions, Decoder, Pushdown, RegistryError, SchemaRegistryOptions, SourceOptions};
 
 use crate::connector::{OptionError, field_names, first_error};
+use crate::message_buffer::{MAX_MESSAGES, MessageBuffer};
 
 /// The options that decide a source's columns.
 pub(crate) struct Columns<'a> {
@@ -67,11 +68,8 @@ pub(super) struct Layout {
 /// Consecutive messages.
 pub(crate) struct Chunk {
     layout: Arc<Layout>,
-    payloads: Vec<u8>,
+    messages: MessageBuffer<Entry>,
     names: String,
-    messages: Vec<Entry>,
-    /// The memory of the `json` fields once they are decoded.
-    json_memory: usize,
     /// Whether the times of the messages are those at which the server stored them.
     pub(crate) has_append_times: bool,
 }
@@ -86,74 +84,64 @@ struct Entry {
 
 impl Chunk {
     /// The number of messages that a session should read at once.
-    pub(crate) const MESSAGES: usize = 2_048;
+    pub(crate) const MESSAGES: usize = MAX_MESSAGES;
     /// The number of bytes that a session should read at once.
     pub(crate) const BYTES: usize = 512 << 10;
 
     pub(super) fn new(layout: Arc<Layout>) -> Self {
-        Self {
-            layout,
-            payloads: Vec::new(),
-            names: String::new(),
-            messages: Vec::new(),
-            json_memory: 0,
-            has_append_times: false,
-        }
+        Self { layout, messages: MessageBuffer::default(), names: String::new(), has_append_times: false }
     }
 
     /// Adds a message. `name` is its topic, subject or ID, which is also its position if it is rejected.
     pub(crate) fn push(&mut self, payload: &[u8], name: &str, time: Timestamp) {
-        let (payload_start, name_start) = (self.payloads.len(), self.names.len());
+        self.messages.extra_bytes += name.len() + self.layout.decoder.json_memory(payload);
         // One byte beyond the limit is enough for the decoder to reject the message.
-        self.payloads.extend_from_slice(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
+        let payload = self.messages.copy(&payload[..payload.len().min(self.layout.max_record_size.saturating_add(1))]);
         self.names.push_str(name);
-        self.json_memory += self.layout.decoder.json_memory(payload);
-        let (payload, name) = (payload_start..self.payloads.len(), name_start..self.names.len());
-        self.messages.push(Entry { payload, name, time, invalid: None });
+        let name = self.names.len() - name.len()..self.names.len();
+        self.messages.entries.push(Entry { payload, name, time, invalid: None });
     }
 
     /// Adds a message that must be rejected.
     #[cfg(feature = "redis")]
     pub(crate) fn reject(&mut self, payload: &[u8], name: &str, reason: &'static str) {
         self.push(payload, name, Timestamp::MIN);
-        if let Some(entry) = self.messages.last_mut() {
+        if let Some(entry) = self.messages.entries.last_mut() {
             entry.invalid = Some(reason);
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
+        self.messages.entries.is_empty()
     }
 
     #[cfg(any(feature = "mqtt", feature = "nats"))]
     pub(crate) fn is_full(&self) -> bool {
-        self.messages.len() >= Self::MESSAGES
-            || self.payloads.len() + self.names.len() + self.json_memory >= Self::BYTES
+        self.messages.is_full(Self::BYTES)
     }
 
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
     pub(crate) fn bytes(&self) -> usize {
-        let per_message = size_of::<Entry>().max(self.layout.fields.len() * size_of::<Value>());
-        self.payloads.len() + self.names.len() + self.json_memory + self.messages.len() * per_message
+        self.messages.memory(self.layout.fields.len())
     }
 
     /// Fetches the schemas that [`decode`](Self::decode) needs. Blocks.
     pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
-        let mut valid = self.messages.iter().filter(|entry| entry.invalid.is_none());
-        valid.try_for_each(|entry| self.layout.decoder.load_schema(&self.payloads[entry.payload.clone()]))
+        let mut valid = self.messages.entries.iter().filter(|entry| entry.invalid.is_none());
+        valid.try_for_each(|entry| self.layout.decoder.load_schema(self.messages.get(&entry.payload)))
     }
 
     /// Returns the decoder of this chunk. Call this for a task's chunks in their order.
     pub(super) fn decoder(&self, task: usize) -> Decoder {
-        let payload = |index: usize| Some(&self.payloads[self.messages[index].payload.clone()]);
-        self.layout.decoder.for_messages(task as u64, self.messages.len(), payload)
+        let payload = |index: usize| Some(self.messages.get(&self.messages.entries[index].payload));
+        self.layout.decoder.for_messages(task as u64, self.messages.entries.len(), payload)
     }
 
     pub(super) fn decode(self, mut decoder: Decoder) -> RecordBatch {
-        let mut batch = RecordBatch::with_capacity(self.layout.fields.len(), self.messages.len());
+        let mut batch = RecordBatch::with_capacity(self.layout.fields.len(), self.messages.entries.len());
         let mut extras = Vec::new();
-        for entry in &self.messages {
-            let (payload, name) = (&self.payloads[entry.payload.clone()], &self.names[entry.name.clone()]);
+        for entry in &self.messages.entries {
+            let (payload, name) = (self.messages.get(&entry.payload), &self.names[entry.name.clone()]);
             if self.has_append_times && entry.invalid.is_none() {
                 batch.arrived_at(entry.time);
             }

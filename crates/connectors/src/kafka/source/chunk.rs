@@ -12,8 +12,8 @@ use squall::{RecordBatch, Str, Timestamp, Value};
 use squall_formats::{Decoder, RegistryError};
 
 use super::position::{Fingerprint, Read};
+use crate::message_buffer::MessageBuffer;
 
-const MAX_MESSAGES: usize = 2_048;
 const MAX_BYTES: usize = 256 << 10;
 
 /// The content of a column that follows the decoded fields.
@@ -50,12 +50,9 @@ impl Layout {
 pub(super) struct Chunk {
     pub partition: i32,
     layout: Arc<Layout>,
-    data: Vec<u8>,
-    messages: Vec<Entry>,
+    messages: MessageBuffer<Entry>,
     /// The extra columns of all messages.
     extras: Vec<Value>,
-    /// The memory of the extra columns, and of the `json` fields once they are decoded.
-    extra_bytes: usize,
 }
 
 struct Entry {
@@ -72,7 +69,7 @@ struct Entry {
 
 impl Chunk {
     pub(super) fn new(layout: Arc<Layout>, partition: i32) -> Self {
-        Self { partition, layout, data: Vec::new(), messages: Vec::new(), extras: Vec::new(), extra_bytes: 0 }
+        Self { partition, layout, messages: MessageBuffer::default(), extras: Vec::new() }
     }
 
     pub(super) fn push(&mut self, message: &BorrowedMessage<'_>) {
@@ -82,80 +79,76 @@ impl Chunk {
                 invalid = Some(reason);
                 Value::Null
             });
-            self.extra_bytes += value.heap_bytes();
+            self.messages.extra_bytes += value.heap_bytes();
             self.extras.push(value);
         }
         let value = message.payload().map(|payload| {
-            self.extra_bytes += self.layout.decoder.json_memory(payload);
-            self.data.extend_from_slice(payload);
-            self.data.len() - payload.len()..self.data.len()
+            self.messages.extra_bytes += self.layout.decoder.json_memory(payload);
+            self.messages.copy(payload)
         });
-        let key = message.key().filter(|_| self.layout.has_upserts).map(|key| {
-            self.data.extend_from_slice(key);
-            self.data.len() - key.len()..self.data.len()
-        });
+        let key = message.key().filter(|_| self.layout.has_upserts).map(|key| self.messages.copy(key));
         let has_append_time = has_append_time(message);
-        self.messages.push(Entry { message: Fingerprint::of(message), has_append_time, value, key, invalid });
+        self.messages.entries.push(Entry { message: Fingerprint::of(message), has_append_time, value, key, invalid });
     }
 
     pub(super) fn is_full(&self) -> bool {
-        self.messages.len() >= MAX_MESSAGES || self.data.len() + self.extra_bytes >= MAX_BYTES
+        self.messages.is_full(MAX_BYTES)
     }
 
     /// Returns the number of tombstones that [`decode`](Self::decode) skips.
     pub(super) fn skipped_tombstones(&self) -> u64 {
-        self.messages.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count() as u64
+        self.messages.entries.iter().filter(|entry| entry.value.is_none() && !self.layout.keeps_tombstones).count()
+            as u64
     }
 
     /// Returns `false` if the topic has switched to or from `LogAppendTime`. A batch's arrival time cannot be unset.
     pub(super) fn fits(&self, message: &BorrowedMessage<'_>) -> bool {
         self.partition == message.partition()
-            && self.messages.last().is_none_or(|last| last.has_append_time == has_append_time(message))
+            && self.messages.entries.last().is_none_or(|last| last.has_append_time == has_append_time(message))
     }
 
     pub(super) fn last(&self) -> Option<Fingerprint> {
-        self.messages.last().map(|entry| entry.message)
+        self.messages.entries.last().map(|entry| entry.message)
     }
 
     pub(super) fn read(&self) -> Option<Read> {
         let own = |entry: &Entry| Read { first: entry.message.offset, newest: entry.message.timestamp };
-        self.messages.iter().map(own).reduce(Read::then)
+        self.messages.entries.iter().map(own).reduce(Read::then)
     }
 
     /// Estimates the memory of the chunk or of its rows, whichever is larger.
     pub(super) fn bytes(&self) -> usize {
-        let per_message = size_of::<Entry>().max(self.layout.width() * size_of::<Value>());
-        self.data.len() + self.extra_bytes + self.messages.len() * per_message
+        self.messages.memory(self.layout.width())
     }
 
     /// Fetches the schemas that [`decode`](Self::decode) needs.
     pub(super) fn load_schemas(&self) -> Result<(), RegistryError> {
-        let mut values = self.messages.iter().flat_map(|entry| [entry.key.clone(), entry.value.clone()]).flatten();
-        values.try_for_each(|range| self.layout.decoder.load_schema(&self.data[range]))
+        let mut values = self.messages.entries.iter().flat_map(|entry| [&entry.key, &entry.value]).flatten();
+        values.try_for_each(|range| self.layout.decoder.load_schema(self.messages.get(range)))
     }
 
     /// Returns the decoder of this chunk. Call this for a partition's chunks in their order.
     pub(super) fn decoder(&self) -> Decoder {
-        let value = |index: usize| self.messages[index].value.clone().map(|range| &self.data[range]);
-        self.layout.decoder.for_messages(self.partition.unsigned_abs().into(), self.messages.len(), value)
+        let value = |index: usize| self.messages.entries[index].value.as_ref().map(|range| self.messages.get(range));
+        self.layout.decoder.for_messages(self.partition.unsigned_abs().into(), self.messages.entries.len(), value)
     }
 
     /// Returns the records and the message of each. A blank message may have no record.
     pub(super) fn decode(self, mut decoder: Decoder) -> (RecordBatch, Vec<Fingerprint>) {
         let Layout { topic, extras, keeps_tombstones, has_upserts, .. } = &*self.layout;
-        let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.len());
-        let mut messages = Vec::with_capacity(self.messages.len());
-        for (index, entry) in self.messages.iter().enumerate() {
+        let mut batch = RecordBatch::with_capacity(self.layout.width(), self.messages.entries.len());
+        let mut messages = Vec::with_capacity(self.messages.entries.len());
+        for (index, entry) in self.messages.entries.iter().enumerate() {
             let extras = &self.extras[index * extras.len()..][..extras.len()];
             let position = || format!("{topic}/{}@{}", self.partition, entry.message.offset);
             if entry.has_append_time {
                 batch.arrived_at(Timestamp::from_millis(entry.message.timestamp));
             }
-            match (entry.value.clone().map(|range| &self.data[range]), entry.invalid) {
+            match (entry.value.as_ref().map(|range| self.messages.get(range)), entry.invalid) {
                 (None, _) if !keeps_tombstones => batch.skip(None),
                 (value, Some(reason)) => batch.reject(value.unwrap_or_default(), position(), reason.to_owned()),
                 (value, None) if *has_upserts => {
-                    let key = entry.key.clone().map(|range| &self.data[range]);
+                    let key = entry.key.as_ref().map(|range| self.messages.get(range));
                     decoder.upsert((key, value), extras, position, &mut batch);
                 }
                 (None, None) => decoder.null_message(extras, &mut batch),
