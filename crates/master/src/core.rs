@@ -52,7 +52,7 @@ pub(crate) enum Leader {
 
 /// State and handles shared by all parts of a master.
 pub(crate) struct Core {
-    pub me: MasterIdentity,
+    pub local: MasterIdentity,
     pub env: Env,
     pub log: Raft<Outcome>,
     pub shared: Shared,

@@ -24,10 +24,10 @@ const MIN_AGREEING: usize = 2;
 
 /// Polls the other masters, and updates the addresses of those that have moved. Completes only with an error, once the
 /// listed masters turn out to belong to another cluster.
-pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
+pub(crate) async fn stray(core: &Core, local: &LocalMaster) -> NodeError {
     loop {
         let asked =
-            other_addresses(core, me).into_iter().map(|at| async move { (ask(&core.peers, &at, me).await, at) });
+            other_addresses(core, local).into_iter().map(|at| async move { (ask(&core.peers, &at, local).await, at) });
         let answers = futures_util::future::join_all(asked).await;
         let answers: Vec<_> = answers.into_iter().filter_map(|(answer, at)| Some((at, answer.ok()?))).collect();
         if let Some((at, epoch)) = newer_epoch(core, &answers) {
@@ -40,10 +40,10 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
         follow_moves(core, &answers).await;
         // Skip the check while this master has a leader, which proves that it is in the right cluster.
         let led = core.log.status().borrow().leader.is_some();
-        let listed = me.listed.iter().filter(|at| **at != me.address).count();
-        let of_listed = answers.into_iter().filter(|(at, _)| me.listed.contains(at)).map(|(_, it)| it);
-        if !led && let Some(theirs) = majority_cluster(core.me.cluster, listed, &of_listed.collect::<Vec<_>>()) {
-            return NodeError::Stray { ours: core.me.cluster, theirs };
+        let listed = local.listed.iter().filter(|at| **at != local.address).count();
+        let of_listed = answers.into_iter().filter(|(at, _)| local.listed.contains(at)).map(|(_, it)| it);
+        if !led && let Some(theirs) = majority_cluster(core.local.cluster, listed, &of_listed.collect::<Vec<_>>()) {
+            return NodeError::Stray { ours: core.local.cluster, theirs };
         }
         tokio::time::sleep(if led { INTERVAL } else { LEADERLESS_INTERVAL }).await;
     }
@@ -52,20 +52,24 @@ pub(crate) async fn stray(core: &Core, me: &LocalMaster) -> NodeError {
 /// Tells Raft the new address of each member that has moved.
 async fn follow_moves(core: &Core, answers: &[(String, Identity)]) {
     let status = core.log.status().borrow().clone();
-    let known = |id| status.members.get(id).filter(|_| id != core.me.id).and(status.address(id));
-    for (id, address) in moved(core.me.cluster, known, answers) {
+    let known = |id| status.members.get(id).filter(|_| id != core.local.id).and(status.address(id));
+    for (id, address) in moved(core.local.cluster, known, answers) {
         tracing::info!("the master that was at {} is now at {address}", status.address(id).unwrap_or_default());
         core.log.set_address(id, address).await;
     }
 }
 
 /// Returns the other masters' addresses from the configuration, the replicated state and Raft.
-fn other_addresses(core: &Core, me: &LocalMaster) -> BTreeSet<String> {
+fn other_addresses(core: &Core, local: &LocalMaster) -> BTreeSet<String> {
     let status = core.log.status().borrow().clone();
-    let dialled = status.members.iter().filter(|(it, _)| it.id != me.id).filter_map(|(it, _)| status.address(it.id));
+    let dialled = status.members.iter().filter(|(it, _)| it.id != local.id).filter_map(|(it, _)| status.address(it.id));
     let state = core.read();
     let members = state.members().values().map(|it| it.membership.address.to_string());
-    members.chain(dialled.map(str::to_owned)).chain(me.listed.iter().cloned()).filter(|at| *at != me.address).collect()
+    members
+        .chain(dialled.map(str::to_owned))
+        .chain(local.listed.iter().cloned())
+        .filter(|at| *at != local.address)
+        .collect()
 }
 
 /// Finds a master that is in a later epoch of this cluster. Finds none if this master has no state yet, because it then
@@ -75,7 +79,7 @@ fn newer_epoch(core: &Core, answers: &[(String, Identity)]) -> Option<(String, E
         let state = core.read();
         (!state.members().is_empty()).then(|| state.epoch())?
     };
-    let newer = |it: &Identity| it.cluster == Some(core.me.cluster) && it.epoch > ours && !it.knows_asker;
+    let newer = |it: &Identity| it.cluster == Some(core.local.cluster) && it.epoch > ours && !it.knows_asker;
     answers.iter().find(|(_, it)| newer(it)).map(|(at, it)| (at.clone(), it.epoch))
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct Seed {
 /// The bootstrap state of a master with an empty disk. It keeps the list of masters in order, without duplicates.
 #[derive(Clone, Debug)]
 pub(crate) struct Formation {
-    me: RaftId,
+    local: RaftId,
     address: String,
     listed: Vec<String>,
     responses: BTreeMap<String, Identity>,
@@ -147,7 +147,7 @@ impl Formation {
                 each.push(at);
             }
         }
-        Self { me: id, address, listed: each, responses: BTreeMap::new() }
+        Self { local: id, address, listed: each, responses: BTreeMap::new() }
     }
 
     /// Returns the addresses to poll, which may include this master's own.
@@ -182,8 +182,8 @@ impl Formation {
     /// # Errors
     /// Fails if the seed does not list this disk.
     pub(crate) fn accept(&self, seed: &Seed) -> Result<(), SeedRefused> {
-        let named = seed.founders.iter().any(|founder| founder.id == self.me);
-        if named { Ok(()) } else { Err(SeedRefused::NotNamed(self.me)) }
+        let named = seed.founders.iter().any(|founder| founder.id == self.local);
+        if named { Ok(()) } else { Err(SeedRefused::NotNamed(self.local)) }
     }
 
     /// Decides from the existing clusters in the responses, if there are any.
@@ -215,7 +215,7 @@ impl Formation {
         let mut ids = BTreeMap::new();
         let mut names = BTreeMap::new();
         for (at, it) in &self.responses {
-            if it.id != self.me && it.listed != self.listed {
+            if it.id != self.local && it.listed != self.listed {
                 return Some(Waiting::OtherList { at: at.clone(), listed: it.listed.clone() });
             }
             if let Some(one) = ids.insert(it.id, at) {
@@ -225,13 +225,13 @@ impl Formation {
                 return Some(Waiting::Namesakes { one: one.clone(), other: at.clone(), name: it.name.clone() });
             }
         }
-        (!ids.contains_key(&self.me)).then_some(Waiting::NotListed)
+        (!ids.contains_key(&self.local)).then_some(Waiting::NotListed)
     }
 
     fn all_are_empty(&self) -> Decision {
         let founders: Vec<_> = self.listed.iter().filter_map(|at| self.founder(at)).collect();
         match founders.first() {
-            Some(first) if first.id == self.me => Decision::Found(founders),
+            Some(first) if first.id == self.local => Decision::Found(founders),
             Some(first) => Decision::Wait(Waiting::First { first: first.address.clone() }),
             None => Decision::Wait(Waiting::NotListed),
         }

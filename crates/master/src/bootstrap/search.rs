@@ -42,7 +42,7 @@ pub(crate) enum Found {
 
 /// An empty master's search for its cluster.
 pub(crate) struct Search<'a> {
-    pub me: &'a LocalMaster,
+    pub local: &'a LocalMaster,
     pub formation: Formation,
     pub peers: &'a Peers,
     pub offers: mpsc::Receiver<Offer>,
@@ -104,8 +104,8 @@ impl Search<'_> {
     async fn ask_all(&mut self) {
         self.formation.start_round();
         let listed: Vec<_> = self.formation.listed().to_vec();
-        let (peers, me) = (self.peers, self.me);
-        let asked = listed.into_iter().map(|at| async move { (ask(peers, &at, me).await, at) });
+        let (peers, local) = (self.peers, self.local);
+        let asked = listed.into_iter().map(|at| async move { (ask(peers, &at, local).await, at) });
         let answers = futures_util::future::join_all(asked).await;
         self.faults.clear();
         for (answer, at) in answers {
@@ -132,9 +132,9 @@ impl Search<'_> {
 }
 
 /// Requests a master's identity. On failure, returns the TLS error if there was one.
-pub(super) async fn ask(peers: &Peers, at: &str, me: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
+pub(super) async fn ask(peers: &Peers, at: &str, local: &LocalMaster) -> Result<Identity, Option<TlsFault>> {
     let mut client = FormationClient::new(peers.channel(at));
-    let request = internal::IdentifyRequest { address: me.address.clone(), raft_id: me.id.get() };
+    let request = internal::IdentifyRequest { address: local.address.clone(), raft_id: local.id.get() };
     let answer = tokio::time::timeout(TIMEOUT, client.identify(request)).await.map_err(|_| None)?;
     let answer = answer.map_err(|status| TlsFault::find(&status, End::Client))?;
     wire::identity(answer.into_inner()).map_err(|_| None)

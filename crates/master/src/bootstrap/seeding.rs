@@ -11,10 +11,10 @@ use super::{LocalMaster, wire};
 use crate::core::Core;
 
 /// Runs until the cluster has committed an entry. From then on, the remaining founders can join and get a snapshot.
-pub(crate) async fn distribute_seed(core: &Core, me: &LocalMaster) {
+pub(crate) async fn distribute_seed(core: &Core, local: &LocalMaster) {
     while let Some((seed, request)) = first_state(core) {
-        let others = seed.founders.iter().filter(|founder| founder.id != me.id);
-        futures_util::future::join_all(others.map(|founder| offer(core, me, founder, &request))).await;
+        let others = seed.founders.iter().filter(|founder| founder.id != local.id);
+        futures_util::future::join_all(others.map(|founder| offer(core, local, founder, &request))).await;
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -42,8 +42,8 @@ fn seed_of(state: &State) -> Seed {
 }
 
 /// Offers the seed to a founder that has no cluster and still has the listed disk. The next poll shows the result.
-async fn offer(core: &Core, me: &LocalMaster, founder: &Founder, request: &SeedRequest) {
-    let Ok(identity) = ask(&core.peers, &founder.address, me).await else { return };
+async fn offer(core: &Core, local: &LocalMaster, founder: &Founder, request: &SeedRequest) {
+    let Ok(identity) = ask(&core.peers, &founder.address, local).await else { return };
     if identity.id == founder.id && identity.cluster.is_none() {
         let mut client = FormationClient::new(core.peers.channel(&founder.address));
         let _ = tokio::time::timeout(TIMEOUT, client.seed(request.clone())).await;

@@ -16,7 +16,7 @@ use crate::leader::pending_reports::PendingReports;
 /// The `Formation` service, which is available before the master has a cluster.
 #[derive(Clone)]
 pub(crate) struct FormationService {
-    pub me: Arc<LocalMaster>,
+    pub local: Arc<LocalMaster>,
     pub supported: Supported,
     pub offers: mpsc::Sender<Offer>,
     /// The master's core. Set once this master has a cluster.
@@ -33,7 +33,7 @@ impl Formation for FormationService {
         let core = self.formed.get();
         let status = core.map(|core| core.log.status().borrow().clone());
         let leader = core.map(|core| match &*core.leader.borrow() {
-            Leader::Here => core.me.address.clone(),
+            Leader::Here => core.local.address.clone(),
             Leader::Remote { address, .. } => address.clone(),
             Leader::Unknown => String::new(),
         });
@@ -50,10 +50,10 @@ impl Formation for FormationService {
             there.map(|it| it.membership.name.to_string())
         });
         Ok(Response::new(internal::Identity {
-            name: self.me.name.to_string(),
-            address: self.me.address.clone(),
-            raft_id: self.me.id.get(),
-            cluster_id: core.map_or(0, |core| core.me.cluster.get()),
+            name: self.local.name.to_string(),
+            address: self.local.address.clone(),
+            raft_id: self.local.id.get(),
+            cluster_id: core.map_or(0, |core| core.local.cluster.get()),
             term: status.map_or(0, |status| status.term.get()),
             leader: leader.unwrap_or_default(),
             feature_level: self.supported.get().get(),
@@ -61,7 +61,7 @@ impl Formation for FormationService {
             denials,
             wanted_token: wanted,
             lost_packages: lost.iter().map(ToString::to_string).collect(),
-            listed: self.me.listed.clone(),
+            listed: self.local.listed.clone(),
             member_there: member_there.unwrap_or_default(),
             undecided,
             now_ms: core.map_or(0, |core| core.env.clock.now().get()),

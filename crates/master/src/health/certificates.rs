@@ -35,7 +35,7 @@ impl CertificateHealth {
 pub(crate) fn own(core: &Core) -> Vec<v1::Concern> {
     let concern = |issue: CertificateIssue| {
         let concern = if issue.is_fatal { red } else { amber };
-        concern(format!("master {}", core.me.name), issue.code, issue.cause, issue.next_step)
+        concern(format!("master {}", core.local.name), issue.code, issue.cause, issue.next_step)
     };
     core.certificates.own.iter().flat_map(|it| it.issues(core.env.clock.now())).map(concern).collect()
 }

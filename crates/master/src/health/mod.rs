@@ -30,7 +30,7 @@ use crate::soft_state::View;
 
 /// The inputs to a status or health response.
 pub(crate) struct ClusterSnapshot<'a> {
-    pub me: &'a MasterIdentity,
+    pub local: &'a MasterIdentity,
     pub state: &'a State,
     pub raft: &'a Status,
     /// The leader's soft state, or `None` on another master.
@@ -86,13 +86,13 @@ impl ClusterSnapshot<'_> {
         let counts = self.state.counts();
         let leader = self.raft.leader.and_then(|id| self.state.members().get(&id));
         v1::StatusResponse {
-            cluster_id: self.me.cluster.to_string(),
+            cluster_id: self.local.cluster.to_string(),
             health: worst.into(),
             concerns,
             revision: self.state.revision().get(),
             term: self.raft.term.get(),
             leader: leader.map_or_else(String::new, |it| it.membership.name.to_string()),
-            answered_by: self.me.name.to_string(),
+            answered_by: self.local.name.to_string(),
             stale: self.stale,
             masters: count(counts.members),
             masters_alive: count(self.state.members().keys().filter(|id| self.is_alive(**id)).count()),
@@ -163,7 +163,7 @@ impl ClusterSnapshot<'_> {
         let master = |(id, member): (&RaftId, &squall_control::Member)| {
             let progress = self.raft.progress.iter().find(|it| it.id == *id);
             let matched = progress.map_or(0, |it| it.matched.get());
-            let applied = if *id == self.me.id { self.raft.applied.get() } else { matched };
+            let applied = if *id == self.local.id { self.raft.applied.get() } else { matched };
             let role = match (self.raft.leader == Some(*id), member.membership.voter) {
                 (true, _) => v1::MasterRole::Leader,
                 (false, true) => v1::MasterRole::Follower,
@@ -208,7 +208,7 @@ impl ClusterSnapshot<'_> {
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
-        id == self.me.id
+        id == self.local.id
             || self.raft.leader == Some(id)
             || self.raft.progress.iter().any(|it| it.id == id && it.recent_active)
     }
@@ -232,7 +232,7 @@ impl ClusterSnapshot<'_> {
         }
         if let HostHealth::Stopped(reason) = &self.raft.health {
             concerns.push(red(
-                format!("master {}", self.me.name),
+                format!("master {}", self.local.name),
                 reason.code(),
                 crate::error::chain(&**reason),
                 reason.next_step(),
@@ -276,7 +276,7 @@ impl ClusterSnapshot<'_> {
     }
 
     fn removed_master_issue(&self) -> v1::Concern {
-        let MasterIdentity { name, address, .. } = self.me;
+        let MasterIdentity { name, address, .. } = self.local;
         let cause =
             "this master is no longer a member of its cluster: it was removed, or the cluster was recovered without it";
         let next_step = format!(

@@ -13,7 +13,7 @@ use crate::health::issues::{losses, undone};
 use crate::soft_state::{Roots, VersionProgress};
 use crate::testing::{History, blob, id, leading, running, slot, topology, voters, worker};
 
-fn me() -> MasterIdentity {
+fn local() -> MasterIdentity {
     MasterIdentity {
         id: id(1),
         name: "m1".parse().unwrap(),
@@ -49,8 +49,8 @@ fn health_issues(
     view: Option<&View>,
     stale: bool,
 ) -> Vec<(v1::Health, String, String)> {
-    let me = me();
-    let status = ClusterSnapshot { me: &me, state: &history.state, raft, view, stale, now: history.now }.status();
+    let local = local();
+    let status = ClusterSnapshot { local: &local, state: &history.state, raft, view, stale, now: history.now }.status();
     let worst = status.concerns.iter().map(v1::Concern::health).max().unwrap_or(v1::Health::Green);
     assert_eq!(status.health(), worst);
     assert!(status.concerns.iter().all(|it| !it.cause.is_empty() && !it.next_step.is_empty()), "{status:?}");
@@ -179,9 +179,15 @@ fn a_cluster_without_a_leader_is_red_and_advises_recovery() {
     let mut raft = leading(&voters(3));
     (raft.role, raft.leader, raft.progress) = (Role::Follower, None, [].into());
     assert_eq!(health_issues(&history, &raft, None, true), [concern(v1::Health::Red, "cluster", "SQ6521")]);
-    let me = me();
-    let known =
-        ClusterSnapshot { me: &me, state: &history.state, raft: &raft, view: None, stale: true, now: history.now };
+    let local = local();
+    let known = ClusterSnapshot {
+        local: &local,
+        state: &history.state,
+        raft: &raft,
+        view: None,
+        stale: true,
+        now: history.now,
+    };
     assert!(known.concerns()[0].next_step.contains("squall masters recover"));
     raft.role = Role::Removed;
     assert_eq!(health_issues(&history, &raft, None, true), [concern(v1::Health::Red, "master m1", "SQ6527")]);

@@ -93,7 +93,7 @@ fn skew(subject: String, time: UnixMillis, expected: UnixMillis, reference: &str
 impl Core {
     fn master_clocks(&self) -> Vec<(MasterName, UnixMillis)> {
         let mut clocks = self.shared.clocks.masters.current(|_| true);
-        clocks.push((self.me.name.clone(), self.env.clock.now()));
+        clocks.push((self.local.name.clone(), self.env.clock.now()));
         clocks
     }
 
@@ -139,7 +139,7 @@ impl Core {
         let behind = (cluster.since(now) > MAX_SKEW).then(|| v1::Concern {
             next_step: "if the master's clock is wrong, correct it; otherwise the next change rewinds the cluster time"
                 .to_owned(),
-            ..skew(format!("master {}", self.me.name), now, cluster, "the cluster time")
+            ..skew(format!("master {}", self.local.name), now, cluster, "the cluster time")
         });
         masters.chain(workers).chain(behind).collect()
     }

@@ -82,7 +82,7 @@ impl Leadership {
     }
 
     fn leader_of(&self, status: &Status) -> Leader {
-        let other = status.leader.filter(|id| *id != self.core.me.id);
+        let other = status.leader.filter(|id| *id != self.core.local.id);
         let reached = other.and_then(|id| Some((id, status.address(id)?.to_owned())));
         reached.map_or(Leader::Unknown, |(id, address)| Leader::Remote { id, address })
     }

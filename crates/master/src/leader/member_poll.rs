@@ -31,7 +31,7 @@ pub(crate) async fn run(core: Arc<Core>, supported: Supported) {
         rounds.tick().await;
         let others: Vec<_> = {
             let (state, status) = (core.read(), core.log.status().borrow().clone());
-            let others = state.members().iter().filter(|(id, _)| **id != core.me.id);
+            let others = state.members().iter().filter(|(id, _)| **id != core.local.id);
             // Prefer Raft's address, because the state still has the old one of a member that has moved.
             let reached = |id: RaftId, membership: &RaftMember| {
                 status.address(id).map_or_else(|| membership.address.to_string(), str::to_owned)
@@ -64,13 +64,13 @@ struct Response {
 
 /// Returns this master's own response, without using the network.
 fn own_identity(core: &Core, supported: Supported) -> Response {
-    let MasterIdentity { id, name, address, .. } = core.me.clone();
+    let MasterIdentity { id, name, address, .. } = core.local.clone();
     Response { id, name, address, level: supported.get(), waiting: PendingReports::of(core) }
 }
 
 async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     let mut client = FormationClient::new(core.peers.channel(&address));
-    let answer = tokio::time::timeout(TIMEOUT, client.identify(core.me.identify_request())).await.ok()?.ok()?;
+    let answer = tokio::time::timeout(TIMEOUT, client.identify(core.local.identify_request())).await.ok()?.ok()?;
     let mut answer = answer.into_inner();
     if answer.raft_id == id.get() {
         core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));

@@ -58,7 +58,7 @@ impl PendingReports {
 /// Finds lost packages. The index lists a master only after it stored the package, so a missing one was lost.
 fn lost(core: &Core) -> Vec<BlobId> {
     let state = core.read();
-    let named = state.blobs().iter().filter(|(_, blob)| blob.held_by.contains(&core.me.id)).map(|(id, _)| *id);
+    let named = state.blobs().iter().filter(|(_, blob)| blob.held_by.contains(&core.local.id)).map(|(id, _)| *id);
     named.filter(|id| core.blobs.size(*id).is_none()).take(MAX_LOST).collect()
 }
 

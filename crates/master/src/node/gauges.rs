@@ -50,7 +50,7 @@ fn set_topologies(core: &Core, metrics: &Metrics, view: &View, slots: SlotMetric
     let (names, issues) = {
         let state = core.read();
         let snapshot =
-            ClusterSnapshot { me: &core.me, state: &state, raft: &raft, view: Some(view), stale: false, now };
+            ClusterSnapshot { local: &core.local, state: &state, raft: &raft, view: Some(view), stale: false, now };
         (state.topologies().keys().map(ToString::to_string).collect::<Vec<_>>(), snapshot.concerns())
     };
     let mut topologies = metrics.by_topology.lock();
@@ -67,7 +67,7 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
     metrics.term.set(to_gauge(raft.term.get()));
     metrics.committed.set(to_gauge(raft.commit.get()));
     metrics.applied.set(to_gauge(raft.applied.get()));
-    let others_alive = raft.progress.iter().filter(|it| it.id != core.me.id && it.recent_active).count();
+    let others_alive = raft.progress.iter().filter(|it| it.id != core.local.id && it.recent_active).count();
     if view.is_some() {
         kind(&metrics.masters, "alive", others_alive + 1);
         kind(&metrics.masters, "silent", counts.members.saturating_sub(others_alive + 1));
@@ -118,7 +118,7 @@ pub(super) async fn publish_readiness(core: Arc<Core>, readiness: watch::Sender<
         let removed = status.borrow_and_update().role == Role::Removed;
         if removed && !was_removed {
             let code = codes::MASTER_REMOVED;
-            tracing::error!(%code, "this master is no longer a member of its cluster: squall status --connect {} shows what to do", core.me.address);
+            tracing::error!(%code, "this master is no longer a member of its cluster: squall status --connect {} shows what to do", core.local.address);
         }
         was_removed = removed;
         let now = match &*leader.borrow_and_update() {

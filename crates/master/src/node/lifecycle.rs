@@ -48,7 +48,7 @@ use crate::stores::packages::{self, BlobsService, FetchService};
 
 /// The resources that a master starts with.
 pub(super) struct Lifecycle {
-    pub me: Arc<LocalMaster>,
+    pub local: Arc<LocalMaster>,
     pub store: Store,
     pub env: Env,
     pub peers: Peers,
@@ -90,13 +90,17 @@ impl Lifecycle {
         #[cfg(feature = "simulation")]
         let machine = machine.with_planted(&self.env);
         let Running { handle, service, ended } =
-            self.store.start(&self.me, &self.env, self.peers.with_own_connections(), machine)?;
+            self.store.start(&self.local, &self.env, self.peers.with_own_connections(), machine)?;
         let (leader, leads) = watch::channel(Leader::Unknown);
         let (leading, is_leading) = watch::channel(None);
-        let me =
-            MasterIdentity { id: self.me.id, name: self.me.name.clone(), address: self.me.address.clone(), cluster };
+        let local = MasterIdentity {
+            id: self.local.id,
+            name: self.local.name.clone(),
+            address: self.local.address.clone(),
+            cluster,
+        };
         let core = Arc::new(Core {
-            me,
+            local,
             env: self.env.clone(),
             log: handle,
             shared,
@@ -119,12 +123,12 @@ impl Lifecycle {
         let leadership = Leadership { core: core.clone(), leader, leading, settings: self.settings };
         tasks.spawn(leadership.run());
         tasks.spawn(watch_log(ended));
-        tasks.spawn(check_cluster(core.clone(), self.me.clone()));
+        tasks.spawn(check_cluster(core.clone(), self.local.clone()));
         tasks.spawn(never_ends(packages::sweep(core.clone())));
         tasks.spawn(never_ends(checkpoint_files::maintain(core.clone())));
         tasks.spawn(never_ends(gauges::publish_readiness(core.clone(), self.readiness, self.health)));
         tasks.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
-        tasks.spawn(never_ends(send_seed(core.clone(), self.me.clone())));
+        tasks.spawn(never_ends(send_seed(core.clone(), self.local.clone())));
         let ended = tokio::select! {
             Some(ended) = tasks.join_next() => {
                 ended.unwrap_or_else(|error| Err(NodeError::part("a master task", Err(error))))
@@ -164,9 +168,9 @@ impl Lifecycle {
     async fn search(&mut self) -> Found {
         let (_, none) = mpsc::channel(1);
         let offers = std::mem::replace(&mut self.offered, none);
-        let LocalMaster { id, address, listed, .. } = (*self.me).clone();
+        let LocalMaster { id, address, listed, .. } = (*self.local).clone();
         let search = Search {
-            me: &self.me,
+            local: &self.local,
             formation: Formation::new(id, address, listed),
             peers: &self.peers,
             offers,
@@ -221,12 +225,12 @@ async fn watch_log(ended: JoinHandle<Option<Arc<StopReason>>>) -> Result<(), Nod
 }
 
 /// Fails once the disk turns out to belong to another cluster.
-async fn check_cluster(core: Arc<Core>, me: Arc<LocalMaster>) -> Result<(), NodeError> {
-    Err(bootstrap::stray(&core, &me).await)
+async fn check_cluster(core: Arc<Core>, local: Arc<LocalMaster>) -> Result<(), NodeError> {
+    Err(bootstrap::stray(&core, &local).await)
 }
 
-async fn send_seed(core: Arc<Core>, me: Arc<LocalMaster>) {
-    bootstrap::distribute_seed(&core, &me).await;
+async fn send_seed(core: Arc<Core>, local: Arc<LocalMaster>) {
+    bootstrap::distribute_seed(&core, &local).await;
     std::future::pending::<()>().await;
 }
 

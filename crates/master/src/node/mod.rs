@@ -86,7 +86,7 @@ impl Node {
             listening.map_err(|source| NodeError::Listen { address: config.listen, source: Arc::new(source) })?;
         let blobs = lifecycle::blobs(&config, &env).await?;
         let (store, name) = store::Store::open(&config, config.called(address), &env)?;
-        let me = Arc::new(own_identity(&config, address, &name, store.id()));
+        let local = Arc::new(own_identity(&config, address, &name, store.id()));
         let metrics = Metrics::new(env!("CARGO_PKG_VERSION"));
         let starting = Readiness::NotReady { reason: "still starting".to_owned() };
         let (readiness, is_ready) = watch::channel(starting);
@@ -113,7 +113,7 @@ impl Node {
         let served = serve::GrpcServer {
             server: secured.server,
             middleware: middleware.clone(),
-            formation: FormationService { me: me.clone(), supported, offers, formed: formed.clone() },
+            formation: FormationService { local: local.clone(), supported, offers, formed: formed.clone() },
             metrics: metrics.clone(),
             streams: config.limits.streams,
             message,
@@ -124,7 +124,7 @@ impl Node {
             tasks.spawn(watch_certificate(certificate, env.clone(), metrics.clone(), stop.clone()));
         }
         let lifecycle = Lifecycle {
-            me,
+            local,
             store,
             peers: Peers::new(env.network.clone(), secured.client),
             prober: Prober::new(&env.network, secured.probes.clone()),

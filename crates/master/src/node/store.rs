@@ -86,7 +86,7 @@ impl Store {
     /// Starts the Raft host on the log.
     pub(super) fn start(
         self,
-        me: &LocalMaster,
+        local: &LocalMaster,
         env: &Env,
         peers: Peers,
         machine: Machine,
@@ -94,7 +94,7 @@ impl Store {
         let settings = Settings {
             contents: self.contents,
             writer: env.disks.writer(self.disk),
-            address: me.address.clone(),
+            address: local.address.clone(),
             dial: Arc::new(PeerDialer(peers)),
             seed: env.random.number(),
             retention: env.retention,

@@ -48,10 +48,10 @@ pub(super) struct Answer {
 }
 
 /// Returns the addresses in the state and in the configuration, except this master's.
-pub(super) fn of(state: &State, me: &str, listed: &[HostPort]) -> Vec<String> {
+pub(super) fn of(state: &State, local: &str, listed: &[HostPort]) -> Vec<String> {
     let members = state.members().values().map(|member| member.membership.address.to_string());
     let all: BTreeSet<_> = members.chain(listed.iter().map(ToString::to_string)).collect();
-    all.into_iter().filter(|address| address != me).collect()
+    all.into_iter().filter(|address| address != local).collect()
 }
 
 /// Queries all addresses concurrently.
@@ -94,7 +94,7 @@ pub(super) fn latest(answers: &[Answer]) -> Epoch {
 }
 
 /// Returns the other members, each with its response.
-pub(super) fn members(state: &State, me: &MasterName, answers: &[Answer]) -> Vec<Other> {
+pub(super) fn members(state: &State, local: &MasterName, answers: &[Answer]) -> Vec<Other> {
     let response = |address: &str, id: RaftId| {
         let identity = answers.iter().find(|it| it.address == address).and_then(|it| it.identity.as_ref());
         match identity {
@@ -103,7 +103,7 @@ pub(super) fn members(state: &State, me: &MasterName, answers: &[Answer]) -> Vec
             Some(_) => Answers::AsAnother,
         }
     };
-    let others = state.members().iter().filter(|(_, member)| member.membership.name != *me);
+    let others = state.members().iter().filter(|(_, member)| member.membership.name != *local);
     let other = |(id, member): (&RaftId, &squall_control::Member)| Other {
         name: member.membership.name.clone(),
         raft_id: *id,

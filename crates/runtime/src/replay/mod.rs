@@ -250,7 +250,7 @@ impl<S: Spout> Replay<S> {
         }
     }
 
-    fn call_me(&self) {
+    fn request_call(&self) {
         if let Some(place) = &self.place {
             place.waker.wake();
         }
@@ -260,7 +260,7 @@ impl<S: Spout> Replay<S> {
     fn settle(&mut self, epoch: u64) {
         self.held.settled(epoch);
         if self.held.is_free() || (self.idle || self.inner.due == Due::Never) && self.queue.outstanding() == 0 {
-            self.call_me();
+            self.request_call();
         }
     }
 
@@ -295,7 +295,7 @@ impl<S: Spout> Replay<S> {
     fn remember(&mut self, outcome: Result) {
         if let Err(failure) = outcome {
             self.failure = Some(failure);
-            self.call_me();
+            self.request_call();
         }
     }
 }
@@ -369,7 +369,7 @@ impl<S: Spout> Spout for Replay<S> {
 
     fn ack(&mut self, id: ReplayId) {
         if self.queue.is_isolating() {
-            self.call_me();
+            self.request_call();
         }
         let Some(row) = self.queue.acked(id) else { return };
         if let Some(id) = row.id {
@@ -385,12 +385,12 @@ impl<S: Spout> Spout for Replay<S> {
 
     fn fail_with(&mut self, id: ReplayId, kind: FailureKind, error: Option<Arc<str>>) {
         if self.queue.is_isolating() {
-            self.call_me();
+            self.request_call();
         }
         let Some(place) = &mut self.place else { return };
         let (now_ns, random) = (place.clock.now_ns(), place.random.next().to_bits());
         match self.queue.failed(id, kind, now_ns, random) {
-            Some(Verdict::Retry { due_ns }) if due_ns < self.called_by_ns => self.call_me(),
+            Some(Verdict::Retry { due_ns }) if due_ns < self.called_by_ns => self.request_call(),
             Some(Verdict::Retry { .. }) | None => {}
             Some(Verdict::GiveUp { row, failures, last }) => {
                 let epoch = row.epoch;

@@ -47,7 +47,7 @@ impl ClusterService {
         // `cluster_time` takes the state lock too, so it must come first.
         let now = self.0.cluster_time();
         let state = self.0.read();
-        Ok(show(&ClusterSnapshot { me: &self.0.me, state: &state, raft: &raft, view: view.as_ref(), stale, now }))
+        Ok(show(&ClusterSnapshot { local: &self.0.local, state: &state, raft: &raft, view: view.as_ref(), stale, now }))
     }
 
     fn named(&self, name: &str) -> Answer<RaftId> {
@@ -67,7 +67,7 @@ impl ClusterService {
             EventKind::Audited(Audit::LeadershipTransferred { to }) if event.request == Some(meta.request) => Some(to),
             _ => None,
         });
-        Ok(Some(to.unwrap_or(self.0.me.id)))
+        Ok(Some(to.unwrap_or(self.0.local.id)))
     }
 
     /// Records an operation that has no command of its own.

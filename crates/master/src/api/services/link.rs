@@ -127,7 +127,7 @@ impl LinkHandler {
     }
 
     fn check_cluster(&self, hello: &v1::Hello) -> Answer<()> {
-        let cluster = self.core.me.cluster;
+        let cluster = self.core.local.cluster;
         let check_cluster = hello.cluster_id.is_empty() || hello.cluster_id == cluster.to_string();
         if check_cluster { Ok(()) } else { Err(wrong_cluster(&hello.cluster_id, cluster)) }
     }
@@ -174,7 +174,7 @@ impl LinkHandler {
         let welcome = {
             let state = self.core.read();
             v1::Welcome {
-                cluster_id: self.core.me.cluster.to_string(),
+                cluster_id: self.core.local.cluster.to_string(),
                 epoch: state.epoch().get(),
                 heartbeat_ms: self.leading.heartbeat_millis(),
                 masters: state.members().values().map(|member| member.membership.address.to_string()).collect(),

@@ -156,7 +156,7 @@ async fn newcomer(core: &Arc<Core>, address: &str) -> Answer<Member> {
 }
 
 async fn identify(core: &Core, address: &str) -> Result<internal::Identity, tonic::Status> {
-    let mut request = tonic::Request::new(core.me.identify_request());
+    let mut request = tonic::Request::new(core.local.identify_request());
     request.set_timeout(IDENTIFY_TIMEOUT);
     Ok(FormationClient::new(core.peers.channel(address)).identify(request).await?.into_inner())
 }
@@ -211,7 +211,7 @@ pub(crate) fn transfer_target(core: &Core, wanted: Option<RaftId>) -> Answer<Raf
     let voter = |id: RaftId| core.read().members().get(&id).is_some_and(|member| member.membership.voter);
     let alive = status.progress.iter().filter(|it| it.recent_active && voter(it.id));
     let target = match wanted {
-        Some(wanted) if wanted == core.me.id => Some(wanted),
+        Some(wanted) if wanted == core.local.id => Some(wanted),
         Some(wanted) => alive.map(|it| it.id).find(|id| *id == wanted),
         None => alive.max_by_key(|it| it.matched).map(|it| it.id),
     };
@@ -225,7 +225,7 @@ pub(crate) fn check_expected_revision(core: &Core, meta: &ProposalMeta) -> Answe
 
 /// Transfers leadership, and returns the new leader's name.
 pub(crate) async fn transfer(core: &Arc<Core>, to: RaftId) -> Answer<String> {
-    if to != core.me.id {
+    if to != core.local.id {
         core.log.transfer(Some(to)).await.map_err(|error| transferred(core, error))?;
         let mut leader = core.leader.clone();
         // The transfer has succeeded even if this master does not know the new leader yet.

@@ -46,7 +46,7 @@ impl Replica {
     /// Performs an operation on this replica. The cause of an error names the master.
     pub(super) async fn access(&self, core: &Core, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
         let call = async {
-            if self.id == core.me.id {
+            if self.id == core.local.id {
                 return core.checkpoint_files.access(topology, operation).await;
             }
             let operation = Some(FileOperation { kind: Some(operation) });
@@ -74,7 +74,7 @@ pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind
 /// Reads a file from any master. The file counts as missing only if every master lacks it, because the membership may
 /// have changed since it was written.
 pub(super) async fn get(core: &Core, topology: &TopologyName, name: &str) -> Answer<FileResult> {
-    let (own, others): (Vec<_>, Vec<_>) = replicas(core).into_iter().partition(|replica| replica.id == core.me.id);
+    let (own, others): (Vec<_>, Vec<_>) = replicas(core).into_iter().partition(|replica| replica.id == core.local.id);
     let mut failed = None;
     for group in [own, others] {
         let mut reads = FuturesUnordered::new();

@@ -53,7 +53,7 @@ fn has_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
 }
 
 async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> bool {
-    for from in held_by.iter().filter(|it| **it != core.me.id).filter_map(|it| core.address_of(*it)) {
+    for from in held_by.iter().filter(|it| **it != core.local.id).filter_map(|it| core.address_of(*it)) {
         match fetch(core, id, size, &from).await {
             Ok(()) => return true,
             Err(fault) => tracing::warn!("{}", fault.failure().cause),
@@ -75,10 +75,10 @@ pub(super) async fn replicate(core: &Arc<Core>, by: ProposalMeta, id: BlobId, si
         let state = core.read();
         let voters: Vec<_> =
             state.members().iter().filter(|(_, member)| member.membership.voter).map(|(id, _)| *id).collect();
-        (voters.iter().copied().filter(|member| *member != core.me.id).collect::<Vec<_>>(), voters.len())
+        (voters.iter().copied().filter(|member| *member != core.local.id).collect::<Vec<_>>(), voters.len())
     };
     let needed = voters / 2 + 1;
-    let mut held_by = BTreeSet::from([core.me.id]);
+    let mut held_by = BTreeSet::from([core.local.id]);
     let mut asked: FuturesUnordered<_> =
         others.into_iter().map(|member| async move { (member, ask(core, member, id, size).await) }).collect();
     let gathered = async {
@@ -104,7 +104,7 @@ pub(super) async fn replicate(core: &Arc<Core>, by: ProposalMeta, id: BlobId, si
 /// Asks a member to fetch a package from this master.
 async fn ask(core: &Core, member: RaftId, id: BlobId, size: u64) -> Answer<()> {
     let address = core.address_of(member).ok_or_else(|| Fault::field("member", "no longer a member of the cluster"))?;
-    let request = FetchRequest { id: id.to_string(), size, from: core.me.address.clone() };
+    let request = FetchRequest { id: id.to_string(), size, from: core.local.address.clone() };
     let fetched = PackagesClient::new(core.peers.channel(&address)).fetch(request).await;
     fetched.map(|_| ()).map_err(|status| {
         let cause = status.message().to_owned();
@@ -146,7 +146,7 @@ pub(super) async fn elsewhere(core: &Core, id: BlobId, offset: u64) -> Answer<to
     let holders: Vec<_> = {
         let state = core.read();
         let holders = state.blobs().get(&id).into_iter().flat_map(|blob| blob.held_by.clone());
-        holders.filter(|holder| *holder != core.me.id).collect()
+        holders.filter(|holder| *holder != core.local.id).collect()
     };
     let mut failed = Fault::from(BlobError::Missing(id));
     for from in holders.into_iter().filter_map(|holder| core.address_of(holder)) {
@@ -201,7 +201,7 @@ pub(crate) async fn repair_copies(core: Arc<Core>) {
 /// Makes one copy, and returns `true` on success.
 async fn copy(core: &Core, missing: Missing) -> bool {
     let Missing { member, id, size, held_by } = missing;
-    let copied = if member == core.me.id {
+    let copied = if member == core.local.id {
         let holder = held_by.iter().find(|it| **it != member).and_then(|it| core.address_of(*it));
         match holder {
             Some(from) => fetch(core, id, size, &from).await,
