@@ -25,12 +25,12 @@ impl Steps {
         self.record(name, result, start.elapsed())
     }
 
-    /// Calls `foreground`, and meanwhile runs the `background` steps one after another at a lower priority. Their
-    /// output is printed when both have finished.
+    /// Calls `foreground`, and meanwhile runs the `background` steps one after another. Their output is printed
+    /// when both have finished.
     pub fn run_beside(&mut self, background: Vec<(&'static str, Cmd)>, foreground: impl FnOnce(&mut Self)) {
         let run = |(name, command): (&'static str, Cmd)| {
             let (start, mut output) = (Instant::now(), Vec::new());
-            (name, capture(&command.niced(), &mut output), output, start.elapsed())
+            (name, capture(&command, &mut output), output, start.elapsed())
         };
         let finished: Vec<_> = std::thread::scope(|scope| {
             let thread = scope.spawn(|| background.into_iter().map(run).collect());

@@ -36,7 +36,7 @@ pub struct Options {
 
 /// Runs the selected tests. Without a filter, also runs doctests, examples and browser tests.
 ///
-/// Cluster tests mostly wait, so the steps that only compute run in parallel.
+/// Cluster tests mostly wait, so the browser tests, doctests and checks run in parallel with them.
 pub fn run(options: &Options) -> Result<(), Error> {
     let metadata = Metadata::read()?;
     let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
@@ -58,7 +58,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
     let (examples, browser) = (is_unfiltered && includes(SDK), is_unfiltered && includes(DASHBOARD));
 
     // Cargo and npm do one job at a time, so the foreground gets all that it needs before the background starts.
-    let mut tests = Vec::new();
+    let (mut tests, mut browser_tests) = (Vec::new(), None);
     let build = || {
         if includes(PROCESS_TESTS) || includes(CLI) || browser {
             build_programs()?;
@@ -66,7 +66,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
             Cmd::cargo(&["build", "--locked", "--examples", "--package", SDK, SHARED_FEATURES]).run()?;
         }
         if browser {
-            ui::install(&metadata)?;
+            browser_tests = Some(ui::prepare_tests(&metadata)?);
         }
         if is_unfiltered {
             for (name, args) in suites(package.map(|package| package.name.as_str())) {
@@ -83,12 +83,14 @@ pub fn run(options: &Options) -> Result<(), Error> {
     }
 
     let mut background = Vec::new();
-    if options.checks {
-        background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"])));
-    }
+    background.extend(browser_tests.map(|command| ("browser", command)));
     if is_unfiltered && package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
         let doctests = Cmd::cargo(&["test", "--doc", "--quiet", "--locked", &selection, SHARED_FEATURES]);
-        background.push(("doctests", doctests));
+        background.push(("doctests", doctests.niced()));
+    }
+    // The checks come last, because they can use every core if the tests end first.
+    if options.checks {
+        background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"]).niced()));
     }
     steps.run_beside(background, |steps| {
         for (name, command) in tests {
@@ -96,9 +98,6 @@ pub fn run(options: &Options) -> Result<(), Error> {
         }
         if examples {
             steps.run("examples", || run_examples(&metadata));
-        }
-        if browser {
-            steps.run("browser", || ui::test(&metadata));
         }
     });
     steps.finish()
@@ -113,7 +112,9 @@ pub fn run(options: &Options) -> Result<(), Error> {
 fn suites(package: Option<&str>) -> Vec<(&'static str, Vec<String>)> {
     let select = |name: &str| format!("--package={name}");
     let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
-    let runtime = vec![select(RUNTIME), format!("--config=profile.dev.package.{RUNTIME}.opt-level=0")];
+    let unoptimised = format!("--config=profile.dev.package.{RUNTIME}.opt-level=0");
+    // Without `--tests`, cargo would also build the library with that setting.
+    let runtime = vec![select(RUNTIME), "--tests".to_owned(), unoptimised];
     match package {
         Some(RUNTIME) => vec![("tests", runtime)],
         Some(name) if ONNX_PACKAGES.contains(&name) => vec![("tests", with_onnx(&[name]))],

@@ -17,16 +17,12 @@ pub fn fix() -> Result<(), Error> {
     npm(&Metadata::read()?)?.args(["run", "fix"]).run()
 }
 
-/// Runs the browser tests against the `squall` binary of the test build.
-pub fn test(metadata: &Metadata) -> Result<(), Error> {
-    let binary = metadata.target_directory.join("debug/squall");
-    npm(metadata)?.arg("test").env("SQUALL_BINARY_UNDER_TEST", binary).run()
-}
-
-/// Installs the browser and the npm packages that the tests need.
-pub fn install(metadata: &Metadata) -> Result<(), Error> {
+/// Installs the browser and the npm packages. Returns a command that runs the browser tests against the `squall` binary
+/// of the test build.
+pub fn prepare_tests(metadata: &Metadata) -> Result<Cmd, Error> {
     tools::chromium()?;
-    npm(metadata).map(drop)
+    let binary = metadata.target_directory.join("debug/squall");
+    Ok(npm(metadata)?.arg("test").env("SQUALL_BINARY_UNDER_TEST", binary))
 }
 
 /// Returns `npm` in the UI's folder, after installing any missing packages.

@@ -59,18 +59,15 @@ impl Step {
         match self {
             Self::Format => Cmd::cargo(&["fmt", "--all", "--check"]).run(),
             Self::Structure => structure::run(),
-            Self::Lint => Cmd::cargo(&["clippy", "--workspace", "--all-targets", "--all-features", "--locked"])
-                .args(["--keep-going", "--", "-D", "warnings"])
-                .run(),
+            Self::Lint => with_clippy(&["check", "--all-targets", "--keep-going"]).run(),
             Self::DemoBuild => Cmd::cargo(&["clippy", "--locked", "--package=squall-cli", "--no-default-features"])
                 .args(["--features=mimalloc", "--", "-D", "warnings"])
+                // The lint step has applied Clippy's lints, which would make this step half as long again.
+                .args(["all", "nursery", "pedantic", "restriction"].map(|group| format!("--allow=clippy::{group}")))
                 .run(),
             Self::Ui => ui::check(),
             Self::Python => python::check(),
-            Self::Docs => {
-                let doc = Cmd::cargo(&["doc", "--lib", "--no-deps", "--workspace", "--locked"]);
-                doc.env("RUSTDOCFLAGS", "-D warnings").run()
-            }
+            Self::Docs => with_clippy(&["doc", "--lib", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings").run(),
             Self::Deploy => deploy::run(),
             Self::Tests => testing::run(&testing::Options::default()),
         }
@@ -84,11 +81,19 @@ impl Step {
             Self::Lint | Self::Ui => "cargo xtask fix   (then fix the remaining warnings by hand)",
             Self::DemoBuild => "cargo clippy -p squall-cli --no-default-features --features mimalloc",
             Self::Python => "cargo xtask verify --only python   (names each line to fix)",
-            Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace",
+            Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace --all-features",
             Self::Deploy => "systemd-analyze verify deploy/systemd/UNIT   (with squall in /usr/bin)",
             Self::Tests => "cargo xtask test",
         }
     }
+}
+
+/// Returns a cargo command that checks the workspace's crates with Clippy instead of rustc, as `cargo clippy` does.
+///
+/// `cargo doc` also checks every library. With the same wrapper and features, it reuses the lint step's results.
+fn with_clippy(args: &[&str]) -> Cmd {
+    let cargo = Cmd::cargo(args).args(["--workspace", "--all-features", "--locked"]);
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings")
 }
 
 /// Returns the selected steps in their fixed order.
