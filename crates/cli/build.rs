@@ -1,5 +1,5 @@
 //! Embeds the error pages (for `squall explain`) and the SDK's source (for `squall new`), so that the binary needs no
-//! other files.
+//! other files. Also makes a debug build start faster.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -16,6 +16,10 @@ fn main() -> Result<()> {
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("pages.rs"), error_pages(&package)?)?;
     std::fs::write(out.join("sdk.rs"), sdk_files(&package.join("../.."))?)?;
+    // An unoptimised binary has half a million relocations, and the tests start it thousands of times.
+    if std::env::var("PROFILE")? == "debug" && std::env::var("TARGET")?.ends_with("linux-gnu") {
+        println!("cargo:rustc-link-arg-bins=-no-pie");
+    }
     Ok(())
 }
 
