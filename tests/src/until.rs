@@ -17,8 +17,8 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     limit: Duration,
     look: impl FnMut() -> F,
 ) -> T {
-    // Many checks start a process. Backing off keeps a long wait from slowing down the cluster it waits for.
-    poll(|waited| (waited / 10).clamp(PAUSE, MAX_BACKOFF), what, limit, look).await
+    // Many checks start a process. Backing off keeps a long wait or a slow check from slowing down the cluster.
+    poll(|waited, took| (waited / 10).max(took).clamp(PAUSE, MAX_BACKOFF), what, limit, look).await
 }
 
 /// Like `until`, but with a fixed interval between polls, for checks that are expensive.
@@ -31,11 +31,12 @@ pub async fn until_at<T, E: Display, F: Future<Output = Result<T, E>>>(
     limit: Duration,
     look: impl FnMut() -> F,
 ) -> T {
-    poll(|_| pause, what, limit, look).await
+    poll(|_, _| pause, what, limit, look).await
 }
 
+/// `pause` gets the time since the first check, and the duration of the last one.
 async fn poll<T, E: Display, F: Future<Output = Result<T, E>>>(
-    pause: impl Fn(Duration) -> Duration,
+    pause: impl Fn(Duration, Duration) -> Duration,
     what: &str,
     limit: Duration,
     mut look: impl FnMut() -> F,
@@ -43,14 +44,15 @@ async fn poll<T, E: Display, F: Future<Output = Result<T, E>>>(
     let deadline = Instant::now() + limit;
     let mut last = "it was never looked at to the end".to_owned();
     loop {
-        let left = deadline.saturating_duration_since(Instant::now());
+        let attempt = Instant::now();
+        let left = deadline.saturating_duration_since(attempt);
         match tokio::time::timeout(left, look()).await {
             Ok(Ok(found)) => return found,
             Ok(Err(error)) => last = error.to_string(),
             Err(_) => {}
         }
         assert!(Instant::now() < deadline, "not within {limit:?}: {what}; at last: {last}");
-        tokio::time::sleep(pause(limit - left)).await;
+        tokio::time::sleep(pause(limit - left, attempt.elapsed())).await;
     }
 }
 

@@ -52,12 +52,14 @@ const WAIT_LIMIT: Duration = Duration::from_secs(150);
 pub fn wait_for<T, E: Display>(condition: &str, mut check: impl FnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
+        let attempt = Instant::now();
         match check() {
             Ok(value) => return value,
             Err(error) => assert!(start.elapsed() < WAIT_LIMIT, "timed out waiting for {condition}: {error}"),
         }
-        // Many checks start a process, so a long wait backs off.
-        std::thread::sleep((start.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(250)));
+        // Many checks start a process, so a long wait or a slow check backs off.
+        let pause = (start.elapsed() / 10).max(attempt.elapsed() * 2);
+        std::thread::sleep(pause.clamp(Duration::from_millis(10), Duration::from_millis(250)));
     }
 }
 
