@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{Jobs, Server, Subject, lines};
+use super::{Jobs, RECORDS, Server, Subject, lines};
 use crate::job::Job;
 
 pub(super) fn check(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
@@ -39,23 +39,23 @@ impl Jobs<'_> {
 
 fn killed_repeatedly(subjects: &[&dyn Subject]) {
     let mut jobs = Jobs::create(subjects, "checkpoints_killed");
-    jobs.with_checkpoints().each(|_, job| job.spec.rate = Some(2_000.0));
-    jobs.each(|it, job| it.send(job, &[lines(0..50, ""), it.bad_record().0, lines(50..20_000, "")].concat()));
+    jobs.with_checkpoints().each(|_, job| job.spec.rate = Some(500.0));
+    jobs.each(|it, job| it.send(job, &[lines(0..50, ""), it.bad_record().0, lines(50..RECORDS, "")].concat()));
     for _ in 0..3 {
         jobs.start().each(|subject, job| {
             // On a very slow machine, an earlier run may have written everything.
             let is_done = |job: &Job| match subject.is_exactly_once() {
                 true => job.metric("source.lag") == Some(0),
-                false => subject.received(job).len() >= 20_000,
+                false => subject.received(job).len() >= RECORDS as usize,
             };
             let has_committed = |job: &Job| job.metric("sink.written") > Some(0) || is_done(job);
             job.wait_until("a commit", |job| job.metric("source.records").is_some() && has_committed(job));
             job.kill();
         });
     }
-    jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000);
+    jobs.each(|_, job| job.spec.rate = None).start().receive(0..RECORDS);
     jobs.each(|_, job| job.wait_until("the rejected row", |job| !job.rejected().is_empty())).stop();
-    jobs.assert_exactly_once(20_000);
+    jobs.assert_exactly_once(RECORDS);
 }
 
 /// Copies files in place, so that those that exist keep their inodes.

@@ -29,6 +29,8 @@ use serde_json::{Value, json};
 
 use crate::job::Job;
 
+/// The number of records in the cases that kill a job. A rate limit makes them last until the kill.
+const RECORDS: i64 = 5_000;
 /// The input of the memory case is 96 MiB, which is more than a job may hold.
 const LARGE_RECORDS: i64 = 6_144;
 const LARGE_RECORD_BYTES: usize = 16 << 10;
@@ -219,17 +221,16 @@ fn slot_killed(server: Option<&dyn Server>, subjects: &[&dyn Subject]) {
     let mut jobs = Jobs::create(subjects, "slot_killed");
     jobs.each(|_, job| job.spec.durable = true).send(0..1_000).start().receive(0..1_000).stop();
 
-    // The rate limit makes the input last until the kill.
-    jobs.each(|_, job| job.spec.rate = Some(50.0)).send(1_000..20_000).start();
+    jobs.each(|_, job| job.spec.rate = Some(50.0)).send(1_000..RECORDS).start();
     jobs.each(|_, job| job.wait_until("some rows", |job| job.metric("sink.written") > Some(0)));
     server.inspect(|server| server.freeze());
     jobs.each(|_, job| job.kill());
     server.inspect(|server| server.resume());
 
-    jobs.each(|_, job| job.spec.rate = None).start().receive(0..20_000).stop();
+    jobs.each(|_, job| job.spec.rate = None).start().receive(0..RECORDS).stop();
     jobs.each(|subject, job| {
         // A broker may repeat any message that was not acknowledged.
-        let has_resumed = job.metric("source.records") <= Some(19_000)
+        let has_resumed = job.metric("source.records") <= Some(RECORDS - 1_000)
             || !subject.is_exactly_once() && subject.received(job).iter().filter(|id| **id < 1_000).count() == 1_000;
         assert!(has_resumed, "the first run's records were read again:\n{}", job.log());
     });
