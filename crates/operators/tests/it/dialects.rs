@@ -138,6 +138,10 @@ fn queries_of_other_systems_match_their_equivalents() {
         ("SELECT g FROM a, generate_series(n, 0, -2) AS g WHERE n = 2", "SELECT DISTINCT 2 * n - 2 FROM a"),
         ("SELECT key, value FROM a, jsonb_each_text(jsonb_build_object(k, n)) AS e", "SELECT k, n::text FROM a"),
         ("SELECT e.* FROM a CROSS JOIN UNNEST(jsonb_build_object(k, n)) AS e(c, v)", "SELECT k, to_jsonb(n) FROM a"),
+        (
+            "SELECT key FROM (SELECT n, if(n = 2, '{\"x\": 1}', '7')::json AS j FROM a), jsonb_each(j) e WHERE n = 2",
+            "SELECT 'x' FROM a WHERE n = 2",
+        ),
         ("SELECT PERCENTILE(n, 0.75) FROM a", "SELECT max(1.5) FROM a"),
         (r#"SELECT "Total ($)" FROM (SELECT n AS `Total ($)` FROM a)"#, "SELECT n FROM a"),
         (

@@ -139,7 +139,10 @@ impl Input {
             }
             fields = fields.with(own, field);
         }
-        std::mem::replace(&mut self.options.fields, fields) != self.options.fields
+        let is_changed = std::mem::replace(&mut self.options.fields, fields) != self.options.fields;
+        // The note about sampled records that the field rejects no longer holds.
+        self.notes.retain(|note| !is_changed || !note.contains(&format!("field `{name}`: ")));
+        is_changed
     }
 
     /// Returns the sections that declare the source.

@@ -179,6 +179,7 @@ fn a_code_beyond_the_sample_makes_its_field_text() {
     let (_, outcome) = run(&mut query, false);
     assert!(query.widen_after(&outcome).unwrap().unwrap().starts_with("`zip` is read as text"));
     assert_eq!(run(&mut query, false).0, "01234 1, 1234 1200");
+    assert_eq!(query.notes().count(), 0);
 
     let mut query = folder.prepare(&session, "SELECT sum(zip) FROM '@zips.csv'");
     let (_, outcome) = run(&mut query, false);

@@ -13,7 +13,7 @@ use super::planner::{Branch, Planner, error};
 use super::predicate::template;
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::stage::Step;
-use super::tree::{self, Kind, Plan, WINDOW_COLUMNS};
+use super::tree::{Kind, Plan, WINDOW_COLUMNS};
 use super::walk;
 use super::windowing::Windowing;
 use crate::syntax::AS_OF;
@@ -363,15 +363,14 @@ impl Planner<'_> {
         let fields = vec![hidden("squall.entry", DataType::Json), hidden("squall.position", DataType::Int)];
         rows.extend(Step::UnnestNumbered { list, outer }, fields);
         let is_text = call.and_then(function_name).is_some_and(|name| name.ends_with("_text"));
-        let mut items = Vec::new();
-        for (name, definition) in [("key", "c0 ->> 0"), ("value", if is_text { "c0 ->> 1" } else { "c0 -> 1" })] {
+        let parts = [("key", "c0 ->> 0"), ("value", if is_text { "c0 ->> 1" } else { "c0 -> 1" })];
+        for (index, (name, definition)) in parts.into_iter().enumerate() {
             let part = self.check(template(definition, &[entry]))?;
-            let column = Column::new(names.get(items.len()).map_or(name, String::as_str), part.data_type());
-            rows.relation.fields.push(Field::new(qualifier, column.clone()));
-            items.push((part.into(), column));
+            let column = Column::new(names.get(index).map_or(name, String::as_str), part.data_type());
+            // Unlike a projection, a step lets `WHERE` drop the rows that hold no object first.
+            rows.extend(Step::Compute(part.into()), vec![Field::new(qualifier, column)]);
         }
-        rows.set_plan(self.within_limit(tree::append(rows.plan.clone(), items), span)?);
-        Some(())
+        self.within_limit(rows.plan.clone(), span).map(drop)
     }
 
     /// Adds the elements of an `UNNEST` in the select list. It is refused if the query `combines_rows`, because PostgreSQL
