@@ -1,7 +1,7 @@
 """Measures the peak memory of `squall run --state` while the `postgres-cdc` source copies a table to a sink.
 
 Each case loads a table, and then updates all its rows in one transaction. The state's budget is 64 MiB. The sink is
-another table, or a pipe that is read at 80 MB/s. Needs Linux, and the programs of PostgreSQL 14 or later.
+another table, a file, or a pipe that is read at 80 MB/s. Needs Linux, and the programs of PostgreSQL 14 or later.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from postgres_cdc import Server, start_server
 CASES = [
     (100_000, 2_048, "table"),
     (400_000, 2_048, "table"),
+    (400_000, 2_048, "file"),
     (400_000, 2_048, "pipe"),
     (2_000_000, 0, "table"),
 ]
@@ -38,17 +39,30 @@ input = "source"
 """
 SINKS = {
     "table": 'type = "postgres"\nurl = { env = "SQUALL_SECRET_DB" }\ntable = "copy"\nkey = ["id"]\n',
+    "file": 'type = "file"\npath = "copy.json"\nformat = "debezium-json"\n',
     "pipe": 'type = "stdout"\nformat = "debezium-json"\n',
 }
 
 
-def await_rows(run: subprocess.Popen[bytes], server: Server, sink: str, rows: int, version: int) -> None:
+def count_lines(path: Path) -> int:
+    if not path.exists():
+        return 0
+    with path.open("rb") as file:
+        return sum(1 for _ in file)
+
+
+def await_rows(run: subprocess.Popen[bytes], server: Server, folder: str, sink: str, rows: int, version: int) -> None:
     """Waits until the sink has this version of every row."""
-    if sink == "table":
-        while server.sql(f"SELECT count(*) FROM copy WHERE version = {version}") != str(rows):
-            if run.poll() is not None:
-                sys.exit("squall has ended")
-            time.sleep(1)
+
+    def is_written() -> bool:
+        if sink == "file":
+            return count_lines(Path(folder, "copy.json")) == version * rows
+        return server.sql(f"SELECT count(*) FROM copy WHERE version = {version}") == str(rows)
+
+    while sink != "pipe" and not is_written():
+        if run.poll() is not None:
+            sys.exit("squall has ended")
+        time.sleep(1)
     while sink == "pipe" and rows > 0:
         lines = run.stdout.readlines(1 << 20 if rows > 1_000 else 1) if run.stdout else []
         if not lines:
@@ -76,10 +90,10 @@ def measure(squall: Path, rows: int, size: int, sink: str) -> list[int]:
         environment = os.environ | {"SQUALL_SECRET_DB": server.url}
         with subprocess.Popen(command, cwd=folder, env=environment, stdout=subprocess.PIPE) as run:
             try:
-                await_rows(run, server, sink, rows, 1)
+                await_rows(run, server, folder, sink, rows, 1)
                 snapshot = peak_mb(run.pid)
                 server.sql("UPDATE source SET version = 2")
-                await_rows(run, server, sink, rows, 2)
+                await_rows(run, server, folder, sink, rows, 2)
                 return [snapshot, peak_mb(run.pid)]
             finally:
                 run.kill()
