@@ -14,36 +14,42 @@ const MIN_BATCH_BYTES: usize = if cfg!(test) { 600 } else { 64 << 10 };
 /// The new entries that are not in the tree yet.
 #[derive(Default)]
 pub(crate) struct Inserts {
-    /// The stored keys and values of each key group, with their lengths.
-    groups: Vec<Vec<u8>>,
-    pub bytes: usize,
+    /// The stored keys and values, with their lengths. One buffer takes writes much faster than one for each key group.
+    pub bytes: Vec<u8>,
+    /// The positions of each key group's entries.
+    starts: Vec<Vec<u32>>,
     pub keys: i64,
 }
 
 impl Inserts {
     /// Iterates over the key groups that have entries.
     pub fn groups(&self) -> impl Iterator<Item = u16> {
-        self.groups.iter().filter_map(|bytes| entries(bytes).next()).map(|(key, _)| group_of(key))
+        self.starts.iter().zip(0..=u16::MAX).filter(|(starts, _)| !starts.is_empty()).map(|(_, group)| group)
     }
-}
 
-fn entries(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-    std::iter::from_fn(move || read_slice(&mut bytes).zip(read_slice(&mut bytes)))
+    /// Iterates over the keys and values at some positions.
+    fn entries<'a>(&'a self, starts: &'a [u32]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        starts.iter().filter_map(|start| {
+            let mut bytes = &self.bytes[*start as usize..];
+            read_slice(&mut bytes).zip(read_slice(&mut bytes))
+        })
+    }
 }
 
 impl Store {
     /// Adds the current key and value, which neither the cache nor the tree has.
     pub(crate) fn insert_uncached(&mut self) -> Result {
-        if self.inserts.bytes >= self.tree.pool.batch_bytes() {
+        if self.inserts.bytes.len() >= self.tree.pool.batch_bytes() {
             self.write_inserts()?;
         }
         let (inserts, group) = (&mut self.inserts, usize::from(group_of(&self.key)));
-        if inserts.groups.len() <= group {
-            inserts.groups.resize_with(group + 1, Vec::new);
+        if inserts.starts.len() <= group {
+            inserts.starts.resize_with(group + 1, Vec::new);
         }
-        write_slice(&mut inserts.groups[group], &self.key);
-        write_slice(&mut inserts.groups[group], &self.value);
-        inserts.bytes += self.key.len() + self.value.len();
+        // A batch is far smaller than 4 GiB.
+        inserts.starts[group].push(inserts.bytes.len() as u32);
+        write_slice(&mut inserts.bytes, &self.key);
+        write_slice(&mut inserts.bytes, &self.value);
         inserts.keys += 1;
         // The next lookup then checks the budget, which flushes the entries.
         self.usage.credit = 0;
@@ -62,14 +68,16 @@ impl Store {
     fn write_inserts(&mut self) -> Result {
         self.expect_uncached_keys();
         let Self { inserts, tree, .. } = self;
-        if inserts.bytes < MIN_BATCH_BYTES {
-            let mut all = inserts.groups.iter().flat_map(|bytes| entries(bytes));
+        if inserts.bytes.len() < MIN_BATCH_BYTES {
+            let mut all = inserts.starts.iter().flat_map(|starts| inserts.entries(starts));
             all.try_for_each(|(key, value)| tree.put(key, Some(value), 1))?;
         } else {
             tree.wait_for_room()?;
-            let mut batch = Batch::with_capacity(inserts.groups.iter().map(Vec::len).sum());
-            for bytes in &inserts.groups {
-                let mut sorted = Vec::from_iter(entries(bytes));
+            let mut batch = Batch::with_capacity(inserts.bytes.len());
+            let mut sorted = Vec::new();
+            for starts in &inserts.starts {
+                sorted.clear();
+                sorted.extend(inserts.entries(starts));
                 sorted.sort_by(|a, b| compare(a.0, b.0));
                 // A run must not have a key twice, even if the caller has inserted it twice.
                 for (key, value) in sorted.chunk_by(|a, b| compare(a.0, b.0).is_eq()).filter_map(<[_]>::last) {
@@ -78,12 +86,9 @@ impl Store {
             }
             tree.add(batch);
         }
-        // A buffer is reused unless its group has had much more than its share.
-        let share = 4 * inserts.bytes / inserts.groups.len().max(1);
-        for bytes in &mut inserts.groups {
-            if bytes.capacity() > share { *bytes = Vec::new() } else { bytes.clear() }
-        }
-        (inserts.bytes, inserts.keys) = (0, 0);
+        inserts.starts.iter_mut().for_each(Vec::clear);
+        inserts.bytes.clear();
+        inserts.keys = 0;
         Ok(())
     }
 }

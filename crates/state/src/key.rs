@@ -302,6 +302,13 @@ impl SortKey {
         Self::default()
     }
 
+    /// Removes all parts, and keeps the memory.
+    #[must_use]
+    pub fn cleared(mut self) -> Self {
+        self.0.clear();
+        self
+    }
+
     /// Appends an integer.
     #[must_use]
     pub fn int(mut self, number: i64) -> Self {

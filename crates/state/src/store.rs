@@ -226,7 +226,7 @@ impl Store {
     /// Returns the current statistics.
     pub fn stats(&self) -> StateStats {
         let (keys, memory, disk) = self.tree.size();
-        let (keys, memory) = (keys + self.inserts.keys, memory + self.inserts.bytes);
+        let (keys, memory) = (keys + self.inserts.keys, memory + self.inserts.bytes.len());
         StateStats {
             keys: (keys + self.caches().map(|cache| cache.records().added_keys).sum::<i64>()).max(0).unsigned_abs(),
             memory_bytes: (memory + self.cache_bytes()) as u64,

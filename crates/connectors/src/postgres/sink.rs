@@ -23,6 +23,10 @@ use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_if_stalled, report_open};
 
+/// An output in parts is sent in statements of about this size. The client makes three copies of a statement, and keeps
+/// their buffers.
+const STATEMENT_BYTES: usize = 1 << 20;
+
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -171,6 +175,16 @@ impl Output<'_> {
     }
 }
 
+/// Returns the number of rows for the next statement of an output in parts.
+fn rows_in_statement(rows: &[&[Value]]) -> usize {
+    let mut bytes = 0;
+    let is_last = |row: &&[Value]| {
+        bytes += size_of_val(*row) + row.iter().map(Value::payload_bytes).sum::<usize>();
+        bytes >= STATEMENT_BYTES
+    };
+    rows.iter().position(is_last).map_or(rows.len(), |last| last + 1)
+}
+
 impl PostgresSink {
     /// Connects, and checks that the table can take the input.
     async fn connect(&self) -> Result<Session, Fault> {
@@ -217,25 +231,30 @@ impl PostgresSink {
         let held = self.held_since.map_or(Duration::ZERO, |since| since.elapsed());
         let (mut refused, mut suspects, mut has_suspects) = (Vec::new(), self.suspects, false);
         let (mut index, mut earlier_rows, has_parts) = (0, 0, matches!(output, Output::Parts(_)));
+        let fail = |error| SinkError::retry(self.failure(connection, &error));
         while let Some(staged) = output.part(index).await? {
             let (writer, values) = self.plan(columns, staged).map_err(SinkError::retry)?;
             let rows = values.chunks(writer.input.len() + usize::from(writer.deletion.is_some()));
             let rows: Vec<_> = rows.filter(|row| !only_deletions || writer.is_deleted(row)).collect();
-            let written = writer.write(&connection.client, &rows, suspects, held).await;
-            match written.map_err(|error| SinkError::retry(self.failure(connection, &error)))? {
-                Written::Rows { refused: more, suspects: since, has_suspects: found } => {
-                    refused.extend(more.into_iter().map(|(row, reason)| (earlier_rows + row, reason)));
-                    (suspects, has_suspects) = (since, has_suspects || found);
+            let mut rest = rows.as_slice();
+            while !rest.is_empty() {
+                let count = if has_parts { rows_in_statement(rest) } else { rest.len() };
+                let written = writer.write(&connection.client, &rest[..count], suspects, held).await;
+                match written.map_err(fail)? {
+                    Written::Rows { refused: more, suspects: since, has_suspects: found } => {
+                        refused.extend(more.into_iter().map(|(row, reason)| (earlier_rows + row, reason)));
+                        (suspects, has_suspects) = (since, has_suspects || found);
+                    }
+                    held @ Written::Held(_) => return Ok(held),
                 }
-                held @ Written::Held(_) => return Ok(held),
+                (rest, earlier_rows) = (&rest[count..], earlier_rows + count);
+                if has_parts {
+                    // Each open savepoint takes an entry in the server's lock table.
+                    connection.client.batch_execute("RELEASE part").await.map_err(fail)?;
+                }
             }
-            (index, earlier_rows) = (index + 1, earlier_rows + rows.len());
-            if has_parts {
-                // Each open savepoint takes an entry in the server's lock table.
-                let released = connection.client.batch_execute("RELEASE part").await;
-                released.map_err(|error| SinkError::retry(self.failure(connection, &error)))?;
-                self.has_written_part.store(true, Ordering::Relaxed);
-            }
+            self.has_written_part.store(has_parts, Ordering::Relaxed);
+            index += 1;
         }
         Ok(Written::Rows { refused, suspects, has_suspects })
     }

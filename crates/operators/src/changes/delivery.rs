@@ -6,6 +6,7 @@
 //! If a barrier is delayed, as by a source's snapshot, the changes move to the state store. The barrier then takes them
 //! out in pieces.
 
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
 
@@ -29,9 +30,9 @@ pub const BEFORE: &str = "squall.before";
 
 /// The bolt asks for a checkpoint when it holds the changes of this many keys.
 const MANY_KEYS: usize = 100_000;
-/// It moves its changes to the state store when it has received this many bytes. Each key counts `KEY_BYTES` more.
-const MAX_BYTES: usize = 64 << 20;
-const KEY_BYTES: usize = 160;
+/// It moves its changes to the state store when they have this many keys, or their rows take this many bytes.
+const MAX_KEYS: usize = 2 * MANY_KEYS;
+const MAX_BYTES: usize = 32 << 20;
 /// It emits about this many bytes of stored changes at a time.
 const EMIT_BYTES: usize = 1 << 20;
 
@@ -202,7 +203,7 @@ impl DeliveryBolt {
         while let Some(group) = self.spilled.first().copied().filter(|_| bytes < EMIT_BYTES) {
             out.set_key_group(KeyGroup::new(group));
             match self.drain.next(state, out)? {
-                Some(changes) if changes.is_empty() => bytes += KEY_BYTES,
+                Some(changes) if changes.is_empty() => bytes += size_of::<Weighted>(),
                 Some(changes) => {
                     bytes += changes.iter().map(|(row, _)| row_bytes(row)).sum::<usize>();
                     self.emit_net(&changes, out);
@@ -267,14 +268,19 @@ impl Bolt for DeliveryBolt {
         if found.is_none() {
             pending.push((out.key_group(), scratch.as_slice().into(), Vec::with_capacity(2)));
             positions.insert_unique(hash, position as u32, |position| hasher.hash_one(&*pending[*position as usize].1));
-            self.pending_bytes += KEY_BYTES;
             if pending.len() == MANY_KEYS {
                 out.request_checkpoint(std::time::Duration::ZERO);
             }
         }
-        add(&mut self.pending[position].2, row, weight);
-        self.pending_bytes += row_bytes(row);
-        let is_full = self.pending_bytes >= MAX_BYTES;
+        let rows = &mut self.pending[position].2;
+        let before = rows.len();
+        add(rows, row, weight);
+        match rows.len().cmp(&before) {
+            Ordering::Greater => self.pending_bytes += row_bytes(row),
+            Ordering::Less => self.pending_bytes = self.pending_bytes.saturating_sub(row_bytes(row)),
+            Ordering::Equal => {}
+        }
+        let is_full = self.pending.len() >= MAX_KEYS || self.pending_bytes >= MAX_BYTES;
         if is_full && self.has_barriers && self.delivery != Delivery::Final && self.state.is_some() {
             self.spill(out)?;
         }

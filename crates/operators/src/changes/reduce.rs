@@ -140,10 +140,12 @@ impl ReduceBolt {
             group.emitted.iter_mut().for_each(|results| results.push(call.finish(aggregate).unwrap_or_default()));
             group.calls.push(call);
         }
+        let mut encoded = SortKey::new();
         for (row, weight) in changes.iter() {
             group.rows += weight;
             if reduce.has_removals {
-                let hash = xxh3_64(&SortKey::new().values(row));
+                encoded = encoded.cleared().values(row);
+                let hash = xxh3_64(&encoded);
                 group.checksum = group.checksum.wrapping_add(hash.wrapping_mul(weight.cast_unsigned()));
             }
         }

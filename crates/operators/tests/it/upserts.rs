@@ -111,10 +111,10 @@ fn a_table_without_a_key_counts_equal_rows() {
 
 #[test]
 fn changes_that_exceed_memory_are_delivered_as_their_net_effect() {
-    // Each version of the 30 rows counts as 30 MiB, so the changes pass the delivery's limit several times.
+    // Each version of the 40 rows counts as 40 MiB, so the changes pass the delivery's limit several times.
     let versions = ["a", "b", "c"].map(|letter| Value::from(letter.repeat(1 << 20)));
-    let upserts = versions.iter().flat_map(|text| (0..30).map(move |key| change(key, text.clone(), Change::Upsert)));
-    let changes = Vec::from_iter(upserts.chain((1..29).map(|key| change(key, Value::Null, Change::Delete))));
+    let upserts = versions.iter().flat_map(|text| (0..40).map(move |key| change(key, text.clone(), Change::Upsert)));
+    let changes = Vec::from_iter(upserts.chain((1..39).map(|key| change(key, Value::Null, Change::Delete))));
     let mut builder = TopologyBuilder::new("test");
     builder.checkpoints(Checkpoints::new(Duration::from_secs(3_600))).spout("in", || Input);
     let table = UpsertTable::new("t", vec!["k".into(), "n".into()], vec![0]);
@@ -126,7 +126,7 @@ fn changes_that_exceed_memory_are_delivered_as_their_net_effect() {
     let done = complete_topology(builder, CompleteOptions::new().mock("in", Mock::rows(changes))).expect("it runs");
     let mut rows = crate::common::rows(&done, "net");
     rows.sort();
-    assert!(rows == [0, 29].map(|key| vec![Value::Int(key), versions[2].clone(), false.into()]), "{} rows", rows.len());
+    assert!(rows == [0, 39].map(|key| vec![Value::Int(key), versions[2].clone(), false.into()]), "{} rows", rows.len());
 }
 
 #[test]

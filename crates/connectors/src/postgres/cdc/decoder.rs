@@ -49,6 +49,7 @@ type Readers = Vec<(usize, Vec<usize>)>;
 /// Collects the rows of the source.
 struct Rows {
     batch: RecordBatch,
+    /// A buffer for one row, which is all nulls between rows.
     row: Vec<Value>,
     /// The number of values before the spout's index and the change.
     columns: usize,
@@ -60,25 +61,25 @@ impl Rows {
     fn push<'a>(&mut self, index: usize, spout: &Spout, cells: impl Iterator<Item = Cell<'a>>, mut change: Change) {
         let (mut unchanged, mut invalid) = (Vec::new(), Vec::new());
         for (field, (cell, (_, data_type))) in cells.zip(&spout.fields).enumerate() {
-            self.row.push(match cell {
-                Cell::Text(text) => text::parse(&text, *data_type).unwrap_or_else(|reason| {
-                    invalid.push((field, reason));
-                    text::shown(&text)
-                }),
-                Cell::Unchanged => {
-                    unchanged.push(field);
-                    Value::Null
+            match cell {
+                Cell::Text(text) => {
+                    if let Err(reason) = text::parse_into(&text, *data_type, &mut self.row[field]) {
+                        invalid.push((field, reason));
+                        self.row[field] = text::shown(&text);
+                    }
                 }
-                Cell::Null => Value::Null,
-            });
+                Cell::Unchanged => unchanged.push(field),
+                Cell::Null => {}
+            }
         }
         if !(unchanged.is_empty() && invalid.is_empty()) && matches!(change, Change::Upsert | Change::Insert) {
             change = Change::Partial { unchanged, invalid };
         }
-        self.row.resize(self.columns, Value::Null);
-        self.row.extend(self.has_index.then_some(Value::Int(index as i64)));
-        self.row.push(change.into());
-        self.batch.push(self.row.drain(..));
+        if self.has_index {
+            self.row[self.columns] = Value::Int(index as i64);
+        }
+        self.row[self.columns + usize::from(self.has_index)] = change.into();
+        self.batch.push(self.row.iter_mut().map(std::mem::take));
     }
 
     /// Adds an insert, an update or a deletion. `positions` locates the spout's fields in `old` and `new`.
@@ -138,7 +139,7 @@ impl Decoder {
     pub fn new(plan: Arc<Plan>, lsn: u64, last: CommitId) -> Self {
         let (columns, has_index) = (plan.columns(), plan.spouts.len() > 1);
         let batch = RecordBatch::new(columns + usize::from(has_index) + 1);
-        let rows = Rows { batch, row: Vec::new(), columns, has_index };
+        let rows = Rows { row: vec![Value::Null; batch.width()], batch, columns, has_index };
         Self {
             plan,
             rows,

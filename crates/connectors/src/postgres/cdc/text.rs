@@ -58,11 +58,6 @@ pub(super) fn parse(text: &[u8], data_type: DataType) -> Result<Value, String> {
     if text.len() > MAX_VALUE_BYTES {
         return Err(format!("the value is longer than {} MiB", MAX_VALUE_BYTES >> 20));
     }
-    if data_type == DataType::Int
-        && let Some(number) = short_int(text)
-    {
-        return Ok(Value::Int(number));
-    }
     let text = std::str::from_utf8(text).map_err(|_| "the value is not UTF-8")?;
     let common = match data_type {
         DataType::Text => Some(Value::Str(Str::new(text))),
@@ -71,6 +66,19 @@ pub(super) fn parse(text: &[u8], data_type: DataType) -> Result<Value, String> {
         _ => None,
     };
     common.map_or_else(|| parse_other(text, data_type), Ok)
+}
+
+/// Like [`parse`], but builds the most common values in place, which is faster than returning them.
+#[inline]
+pub(super) fn parse_into(text: &[u8], data_type: DataType, value: &mut Value) -> Result<(), String> {
+    if data_type == DataType::Int
+        && let Some(number) = short_int(text)
+    {
+        *value = Value::Int(number);
+    } else {
+        *value = parse(text, data_type)?;
+    }
+    Ok(())
 }
 
 /// Parses up to 18 digits, which cannot overflow.
