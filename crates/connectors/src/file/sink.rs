@@ -337,6 +337,10 @@ impl Sink for FileSink {
         true
     }
 
+    fn has_plain_staged_output() -> bool {
+        true
+    }
+
     async fn commit_parts(
         &mut self,
         id: CommitId,

@@ -59,9 +59,39 @@ pub fn encode_value<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8
 }
 
 fn tagged(encoding: Encoding, value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let mut bytes = vec![encoding as u8];
+    let mut bytes = Roomy(vec![encoding as u8]);
     encoding.write(value, &mut bytes)?;
-    Ok(bytes)
+    Ok(bytes.0)
+}
+
+/// A buffer that leaves room after a long write, so that the few bytes which follow it do not move everything.
+struct Roomy(Vec<u8>);
+
+impl Write for Roomy {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.reserve(bytes.len() + bytes.len() / 64);
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Like [`encode_described`], for a type that is known to read MessagePack back. This saves decoding a copy.
+///
+/// # Errors
+/// Fails if the value cannot be written.
+#[doc(hidden)]
+pub fn encode_unchecked(value: &impl Serialize) -> Result<Vec<u8>, Error> {
+    tagged(Encoding::MessagePack, value)
 }
 
 /// Like [`encode_value`], but always with field names.

@@ -188,7 +188,7 @@ async fn upload_part(
         (upload_errors.error, upload_errors.blocked) =
             (Some(error.to_string()), upload_errors.blocked + usize::from(is_newly_blocked));
     };
-    let (name, file) = part.into_file();
+    let (name, file) = part.into_file(&**store);
     let result = retry!(store.put_file(&name, file.clone()), &mut record);
     lock(upload_errors).blocked -= usize::from(is_blocked);
     result

@@ -74,6 +74,12 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns `true` if MessagePack can restore every staged value. Otherwise each is decoded once, to test that.
+    #[doc(hidden)]
+    fn has_plain_staged_output() -> bool {
+        false
+    }
+
     /// Replaces [`commit`](Self::commit) for a checkpoint whose output was staged in several parts.
     fn commit_parts(
         &mut self,

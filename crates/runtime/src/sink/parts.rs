@@ -10,16 +10,23 @@
 
 use std::sync::Arc;
 
-use squall_engine::state::{StateValue, decode_value, encode_value};
+use bytes::Bytes;
+use squall_engine::state::{StateValue, decode_value, encode_unchecked, encode_value};
 use squall_types::KeyGroup;
 
-use super::SinkError;
+use super::{Sink, SinkError};
 use crate::api::HealthReporter;
 use crate::checkpoint::format::{Part, Section, SectionReader, SectionWriter};
 use crate::checkpoint::{STATE_FAILED, retry};
 use crate::store::{Store, StoreError};
 
 pub(super) const GROUP: KeyGroup = KeyGroup::new(0);
+
+/// Encodes staged output, or a part of it.
+pub(super) fn encode<S: Sink>(staged: &S::Staged) -> Result<Bytes, String> {
+    let encoded = if S::has_plain_staged_output() { encode_unchecked(staged) } else { encode_value(staged) };
+    encoded.map(Bytes::from).map_err(|error| format!("{STATE_FAILED}: {error}"))
+}
 
 /// Writes the parts of one checkpoint.
 pub(super) struct PartWriter {
@@ -35,11 +42,9 @@ impl PartWriter {
     }
 
     /// Adds a part, and waits for its upload, so that a slow store causes back-pressure.
-    pub async fn push<T: StateValue>(&mut self, part: T) -> Result<(), String> {
-        let encoded = encode_value(&part).map_err(|error| format!("{STATE_FAILED}: {error}"))?;
+    pub async fn push<S: Sink>(&mut self, part: S::Staged) -> Result<(), String> {
+        self.section.push_shared(GROUP, encode::<S>(&part)?);
         drop(part);
-        self.section.push(GROUP, &encoded);
-        drop(encoded);
         for file in self.section.take_parts() {
             let mut has_failed = false;
             let mut report = |error: &StoreError| {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use squall_engine::state::{decode_value, encode_value};
+use squall_engine::state::decode_value;
 use squall_types::{KeyGroup, Schema};
 
 use super::parts::{self, PartWriter};
@@ -52,13 +52,12 @@ impl SinkCheckpoints {
     ) -> Result<(Section, Output<S::Staged>), Stopped> {
         let ((section, files), whole) = match earlier {
             Some(mut parts) => {
-                parts.push(staged).await.map_err(unsaved)?;
+                parts.push::<S>(staged).await.map_err(unsaved)?;
                 (parts.finish(), None)
             }
             None => {
                 let mut writer = self.section_writer(checkpoint);
-                let encoded = encode_value(&staged).map_err(|error| unsaved(format!("{STATE_FAILED}: {error}")))?;
-                writer.push(KeyGroup::NONE, &encoded);
+                writer.push_shared(KeyGroup::NONE, parts::encode::<S>(&staged).map_err(unsaved)?);
                 (writer.finish(), Some(staged))
             }
         };
@@ -150,7 +149,7 @@ impl Driver {
                         let create = || {
                             PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
                         };
-                        parts.get_or_insert_with(create).push(staged).await.map_err(unsaved)?;
+                        parts.get_or_insert_with(create).push::<S>(staged).await.map_err(unsaved)?;
                         late_bytes = 0;
                     }
                 }

@@ -210,6 +210,10 @@ impl Store for DirectoryStore {
         })
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         let file = self.0.file(name);
         self.blocking(move |directory| {

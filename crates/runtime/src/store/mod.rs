@@ -62,6 +62,12 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// Returns `true` if the files stay on this machine.
+    #[doc(hidden)]
+    fn is_local(&self) -> bool {
+        false
+    }
+
     /// Returns the local folder for state that exceeds memory. Without one, the system's temporary folder is used.
     #[doc(hidden)]
     fn state_folder(&self) -> Option<PathBuf> {

@@ -126,22 +126,23 @@ impl Part {
     /// # Errors
     /// Fails if the store does.
     pub async fn upload(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let (name, file) = self.clone().into_file();
+        let (name, file) = self.clone().into_file(store);
         store.put_file(&name, file).await
     }
 
-    /// Compresses the part, and returns the name and the content of its file.
-    pub(crate) fn into_file(self) -> (String, Bytes) {
-        let block = compress(&self.data);
+    /// Compresses the part, and returns the name and the content of its file in `store`.
+    pub(crate) fn into_file(self, store: &dyn Store) -> (String, Bytes) {
+        let block = compress(&self.data, store.is_local());
         drop(self.data);
         (self.name, envelope::seal_as(self.format, MAGIC, &block).into())
     }
 }
 
 /// Returns an LZ4 block. Large data is compressed only if a sample of it shrinks by a third, because compressing random
-/// keys costs much CPU time and saves little space.
-fn compress(data: &[u8]) -> Vec<u8> {
-    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * 2 / 3;
+/// keys costs much CPU time and saves little space. A local disk takes bytes faster, so there it must shrink by two thirds.
+fn compress(data: &[u8], is_local: bool) -> Vec<u8> {
+    let thirds = if is_local { 1 } else { 2 };
+    let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
     if data.len() < 16 * SAMPLE_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
         return lz4_flex::block::compress(data);
     }
@@ -183,6 +184,17 @@ impl SectionWriter {
     pub fn push(&mut self, group: KeyGroup, record: &[u8]) {
         self.begin(group, record.len());
         self.append(record);
+    }
+
+    /// Like [`push`](Self::push), but the full parts within the record share its memory.
+    pub(crate) fn push_shared(&mut self, group: KeyGroup, mut record: Bytes) {
+        self.begin(group, record.len());
+        self.append(&record.split_to(record.len().min(PART_BYTES - self.buffer.len())));
+        while record.len() >= PART_BYTES {
+            self.section.bytes += PART_BYTES as u64;
+            self.add_part(record.split_to(PART_BYTES));
+        }
+        self.append(&record);
     }
 
     /// Begins a record, whose bytes must follow in calls of [`append`](Self::append).
@@ -235,9 +247,14 @@ impl SectionWriter {
     }
 
     fn close_part(&mut self) {
-        let (name, data) = (self.id.file_name(&self.name, self.section.parts.len()), std::mem::take(&mut self.buffer));
+        let data = std::mem::take(&mut self.buffer);
+        self.add_part(data.into());
+    }
+
+    fn add_part(&mut self, data: Bytes) {
+        let name = self.id.file_name(&self.name, self.section.parts.len());
         self.section.parts.push(PartRef { name: name.clone(), bytes: data.len() as u32, checksum: xxh3_64(&data) });
-        self.full.push(Part { name, data: data.into(), format: envelope::FORMAT });
+        self.full.push(Part { name, data, format: envelope::FORMAT });
     }
 }
 
@@ -322,13 +339,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn shared_records_give_the_same_section_as_copied_ones() {
+        let id = CheckpointId { lineage: crate::checkpoint::format::Lineage::new(1), generation: 1, number: 1 };
+        let [mut copied, mut shared] = [(); 2].map(|()| SectionWriter::new(id, TaskId::new(1), SectionKind::Staged));
+        for (length, byte) in [0, 5, 3 * PART_BYTES, PART_BYTES - 45, 2 * PART_BYTES - 10, 1].into_iter().zip(0..) {
+            copied.push(KeyGroup::NONE, &vec![byte; length]);
+            shared.push_shared(KeyGroup::NONE, vec![byte; length].into());
+        }
+        assert_eq!(shared.finish().0, copied.finish().0);
+    }
+
+    #[test]
     fn a_part_is_compressed_only_if_it_shrinks_and_is_a_valid_block_either_way() {
         let random: Vec<_> = (0..40_000_u64).flat_map(|number| xxh3_64(&number.to_le_bytes()).to_le_bytes()).collect();
         for data in [&random[..], &random[..15 + 255 * 1_100]] {
-            let block = compress(data);
+            let block = compress(data, false);
             assert!(block.ends_with(data));
             assert!(lz4_flex::block::decompress(&block, data.len()).unwrap() == data);
         }
-        assert!(compress(&vec![7; PART_BYTES]).len() < PART_BYTES / 100);
+        assert!(compress(&vec![7; PART_BYTES], true).len() < PART_BYTES / 100);
     }
 }
