@@ -141,6 +141,12 @@ impl<V: StateValue> ValueState<V> {
 
     /// Removes a key, and returns its value.
     pub fn remove(&self, out: &mut impl Scope, key: &[Value]) -> Result<Option<V>> {
+        // Bolts ask some tables for every key, although those are nearly always empty.
+        let (store, _) = keyed(out)?;
+        let records = store.tables[self.table].cache.as_ref().map(|cache| cache.records());
+        if store.inserts.keys == 0 && records.is_some_and(|records| records.is_complete && records.bytes == 0) {
+            return Ok(None);
+        }
         let (cache, slot, now_ms) = self.find(out, key)?;
         cache.remove(slot, now_ms)
     }
