@@ -9,9 +9,8 @@ use squall::{
     Bolt, BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Timer, Timestamp, Tuple, Value,
 };
 use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
-use squall_types::StreamId;
 
-use crate::changes::{Latest, Retractable, split_weight};
+use crate::changes::{Latest, Retractable, has_row_readers, merge_combined, split_weight};
 use crate::decoder::{Decoder, decode};
 use crate::keyed::{Counts, Keyed};
 use crate::legacy;
@@ -41,6 +40,8 @@ pub(crate) struct GroupBolt {
     latest: Latest,
     /// The keys whose result is computed at the next flush, by their place in `latest`. `None` if each row needs one.
     outdated: Option<Vec<(KeyGroup, Box<[Value]>)>>,
+    /// Whether each input row ends with the number of rows that it stands for.
+    has_combiner: bool,
     /// Set if the input has weights.
     retractable: Option<Retractable>,
     /// Set until the first flush if the input has no weights. An earlier version may have filled these tables.
@@ -83,9 +84,15 @@ impl GroupBolt {
             result,
             latest,
             outdated: None,
+            has_combiner: false,
             retractable,
             stale: None,
         }
+    }
+
+    /// Sets whether the input comes from a [`PartialBolt`](crate::changes::PartialBolt).
+    pub fn with_combiner(self, has_combiner: bool) -> Self {
+        Self { has_combiner, ..self }
     }
 
     fn lasting(&self) -> Counts {
@@ -175,7 +182,7 @@ impl Bolt for GroupBolt {
         (self.retractable, self.stale) =
             if self.transformer.setup().stage.reads_retractions { (tables, None) } else { (None, tables) };
         let may_skip = self.retractable.is_none() && self.transformer.setup().skips_unread_results;
-        self.outdated = (may_skip && !has_row_readers(context)).then(Vec::new);
+        self.outdated = (may_skip && !has_row_readers(context, context.component())).then(Vec::new);
         self.keyed.prepare(context)?;
         let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
         context.on_restore(move |old, out| {
@@ -236,7 +243,16 @@ impl Bolt for GroupBolt {
         let group = self.keyed.values().get_or_insert_with(out, key, empty)?;
         group.upgrade(&self.aggregation);
         let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
-        if let Err(error) = calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument)) {
+        let is_combined = self.has_combiner && arguments.last() != Some(&Value::Int(1));
+        let admitted = if is_combined {
+            calls.filter(|((call, _), _)| call.is_sum()).try_for_each(|((call, accumulator), state)| {
+                let mut sum = accumulator.clone();
+                merge_combined(&mut sum, state).and_then(|()| call.finish(&sum)).map(drop)
+            })
+        } else {
+            calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument))
+        };
+        if let Err(error) = admitted {
             if !existed {
                 self.keyed.values().remove(out, key)?;
             }
@@ -244,7 +260,9 @@ impl Bolt for GroupBolt {
             return Ok(());
         }
         let place = self.latest.replace(key, || existed.then(|| group.result(key, &self.aggregation)).flatten());
-        group.accumulators.iter_mut().zip(arguments).for_each(|(accumulator, argument)| accumulator.update(argument));
+        for (accumulator, argument) in group.accumulators.iter_mut().zip(arguments) {
+            if is_combined { merge_combined(accumulator, argument)? } else { accumulator.update(argument) }
+        }
         let finished = (self.outdated.is_none() || place.is_none()).then(|| {
             self.result.clear();
             self.result.extend_from_slice(key);
@@ -293,15 +311,6 @@ impl Bolt for GroupBolt {
         self.latest.flush(&mut self.transformer, out);
         emitted
     }
-}
-
-/// Returns `true` if the bolt's default stream may have a reader.
-fn has_row_readers(context: &BoltContext<'_>) -> bool {
-    let Some((topology, index)) = context.topology().and_then(|it| Some((it, it.index_of(context.component())?)))
-    else {
-        return true;
-    };
-    !topology.consumers(index, &StreamId::new("default")).is_empty()
 }
 
 #[cfg(test)]

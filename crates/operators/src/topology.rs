@@ -78,7 +78,7 @@ pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = has_calls || setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
-        let mut bolt = add_bolt(builder, name, (query, index), setup, &options).parallelism(parallelism).tasks(tasks);
+        let mut bolt = add_bolt(builder, &names, (query, index), setup, &options).parallelism(parallelism).tasks(tasks);
         if is_blocking {
             bolt = bolt.blocking();
         }
@@ -219,12 +219,13 @@ fn function<'a>(options: &'a QueryOptions, name: &str) -> Option<&'a BatchFuncti
 
 fn add_bolt<'a>(
     builder: &'a mut TopologyBuilder,
-    id: &str,
+    names: &[String],
     (query, index): (&Query, usize),
     setup: Setup,
     options: &QueryOptions,
 ) -> BoltDeclarer<'a> {
     let QueryOptions { ttl, keep_closed, .. } = *options;
+    let id = names[index].as_str();
     let retracts = query.stages().iter().any(|stage| stage.closes_windows() && stage.is_weighted);
     let corrections = if retracts { Corrections::Complete } else { options.corrections };
     let (stage, setup) = (setup.stage.clone(), Arc::new(setup));
@@ -235,8 +236,11 @@ fn add_bolt<'a>(
     };
     match stage.operator {
         Operator::Map if stage.is_weighted => builder.bolt(id, move || MapChanges(Output::new(transformer()))),
-        Operator::Map | Operator::Values(_) => match changes::combinable(query, index) {
-            Some(shape) => builder.bolt(id, move || changes::PartialBolt::new(transformer(), shape.clone())),
+        Operator::Map | Operator::Values(_) => match changes::combinable(query, index, options) {
+            Some(shape) => {
+                let names = names.to_vec();
+                builder.bolt(id, move || changes::PartialBolt::new(transformer(), shape.clone(), &names))
+            }
             None => builder.bolt(id, move || MapBolt(transformer())),
         },
         Operator::Watermark => builder.bolt(id, move || WatermarkBolt::new(transformer())),
@@ -279,7 +283,12 @@ fn add_bolt<'a>(
             };
             limit_lead(bolt, reach)
         }
-        Operator::Group(groups) => builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl)),
+        Operator::Group(groups) => {
+            let has_combiner = (0..index)
+                .filter_map(|input| changes::combinable(query, input, options))
+                .any(|combining| combining.group == Some(index));
+            builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl).with_combiner(has_combiner))
+        }
         Operator::TopN(top) => {
             let reach = top.window_offset;
             limit_lead(

@@ -39,6 +39,16 @@ enum Slot {
     Computed(usize),
 }
 
+/// The output values that are a column or a constant if one condition holds, and otherwise null.
+struct Choice {
+    condition: Expr,
+    /// The position of each value in the output, and its slot if the condition holds.
+    slots: Vec<(usize, Slot)>,
+}
+
+/// The slot of the first constant.
+const NULL: Slot = Slot::Computed(0);
+
 /// An output row. It borrows plain columns from the input row, so reading them copies nothing.
 #[derive(Clone, Copy)]
 pub(crate) struct Row<'a> {
@@ -106,9 +116,11 @@ pub(crate) fn all_hold(conditions: &[Expr], row: &[Value]) -> Checked<bool> {
 pub(crate) struct Transformer {
     setup: Arc<Setup>,
     slots: Vec<Slot>,
-    /// The items that are neither columns nor constants.
+    /// The items that need to be computed.
     formulas: Vec<Item>,
-    /// The constants, followed by the current row's values of `formulas`.
+    /// The arguments of aggregates with `FILTER`, which often share their condition.
+    choices: Vec<Choice>,
+    /// Null and the constants, followed by the current row's values of `formulas`.
     computed: Vec<Value>,
     constants: usize,
     /// The slots of a row in `Buffers::results`.
@@ -129,25 +141,45 @@ struct Buffers {
 impl Transformer {
     pub fn new(setup: Arc<Setup>) -> Self {
         let items = &setup.stage.transform.items;
-        let constants = items.iter().filter(|item| matches!(item, Item::Constant(_))).count();
-        let (mut computed, mut formulas) = (Vec::new(), Vec::new());
-        let slot = |item: &Item| match item {
-            Item::Column(column) => Slot::Input(*column),
-            Item::Constant(value) => {
-                computed.push(value.clone());
-                Slot::Computed(computed.len() - 1)
+        // An item without its condition, if that leaves a column or a constant.
+        let plain = |item: &Item| match item {
+            Item::Filtered(condition, value) if matches!(**value, Item::Column(_) | Item::Constant(_)) => {
+                (Some(condition.clone()), Item::clone(value))
             }
-            formula => {
-                formulas.push(formula.clone());
-                Slot::Computed(constants + formulas.len() - 1)
-            }
+            other => (None, other.clone()),
         };
-        let slots = items.iter().map(slot).collect();
+        let constants = 1 + items.iter().filter(|item| matches!(plain(item).1, Item::Constant(_))).count();
+        let (mut computed, mut formulas, mut choices) = (vec![Value::Null], Vec::new(), Vec::<Choice>::new());
+        let mut slots = Vec::new();
+        for (condition, item) in items.iter().map(plain) {
+            let slot = match item {
+                Item::Column(column) => Slot::Input(column),
+                Item::Constant(value) => {
+                    computed.push(value);
+                    Slot::Computed(computed.len() - 1)
+                }
+                formula => {
+                    formulas.push(formula);
+                    Slot::Computed(constants + formulas.len() - 1)
+                }
+            };
+            if let Some(condition) = condition {
+                // The aggregates of a stage have one scope, and expressions are deterministic.
+                let is_same =
+                    |other: &Expr| other.columns() == condition.columns() && other.to_string() == condition.to_string();
+                match choices.iter_mut().find(|choice| is_same(&choice.condition)) {
+                    Some(choice) => choice.slots.push((slots.len(), slot)),
+                    None => choices.push(Choice { condition, slots: vec![(slots.len(), slot)] }),
+                }
+            }
+            slots.push(slot);
+        }
         let consecutive = (0..items.len()).map(Slot::Input).collect();
         Self {
             setup,
             slots,
             formulas,
+            choices,
             computed,
             constants,
             consecutive,
@@ -189,6 +221,10 @@ impl Transformer {
         self.computed.truncate(self.constants);
         for formula in &self.formulas {
             self.computed.push(formula.eval(input)?);
+        }
+        for choice in &self.choices {
+            let holds = choice.condition.test(input).map_err(|error| error.to_string())?;
+            choice.slots.iter().for_each(|(column, slot)| self.slots[*column] = if holds { *slot } else { NULL });
         }
         each(Row { input, computed: &self.computed, slots: &self.slots })
     }

@@ -31,7 +31,7 @@ pub(crate) use latest::Latest;
 pub(crate) use output::{MapChanges, Output};
 pub(crate) use over::OverBolt;
 pub(crate) use pair::PairBolt;
-pub(crate) use partial::{PartialBolt, combinable};
+pub(crate) use partial::{PartialBolt, combinable, has_row_readers, merge_combined};
 pub(crate) use reduce::ReduceBolt;
 pub(crate) use retractable::Retractable;
 pub(crate) use temporal::TemporalBolt;

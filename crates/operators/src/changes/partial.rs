@@ -1,4 +1,5 @@
-//! Aggregates appended rows before they are shuffled to a [`ReduceBolt`](super::ReduceBolt).
+//! Aggregates appended rows before they are shuffled to a [`ReduceBolt`](super::ReduceBolt), or to a `GROUP BY` whose
+//! readers need only its changes.
 //!
 //! The weight of an output row is the number of input rows that it stands for. If that is more than 1, each argument is
 //! replaced by the state of its aggregate. Only aggregates whose states merge exactly are combined, so results do not
@@ -9,8 +10,11 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
 use squall_sql::Query;
-use squall_sql::stage::{Accumulator, Aggregate, Operator, Stage, StageInput};
+use squall_sql::stage::{Accumulator, Aggregate, AggregateError, Operator, StageInput};
+use squall_types::{ComponentId, StreamId};
 
+use super::WEIGHT;
+use crate::QueryOptions;
 use crate::combine::{MAX_BYTES, MAX_GROUPS};
 use crate::transform::{Row, Transformer};
 use crate::values::Values;
@@ -21,17 +25,60 @@ const MIN_SAMPLE: usize = 1_024;
 const BYPASS_FACTOR: usize = 32;
 /// Smaller terms cannot add up to the size from which an exact sum scales them.
 const MAX_TERM: f64 = 1e200;
+/// `GROUP BY` rejects the row at which a sum of ints overflows, so larger terms reach it alone.
+const MAX_INT_TERM: u64 = 1 << 32;
 
-/// Returns the number of keys and the aggregates by which the output of the stage at `index` can be combined.
-pub(crate) fn combinable(query: &Query, index: usize) -> Option<(usize, Vec<Aggregate>)> {
+/// The way in which the output of a stage is combined.
+#[derive(Clone)]
+pub(crate) struct Combining {
+    keys: usize,
+    aggregates: Vec<Aggregate>,
+    /// The position of the stage that reads the output, if it is a `GROUP BY`. Its input has no weights otherwise.
+    pub group: Option<usize>,
+}
+
+/// Returns the way in which the output of the stage at `index` can be combined.
+pub(crate) fn combinable(query: &Query, index: usize, options: &QueryOptions) -> Option<Combining> {
     let merges_exactly =
         |it: &Aggregate| !it.is_distinct() && (it.extreme().is_some() || (it.is_invertible() && !it.sums_decimals()));
-    let is_reader = |stage: &&Stage| stage.inputs.first() == Some(&StageInput::Stage(index));
-    let (own, reader) = (&query.stages()[index], query.stages().iter().find(is_reader)?);
-    let (Operator::Map, Operator::Reduce(reduce)) = (&own.operator, &reader.operator) else { return None };
-    // A result that only appends, such as that of `DISTINCT`, keeps the timing of its rows.
-    let is_updating = reader.is_weighted && !own.is_weighted && !reduce.has_removals;
-    (is_updating && reduce.aggregates.iter().all(merges_exactly)).then(|| (reader.keys, reduce.aggregates.clone()))
+    let stages = query.stages();
+    let mut readers = (0..stages.len()).filter(|at| stages[*at].inputs.contains(&StageInput::Stage(index)));
+    let position = readers.next()?;
+    let (own, reader) = (&stages[index], &stages[position]);
+    let (aggregates, group) = match (&own.operator, &reader.operator) {
+        _ if own.is_weighted || readers.next().is_some() => return None,
+        // A result that only appends, such as that of `DISTINCT`, keeps the timing of its rows.
+        (Operator::Map, Operator::Reduce(it)) if reader.is_weighted && !it.has_removals => (&it.aggregates, None),
+        (Operator::Map, Operator::Group(it))
+            if options.skips_unread_results
+                && !reader.reads_retractions
+                && own.fields.len() == it.keys + it.aggregates.len()
+                // This operator adds floats in their order, with rounding.
+                && !it.aggregates.iter().any(Aggregate::sums_floats) =>
+        {
+            (&it.aggregates, Some(position))
+        }
+        _ => return None,
+    };
+    aggregates.iter().all(merges_exactly).then(|| Combining {
+        keys: reader.keys,
+        aggregates: aggregates.clone(),
+        group,
+    })
+}
+
+/// Adds the state of some combined rows to an accumulator that is not a sum of floats.
+pub(crate) fn merge_combined(accumulator: &mut Accumulator, state: &Value) -> Result<(), AggregateError> {
+    if accumulator.width() == 1 {
+        return accumulator.merge_written(std::slice::from_ref(state));
+    }
+    accumulator.merge_written(state.as_list().ok_or(AggregateError::Malformed)?)
+}
+
+/// Returns `true` if a component's default stream may have a reader, which then needs a result for each input row.
+pub(crate) fn has_row_readers(context: &BoltContext<'_>, component: &ComponentId) -> bool {
+    let found = context.topology().and_then(|topology| Some((topology, topology.index_of(component)?)));
+    found.is_none_or(|(topology, index)| !topology.consumers(index, &StreamId::new("default")).is_empty())
 }
 
 /// The state of one aggregate for the rows of one key.
@@ -156,6 +203,9 @@ impl Groups {
 
     /// Emits one row for each group, in the order of their first rows.
     fn flush(&mut self, out: &mut Collector<'_>) {
+        if self.rows == 0 {
+            return;
+        }
         let (mut first_rows, mut states) = (self.first_rows.drain(..), self.states.drain(..));
         let (calls, mut row, mut buffer) = (self.aggregates.len(), Vec::new(), Vec::new());
         for (_, rows) in self.groups.drain(..) {
@@ -178,32 +228,48 @@ pub(crate) struct PartialBolt {
     groups: Groups,
     /// The number of further rows to pass on without combining them.
     bypass: usize,
+    /// Set if the reader is a `GROUP BY`: its component, and the columns that it sums.
+    group: Option<(ComponentId, Vec<usize>)>,
 }
 
 impl PartialBolt {
-    pub fn new(transformer: Transformer, (keys, aggregates): (usize, Vec<Aggregate>)) -> Self {
-        Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0 }
+    /// Creates the bolt. `names` are the components of the query's stages.
+    pub fn new(transformer: Transformer, Combining { keys, aggregates, group }: Combining, names: &[String]) -> Self {
+        let sums = (0..aggregates.len()).filter(|call| aggregates[*call].is_sum()).map(|call| keys + call);
+        let group = group.map(|stage| (ComponentId::new(names[stage].as_str()), sums.collect()));
+        Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0, group }
     }
 }
 
 impl Bolt for PartialBolt {
     fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
+        let setup = self.transformer.setup();
+        let fields = setup.stage.fields.iter().map(String::as_str).chain(self.group.as_ref().map(|_| WEIGHT));
+        streams.stream(setup.stream, fields).rejected(setup.on_error);
     }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+        if self.group.as_ref().is_some_and(|(component, _)| has_row_readers(context, component)) {
+            self.bypass = usize::MAX;
+        }
         self.transformer.prepare(context)
     }
 
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let added = self.transformer.run(tuple.values(), |row| {
-            if self.bypass > 0 {
-                self.bypass -= 1;
-                out.emit(row);
-            } else {
-                self.groups.add(row);
+            let is_large =
+                |column: &usize| row.get(*column).as_i64().is_some_and(|it| it.unsigned_abs() > MAX_INT_TERM);
+            match &self.group {
+                Some((_, sums)) if self.bypass > 0 || sums.iter().any(is_large) => {
+                    // The rows before a large term must reach the sum first.
+                    self.groups.flush(out);
+                    out.emit(Values(row.values().chain([Value::Int(1)])));
+                }
+                None if self.bypass > 0 => out.emit(row),
+                _ => self.groups.add(row),
             }
+            self.bypass = self.bypass.saturating_sub(1);
             Ok(())
         });
         match added {
@@ -221,9 +287,7 @@ impl Bolt for PartialBolt {
         if rows >= MIN_SAMPLE && 2 * self.groups.groups.len() > rows {
             self.bypass = BYPASS_FACTOR * rows;
         }
-        if rows > 0 {
-            self.groups.flush(out);
-        }
+        self.groups.flush(out);
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::arguments::Arguments;
 use super::batch::{Batch, Changes, split_weight};
 use super::exact_sum::ExactSum;
+use super::partial::merge_combined;
 use super::{Output, UNPREPARED};
 
 #[derive(Default, Serialize, Deserialize)]
@@ -57,10 +58,7 @@ impl Call {
     /// Adds the state of some rows that a [`PartialBolt`](super::PartialBolt) has combined.
     fn merge(&mut self, state: &Value) -> Result<(), AggregateError> {
         match (self, state.as_list()) {
-            (Self::Plain(accumulator), _) if accumulator.width() == 1 => {
-                accumulator.merge_written(std::slice::from_ref(state))
-            }
-            (Self::Plain(accumulator), Some(state)) => accumulator.merge_written(state),
+            (Self::Plain(accumulator), _) => merge_combined(accumulator, state),
             (Self::Floats(accumulator, sum), Some([Value::Int(count), terms @ ..])) => {
                 terms.iter().filter_map(Value::as_f64).for_each(|term| sum.add(term, 1));
                 accumulator.set_float_sum(sum.total(), *count);

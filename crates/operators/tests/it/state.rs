@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use squall::testing::{Mock, assert_same_rows};
+use squall::testing::{CapturedRow, Mock, assert_same_rows};
 use squall::{KeyGroup, StateStore, Value};
 use squall_sql::stage::{Accumulator, Operator};
 
-use crate::common::{Pipeline, event, fold, plan, result, rows, run, second};
+use crate::common::{Pipeline, event, fold, plan, rejected, result, rows, run, second};
 
 #[test]
 fn sketches_are_accurate_after_merging_tasks_and_panes() {
@@ -144,9 +144,10 @@ fn a_group_by_that_skips_unread_results_has_the_same_changes() {
             let input = input.row(event(keys[n as usize % 3], n, 0));
             if n % 100 == 0 { input.wait(Duration::from_secs(1)) } else { input }
         });
-        let sql = "SELECT k, sum(n) AS total FROM a GROUP BY k HAVING sum(n) % 100 <> 0";
+        let sql = "SELECT k, sum(n) AS total FROM a GROUP BY k \
+                   HAVING count(*) FILTER (WHERE n < 30) = 10 AND max(n) FILTER (WHERE n < 30) < 30 AND avg(n) > 0";
         let done = pipeline.query("q", sql).run(input, Mock::new());
-        (rows(&done, "q").len(), fold(done.rows("q", squall_operators::CHANGES).iter().map(|row| row.values())))
+        (rows(&done, "q").len(), fold(done.rows("q", squall_operators::CHANGES).iter().map(CapturedRow::values)))
     };
     let ((few, changes), (many, expected)) = (run(true), run(false));
     assert_eq!(
@@ -155,6 +156,22 @@ fn a_group_by_that_skips_unread_results_has_the_same_changes() {
     );
     assert_eq!(changes, expected);
     assert!(few < many / 2, "{few} of {many}");
+}
+
+#[test]
+fn a_combined_sum_rejects_only_the_row_at_which_it_overflows() {
+    let mut pipeline = Pipeline::new(1, 1);
+    (pipeline.options.changes, pipeline.options.skips_unread_results) = (true, true);
+    let terms = (0..1_000).chain([i64::MAX - 500_000, i64::MAX, 7, 8]);
+    let input = Mock::rows(terms.map(|n| event("x", n, 0)));
+    let done = pipeline.query("q", "SELECT k, sum(n), count(*) FROM a GROUP BY k").run(input, Mock::new());
+    let result = fold(done.rows("q", squall_operators::CHANGES).iter().map(CapturedRow::values));
+    assert_eq!(
+        (result, rejected(&done).len()),
+        (vec![vec!["x".into(), Value::Int(i64::MAX - 485), Value::Int(1_003)]], 1)
+    );
+    let received = done.metrics().component("q").expect("q").total.executed;
+    assert!(received < 900, "{received}");
 }
 
 /// Compares a query over one key with hundreds of open panes or sessions with `windows`, which returns the start and the
