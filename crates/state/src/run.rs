@@ -58,6 +58,12 @@ impl Run {
         self.segments.get(self.find(key)?).map_or(Ok(false), |segment| Ok(segment.index()?.may_contain(hash)))
     }
 
+    /// Returns a byte of the cache line that [`may_contain`](Self::may_contain) reads.
+    #[inline]
+    pub(crate) fn filter_line(&self, key: &[u8], hash: u64) -> Option<&u8> {
+        Some(self.segments.get(self.find(key).ok()?)?.index().ok()?.line(hash))
+    }
+
     /// Returns `false` if no key of the run consists of `partition` and a sort key.
     pub(crate) fn may_extend(&self, partition: &[u8], hash: u64) -> Result<bool> {
         if !self.groups.contains(&group_of(partition)) {

@@ -13,6 +13,9 @@ use crate::tree::{Batch, Tree};
 /// the lookup, so preloading at most doubles the time of a task's reads.
 const PRELOADS_PER_READ: isize = 16;
 
+/// A lookup that finds no decoded value outweighs this many that do. Warming thus begins when a quarter find none.
+const COLD_WEIGHT: isize = 3;
+
 /// The result of a lookup.
 pub(super) enum Lookup {
     Decoded(usize),
@@ -37,7 +40,7 @@ pub(crate) struct Records {
     next_preload: Option<u16>,
     /// The number of entries that may be preloaded now.
     preload_credit: isize,
-    /// The lookups since the last batch of rows that found no decoded value, less those that found one.
+    /// The lookups since the last batch of rows that found no decoded value, weighted, less the others.
     cold_lookups: isize,
     /// Whether [`expect`](Self::expect) collects keys, and the key group and the hash of each.
     pub is_warming: bool,
@@ -146,7 +149,7 @@ impl Records {
             Some(at) => shard.touch(at).map_or(Lookup::Encoded(at), Lookup::Decoded),
             None => Lookup::Missing,
         };
-        self.cold_lookups += if matches!(lookup, Lookup::Decoded(_)) { -1 } else { 1 };
+        self.cold_lookups += if matches!(lookup, Lookup::Decoded(_)) { -1 } else { COLD_WEIGHT };
         lookup
     }
 

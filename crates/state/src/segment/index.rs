@@ -92,6 +92,12 @@ impl Index {
         probes(self.filter.len(), hash).fold(0, |unset, (byte, bit)| unset | !self.filter[byte] & bit) == 0
     }
 
+    /// Returns the first byte of the filter's line for a hash.
+    #[inline]
+    pub fn line(&self, hash: u64) -> &u8 {
+        &self.filter[line_start(self.filter.len(), hash)]
+    }
+
     /// Appends the index, followed by its length.
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         let start = bytes.len();
@@ -119,10 +125,16 @@ impl Index {
     }
 }
 
-/// Returns the byte and the bit of each probe. The hash's upper half selects the line.
+/// Returns the position of the line that the upper half of a hash selects.
+#[inline]
+fn line_start(filter_bytes: usize, hash: u64) -> usize {
+    (((hash >> 32) * (filter_bytes / LINE_BYTES) as u64) >> 32) as usize * LINE_BYTES
+}
+
+/// Returns the byte and the bit of each probe.
 #[inline]
 fn probes(filter_bytes: usize, hash: u64) -> impl Iterator<Item = (usize, u8)> {
-    let line = (((hash >> 32) * (filter_bytes / LINE_BYTES) as u64) >> 32) as usize * LINE_BYTES;
+    let line = line_start(filter_bytes, hash);
     let bits = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (1..=PROBES)
         .map(move |probe| (bits >> (64 - 9 * probe)) as usize & 511)

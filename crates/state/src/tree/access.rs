@@ -24,7 +24,7 @@ impl Tree {
         if let Some(value) = self.buffers().find_map(|buffer| buffer.get(key)) {
             return value.map_or(Ok(()), found);
         }
-        let (hash, mut has_read_disk) = (filter_hash(key), false);
+        let (hash, mut has_read_disk) = (self.warm_filters(key), false);
         for run in &self.runs {
             if !run.may_contain(key, hash)? {
                 continue;
@@ -124,7 +124,7 @@ impl Tree {
                 return Ok(has_entries);
             }
         }
-        let hash = filter_hash(partition);
+        let hash = self.warm_filters(partition);
         for run in &self.runs {
             if run.may_extend(partition, hash)? {
                 return Ok(true);

@@ -1,6 +1,7 @@
 //! Starts reads ahead of their use while reads are slow, so that a task waits for many of them at once.
 
 use std::cell::Cell;
+use std::hint::black_box;
 use std::time::Duration;
 
 use super::Tree;
@@ -14,6 +15,8 @@ const SLOW_READ: Duration = Duration::from_micros(40);
 const SLOW_READS: u32 = 8;
 /// Prefetching makes reads look fast, so it continues for this many batches before they are timed again.
 const BATCHES: u32 = 64;
+/// The most filters that are loaded into the CPU's cache at once.
+const WARMED_RUNS: usize = 24;
 
 /// Decides when to prefetch. It would only slow down reads from the page cache.
 #[derive(Default)]
@@ -58,6 +61,19 @@ impl Tree {
         let (hash, is_value) = (filter_hash(key), Kind::Value.is_of(table_of(key)));
         let runs = self.runs.iter().filter(|run| run.may_contain(key, hash).unwrap_or(false));
         runs.take(if is_value { 1 } else { usize::MAX }).for_each(|run| _ = run.prefetch(key));
+    }
+
+    /// Returns a key's filter hash, and loads its line of each run's filter into the CPU's cache. A lookup would wait for
+    /// main memory once for each run, whereas the last loop here waits once for all.
+    pub(super) fn warm_filters(&self, key: &[u8]) -> u64 {
+        let hash = filter_hash(key);
+        if self.runs.len() > 2 && !self.waits.may_download {
+            let mut lines = [&0; WARMED_RUNS];
+            let found = self.runs.iter().filter_map(|run| run.filter_line(key, hash));
+            lines.iter_mut().zip(found).for_each(|(line, found)| *line = found);
+            black_box(black_box(lines).iter().fold(0, |bits, byte| bits ^ **byte));
+        }
+        hash
     }
 
     /// Starts to download the first block of a table in each key group.
