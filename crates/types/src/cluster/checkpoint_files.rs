@@ -20,9 +20,9 @@ pub const MAX_FILE_BYTES: usize = 2 << 20;
 pub const OUTPUT_COMMITTED: &str = ", but all earlier output is committed";
 /// The topology setting with the newest checkpoint format that its program reads. Release 0.2.0 does not set it.
 pub const FORMAT_SETTING: &str = "squall.checkpoint_format";
-/// The format number of a checkpoint that contains sorted runs of the state store. Format 2 encodes keys differently,
-/// and no release writes it.
-pub const FORMAT_WITH_RUNS: u16 = 3;
+/// The format of a checkpoint that has runs of the state store. Formats 2 and 3 encode keys or joins differently, and
+/// no release writes them.
+pub const FORMAT_WITH_RUNS: u16 = 4;
 /// The prefix of the key type's description, for every table that is kept in the state store.
 pub const STORED_FORM: &str = "stored ";
 
