@@ -64,7 +64,7 @@ fn tagged(encoding: Encoding, value: &impl Serialize) -> Result<Vec<u8>, Error> 
     Ok(bytes.0)
 }
 
-/// A buffer that leaves room after a long write, so that the few bytes which follow it do not move everything.
+/// A buffer that reserves spare capacity after a long write, so that appending a few more bytes does not reallocate it.
 struct Roomy(Vec<u8>);
 
 impl Write for Roomy {
@@ -85,7 +85,8 @@ impl Write for Roomy {
     }
 }
 
-/// Like [`encode_described`], for a type that is known to read MessagePack back. This saves decoding a copy.
+/// Like [`encode_described`], but does not decode a copy as a check. Use it for types that are known to round-trip
+/// through MessagePack.
 ///
 /// # Errors
 /// Fails if the value cannot be written.

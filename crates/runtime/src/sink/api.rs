@@ -68,13 +68,14 @@ pub trait Sink: Send + 'static {
     /// Returns `true` if a transactional sink holds its staged rows in memory, and implements
     /// [`commit_parts`](Self::commit_parts).
     ///
-    /// If a barrier is delayed by three times the batch limit in bytes, the runtime then calls `stage` for those rows
-    /// and for each further batch, and moves the results to the checkpoint store.
+    /// If rows of three times the batch limit in bytes arrive while a barrier is delayed, the runtime calls `stage` for
+    /// those rows and for each further batch, and moves the results to the checkpoint store.
     fn stages_in_parts(&self) -> bool {
         false
     }
 
-    /// Returns `true` if MessagePack can restore every staged value. Otherwise each is decoded once, to test that.
+    /// Returns `true` if every staged value is known to round-trip through MessagePack. Otherwise the runtime decodes
+    /// each value once, as a check.
     #[doc(hidden)]
     fn has_plain_staged_output() -> bool {
         false

@@ -12,9 +12,9 @@ use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
 
-/// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier. That is
-/// more than a task's queues hold, so a barrier that is only behind other rows does not split it. Each further part is
-/// one batch, because encoding and committing a part takes several times its size.
+/// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier itself.
+/// A task's queues hold fewer, so a barrier that only waits behind queued rows causes no split. Each further part is
+/// one batch, because encoding and committing a part needs several times its size in memory.
 const BATCHES_BEFORE_PARTS: usize = 3;
 
 /// The output of one checkpoint.

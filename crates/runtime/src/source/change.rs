@@ -31,8 +31,8 @@ pub enum Change {
     Move,
     /// Deletes all rows. The columns are ignored.
     Truncate,
-    /// An upsert of a key that has no row, which is faster to store in bulk. The source must be certain of that, as in
-    /// a snapshot of unique keys that follows a truncation.
+    /// An upsert of a key that is known to have no row, which can be stored faster. The source must be certain of that,
+    /// as in a snapshot of unique keys that follows a truncation.
     Insert,
 }
 

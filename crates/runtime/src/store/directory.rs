@@ -151,8 +151,8 @@ impl DirectoryStore {
         Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_MISMATCH))
     }
 
-    /// Returns `true` if the directory was created for a run with checkpoints. A directory without saved progress
-    /// adopts `if_new`. One that a release without this record has written returns `false`.
+    /// Returns `true` if the directory was created for a run with checkpoints. If it has no saved progress yet, records
+    /// and returns `if_new`. Returns `false` for a directory from a release that did not record this.
     ///
     /// # Errors
     /// Fails if the directory cannot be read or written.

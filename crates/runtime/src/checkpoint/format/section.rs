@@ -139,7 +139,8 @@ impl Part {
 }
 
 /// Returns an LZ4 block. Large data is compressed only if a sample of it shrinks by a third, because compressing random
-/// keys costs much CPU time and saves little space. A local disk takes bytes faster, so there it must shrink by two thirds.
+/// keys costs much CPU time and saves little space. For a local store, which writes faster, the sample must shrink by
+/// two thirds.
 fn compress(data: &[u8], is_local: bool) -> Vec<u8> {
     let thirds = if is_local { 1 } else { 2 };
     let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
