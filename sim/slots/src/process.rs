@@ -42,13 +42,13 @@ pub struct ProcessStatus {
     pub identity: Option<Identity>,
     /// The process's latest heartbeat.
     pub beat: Option<internal::Beat>,
-    /// The topology version and assignment that it runs.
+    /// The topology version and assignment that the process runs.
     pub version: Option<(TopologyVersion, AssignmentVersion)>,
     pub executors: BTreeSet<ExecutorId>,
     pub activity: Option<SlotActivity>,
     /// The coordinator's statistics, if the topology has checkpoints.
     pub checkpoints: Option<v1::CheckpointStats>,
-    /// The rows that it has counted as lost before sending them.
+    /// The number of rows that the process has counted as lost before sending them.
     pub rows_lost: u64,
     /// Whether the process has exited by itself.
     pub ended: bool,
@@ -81,7 +81,7 @@ pub struct Process {
     pub number: Number,
     pub incarnation: SlotIncarnation,
     pub address: String,
-    /// Whether it is hung: still running, but cut off from everything.
+    /// Whether the process is hung: still running, but cut off from everything.
     pub hung: bool,
     oracle: Oracle,
     lines: Lines,

@@ -25,7 +25,8 @@ pub struct DaemonCertificate(Arc<Inner>);
 struct Inner {
     files: TlsFiles,
     identity: Identity,
-    /// The advertised host, if the first certificate covered it. A reloaded certificate must then cover it too.
+    /// The advertised host, if the certificate loaded at startup covered it. A reloaded certificate must then cover it
+    /// too.
     host: Option<String>,
     warn_before: Duration,
     server: Server,

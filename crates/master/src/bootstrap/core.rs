@@ -38,7 +38,7 @@ pub(crate) struct Identity {
     pub member_there: Option<MasterName>,
     /// The master's configured list of masters.
     pub listed: Vec<String>,
-    /// The highest feature level that it supports.
+    /// The highest feature level that the master supports.
     pub level: FeatureLevel,
 }
 

@@ -43,9 +43,9 @@ pub enum OfflineError {
     /// A listed master belongs to another cluster.
     #[error("the master at {at} belongs to cluster {theirs}, not {ours}")]
     OtherCluster {
-        /// That master's address.
+        /// The listed master's address.
         at: String,
-        /// That master's cluster.
+        /// The listed master's cluster.
         theirs: ClusterId,
         /// The expected cluster.
         ours: ClusterId,

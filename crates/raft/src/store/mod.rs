@@ -74,7 +74,7 @@ pub struct ConfState {
 pub struct Snapshot {
     /// The index of the last entry included.
     pub index: u64,
-    /// That entry's term.
+    /// The term of the last entry included.
     pub term: u64,
     /// The configuration at that index.
     pub conf: ConfState,

@@ -287,7 +287,8 @@ impl BoltContext<'_> {
         }
     }
 
-    /// Returns the domain in which timers are declared. `method` is the one that declares them.
+    /// Returns the time domain in which the timers called `name` are declared. If they are not declared, the error
+    /// tells the user to call `method`.
     fn timer_domain(&self, name: &str, method: &str) -> Result<TimeDomain, ContextError> {
         let is_declared = |domain: &TimeDomain| self.info.keeps.contains_key(&*state::timer_table(name, *domain));
         [TimeDomain::Event, TimeDomain::Processing].into_iter().find(is_declared).ok_or_else(|| {

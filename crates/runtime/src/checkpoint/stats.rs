@@ -32,7 +32,7 @@ pub struct CheckpointStats {
     pub generation: u64,
     /// The number of the latest committed checkpoint, or 0.
     pub checkpoint: u64,
-    /// The time at which it committed.
+    /// The time at which the checkpoint committed.
     pub committed_at: Option<Instant>,
     /// The checkpoint's size in bytes.
     pub bytes: u64,

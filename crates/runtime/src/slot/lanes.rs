@@ -39,7 +39,7 @@ impl Inlet {
 pub struct LocalLane {
     /// The lane's number, which is never reused.
     pub number: LaneNumber,
-    /// The tasks that it runs.
+    /// The tasks that the lane runs.
     pub plan: Lane,
     /// The lane's inbox.
     pub inlet: Inlet,

@@ -65,7 +65,8 @@ pub struct RemoteLane {
     pub number: LaneNumber,
     /// The index of the receiving component.
     pub component: u16,
-    /// That component's tasks in the lane, in ascending order. A [`Route`](squall_types::Route) selects one by index.
+    /// The receiving component's tasks in the lane, in ascending order. A [`Route`](squall_types::Route) selects one by
+    /// index.
     pub tasks: Vec<TaskId>,
     /// The assignment version of the migration that created the lane, or zero. The lane receives nothing until that
     /// migration switches.

@@ -45,7 +45,7 @@ pub enum Step {
 /// A slot, as seen by the other slots of its topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// The executors that it runs.
+    /// The executors that the slot runs.
     pub executors: BTreeSet<ExecutorId>,
     /// The zone of the slot's worker, or empty if it has none.
     pub zone: String,

@@ -188,11 +188,11 @@ pub enum Problem {
 /// A user-chosen name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name {
-    /// The kind of thing that it names.
+    /// The kind of thing that is named.
     pub what: Named,
     /// The name.
     pub name: Arc<str>,
-    /// The component that it belongs to, unless it is the topology's name.
+    /// The component that the name belongs to, or `None` for the topology's name.
     pub component: Option<ComponentId>,
 }
 

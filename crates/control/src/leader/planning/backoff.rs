@@ -55,7 +55,7 @@ impl MigrationBackoff {
         self.0.values().filter(|backoff| backoff.has_waiter).map(|backoff| backoff.until).min()
     }
 
-    /// Returns `true`, once, if a waiting migration may start.
+    /// Returns `true` if a waiting migration's pause has ended. Such a migration no longer counts as waiting.
     pub fn take_due(&mut self, now: Duration) -> bool {
         let mut is_due = false;
         for backoff in self.0.values_mut().filter(|backoff| backoff.until <= now) {

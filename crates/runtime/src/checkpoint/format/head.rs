@@ -17,7 +17,7 @@ pub struct Checkpoint {
     pub id: CheckpointId,
     /// The topology version that wrote it. 0 in a local run, and for an imported savepoint.
     pub topology_version: u64,
-    /// The time at which it began, in Unix milliseconds.
+    /// The time at which the checkpoint began, in Unix milliseconds.
     pub taken_at_ms: u64,
     /// The time from its start until all tasks had saved their state.
     pub duration_ms: u64,

@@ -28,7 +28,7 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_mi
 /// The sending ends of the sessions, in the order of the placement's slots.
 pub(super) struct Senders(Vec<mpsc::Sender<Bytes>>);
 
-/// The receiving ends of the sessions, in the same order.
+/// The receiving ends of the sessions, in the order of the placement's slots.
 pub(super) struct Receivers(Vec<(SlotId, BoxStream<'static, Bytes>)>);
 
 /// Opens a session with each slot of a placement, and retries until all have accepted.

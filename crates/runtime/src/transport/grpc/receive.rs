@@ -28,8 +28,8 @@ pub(super) struct Receiver {
     pub(super) _open: Open,
 }
 
-/// The row cost that was last reported to the sender. A new cost is reported once it is half as high again, or a third
-/// lower.
+/// The row cost that was last reported to the sender. The cost is reported again when it rises by more than 50% or
+/// falls by more than a third.
 #[derive(Default)]
 pub(super) struct ReportedCost(u32);
 
