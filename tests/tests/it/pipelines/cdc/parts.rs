@@ -32,10 +32,10 @@ parallelism = 1
 pub fn a_snapshot_reaches_kafka_once_in_parts(server: &Postgres, kafka: &Kafka) {
     kafka.create_topic("parts", 1);
     let database = Database::create(server, "kafka_parts");
-    // The rows take 32 MB, and the sink holds 24 MiB.
+    // The rows take 36 MB, so they spill on their way to the sink, and arrive in pieces. The sink holds 24 MiB.
     database.psql(
         "CREATE TABLE t (id int PRIMARY KEY, text text);
-         INSERT INTO t SELECT id, repeat('x', 40000) FROM generate_series(1, 800) id",
+         INSERT INTO t SELECT id, repeat('x', 45000) FROM generate_series(1, 800) id",
     );
     let mut run = Run::new(&FILE.replace("BROKERS", &kafka.brokers()), &[("SQUALL_SECRET_DB", &database.url)]);
     let wait_for_messages = |run: &Run, count: usize| {
@@ -63,7 +63,7 @@ pub fn a_snapshot_reaches_kafka_once_in_parts(server: &Postgres, kafka: &Kafka) 
     wait_for("the slot to be free", || server.try_psql_at(&database.url, drop_slot));
 }
 
-/// The whole files hold fewer rows, because their small `roll_size` makes their parts small too.
+/// The small `roll_size` of the whole files makes their parts small too: each task of `short` fills one.
 const FILES: &str = r#"
 name = "parts"
 
@@ -74,8 +74,9 @@ table = "t"
 fields = { id = "int", at = "timestamp", text = "text" }
 key = ["id"]
 
-[bolt.few]
-sql = "SELECT * FROM t WHERE id % 50 = 1"
+[bolt.short]
+sql = "SELECT id, at, left(text, 1000) AS text FROM t"
+parallelism = 2
 
 [sink.single]
 type = "file"
@@ -93,7 +94,7 @@ parallelism = 1
 
 [sink.whole]
 type = "file"
-input = "few"
+input = "short"
 path = "whole/"
 format = "debezium-json"
 partition = { field = "at", by = "day" }
@@ -117,10 +118,10 @@ fn read_ids(folder: &Path) -> (Vec<i64>, usize) {
 
 pub fn a_snapshot_reaches_files_once_in_parts(server: &Postgres) {
     let database = Database::create(server, "file_parts");
-    // The rows take 28 MB, and a sink holds 24 MiB.
+    // The rows take 35 MB, so they spill on their way to a sink, and arrive in pieces. A sink holds 24 MiB.
     database.psql(
         "CREATE TABLE t (id int PRIMARY KEY, at timestamp DEFAULT '2026-01-31', text text);
-         INSERT INTO t (id, text) SELECT id, repeat('x', 40000) FROM generate_series(1, 700) id",
+         INSERT INTO t (id, text) SELECT id, repeat('x', 50000) FROM generate_series(1, 700) id",
     );
     let mut run = Run::new(FILES, &[("SQUALL_SECRET_DB", &database.url)]);
     fs::create_dir(run.path("single")).unwrap();
@@ -131,12 +132,12 @@ pub fn a_snapshot_reaches_files_once_in_parts(server: &Postgres) {
     run.kill();
     database.psql("INSERT INTO t (id, text) VALUES (701, '')");
     run.start();
-    for (folder, step) in [("whole/date=2026-01-31", 50), ("rolled", 1), ("single", 1)] {
+    for (folder, min_files) in [("whole/date=2026-01-31", 3), ("rolled", 2), ("single", 1)] {
         let (ids, files) = wait_for(folder, || match read_ids(&run.path(folder)) {
             (ids, files) if ids.last() == Some(&701) => Ok((ids, files)),
             _ => Err(run.log()),
         });
-        assert!(ids.iter().copied().eq((1..=701).step_by(step)), "{folder}: {ids:?}\n{}", run.log());
-        assert!(step == 1 || files > 2, "the snapshot was one part");
+        assert!(ids.iter().copied().eq(1..=701), "{folder}: {ids:?}\n{}", run.log());
+        assert!(files >= min_files, "{folder} has {files} files");
     }
 }

@@ -294,10 +294,10 @@ pub fn a_crash_during_the_snapshot_commits_none_of_it(server: &Postgres) {
 
 pub fn a_snapshot_that_is_staged_in_parts_is_one_transaction(server: &Postgres) {
     let (database, mut run) = copying(server, "parts");
-    // The rows take 32 MB, and the sink holds 24 MiB. The target refuses one row of each part.
+    // The rows take 36 MB, so they spill on their way to the sink, and arrive in pieces. The target refuses two.
     database.psql(
         "ALTER TABLE t ADD text text; ALTER TABLE copy ADD text text CHECK (id NOT IN (4, 803));
-         INSERT INTO t SELECT id, id, repeat('x', 40000) FROM generate_series(4, 803) id",
+         INSERT INTO t SELECT id, id, repeat('x', 45000) FROM generate_series(4, 803) id",
     );
     run.edit("n = \"int\"", "n = \"int\", text = \"text\"");
     let rejected = "[bolt.ids]\nsql = 'SELECT left(record, 9) AS start FROM copy.rejected'\n\
