@@ -84,9 +84,11 @@ impl Queue {
         self.unsaved.keys().map(group_of)
     }
 
-    /// Forgets everything, because the tree has changed.
+    /// Forgets the timers that were read from the tree, because it has changed. The unsaved ones stay: a conversion of
+    /// older state sets them before the runs are restored.
     pub fn reset(&mut self) {
-        *self = Self::new(self.table, self.domain, self.seed);
+        let unsaved = std::mem::replace(&mut self.unsaved, Unsaved::new(self.seed));
+        *self = Self { unsaved, ..Self::new(self.table, self.domain, self.seed) };
     }
 
     /// Forgets one group, because its entries in the tree change. All timers must have been [saved](Self::save).
@@ -174,6 +176,9 @@ impl Queue {
 
     /// Writes all timers to the tree.
     pub fn save(&mut self, tree: &mut Tree) -> Result {
+        if self.unsaved.first_time().is_some() {
+            self.load(tree)?;
+        }
         while let Some((at, key)) = self.unsaved.first() {
             self.key.clear();
             self.key.extend_from_slice(key);
