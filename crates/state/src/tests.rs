@@ -244,6 +244,12 @@ fn a_checkpoint_copies_only_changes_and_memory_stays_within_the_budget() {
     let stats = task.state.stored.stats();
     assert!(stats.keys == 20_000 && stats.memory_bytes < 3 << 19 && stats.disk_bytes > 4 << 20, "{stats:?}");
     assert_eq!(task.save().1, 0);
+    // Checkpoints would have uploaded the merged runs by now. A task with many runs installs them even if they have not.
+    while let merged = task.state.stored.seal().unwrap().merged
+        && !merged.is_empty()
+    {
+        merged.iter().for_each(|segment| segment.set_saved(Arc::new(Vec::<u8>::new())));
+    }
     (0..200).for_each(|key| task.insert(key * 100, "w".repeat(200)));
     assert!(task.save().1 < full / 33);
     assert_eq!(task.state.stored.stats().keys, 20_000);

@@ -26,7 +26,7 @@ pub(super) fn runs_to_merge(sizes: &[Size], has_oldest: bool, written: usize) ->
     let (mut sum, mut largest, mut count) = (0, 0, 0);
     for (number, (bytes, _)) in sizes.iter().enumerate() {
         (sum, largest) = (sum + bytes, largest.max(*bytes));
-        if number + 1 >= FAN_IN && sum >= largest * FAN_IN / 2 && sum <= most {
+        if number + 1 >= FAN_IN && sum >= largest * FAN_IN * 3 / 4 && sum <= most {
             count = number + 1;
         }
     }
@@ -68,9 +68,10 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_new_keys_are_rewritten_about_twice_and_leave_few_runs() {
-        for (written, runs) in [0, 1].map(simulate) {
-            assert!(written < 3_200 && runs <= MANY_RUNS, "{written} {runs}");
+    fn changes_and_new_keys_are_written_a_few_times_and_leave_few_runs() {
+        for (keys, most) in [(0, 3_000), (1, 4_000)] {
+            let (written, runs) = simulate(keys);
+            assert!(written < most && runs <= MANY_RUNS, "{keys}: {written} {runs}");
         }
     }
 
