@@ -48,9 +48,9 @@ impl Cmd {
         if std::env::var_os(NO_VENDOR).is_some() { self.env(NO_VENDOR, "0") } else { self }
     }
 
-    /// Runs the command at a lower priority. At the lowest, the checks would outlast the tests by minutes.
+    /// Runs the command at a lower priority. At the lowest, even the single-threaded checks would outlast the tests.
     pub fn niced(self) -> Self {
-        let args = ["-n".into(), "4".into(), self.program].into_iter().chain(self.args).collect();
+        let args = ["-n".into(), "7".into(), self.program].into_iter().chain(self.args).collect();
         Self { program: "nice".into(), shown: "nice".to_owned(), args, ..self }
     }
 

@@ -28,15 +28,16 @@ pub enum Step {
     Tests,
 }
 
+/// `Lint` is the last check because it keeps every core busy, also when it outlasts the tests.
 const STEPS: [Step; 9] = [
     Step::Format,
     Step::Structure,
-    Step::Lint,
     Step::DemoBuild,
     Step::Ui,
     Step::Python,
     Step::Docs,
     Step::Deploy,
+    Step::Lint,
     Step::Tests,
 ];
 
@@ -62,7 +63,7 @@ impl Step {
             Self::Lint => with_clippy(&["check", "--all-targets", "--keep-going"]).run(),
             Self::DemoBuild => Cmd::cargo(&["clippy", "--locked", "--package=squall-cli", "--no-default-features"])
                 .args(["--features=mimalloc", "--", "-D", "warnings"])
-                // The lint step has applied Clippy's lints, which would make this step half as long again.
+                // The lint step applies Clippy's lints, which would make this step half as long again.
                 .args(["all", "nursery", "pedantic", "restriction"].map(|group| format!("--allow=clippy::{group}")))
                 .run(),
             Self::Ui => ui::check(),
@@ -90,7 +91,7 @@ impl Step {
 
 /// Returns a cargo command that checks the workspace's crates with Clippy instead of rustc, as `cargo clippy` does.
 ///
-/// `cargo doc` also checks every library. With the same wrapper and features, it reuses the lint step's results.
+/// `cargo doc` also checks every library. With the same wrapper and features, it shares that work with the lint step.
 fn with_clippy(args: &[&str]) -> Cmd {
     let cargo = Cmd::cargo(args).args(["--workspace", "--all-features", "--locked"]);
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver").env("CLIPPY_ARGS", "-Dwarnings")
