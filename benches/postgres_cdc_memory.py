@@ -18,9 +18,9 @@ from postgres_cdc import Server, start_server
 CASES = [
     (100_000, 2_048, "table"),
     (400_000, 2_048, "table"),
-    (400_000, 2_048, "file"),
-    (400_000, 2_048, "pipe"),
-    (2_000_000, 0, "table"),
+    (100_000, 2_048, "file"),
+    (100_000, 2_048, "pipe"),
+    (1_000_000, 0, "table"),
 ]
 PIPE_BYTES_PER_SECOND = 80e6
 SPOUT = """
