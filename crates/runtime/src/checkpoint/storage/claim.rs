@@ -242,8 +242,8 @@ impl Claim {
         }
     }
 
-    /// Returns the number of the newest checkpoint that wrote a run file which is still needed, but which a clean-up
-    /// found missing from the store. Returns 0 if there is none.
+    /// Returns the highest checkpoint number among the missing run files, or 0 if no file is missing. Clean-up reports a
+    /// file as missing if it is still needed but is not in the store.
     pub fn newest_lost(&self) -> u64 {
         self.shared.newest_lost()
     }
