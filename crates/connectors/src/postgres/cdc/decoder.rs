@@ -227,10 +227,12 @@ impl Decoder {
                 self.relations.insert(relation.table, self.readers(&relation));
                 self.described = Some(relation);
             }
-            (Message::Begin(commit), _) if commit.lsn < self.lsn => return Err(replaced_log()),
-            (Message::Begin(commit), None) => self.transaction = Some(Transaction { commit, decoded: 0, received: 0 }),
-            (Message::Begin(commit), Some(interrupted)) if interrupted.commit == commit => interrupted.received = 0,
-            (Message::Begin(_), Some(_)) => return Err(replaced_log()),
+            (Message::Begin(commit, _), _) if commit.lsn < self.lsn => return Err(replaced_log()),
+            (Message::Begin(commit, _), None) => {
+                self.transaction = Some(Transaction { commit, decoded: 0, received: 0 });
+            }
+            (Message::Begin(commit, _), Some(interrupted)) if interrupted.commit == commit => interrupted.received = 0,
+            (Message::Begin(..), Some(_)) => return Err(replaced_log()),
             (_, None) => return Err(Error::malformed().into()),
             (Message::Commit(lsn), Some(transaction)) => {
                 (self.lsn, self.last) = (lsn, transaction.commit);
@@ -249,7 +251,7 @@ impl Decoder {
     #[cold]
     fn skip_repeated(&mut self, repeat: Repeat, message: &Message<'_>) -> Result<(), Fault> {
         self.repeat = match (repeat, message) {
-            (Repeat::Awaited, Message::Begin(commit)) if *commit == self.last => Some(Repeat::Begun),
+            (Repeat::Awaited, Message::Begin(commit, _)) if *commit == self.last => Some(Repeat::Begun),
             (Repeat::Awaited, Message::Keepalive(lsn)) if *lsn <= self.last.lsn => Some(Repeat::Awaited),
             (Repeat::Awaited, _) => return Err(replaced_log()),
             (Repeat::Begun, Message::Commit(_)) => None,
@@ -385,13 +387,14 @@ mod tests {
     }
 
     fn begin(lsn: u64, time: u64) -> Message<'static> {
-        Message::Begin(CommitId { lsn, time: Some(time) })
+        Message::Begin(CommitId { lsn, time: Some(time) }, 7)
     }
 
     fn connect(decoder: &mut Decoder, type_id: u32) {
         let column = Column {
             name: "n".into(),
             number: 1,
+            version: 1,
             column_type: ColumnType::new(23, -1),
             type_name: "integer".into(),
             field_type: DataType::Int,
@@ -399,10 +402,12 @@ mod tests {
             is_required: false,
         };
         let (name, columns, keys) = ("t".into(), Vec::new(), Vec::new());
-        let table = Table { id: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys, partitions: None };
+        let table =
+            Table { id: 1, file: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys, partitions: None };
         decoder.connect(vec![Published {
             table,
             columns: vec![column],
+            key: 0,
             membership: String::new(),
             labels: Vec::new(),
         }]);

@@ -70,7 +70,7 @@ async fn read(url: &Secret, table: &str) -> Result<DescribedTable, Fault> {
 }
 
 fn describe(table: &Table) -> DescribedTable {
-    let key = table.keys.first().map_or(&[][..], Vec::as_slice);
+    let key = table.keys.first().map_or(&[][..], |key| &key.columns);
     let (mut fields, mut notes) = (Vec::<DescribedField>::new(), Vec::new());
     for column in &table.columns {
         if column.is_generated {

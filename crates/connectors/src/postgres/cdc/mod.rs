@@ -16,6 +16,7 @@ mod slot;
 mod source;
 mod table;
 mod text;
+mod watcher;
 mod wire;
 
 use std::sync::Arc;

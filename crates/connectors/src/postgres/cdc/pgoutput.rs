@@ -29,8 +29,8 @@ pub(super) struct Relation {
 pub(super) enum Message<'a> {
     /// The server has sent all transactions that committed before this position.
     Keepalive(u64),
-    /// A transaction begins.
-    Begin(CommitId),
+    /// A transaction begins. The number is its transaction ID.
+    Begin(CommitId, u32),
     /// The transaction ends. The position is the end of its commit record.
     Commit(u64),
     Relation(Relation),
@@ -57,7 +57,7 @@ impl<'a> Message<'a> {
             _ => return Err(Error::malformed()),
         }
         Ok(match body.u8()? {
-            b'B' => Self::Begin(CommitId { lsn: body.u64()?, time: Some(body.u64()?) }),
+            b'B' => Self::Begin(CommitId { lsn: body.u64()?, time: Some(body.u64()?) }, body.u32()?),
             b'C' => Self::Commit(body.bytes(9).and_then(|_| body.u64())?),
             b'R' => Self::Relation(relation(&mut body)?),
             b'I' | b'U' | b'D' => {

@@ -34,6 +34,12 @@ pub(super) struct Loaded {
     partitions: u64,
     /// The last of the [digests](label_digests) of the enums' values.
     labels: u64,
+    /// The ID of the key.
+    key: u32,
+    /// The table's file, and a hash of the versions of the fields' columns. If both have changed, `ALTER COLUMN` may
+    /// have computed new values of the same type, which the log does not show.
+    file: u32,
+    versions: u64,
 }
 
 /// Returns a hash of each prefix of `labels`, starting with the empty one.
@@ -53,9 +59,16 @@ impl Loaded {
             let (columns, membership) = (Vec::from_iter(columns).join(","), it.membership.clone());
             let partitions = it.table.partitions.as_ref().map_or(0, Partitions::digest);
             let labels = label_digests(&it.labels)[it.labels.len()];
-            Self { spout: spout.fingerprint(), table: it.table.id, membership, columns, partitions, labels }
+            let versions = it.columns.iter().fold(0, |hash, it| xxh3_64_with_seed(&it.version.to_le_bytes(), hash));
+            let (spout, table, key, file) = (spout.fingerprint(), it.table.id, it.key, it.table.file);
+            Self { spout, table, membership, columns, partitions, labels, key, file, versions }
         };
         spouts.iter().zip(tables).map(loaded).collect()
+    }
+
+    /// Returns `true` if the tables differ at most in their file, as after `TRUNCATE` or `VACUUM FULL`.
+    pub fn is_like(&self, other: &Self) -> bool {
+        *self == Self { file: self.file, ..other.clone() }
     }
 }
 
@@ -137,7 +150,8 @@ impl Position {
             if let Some(field) = then.columns.split(',').zip(now.columns.split(',')).position(|(a, b)| a != b) {
                 return Err(retyped_column(&published.table.name, &published.columns[field].name));
             }
-            is_covered &= then.membership == now.membership;
+            is_covered &= then.membership == now.membership && then.key == now.key;
+            is_covered &= then.file == now.file || then.versions == now.versions;
             is_covered &= label_digests(&published.labels).contains(&then.labels);
             is_covered &= published.table.partitions.as_ref().is_none_or(|it| it.continues(then.partitions));
         }
@@ -157,7 +171,8 @@ mod tests {
     fn the_stored_form_of_a_position_is_stable() {
         let stored = concat!(
             r#"{"system":"7","slot":"s","lsn":5,"last":{"lsn":3,"time":4},"#,
-            r#""tables":[{"spout":"f","table":1,"membership":"m","columns":"c","partitions":9,"labels":8}]}"#
+            r#""tables":[{"spout":"f","table":1,"membership":"m","columns":"c","partitions":9,"labels":8,"#,
+            r#""key":2,"file":6,"versions":7}]}"#
         );
         assert_eq!(serde_json::to_string(&serde_json::from_str::<Position>(stored).unwrap()).unwrap(), stored);
         assert_eq!(format_lsn(parse_lsn("16/B374D848").unwrap()), "16/B374D848");

@@ -15,6 +15,8 @@ pub(super) struct Published {
     pub table: Table,
     /// The column of each field.
     pub columns: Vec<Column>,
+    /// The ID of the spout's key, or 0 if it has none. If it changes, rows may have had equal keys for a while.
+    pub key: u32,
     /// Changes if the table leaves the publication or the publication is altered, which can hide changes for a while.
     /// It is empty if the table is not published.
     pub membership: String,
@@ -53,7 +55,8 @@ pub(super) async fn read(client: &mut Client, plan: &Plan, publication: &str) ->
             check_ancestors(client, &table, publication).await?;
         }
         let labels = read_labels(client, &columns).await?;
-        tables.push(Published { table, columns, membership, labels });
+        let key = table.key_of(spout).map_or(0, |key| key.id);
+        tables.push(Published { table, columns, key, membership, labels });
     }
     Ok(tables)
 }

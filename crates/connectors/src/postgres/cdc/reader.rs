@@ -11,7 +11,7 @@ use std::time::Duration;
 use squall::metrics::Text;
 use squall::{HealthReporter, Logger, RecordBatch, SpoutWaker};
 use squall_types::Backoff;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
 use super::decoder::Decoder;
@@ -21,8 +21,9 @@ use super::pgoutput::Message;
 use super::plan::Plan;
 use super::position::{Loaded, Position, Server, format_lsn, parse_lsn};
 use super::publication::{self, Published};
-use super::slot::{self, Gauges, Watcher};
+use super::slot;
 use super::table::Table;
+use super::watcher::{Checked, Gauges, Watcher};
 use super::wire::{Client, Error, NO_PRIVILEGE, literal, number};
 use crate::backoff::jittered;
 use crate::io_thread::Stop;
@@ -162,6 +163,7 @@ impl Reader {
         let setup = Box::pin(self.set_up(client)).await?;
         let tables = Loaded::of(&plan.spouts, &setup.tables);
         let watcher = Watcher {
+            client: Mutex::new(connect(&plan.url, plan.password.as_ref(), Mode::Plain).await?),
             plan: &plan,
             slot: &setup.slot,
             publication: &setup.publication,
@@ -177,7 +179,7 @@ impl Reader {
             }
             let (system, slot) = (setup.system.clone(), setup.slot.clone());
             self.position = Position { system, slot, tables: tables.clone(), ..Position::default() };
-            self.stream(client, &setup).await
+            self.stream(client, &setup, &watcher).await
         };
         tokio::select! {
             fault = Box::pin(watcher.run()) => Err(fault),
@@ -254,7 +256,10 @@ impl Reader {
         for (index, Published { table, columns, .. }) in tables.iter().enumerate() {
             client.start_copy(&table.copy_statement(columns), b'H').await?;
             self.link.health.clear();
-            self.link.logger.info(&format!("loading about {} rows of {}", table.estimated_rows, table.name));
+            self.link.logger.info(&match table.estimated_rows {
+                0 => format!("loading the rows of {}", table.name),
+                rows => format!("loading about {rows} rows of {}", table.name),
+            });
             loop {
                 match client.buffered()? {
                     Some((b'd', line)) => {
@@ -278,7 +283,7 @@ impl Reader {
         Ok(())
     }
 
-    async fn stream(&mut self, client: &mut Client, setup: &Setup) -> Result<Infallible, Fault> {
+    async fn stream(&mut self, client: &mut Client, setup: &Setup, watcher: &Watcher<'_>) -> Result<Infallible, Fault> {
         // The next connection's checks decide whether an error from the server needs an operator.
         let lost = |error: Error| Fault::outage(error.message);
         let (start, decoded) = (self.decoder.begin_stream(setup.confirmed), self.decoder.lsn());
@@ -292,6 +297,7 @@ impl Reader {
         (self.streams_from, self.is_verified) = (Some(setup.confirmed), false);
         let (mut ticks, mut received_at) = (interval(STATUS_EVERY), Instant::now());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut checked, mut transaction) = (Checked::default(), (0, 0));
         loop {
             while let Some((tag, body)) = client.buffered().map_err(lost)? {
                 let message = match tag {
@@ -301,7 +307,23 @@ impl Reader {
                 };
                 // Until the stream has reached the decoder, the cause of the last failure may come again.
                 let has_passed = matches!(message, Message::Keepalive(lsn) | Message::Commit(lsn) if lsn >= decoded);
+                if let Message::Begin(commit, id) = message {
+                    transaction = (id, commit.lsn);
+                }
+                let describes_table = matches!(message, Message::Relation(_));
                 self.decoder.apply(message)?;
+                // A description does not show a dropped key or a replaced column, after which rows would be wrong.
+                if describes_table && !checked.has_seen(transaction.0, transaction.1) {
+                    let mut check = Box::pin(watcher.check_after(transaction.0, transaction.1));
+                    checked = loop {
+                        tokio::select! {
+                            biased;
+                            _ = ticks.tick() => self.send_status(client).await.map_err(lost)?,
+                            checked = &mut check => break checked?,
+                        }
+                    };
+                    received_at = Instant::now();
+                }
                 if has_passed && !std::mem::replace(&mut self.is_verified, true) {
                     self.link.health.clear();
                     self.backoff.reset();

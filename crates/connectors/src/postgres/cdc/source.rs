@@ -9,7 +9,7 @@ use tokio::sync::mpsc::{self, error::TryRecvError};
 use super::plan::Plan;
 use super::position::Position;
 use super::reader::{Chunk, Link, Reader};
-use super::slot::Gauges;
+use super::watcher::Gauges;
 use crate::connector::{EPHEMERAL_SETTING, LEFT_BEHIND};
 use crate::io_thread::IoThread;
 

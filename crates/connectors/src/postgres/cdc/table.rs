@@ -29,6 +29,8 @@ pub(super) struct Column {
     pub name: String,
     /// A column that is dropped and added again has another number.
     pub number: i16,
+    /// The transaction that last altered the column.
+    pub version: u32,
     pub column_type: ColumnType,
     /// The type as SQL writes it.
     pub type_name: String,
@@ -82,17 +84,27 @@ fn field_type(output: &str, modifier: i32) -> DataType {
     }
 }
 
+/// A set of columns that a spout can use as its key.
+#[derive(Clone, Debug)]
+pub(super) struct Key {
+    /// The object ID of the constraint, or of the index if it has none.
+    pub id: u32,
+    pub columns: Vec<String>,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Table {
     pub id: u32,
+    /// The table's file, which changes when the table is truncated or rewritten.
+    pub file: u32,
     /// The quoted name, with the schema.
     pub name: String,
     pub estimated_rows: u64,
     pub columns: Vec<Column>,
     /// Whether changes carry the whole old row.
     pub has_full_identity: bool,
-    /// The sets of columns that a spout can use as its key, the best first.
-    pub keys: Vec<Vec<String>>,
+    /// The best key is the first.
+    pub keys: Vec<Key>,
     /// Set if the table is partitioned.
     pub partitions: Option<Partitions>,
 }
@@ -102,15 +114,15 @@ impl Table {
     pub async fn read(client: &mut Client, table: &str) -> Result<Self, Fault> {
         let quoted = quote_table(table);
         let query = format!(
-            "SELECT c.oid, format('%I.%I', n.nspname, c.relname), c.relkind, c.relreplident, \
+            "SELECT c.oid, c.relfilenode, format('%I.%I', n.nspname, c.relname), c.relkind, c.relreplident, \
              greatest(c.reltuples, 0)::bigint FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
              WHERE c.oid = to_regclass({})",
             literal(&quoted)
         );
-        let Some([id, name, kind, identity, rows]) = client.query(&query).await?.pop() else {
+        let Some([id, file, name, kind, identity, rows]) = client.query(&query).await?.pop() else {
             return Err(Fault::setup(format!("the table {quoted} does not exist; names are case-sensitive")));
         };
-        let id = number(&id)?;
+        let (id, file) = (number(&id)?, number(&file)?);
         let partitions = match kind.as_str() {
             "r" => None,
             "p" => Some(Partitions::read(client, id).await?),
@@ -121,7 +133,7 @@ impl Table {
         let estimated_rows = partitions.as_ref().map_or(number(&rows)?, Partitions::estimated_rows);
         let columns = read_columns(client, id).await?;
         let keys = read_keys(client, id, &identity, &columns).await?;
-        Ok(Self { id, name, estimated_rows, columns, has_full_identity: identity == "f", keys, partitions })
+        Ok(Self { id, file, name, estimated_rows, columns, has_full_identity: identity == "f", keys, partitions })
     }
 
     /// Returns the table as `FROM` and `LOCK` name it: with its partitions, but without tables that inherit from it.
@@ -147,6 +159,11 @@ impl Table {
         if statements.is_empty() { full_identity_statement(&self.name) } else { statements.join(" ") }
     }
 
+    /// Returns the key that the spout declares.
+    pub fn key_of(&self, spout: &Spout) -> Option<&Key> {
+        self.keys.iter().find(|key| spout.has_key(key.columns.iter().map(String::as_str)))
+    }
+
     /// Returns the column of each of the spout's fields. Fails if the spout cannot follow the table.
     ///
     /// This must precede the table's publication, which would make its updates fail if it has no replica identity.
@@ -166,9 +183,8 @@ impl Table {
             Some(column) => Ok(column.clone()),
         };
         let columns = spout.fields.iter().map(column).collect::<Result<_, _>>()?;
-        let is_keyed = self.keys.iter().any(|key| spout.has_key(key.iter().map(String::as_str)));
-        match self.keys.first() {
-            _ if is_keyed || spout.key.is_empty() && self.has_full_identity => Ok(columns),
+        match self.keys.first().map(|key| &key.columns) {
+            _ if self.key_of(spout).is_some() || spout.key.is_empty() && self.has_full_identity => Ok(columns),
             Some(key) => Err(format!("`key` does not identify the changed rows of {table}; write key = {key:?}")),
             None if self.has_full_identity => Err(format!("{table} has no primary key; remove `key`")),
             None => Err(format!(
@@ -187,16 +203,19 @@ pub(super) fn missing_column(table: &str, column: &str) -> String {
 async fn read_columns(client: &mut Client, table: u32) -> Result<Vec<Column>, Error> {
     let query = format!(
         "SELECT a.attname, a.attnum, a.atttypid, a.atttypmod, format_type(a.atttypid, a.atttypmod), t.typoutput, \
-         e.typoutput, a.attgenerated <> '', a.attnotnull FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid \
+         e.typoutput, a.attgenerated <> '', a.attnotnull, a.xmin \
+         FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid \
          LEFT JOIN pg_type e ON e.oid = t.typelem AND t.typoutput = 'array_out'::regproc AND e.typdelim = ',' \
          WHERE a.attrelid = {table} AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum"
     );
-    let column = |[name, position, id, modifier, type_name, output, item, generated, required]: [String; 9]| {
+    let column = |row: [String; 10]| {
+        let [name, position, id, modifier, type_name, output, item, generated, required, version] = row;
         let modifier = number(&modifier)?;
         let list = (!item.is_empty()).then(|| DataType::list_of(field_type(&item, modifier))).flatten();
         Ok(Column {
             name,
             number: number(&position)?,
+            version: number(&version)?,
             column_type: ColumnType::new(number(&id)?, modifier),
             type_name,
             field_type: list.unwrap_or_else(|| field_type(&output, modifier)),
@@ -208,16 +227,21 @@ async fn read_columns(client: &mut Client, table: u32) -> Result<Vec<Column>, Er
 }
 
 /// Returns the unique indexes whose columns every change carries. A deferrable one allows duplicates for a while.
-async fn read_keys(client: &mut Client, table: u32, identity: &str, all: &[Column]) -> Result<Vec<Vec<String>>, Error> {
+async fn read_keys(client: &mut Client, table: u32, identity: &str, all: &[Column]) -> Result<Vec<Key>, Error> {
     let query = format!(
-        "SELECT indkey, indnkeyatts FROM pg_index WHERE indrelid = {table} AND indisunique AND indimmediate \
+        "SELECT coalesce(c.oid, indexrelid), indkey, indnkeyatts FROM pg_index LEFT JOIN pg_constraint c \
+         ON conrelid = indrelid AND conindid = indexrelid AND contype IN ('p', 'u') \
+         WHERE indrelid = {table} AND indisunique AND indimmediate \
          AND indisvalid AND indpred IS NULL AND CASE {} WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident \
-         WHEN 'f' THEN true END ORDER BY indisprimary DESC, indexrelid",
+         WHEN 'f' THEN true END ORDER BY indisprimary DESC, 1",
         literal(identity)
     );
     let name = |position: &str| {
         all.iter().find(|it| it.is_required && position.parse() == Ok(it.number)).map(|it| it.name.clone())
     };
-    let key = |[positions, count]: [String; 2]| positions.split(' ').take(count.parse().ok()?).map(name).collect();
+    let key = |[id, positions, count]: [String; 3]| {
+        let columns = positions.split(' ').take(count.parse().ok()?).map(name).collect::<Option<_>>()?;
+        Some(Key { id: id.parse().ok()?, columns })
+    };
     Ok(client.query(&query).await?.into_iter().filter_map(key).collect())
 }

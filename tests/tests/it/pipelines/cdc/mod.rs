@@ -117,10 +117,11 @@ impl Drop for Run {
 #[test]
 fn tables_are_followed_through_changes_and_failures() {
     let mut server = Postgres::start();
-    let cases: [fn(&Postgres); 12] = [
+    let cases: [fn(&Postgres); 13] = [
         tables::every_type_and_change_arrives,
         tables::setup_errors_name_the_statement_that_fixes_them,
         tables::a_changed_column_stops_the_source,
+        tables::no_change_after_a_dropped_key_or_a_replaced_column_is_committed,
         tables::a_gap_in_the_log_is_an_error,
         tables::a_table_that_may_have_missed_changes_is_loaded_again,
         tables::a_renamed_value_of_an_enum_reaches_the_old_rows,

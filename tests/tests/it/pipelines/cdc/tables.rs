@@ -152,6 +152,30 @@ pub fn a_changed_column_stops_the_source(server: &Postgres) {
     run.assert_fails("public.t has no column `n`");
 }
 
+pub fn no_change_after_a_dropped_key_or_a_replaced_column_is_committed(server: &Postgres) {
+    let (database, mut run) = copying(server, "keys");
+    database.psql("ALTER TABLE t REPLICA IDENTITY FULL");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+    let before = database.psql("TABLE copy ORDER BY 1");
+    database.psql("ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (1, 9)");
+    run.assert_fails("public.t has no primary key");
+    assert_eq!(database.psql("TABLE copy ORDER BY 1"), before);
+
+    // By its key, the log's deletion of the duplicate would also delete the original.
+    database.psql("DELETE FROM t WHERE n = 9; ALTER TABLE t ADD PRIMARY KEY (id); INSERT INTO t VALUES (4, 4)");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+
+    database.psql("ALTER TABLE t ALTER n TYPE int USING n * 2; INSERT INTO t VALUES (5, 5)");
+    assert_copied(&database, &run, "TABLE t");
+
+    let before = database.psql("TABLE copy ORDER BY 1");
+    database.psql("ALTER TABLE t DROP n, ADD n int; INSERT INTO t VALUES (6, 6)");
+    run.assert_fails("the column `n` of public.t was replaced");
+    assert_eq!(database.psql("TABLE copy ORDER BY 1"), before);
+}
+
 pub fn a_gap_in_the_log_is_an_error(server: &Postgres) {
     let (database, mut run) = copying(server, "gaps");
     let copy_state = |run: &Run, from: &str, to: &str| {
