@@ -13,7 +13,7 @@ use crate::changes::{
 };
 use crate::combine::CombineBolt;
 use crate::group::GroupBolt;
-use crate::join::JoinBolt;
+use crate::join::{AppendJoinBolt, JoinBolt};
 use crate::keyed::limit_lead;
 use crate::map::{MapBolt, WatermarkBolt};
 use crate::table::SharedTable;
@@ -250,6 +250,9 @@ fn add_bolt<'a>(
         }
         Operator::Reduce(it) => {
             builder.bolt(id, move || ReduceBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
+        }
+        Operator::Pair(it) if it.only_appends() => {
+            builder.bolt(id, move || AppendJoinBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
         }
         Operator::Pair(it) => {
             builder.bolt(id, move || PairBolt::new(Output::new(transformer()), keys, it.clone(), ttl))

@@ -85,6 +85,26 @@ impl<V: StateValue> ValueState<V> {
         Ok((cache, slot, now_ms))
     }
 
+    /// Returns `false` if a key is known to have no value. Unlike [`get`](Self::get), this caches and reads nothing.
+    #[doc(hidden)]
+    #[inline]
+    pub fn may_contain(&self, out: &mut impl Scope, key: &[Value]) -> Result<bool> {
+        let (store, group) = keyed(out)?;
+        let table = &store.tables[self.table];
+        let records = table.cache.as_ref().map(|cache| cache.records());
+        let Some(records) = records.filter(|it| it.is_complete && store.inserts.keys == 0) else { return Ok(true) };
+        write_key(&mut store.key, group, table.id, key);
+        Ok(records.contains(&store.key))
+    }
+
+    /// Returns the earliest write time that has not expired, and the time of a write now, in Unix milliseconds.
+    #[doc(hidden)]
+    #[inline]
+    pub fn live_times(&self, out: &mut impl Scope) -> (i64, i64) {
+        let (store, _) = out.scope();
+        (store.tables[self.table].horizon_ms.cast_signed() + 1, store.write_time(self.table).cast_signed())
+    }
+
     /// Returns a key's value.
     #[inline]
     pub fn get<'a>(&self, out: &'a mut impl Scope, key: &[Value]) -> Result<Option<&'a V>> {

@@ -1,18 +1,24 @@
 //! The interval join of two streams. A row is kept until the watermark shows that no match can arrive.
 
+mod append;
 mod page;
+mod recent;
 mod sides;
 
+use std::hash::BuildHasher as _;
 use std::iter::repeat_n;
 use std::time::Duration;
 
+use hashbrown::DefaultHashBuilder;
 use squall::{
     Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, Scope, StateStore, TimeDomain, Timer,
     Timestamp, Tuple, Value,
 };
 use squall_sql::stage::IntervalJoin;
 
+pub(crate) use self::append::AppendJoinBolt;
 use self::page::Page;
+use self::recent::{Number, Recent};
 use self::sides::{FullPages, LEFT, OPEN, RIGHT, Sides};
 use crate::decoder::{Decoder, decode};
 use crate::history::{Found, History, Span};
@@ -22,6 +28,9 @@ use crate::transform::{Transformer, all_hold, event_time};
 
 pub(crate) const DECODERS: &[Decoder] = &[decode::<Sides>, decode::<Page>];
 
+/// If a search passes more recent rows than this, they move to the state store, which orders a key's rows by time.
+const MAX_PASSED: usize = 256;
+
 /// Returns the first and the last time of the rows that a row can match.
 fn partners(join: &IntervalJoin, side: usize, time: i64) -> (i64, i64) {
     if side == LEFT { (time + join.lower, time + join.upper) } else { (time - join.upper, time - join.lower) }
@@ -30,6 +39,12 @@ fn partners(join: &IntervalJoin, side: usize, time: i64) -> (i64, i64) {
 /// Returns the time of the timer at which a row expires.
 fn expiry(join: &IntervalJoin, side: usize, time: i64) -> i64 {
     partners(join, side, time).1 + 1
+}
+
+/// Returns the times before which a side's rows have expired by the watermark's floor, and by the watermark.
+fn expired_times(join: &IntervalJoin, side: usize, out: &Collector<'_>) -> (i64, i64) {
+    let (reach, floor) = (partners(join, side, 0).1, out.watermark_floor().map_or(i64::MAX, Timestamp::micros));
+    (floor.saturating_sub(reach), keyed::watermark(out).saturating_sub(reach))
 }
 
 /// Converts a key group of release 0.2.0, which kept all rows of a key in one value.
@@ -65,6 +80,29 @@ impl Joined {
         self.failed.clear();
     }
 
+    /// Joins a row of `side` with a kept row, whose values `append` appends. Returns `true` if they match.
+    #[inline]
+    fn pair(
+        &mut self,
+        join: &IntervalJoin,
+        (side, row): (usize, &[Value]),
+        (time, number): (i64, i64),
+        append: impl FnOnce(&mut Vec<Value>) -> postcard::Result<()>,
+    ) -> Result<bool> {
+        let (start, (before, after)) = (self.values.len(), if side == LEFT { (row, &[][..]) } else { (&[][..], row) });
+        self.values.extend_from_slice(before);
+        append(&mut self.values)?;
+        self.values.extend_from_slice(after);
+        let holds = all_hold(&join.conditions, &self.values[start..]);
+        let is_match = holds == Ok(true);
+        match holds {
+            Ok(true) => self.order.push((time, number, start)),
+            Ok(false) => self.values.truncate(start),
+            Err(reason) => self.failed.push((self.values.split_off(start), reason)),
+        }
+        Ok(is_match)
+    }
+
     /// Joins a row of `side` with a page of the other side. Returns `true` if it has marked a kept row as matched.
     fn probe(
         &mut self,
@@ -74,19 +112,8 @@ impl Joined {
     ) -> Result<bool> {
         let ((first, last), mut newly_matched) = (partners(join, side, time), Vec::new());
         for kept in page.rows().filter(|kept| (first..=last).contains(&kept.time)) {
-            let (start, (before, after)) =
-                (self.values.len(), if side == LEFT { (row, &[][..]) } else { (&[][..], row) });
-            self.values.extend_from_slice(before);
-            kept.decode(&mut self.values)?;
-            self.values.extend_from_slice(after);
-            match all_hold(&join.conditions, &self.values[start..]) {
-                Ok(true) => {
-                    self.order.push((kept.time, number, start));
-                    newly_matched.extend((join.outer && side == RIGHT && !kept.matched).then_some(kept.offset));
-                }
-                Ok(false) => self.values.truncate(start),
-                Err(reason) => self.failed.push((self.values.split_off(start), reason)),
-            }
+            let is_match = self.pair(join, (side, row), (kept.time, number), |values| kept.decode(values))?;
+            newly_matched.extend((is_match && join.outer && side == RIGHT && !kept.matched).then_some(kept.offset));
         }
         newly_matched.iter().for_each(|offset| page.set_matched(*offset));
         Ok(!newly_matched.is_empty())
@@ -113,12 +140,18 @@ pub(crate) struct JoinBolt {
     history: History<bool>,
     late: Option<LateRows>,
     joined: Joined,
+    /// The rows of each side that are not stored yet. Only an inner join under checkpoints has any, because it emits
+    /// nothing when a row expires, and its state is read only at barriers.
+    recent: Option<[Recent; 2]>,
+    hasher: DefaultHashBuilder,
+    found: Vec<(Number, i64)>,
 }
 
 impl JoinBolt {
     pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin, keep_closed: Option<Duration>) -> Self {
         let (keyed, history) = (Keyed::default(), History::new(keep_closed, join.upper - join.lower));
-        Self { transformer, keys, join, keyed, pages: None, history, late: None, joined: Joined::default() }
+        let (pages, late, joined, recent, hasher, found) = Default::default();
+        Self { transformer, keys, join, keyed, pages, history, late, joined, recent, hasher, found }
     }
 
     /// Returns the reason why a row is late, if it is.
@@ -146,32 +179,103 @@ impl JoinBolt {
             return Ok(());
         }
         let (values, (own, other)) = (self.keyed.values(), if is_left { (LEFT, RIGHT) } else { (RIGHT, LEFT) });
-        let mut sides = values.get_or_insert_with(out, key, Sides::default)?;
-        if let Some(times) = sides.sides[other].full.and_then(|full| full.overlapping(partners(join, own, time))) {
-            let probe = |number, page: &mut Page| joined.probe(join, (own, time, row), (number, page));
-            FullPages { map, key, side: other }.visit(times, out, probe)?;
-            sides = values.get_or_insert_with(out, key, Sides::default)?;
+        let times = partners(join, own, time);
+        if (self.recent.is_none() || values.may_contain(out, key)?)
+            && let Some(sides) = values.get_mut(out, key)?
+        {
+            joined.probe(join, (own, time, row), (OPEN, &mut sides.sides[other].open))?;
+            if let Some(times) = sides.sides[other].full.and_then(|full| full.overlapping(times)) {
+                let pages = FullPages { map, key, side: other };
+                pages.visit(times, out, |number, page, _| joined.probe(join, (own, time, row), (number, page)))?;
+            }
         }
-        joined.probe(join, (own, time, row), (OPEN, &mut sides.sides[other].open))?;
-        let full = sides.push(own, (time, !joined.order.is_empty()), row)?;
-        let due = expiry(join, own, time);
+        let Some(recent) = &mut self.recent else {
+            let is_matched = !joined.order.is_empty();
+            return self.store((own, key), (time, is_matched), row, out);
+        };
+        let (hash, group) = (self.hasher.hash_one(key), out.key_group());
+        let passed = recent[other].find(hash, key, times, &mut self.found);
+        for (number, time) in self.found.iter().rev() {
+            joined.pair(join, (own, row), (*time, OPEN), |values| {
+                values.extend(recent[other].values(*number).skip(key.len()).cloned());
+                Ok(())
+            })?;
+        }
+        recent[own].push((group, hash), key, time, row);
+        if passed > MAX_PASSED || recent[own].is_full() {
+            self.store_recent(out, |side, recent| recent.is_full() || side == other && passed > MAX_PASSED)?;
+            out.set_key_group(group);
+        }
+        Ok(())
+    }
+
+    /// Adds a row to the state store.
+    fn store(
+        &self,
+        (side, key): (usize, &[Value]),
+        kept: (i64, bool),
+        row: &[Value],
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let sides = self.keyed.values().get_or_insert_with(out, key, Sides::default)?;
+        let (full, due) = (sides.push(side, kept, row)?, expiry(&self.join, side, kept.0));
         if sides.arm(due) {
             self.keyed.set_timer(out, key, due)?;
         }
+        let map = self.pages.expect("the bolt is prepared");
         Ok(full.iter().try_for_each(|(sort, page)| map.insert_new(out, key, sort, page))?)
+    }
+
+    /// Moves each side's oldest recent rows to the state store while `is_due` holds.
+    fn store_recent(&mut self, out: &mut Collector<'_>, is_due: impl Fn(usize, &Recent) -> bool) -> Result {
+        let mut values = Vec::new();
+        for side in [LEFT, RIGHT] {
+            while let Some(recent) = self.recent.as_mut().map(|it| &mut it[side]).filter(|it| is_due(side, it))
+                && let Some((group, time)) = recent.pop(&mut values)
+            {
+                let (key, row) = values.split_at(self.keys);
+                out.set_key_group(group);
+                self.store((side, key), (time, false), row, out)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the recent rows that nothing can match any more, up to the first that something can.
+    fn expire_recent(&mut self, out: &mut Collector<'_>) -> Result {
+        let mut values = Vec::new();
+        for side in [LEFT, RIGHT] {
+            let (since, until) = expired_times(&self.join, side, out);
+            while let Some(recent) = self.recent.as_mut().map(|it| &mut it[side])
+                && recent.first_time().is_some_and(|time| time < until)
+                && let Some((group, time)) = recent.pop(&mut values)
+            {
+                if time >= since {
+                    out.set_key_group(group);
+                    self.remember((side, &values[..self.keys]), time, out)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records an expired row that could still match if the watermark goes back.
+    fn remember(&mut self, (side, key): (usize, &[Value]), time: i64, out: &mut Collector<'_>) -> Result {
+        let ((start, last), value) = (partners(&self.join, side, time), side == LEFT);
+        self.history.record(out, key, Span { start, end: last + 1, value }, |was_left| *was_left == value)?;
+        Ok(())
     }
 
     /// Removes the rows of a key that nothing can match any more, if `at` is the time of its timer.
     fn expire(&mut self, key: &[Value], at: i64, out: &mut Collector<'_>) -> Result {
         let (join, values, map) = (&self.join, self.keyed.values(), self.pages.expect("the bolt is prepared"));
-        let (watermark, floor) = (keyed::watermark(out), out.watermark_floor().map_or(i64::MAX, Timestamp::micros));
+        let expired = [LEFT, RIGHT].map(|side| expired_times(join, side, out));
         // A timer that an earlier one replaced is ignored.
         let Some(mut sides) = values.get_mut(out, key)?.filter(|sides| sides.timer == Some(at)) else { return Ok(()) };
         // These are the expired rows that could still match if the watermark goes back.
         let (mut next, mut remembered) = (None, Vec::new());
         for side in [LEFT, RIGHT] {
-            let reach = partners(join, side, 0).1;
-            let (until, since) = (watermark.saturating_sub(reach), floor.saturating_sub(reach));
+            let (since, until) = expired[side];
             let mut visit = |number: i64, page: &Page| -> Result {
                 if since < until {
                     let rows = page.rows().filter(|kept| (since..until).contains(&kept.time));
@@ -195,11 +299,7 @@ impl JoinBolt {
             None => drop(values.remove(out, key)?),
         }
         remembered.sort_unstable();
-        for (side, time) in remembered {
-            let ((start, last), value) = (partners(join, side, time), side == LEFT);
-            self.history.record(out, key, Span { start, end: last + 1, value }, |was_left| *was_left == value)?;
-        }
-        Ok(())
+        remembered.into_iter().try_for_each(|(side, time)| self.remember((side, key), time, out))
     }
 
     fn emit(&mut self, out: &mut Collector<'_>) {
@@ -229,6 +329,7 @@ impl Bolt for JoinBolt {
         self.keyed.prepare(context)?;
         let (keyed, pages) = (self.keyed, *self.pages.insert(context.map_state("pages")?.compact()));
         context.on_restore(move |old, out| convert(old, out, keyed, pages));
+        self.recent = (context.has_checkpoints() && !self.join.outer).then(Default::default);
         self.history.prepare(context)?;
         self.late = Some(LateRows::new(context)?);
         self.transformer.prepare(context)
@@ -261,12 +362,13 @@ impl Bolt for JoinBolt {
         Ok(())
     }
 
-    fn flush(&mut self, _: &mut Collector<'_>) -> Result {
+    fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.late.iter_mut().for_each(LateRows::report);
-        Ok(())
+        if out.is_at_barrier() { self.store_recent(out, |_, _| true) } else { Ok(()) }
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.expire_recent(out)?;
         Ok(self.history.sweep(out)?)
     }
 

@@ -1,14 +1,15 @@
 //! Encoded rows of one side of a join, in the order of their arrival.
 //!
 //! ```text
-//! time, i64 little-endian | length, u32 little-endian | matched, u8 | values, each in postcard
+//! time, i64 little-endian | length, u32 little-endian | matched, u8 | copies, u16 little-endian | values, each in postcard
 //! ```
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall::Value;
 
-const HEADER: usize = 13;
+const HEADER: usize = 15;
 const MATCHED_AT: usize = 12;
+const COPIES_AT: usize = 13;
 
 /// Keeping rows encoded saves an allocation for each, and lets a row expire without being decoded.
 #[derive(Default)]
@@ -22,6 +23,8 @@ pub(super) struct Kept<'a> {
     pub time: i64,
     /// Maintained only for the left rows of an outer join.
     pub matched: bool,
+    /// Always 1 in an interval join.
+    pub copies: u16,
     values: &'a [u8],
 }
 
@@ -53,7 +56,7 @@ impl Page {
         let start = self.0.len();
         self.0.reserve(HEADER + row.iter().map(|value| 10 + value.as_str().map_or(0, str::len)).sum::<usize>());
         self.0.extend_from_slice(&time.to_le_bytes());
-        self.0.extend_from_slice(&[0, 0, 0, 0, u8::from(matched)]);
+        self.0.extend_from_slice(&[0, 0, 0, 0, u8::from(matched), 1, 0]);
         let written = row.iter().try_for_each(|value| postcard::to_io(value, &mut self.0).map(drop));
         let length = written
             .and_then(|()| {
@@ -64,13 +67,32 @@ impl Page {
         Ok(())
     }
 
+    /// Like [`push`](Self::push), but adds a copy to an equal row whose time is at least `since`, and renews its time.
+    /// Rows with few distinct values then take little space, however many there are.
+    pub fn push_copy(&mut self, (since, time): (i64, i64), row: &[Value]) -> postcard::Result<()> {
+        let start = self.0.len();
+        self.push(time, false, row)?;
+        let new = &self.0[start + HEADER..];
+        // Comparing the ends first saves most calls of `memcmp`.
+        let is_equal = |old: &[u8]| old.last_chunk::<4>() == new.last_chunk() && old == new;
+        let mut older = self.rows().take_while(|old| old.offset < start);
+        let equal = older.find(|old| is_equal(old.values) && old.time >= since && old.copies < u16::MAX);
+        drop(older);
+        if let Some((offset, copies)) = equal.map(|old| (old.offset, old.copies + 1)) {
+            self.0[offset..][..8].copy_from_slice(&time.to_le_bytes());
+            self.0[offset + COPIES_AT..][..2].copy_from_slice(&copies.to_le_bytes());
+            self.0.truncate(start);
+        }
+        Ok(())
+    }
+
     #[inline]
     fn row_at(&self, offset: usize) -> Option<Kept<'_>> {
-        let (time, rest) = self.0.get(offset..)?.split_first_chunk()?;
-        let (length, rest) = rest.split_first_chunk()?;
-        let (matched, rest) = rest.split_first()?;
-        let values = rest.get(..u32::from_le_bytes(*length) as usize)?;
-        Some(Kept { offset, time: i64::from_le_bytes(*time), matched: *matched != 0, values })
+        let (header, rest) = self.0.get(offset..)?.split_first_chunk::<HEADER>()?;
+        let [time @ .., a, b, c, d, matched, low, high] = *header;
+        let (values, copies) =
+            (rest.get(..u32::from_le_bytes([a, b, c, d]) as usize)?, u16::from_le_bytes([low, high]));
+        Some(Kept { offset, time: i64::from_le_bytes(time), matched: matched != 0, copies, values })
     }
 
     pub fn rows(&self) -> impl Iterator<Item = Kept<'_>> {
@@ -108,6 +130,7 @@ impl Serialize for Page {
         #[derive(Serialize)]
         struct Shown {
             matched: bool,
+            copies: u16,
             row: Vec<Value>,
         }
         if !serializer.is_human_readable() {
@@ -115,7 +138,7 @@ impl Serialize for Page {
         }
         let show = |kept: Kept<'_>| {
             let mut row = Vec::new();
-            kept.decode(&mut row).map(|()| Shown { matched: kept.matched, row })
+            kept.decode(&mut row).map(|()| Shown { matched: kept.matched, copies: kept.copies, row })
         };
         let rows: postcard::Result<Vec<_>> = self.rows().map(show).collect();
         rows.map_err(serde::ser::Error::custom)?.serialize(serializer)
@@ -133,6 +156,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_equal_row_that_has_not_expired_gets_a_copy() {
+        let mut page = Page::default();
+        for (times, number) in [((0, 1), 7), ((0, 2), 8), ((1, 3), 7), ((3, 4), 8)] {
+            page.push_copy(times, &[Value::Int(number)]).unwrap();
+        }
+        assert_eq!(Vec::from_iter(page.rows().map(|row| (row.time, row.copies))), [(3, 2), (2, 1), (4, 1)]);
+    }
+
+    #[test]
     fn rows_keep_their_order_and_flags_when_earlier_ones_are_removed() {
         let mut page = Page::default();
         for (time, text) in [(5, "five"), (-1, ""), (9, "nine"), (2, "two"), (5, "again")] {
@@ -142,7 +174,8 @@ mod tests {
         page.set_matched(nine);
         assert_eq!((page.times(), page.remove_before(3)), (Some((-1, 9)), Some(5)));
         let page: Page = postcard::from_bytes(&postcard::to_stdvec(&page).unwrap()).unwrap();
-        let row = |matched: bool, text: &str| serde_json::json!({ "matched": matched, "row": [text, null] });
+        let row =
+            |matched: bool, text: &str| serde_json::json!({ "matched": matched, "copies": 1, "row": [text, null] });
         let expected = [row(false, "five"), row(true, "nine"), row(false, "again")];
         assert_eq!(serde_json::to_value(&page).unwrap(), serde_json::json!(expected));
     }

@@ -1,4 +1,4 @@
-//! The rows of one key of an interval join.
+//! The rows of one key of a join.
 //!
 //! Each side appends its rows to a page in the key's value, so a key with few rows needs no map. A full page becomes an
 //! entry of the key's map, whose sort key is its side, its earliest time and its number. The times of pages can overlap.
@@ -58,17 +58,22 @@ impl Sides {
         (time, matched): (i64, bool),
         row: &[Value],
     ) -> postcard::Result<Option<(SortKey, Page)>> {
+        self.sides[side].open.push(time, matched, row).map(|()| self.take_full(side))
+    }
+
+    /// Removes a side's open page if it is full. Returns the entry that the caller must insert into the key's map.
+    #[inline]
+    pub fn take_full(&mut self, side: usize) -> Option<(SortKey, Page)> {
         let Side { open, full } = &mut self.sides[side];
-        open.push(time, matched, row)?;
         if open.size() < PAGE_BYTES {
-            return Ok(None);
+            return None;
         }
-        let (oldest, newest) = open.times().unwrap_or((time, time));
+        let (oldest, newest) = open.times()?;
         let before = full.unwrap_or(Extent { oldest, newest, span: 0 });
         let span = before.span.max(newest.saturating_sub(oldest));
         *full = Some(Extent { oldest: before.oldest.min(oldest), newest: before.newest.max(newest), span });
         self.pages += 1;
-        Ok(Some((position(side, oldest).int(self.pages), std::mem::take(open))))
+        Some((position(side, oldest).int(self.pages), std::mem::take(open)))
     }
 
     /// Records that a timer is needed at `at`. Returns `true` if none is due by then.
@@ -111,11 +116,11 @@ pub(super) struct FullPages<'a> {
 impl FullPages<'_> {
     /// Calls `visit` with the number of each page whose earliest time is within bounds. It returns `true` if it has changed
     /// the page.
-    pub fn visit(
+    pub fn visit<S: Scope>(
         self,
         (first, last): (i64, i64),
-        out: &mut impl Scope,
-        mut visit: impl FnMut(i64, &mut Page) -> Result<bool>,
+        out: &mut S,
+        mut visit: impl FnMut(i64, &mut Page, &mut S) -> Result<bool>,
     ) -> Result {
         let mut from = Some(Bound::Included(position(self.side, first)));
         while let Some(start) = from.take() {
@@ -123,7 +128,7 @@ impl FullPages<'_> {
             let pages = self.map.scan(out, self.key, (start, end), MAX_READ)?;
             from = pages.get(MAX_READ - 1).map(|(sort, _)| Bound::Excluded(sort.clone()));
             for (sort, mut page) in pages {
-                if visit(locate(&sort)?.1, &mut page)? {
+                if visit(locate(&sort)?.1, &mut page, out)? {
                     self.map.insert(out, self.key, &sort, &page)?;
                 }
             }

@@ -1,4 +1,4 @@
-//! The state of alerts, patterns and models across crashes and updates.
+//! The state of joins, alerts, patterns and models across crashes and updates.
 
 use std::time::Duration;
 
@@ -41,6 +41,38 @@ fn crashes_change_no_result() {
     assert_survives_crashes::<PatternOptions>(json!({ "key": ["k"], "steps": steps, "within": "30s" }));
     assert_survives_crashes::<AnomalyOptions>(json!({ "key": ["k"], "features": ["n"], "window": 5 }));
     assert_survives_crashes::<LearnOptions>(json!({ "model": "linear", "features": ["n"], "label": "2 * n" }));
+}
+
+#[test]
+fn joins_find_rows_in_memory_and_in_pages_before_and_after_crashes() {
+    // The key `hot` has enough rows to fill pages, and for a search of the recent ones to give up.
+    let side = |every: usize| {
+        let key = |at: i64| if at % 3 == 0 { format!("{}", at % 7) } else { "hot".to_owned() };
+        Vec::from_iter((0..900).step_by(every).map(|at: i64| (key(at), at * at % 301, at / 3 + at * 7 % 4)))
+    };
+    let (a, b) = (side(1), side(31));
+    let mock = |rows: &[(String, i64, i64)], wait: u64| {
+        rows.iter().fold(Mock::new(), |mock, (key, n, at)| {
+            mock.row(event(key, *n, *at)).watermark(second(at - 4)).wait(Duration::from_millis(wait))
+        })
+    };
+    for (condition, reach) in [("", i64::MAX), ("AND b.at BETWEEN a.at - INTERVAL '2s' AND a.at + INTERVAL '2s'", 2)] {
+        let pairs = a.iter().flat_map(|a| b.iter().map(move |b| (a, b)));
+        let pairs = pairs.filter(|(a, b)| a.0 == b.0 && (a.2 - b.2).abs() <= reach);
+        let mut expected = Vec::from_iter(pairs.map(|(a, b)| vec![Value::Int(a.1), Value::Int(b.1)]));
+        expected.sort();
+        // In the last case, all of `a` waits for `b`.
+        for (wait, crashes) in [(4, &[][..]), (4, &[450, 1_750, 3_050]), (0, &[2_500])] {
+            let sql = format!("SELECT a.n AS one, b.n AS other FROM a JOIN b ON a.k = b.k {condition}");
+            let mut builder = Pipeline::new(1, 1).query("q", &sql).builder;
+            builder.checkpoints(Checkpoints::new(Duration::from_secs(1)));
+            let settings = CompleteOptions::new().mock("a", mock(&a, wait)).mock("b", mock(&b, 124));
+            let settings = crashes.iter().fold(settings, |it, at| it.crash_at(Duration::from_millis(*at)));
+            let mut found = rows(&complete_topology(builder, settings).expect("it runs"), "q");
+            found.sort();
+            assert!(found == expected, "{sql}: {} rows instead of {}", found.len(), expected.len());
+        }
+    }
 }
 
 #[test]

@@ -61,6 +61,19 @@ fn a_key_is_forgotten_one_ttl_after_its_last_row() {
 }
 
 #[test]
+fn a_joined_row_is_forgotten_one_ttl_after_it_arrived() {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.options.ttl = Some(Duration::from_secs(60));
+    // The first 200 rows fill a page, and the later one keeps their key alive.
+    let a = Mock::rows((0..200).map(|n| event("x", n, 0))).wait(Duration::from_secs(40)).row(event("x", 200, 0));
+    let b = [10, 60, 40].into_iter().zip(0..);
+    let b = b.fold(Mock::new(), |mock, (pause, n)| mock.wait(Duration::from_secs(pause)).row(event("x", n, 0)));
+    let done = pipeline.query("q", "SELECT b.n, a.n AS other FROM a JOIN b ON a.k = b.k").run(a, b);
+    let pairs = |n: i64| rows(&done, "q").iter().filter(|row| row[0] == n.into()).count();
+    assert_eq!([0, 1, 2].map(pairs), [201, 1, 0]);
+}
+
+#[test]
 fn rows_are_combined_before_the_shuffle() {
     let sql = "SELECT k, count(*) FROM TUMBLE(a, at, '10s') GROUP BY k, window_start";
     let input = Mock::rows((0..10_000).map(|index| event(["x", "y"][index % 2], 1, 0)));

@@ -49,6 +49,15 @@ pub struct RegularJoin {
     pub right_width: usize,
     /// Further conditions on the left columns followed by the right ones.
     pub conditions: Vec<Expr>,
+    /// Whether rows can be removed from either side.
+    pub has_removals: bool,
+}
+
+impl RegularJoin {
+    /// Returns `true` if no stored row ever changes, so that the state needs no index of its rows.
+    pub fn only_appends(&self) -> bool {
+        self.kind == JoinKind::Inner && !self.has_removals
+    }
 }
 
 /// The shape of `FOR SYSTEM_TIME AS OF`: each left row meets the newest right row that is not after it.

@@ -66,7 +66,10 @@ fn accept_removals(stage: &mut Stage) -> Option<()> {
     let had_enough = match &mut stage.operator {
         Operator::Map => true,
         Operator::Pair(join) => {
-            join.conditions.iter().all(|it| it.user_functions().next().is_none()).then_some(true)?
+            join.conditions.iter().all(|it| it.user_functions().next().is_none()).then_some(())?;
+            let had_enough = !join.only_appends();
+            join.has_removals = true;
+            had_enough
         }
         Operator::Group(_) | Operator::TopN(_) => {
             stage.reads_retractions = true;

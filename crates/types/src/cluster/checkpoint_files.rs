@@ -22,7 +22,7 @@ pub const OUTPUT_COMMITTED: &str = ", but all earlier output is committed";
 pub const FORMAT_SETTING: &str = "squall.checkpoint_format";
 /// The format of a checkpoint that has runs of the state store. Formats 2 and 3 encode keys or joins differently, and
 /// no release writes them.
-pub const FORMAT_WITH_RUNS: u16 = 4;
+pub const FORMAT_WITH_RUNS: u16 = 5;
 /// The prefix of the key type's description, for every table that is kept in the state store.
 pub const STORED_FORM: &str = "stored ";
 

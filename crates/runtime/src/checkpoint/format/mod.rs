@@ -17,7 +17,7 @@
 //! parts of a segment for as long as it is in use.
 //!
 //! Readers ignore unknown JSON keys, so optional data needs no new format number. A manifest that lists [`Runs`] has
-//! format 4, and so has its savepoint. Everything else has format 1.
+//! format 5, and so has its savepoint. Everything else has format 1.
 
 mod disk;
 mod download;

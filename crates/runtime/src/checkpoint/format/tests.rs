@@ -142,8 +142,8 @@ async fn a_missing_damaged_or_exchanged_part_is_an_error() {
         (Some(Bytes::new()), "is damaged"),
         (Some(file.slice(1..)), "is damaged"),
         (Some(other), "does not match its manifest"),
-        (Some(with_format(3)), "has format 3"),
-        (Some(with_format(5)), "has format 5"),
+        (Some(with_format(4)), "has format 4"),
+        (Some(with_format(6)), "has format 6"),
     ] {
         match content {
             Some(content) => store.put_file(&name, content).await.unwrap(),

@@ -193,15 +193,16 @@ impl Lowering<'_> {
             self.refuse_user_functions(&[], &Vec::from_iter(conditions.iter().cloned().map(Item::Expr)));
         }
         let texts = Vec::from_iter(conditions.iter().map(ToString::to_string)).join(" AND ");
+        let (kind, has_removals) = (join.kind, sides.iter().any(|side| side.updates));
         let (times, operator) = match join.strategy {
             Strategy::Temporal { left, right, is_table } => (
                 Some([(left, 0), (right, 0)]),
                 Operator::Temporal(TemporalJoin { left_width, right_width, conditions, outer, is_table }),
             ),
             Strategy::Current => {
-                (None, Operator::Current(RegularJoin { kind: join.kind, left_width, right_width, conditions }))
+                (None, Operator::Current(RegularJoin { kind, left_width, right_width, conditions, has_removals }))
             }
-            _ => (None, Operator::Pair(RegularJoin { kind: join.kind, left_width, right_width, conditions })),
+            _ => (None, Operator::Pair(RegularJoin { kind, left_width, right_width, conditions, has_removals })),
         };
         let stages = self.sides(sides, join, times, &stored);
         let mut held: Vec<_> =
@@ -209,7 +210,11 @@ impl Lowering<'_> {
         held.extend((join.kind == JoinKind::Mark).then_some(width));
         let layout =
             format!("{:?} on {key_text} if {texts} at {times:?} of {:?}", join.kind, describe(plan, held.clone()));
-        let layout = if matches!(operator, Operator::Current(_)) { format!("current {layout}") } else { layout };
+        let layout = match &operator {
+            Operator::Current(_) => format!("current {layout}"),
+            Operator::Pair(join) if join.only_appends() => format!("paged {layout}"),
+            _ => layout,
+        };
         let names = unique_names(held.iter().map(|column| &plan.columns[*column]));
         Flow { keys, operator, ..self.changes("join", &stages, names, &layout, plan).holding(plan.width(), 0, held) }
     }
