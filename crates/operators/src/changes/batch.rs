@@ -3,12 +3,12 @@
 use std::hash::BuildHasher as _;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
-use smallvec::SmallVec;
 use squall::{KeyGroup, Value};
 
-/// An operator processes its batch early when it has this many rows, or about this many bytes.
-const MAX_ROWS: usize = 16_384;
-const MAX_BYTES: usize = 8 << 20;
+/// An operator processes its batch early when it has this many rows, or about this many bytes. A larger batch would not
+/// stay in the CPU's cache.
+const MAX_ROWS: usize = 8_192;
+const MAX_BYTES: usize = 512 << 10;
 
 /// Splits a change into its row and its weight.
 #[inline]
@@ -20,57 +20,89 @@ pub(crate) fn split_weight(change: &[Value]) -> Result<(&[Value], i64), &'static
 }
 
 /// The changes of one key.
-pub(super) struct Changes {
+pub(super) struct Changes<'a> {
     pub group: KeyGroup,
-    pub key: SmallVec<[Value; 2]>,
-    hash: u64,
-    /// The rows, one after another.
-    values: Vec<Value>,
-    weights: SmallVec<[i64; 2]>,
+    pub key: &'a [Value],
+    first: usize,
+    batch: &'a Batch,
 }
 
-impl Changes {
+impl Changes<'_> {
     /// Returns the rows and their weights, in the order of arrival.
     pub fn iter(&self) -> impl Iterator<Item = (&[Value], i64)> {
-        let width = self.values.len() / self.weights.len();
-        self.weights.iter().enumerate().map(move |(row, weight)| (&self.values[row * width..][..width], *weight))
+        let Batch { values, width, rows, .. } = self.batch;
+        let numbers = std::iter::successors(Some(self.first), |row| rows[*row].next.map(|next| next as usize));
+        numbers.map(move |row| (&values[row * width..][..*width], rows[row].weight))
     }
 }
 
+struct Key {
+    group: KeyGroup,
+    hash: u64,
+    /// The numbers of the key's first and last row.
+    first: usize,
+    last: usize,
+}
+
+struct Row {
+    weight: i64,
+    /// The number of the key's next row.
+    next: Option<u32>,
+}
+
+/// The keys and the rows are in flat vectors, so that neither needs an allocation.
 #[derive(Default)]
 pub(super) struct Batch {
     hasher: DefaultHashBuilder,
     /// The position of each key in `keys`.
     positions: HashTable<usize>,
-    keys: Vec<Changes>,
-    rows: usize,
+    keys: Vec<Key>,
+    key_values: Vec<Value>,
+    key_width: usize,
+    rows: Vec<Row>,
+    values: Vec<Value>,
+    width: usize,
     bytes: usize,
 }
 
 impl Batch {
     /// Adds a change. Returns `true` if the batch is full.
     pub fn add(&mut self, group: KeyGroup, key: &[Value], row: &[Value], weight: i64) -> bool {
-        let (hash, count) = (self.hasher.hash_one(key), self.keys.len());
-        let entry = self.positions.entry(hash, |at| *self.keys[*at].key == *key, |at| self.keys[*at].hash);
-        let position = *entry.or_insert(count).get();
+        let (hash, count, number) = (self.hasher.hash_one(key), self.keys.len(), self.rows.len());
+        let is_own = |at: &usize| self.key_values[at * key.len()..][..key.len()] == *key;
+        let position = *self.positions.entry(hash, is_own, |at| self.keys[*at].hash).or_insert(count).get();
         if position == count {
-            self.keys.push(Changes { group, key: key.into(), hash, values: Vec::new(), weights: SmallVec::new() });
+            self.keys.push(Key { group, hash, first: number, last: number });
+            self.key_values.extend_from_slice(key);
+        } else {
+            self.rows[std::mem::replace(&mut self.keys[position].last, number)].next = Some(number as u32);
         }
-        self.keys[position].values.extend_from_slice(row);
-        self.keys[position].weights.push(weight);
-        self.rows += 1;
-        self.bytes += size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>();
-        self.rows >= MAX_ROWS || self.bytes >= MAX_BYTES
+        (self.key_width, self.width) = (key.len(), row.len());
+        self.rows.push(Row { weight, next: None });
+        self.values.extend_from_slice(row);
+        self.bytes += size_of_val(row) + row.iter().map(Value::heap_bytes).sum::<usize>();
+        self.rows.len() >= MAX_ROWS || self.bytes >= MAX_BYTES
     }
 
-    /// Removes all changes, in the order of each key's first.
-    pub fn take(&mut self) -> Vec<Changes> {
-        if self.rows == 0 {
-            return Vec::new();
-        }
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
+    /// Returns all changes, in the order of each key's first.
+    pub fn iter(&self) -> impl Iterator<Item = Changes<'_>> {
+        self.keys.iter().enumerate().map(|(at, Key { group, first, .. })| {
+            let key = &self.key_values[at * self.key_width..][..self.key_width];
+            Changes { group: *group, key, first: *first, batch: self }
+        })
+    }
+
+    /// Removes all changes, and keeps the memory.
+    pub fn cleared(mut self) -> Self {
         self.positions.clear();
-        (self.rows, self.bytes) = (0, 0);
-        let next = Vec::with_capacity(self.keys.len());
-        std::mem::replace(&mut self.keys, next)
+        self.keys.clear();
+        self.key_values.clear();
+        self.rows.clear();
+        self.values.clear();
+        Self { bytes: 0, ..self }
     }
 }

@@ -6,11 +6,8 @@
 //! If a barrier is delayed, as by a source's snapshot, the changes move to the state store. The barrier then takes them
 //! out in pieces.
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
-use std::hash::BuildHasher;
 
-use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{
     Bolt, BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
     Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
@@ -18,6 +15,7 @@ use squall::{
 
 use super::batch::split_weight;
 use super::drain::Drain;
+use super::pending::{Pending, row_bytes};
 use super::{UNPREPARED, WEIGHT};
 use crate::values::Values;
 
@@ -85,13 +83,9 @@ pub fn add_delivery<'a>(
         has_barriers: false,
         state: None,
         only: Vec::new(),
-        hasher: DefaultHashBuilder::default(),
-        positions: HashTable::new(),
-        pending: Vec::new(),
-        pending_bytes: 0,
+        pending: Pending::default(),
         spilled: BTreeSet::new(),
         drain: Drain::default(),
-        scratch: Vec::new(),
     });
     let inputs = inputs.iter().map(|(from, stream)| (from.as_str(), stream.as_str()));
     inputs.fold(bolt, |bolt, input| if names.is_empty() { bolt.global(input) } else { bolt.fields(input, &names) })
@@ -108,13 +102,13 @@ fn add(rows: &mut Weighted, row: &[Value], weight: i64) {
     }
 }
 
-fn row_bytes(row: &[Value]) -> usize {
-    size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>()
+fn borrowed(rows: &Weighted) -> impl DoubleEndedIterator<Item = (&[Value], i64)> + Clone {
+    rows.iter().map(|(row, weight)| (row.as_slice(), *weight))
 }
 
 /// Returns the newest row whose weight has this sign.
-fn newest(rows: &Weighted, sign: i64) -> Option<&[Value]> {
-    rows.iter().rfind(|(_, weight)| weight.signum() == sign).map(|(row, _)| row.as_slice())
+fn newest<'a>(mut rows: impl DoubleEndedIterator<Item = (&'a [Value], i64)>, sign: i64) -> Option<&'a [Value]> {
+    rows.rfind(|(_, weight)| weight.signum() == sign).map(|(row, _)| row)
 }
 
 struct DeliveryBolt {
@@ -126,17 +120,12 @@ struct DeliveryBolt {
     state: Option<(ValueState<Weighted>, StoredTimers)>,
     /// The rows of the empty key, for which there is no keyed state.
     only: Weighted,
-    hasher: DefaultHashBuilder,
-    /// The position of each key in `pending`.
-    positions: HashTable<u32>,
-    /// The changes that have not been emitted, by key.
-    pending: Vec<(KeyGroup, Box<[Value]>, Weighted)>,
-    pending_bytes: usize,
+    /// The changes that have not been emitted.
+    pending: Pending,
     /// The key groups that have changes in the state store. There are none after a barrier.
     spilled: BTreeSet<u16>,
     /// The progress in emitting the first of those groups.
     drain: Drain,
-    scratch: Vec<Value>,
 }
 
 impl DeliveryBolt {
@@ -157,42 +146,43 @@ impl DeliveryBolt {
     /// Emits or stores the pending changes.
     fn deliver(&mut self, out: &mut Collector<'_>) -> Result {
         let is_final = self.delivery == Delivery::Final;
-        if self.pending.is_empty() {
+        if self.pending.keys() == 0 {
             return Ok(());
         }
-        for (group, key, changes) in self.take_pending() {
+        let pending = std::mem::take(&mut self.pending);
+        for (group, key, changes) in pending.iter() {
             if is_final || (self.has_key && !self.has_barriers) {
                 out.set_key_group(group);
-                self.store(&key, &changes, out)?;
+                self.store(key, changes, out)?;
             } else {
-                self.emit_net(&changes, out);
+                self.emit_net(changes, out);
             }
         }
+        self.pending = pending.cleared();
         Ok(())
     }
 
     /// Emits the net change of one key between two barriers.
-    fn emit_net(&self, changes: &Weighted, out: &mut Collector<'_>) {
-        let copies = if self.has_key { 1 } else { changes[0].1.abs() };
-        (0..copies).for_each(|_| self.emit(newest(changes, -1), newest(changes, 1), out));
-    }
-
-    /// Removes the pending changes that have not cancelled out.
-    fn take_pending(&mut self) -> impl Iterator<Item = (KeyGroup, Box<[Value]>, Weighted)> + use<> {
-        self.positions.clear();
-        self.pending_bytes = 0;
-        std::mem::take(&mut self.pending).into_iter().filter(|it| !it.2.is_empty())
+    fn emit_net<'a>(
+        &self,
+        changes: impl DoubleEndedIterator<Item = (&'a [Value], i64)> + Clone,
+        out: &mut Collector<'_>,
+    ) {
+        let copies = if self.has_key { 1 } else { changes.clone().next().map_or(0, |(_, weight)| weight.abs()) };
+        let (before, after) = (newest(changes.clone(), -1), newest(changes, 1));
+        (0..copies).for_each(|_| self.emit(before, after, out));
     }
 
     /// Adds the pending changes to those in the state store.
     fn spill(&mut self, out: &mut Collector<'_>) -> Result {
-        let (state, _) = self.state.ok_or(UNPREPARED)?;
-        for (group, key, changes) in self.take_pending() {
+        let ((state, _), pending) = (self.state.ok_or(UNPREPARED)?, std::mem::take(&mut self.pending));
+        for (group, key, changes) in pending.iter() {
             out.set_key_group(group);
-            let rows = state.get_or_insert_with(out, &key, Vec::new)?;
-            changes.iter().for_each(|(row, weight)| add(rows, row, *weight));
+            let rows = state.get_or_insert_with(out, key, Vec::new)?;
+            changes.for_each(|(row, weight)| add(rows, row, weight));
             self.spilled.insert(group.get());
         }
+        self.pending = pending.cleared();
         Ok(())
     }
 
@@ -206,7 +196,7 @@ impl DeliveryBolt {
                 Some(changes) if changes.is_empty() => bytes += size_of::<Weighted>(),
                 Some(changes) => {
                     bytes += changes.iter().map(|(row, _)| row_bytes(row)).sum::<usize>();
-                    self.emit_net(&changes, out);
+                    self.emit_net(borrowed(&changes), out);
                 }
                 None => _ = self.spilled.remove(&group),
             }
@@ -216,18 +206,23 @@ impl DeliveryBolt {
     }
 
     /// Adds changes to the stored rows of a key, and emits its new row.
-    fn store(&mut self, key: &[Value], changes: &Weighted, out: &mut Collector<'_>) -> Result {
+    fn store<'a>(
+        &mut self,
+        key: &[Value],
+        changes: impl Iterator<Item = (&'a [Value], i64)>,
+        out: &mut Collector<'_>,
+    ) -> Result {
         if key.is_empty() {
-            let before = newest(&self.only, 1).map(<[Value]>::to_vec);
-            changes.iter().for_each(|(row, weight)| add(&mut self.only, row, *weight));
-            self.emit(before.as_deref(), newest(&self.only, 1), out);
+            let before = newest(borrowed(&self.only), 1).map(<[Value]>::to_vec);
+            changes.for_each(|(row, weight)| add(&mut self.only, row, weight));
+            self.emit(before.as_deref(), newest(borrowed(&self.only), 1), out);
             return Ok(());
         }
         let (state, timers) = self.state.ok_or(UNPREPARED)?;
         let rows = state.get_or_insert_with(out, key, Vec::new)?;
-        let (before, was_empty) = (newest(rows, 1).map(<[Value]>::to_vec), rows.is_empty());
-        changes.iter().for_each(|(row, weight)| add(rows, row, *weight));
-        let (after, is_empty) = (newest(rows, 1).map(<[Value]>::to_vec), rows.is_empty());
+        let (before, was_empty) = (newest(borrowed(rows), 1).map(<[Value]>::to_vec), rows.is_empty());
+        changes.for_each(|(row, weight)| add(rows, row, weight));
+        let (after, is_empty) = (newest(borrowed(rows), 1).map(<[Value]>::to_vec), rows.is_empty());
         if is_empty {
             state.remove(out, key)?;
         }
@@ -259,28 +254,12 @@ impl Bolt for DeliveryBolt {
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let (row, weight) = split_weight(tuple.values())?;
-        self.scratch.clear();
-        self.scratch.extend(self.key.iter().map(|column| row[*column].clone()));
-        let Self { hasher, positions, pending, scratch, .. } = self;
-        let hash = hasher.hash_one(scratch.as_slice());
-        let found = positions.find(hash, |position| *pending[*position as usize].1 == **scratch).copied();
-        let position = found.map_or(pending.len(), |position| position as usize);
-        if found.is_none() {
-            pending.push((out.key_group(), scratch.as_slice().into(), Vec::with_capacity(2)));
-            positions.insert_unique(hash, position as u32, |position| hasher.hash_one(&*pending[*position as usize].1));
-            if pending.len() == MANY_KEYS {
-                out.request_checkpoint(std::time::Duration::ZERO);
-            }
+        let keys = self.pending.keys();
+        self.pending.add((out.key_group(), &self.key), row, weight);
+        if keys < MANY_KEYS && self.pending.keys() == MANY_KEYS {
+            out.request_checkpoint(std::time::Duration::ZERO);
         }
-        let rows = &mut self.pending[position].2;
-        let before = rows.len();
-        add(rows, row, weight);
-        match rows.len().cmp(&before) {
-            Ordering::Greater => self.pending_bytes += row_bytes(row),
-            Ordering::Less => self.pending_bytes = self.pending_bytes.saturating_sub(row_bytes(row)),
-            Ordering::Equal => {}
-        }
-        let is_full = self.pending.len() >= MAX_KEYS || self.pending_bytes >= MAX_BYTES;
+        let is_full = self.pending.keys() >= MAX_KEYS || self.pending.bytes >= MAX_BYTES;
         if is_full && self.has_barriers && self.delivery != Delivery::Final && self.state.is_some() {
             self.spill(out)?;
         }

@@ -16,6 +16,7 @@ mod over;
 mod pair;
 mod partial;
 mod partition;
+mod pending;
 mod reduce;
 mod retractable;
 mod temporal;

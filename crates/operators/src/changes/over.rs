@@ -111,12 +111,18 @@ impl OverBolt {
     }
 
     fn process(&mut self, out: &mut Collector<'_>) -> Result {
-        self.batch.take().iter().try_for_each(|changes| self.update(changes, out))
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let batch = std::mem::take(&mut self.batch);
+        let updated = batch.iter().try_for_each(|changes| self.update(&changes, out));
+        self.batch = batch.cleared();
+        updated
     }
 
-    fn update(&mut self, changes: &Changes, out: &mut Collector<'_>) -> Result {
+    fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
         let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
-        let (key, mut net) = (&*changes.key, Entries::new());
+        let (key, mut net) = (changes.key, Entries::new());
         out.set_key_group(changes.group);
         if let Some(top) = &mut self.top {
             return top.update((&over, partitions), changes, &mut self.output, out);

@@ -78,7 +78,7 @@ impl Call {
     /// Applies changes to a call that stores its arguments.
     fn apply(
         &mut self,
-        changes: &Changes,
+        changes: &Changes<'_>,
         (index, aggregate): (usize, &Aggregate),
         arguments: Arguments,
         out: &mut Collector<'_>,
@@ -90,7 +90,7 @@ impl Call {
         let effective = |copies: i64| copies.clamp(0, if aggregate.is_distinct() { 1 } else { i64::MAX });
         let mut is_stale = false;
         for (value, weight) in net.into_iter().filter(|(_, weight)| *weight != 0) {
-            let before = arguments.add(&changes.key, (index, aggregate), (value, weight), out)?;
+            let before = arguments.add(changes.key, (index, aggregate), (value, weight), out)?;
             match effective(before + weight) - effective(before) {
                 copies if copies >= 0 || aggregate.is_invertible() => self.add(value, copies),
                 // Only the removal of the least or greatest argument changes it.
@@ -104,7 +104,7 @@ impl Call {
             return Ok(());
         }
         *self = Self::new(aggregate);
-        arguments.for_each(&changes.key, (index, aggregate), out, |value, copies| self.add(value, effective(copies)))
+        arguments.for_each(changes.key, (index, aggregate), out, |value, copies| self.add(value, effective(copies)))
     }
 }
 
@@ -123,12 +123,17 @@ impl ReduceBolt {
     }
 
     fn process(&mut self, out: &mut Collector<'_>) -> Result {
-        self.batch.take().iter().try_for_each(|changes| self.update(changes, out))
+        if self.batch.is_empty() {
+            return Ok(());
+        }
+        let batch = std::mem::take(&mut self.batch);
+        let updated = batch.iter().try_for_each(|changes| self.update(&changes, out));
+        self.batch = batch.cleared();
+        updated
     }
 
-    fn update(&mut self, changes: &Changes, out: &mut Collector<'_>) -> Result {
-        let ((groups, arguments), reduce, key) =
-            (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.reduce), &*changes.key);
+    fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
+        let ((groups, arguments), reduce, key) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.reduce), changes.key);
         out.set_key_group(changes.group);
         let empty = || Group { calls: reduce.aggregates.iter().map(Call::new).collect(), ..Group::default() };
         let mut group = std::mem::take(groups.get_or_insert_with(out, key, empty)?);

@@ -33,11 +33,11 @@ impl Top {
     pub fn update(
         &mut self,
         (over, Partitions(table)): (&Over, Partitions),
-        changes: &Changes,
+        changes: &Changes<'_>,
         output: &mut Output,
         out: &mut Collector<'_>,
     ) -> Result {
-        let (key, last) = (&*changes.key, self.limit.last);
+        let (key, last) = (changes.key, self.limit.last);
         let copies = |count: i64| usize::try_from(count).unwrap_or(0).min(last);
         let stored = table.scan(out, key, .., last)?;
         let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));
