@@ -7,6 +7,7 @@ mod records;
 mod shard;
 
 use std::any::Any;
+use std::collections::VecDeque;
 
 use squall_engine::state::{StateValue, decode_value, encode_described};
 
@@ -24,9 +25,11 @@ const MAX_SLOTS: usize = if cfg!(test) { 20 } else { 56 << 10 };
 const EXPANSION: usize = 6;
 /// The assumed memory of a decoded value's record and shard, apart from its key and value.
 const RECORD_BYTES: usize = 128;
-/// Once the slots are full, one in this many misses replaces an old value. The others replace the previous miss, which
+/// Once the slots are full, one in this many misses replaces an old value. The others replace a recent miss, which
 /// is still in the CPU's cache. A frequent key thus soon has a slot, and rare keys cost no further cache misses.
 const ADMIT_EVERY: u32 = 32;
+/// The number of recent misses that stay decoded. Many streams use a key a few times in quick succession.
+const PASSING_SLOTS: usize = 512;
 /// The values of the first few new keys are weighed, and then one in this many. The others are assumed to be like them.
 const WEIGH_EVERY: usize = 8;
 /// The most room that the record of a new key reserves for its value.
@@ -60,6 +63,8 @@ pub(crate) struct Slot<V> {
     is_changed: bool,
     /// Set by a hit, and cleared by the eviction hand.
     is_used: bool,
+    /// Whether the slot holds a miss that was not admitted.
+    is_passing: bool,
 }
 
 impl<V> Slot<V> {
@@ -73,8 +78,8 @@ pub(crate) struct Cache<V> {
     slots: Vec<Option<Slot<V>>>,
     /// The positions in `slots` that are `None`.
     free: Vec<usize>,
-    /// The slot that the next miss replaces, unless that miss is admitted.
-    passing: Option<usize>,
+    /// The slots that the next misses replace, unless those are admitted. Some may have been released since.
+    passing: VecDeque<usize>,
     misses: u32,
     /// The number of keys that were loaded without a value, and the slot of one that has yet to be weighed.
     new_keys: usize,
@@ -149,6 +154,7 @@ impl<V: StateValue> Cache<V> {
             updates: 0,
             is_changed: false,
             is_used: false,
+            is_passing: false,
         };
         let (number, weight) = (self.free.pop().unwrap_or(self.slots.len()), slot.weight());
         if number == self.slots.len() {
@@ -172,13 +178,28 @@ impl<V: StateValue> Cache<V> {
     fn replace_other(&mut self, new: usize) -> Result {
         self.misses = self.misses.wrapping_add(1);
         let is_admitted = self.misses.is_multiple_of(ADMIT_EVERY);
-        if let Some(old) = self.passing.filter(|_| !is_admitted).or_else(|| self.victim(Some(new))) {
+        let passed = if is_admitted { None } else { self.next_passed() };
+        if let Some(old) = passed.or_else(|| self.victim(Some(new))) {
             self.release(old)?;
         }
         if !is_admitted {
-            self.passing = Some(new);
+            self.slot(new).is_passing = true;
+            self.passing.push_back(new);
         }
         Ok(())
+    }
+
+    /// Returns the oldest passing slot that has not been used again, once there are enough.
+    fn next_passed(&mut self) -> Option<usize> {
+        while self.passing.len() >= PASSING_SLOTS.min((self.slots.len() - self.free.len()) / 2) {
+            let number = self.passing.pop_front()?;
+            let Some(slot) = self.slots[number].as_mut().filter(|slot| slot.is_passing) else { continue };
+            if !std::mem::take(&mut slot.is_used) {
+                return Some(number);
+            }
+            self.passing.push_back(number);
+        }
+        None
     }
 
     /// Returns a slot that has not been used recently.
@@ -244,7 +265,6 @@ impl<V: StateValue> Cache<V> {
         self.records.release(number, keeps_record);
         self.bytes -= self.slots[number].take().map_or(0, |slot| slot.weight());
         self.free.push(number);
-        self.passing.take_if(|passing| *passing == number);
         Ok(())
     }
 }
