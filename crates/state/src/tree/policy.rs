@@ -20,7 +20,8 @@ pub(super) fn runs_to_merge(sizes: &[Size], has_oldest: bool, written: usize) ->
     let most = if has_many { usize::MAX } else { written.saturating_mul(WRITTEN_FRACTION).max(CHEAP_BYTES) };
     let total: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
     // Overwritten and removed entries then take at most about half of the space.
-    if has_oldest && sizes.len() > 2 && total <= most && total / 2 >= live_bytes(sizes) {
+    let has_enough = sizes.len() > 2 || sizes.len() == 2 && total > CHEAP_BYTES && keys(sizes) < sizes[1].1 / 2;
+    if has_oldest && has_enough && total <= most && total / 2 >= live_bytes(sizes) {
         return sizes.len();
     }
     let (mut sum, mut largest, mut count) = (0, 0, 0);
@@ -33,14 +34,18 @@ pub(super) fn runs_to_merge(sizes: &[Size], has_oldest: bool, written: usize) ->
     if count == 0 && has_many { FAN_IN } else { count }
 }
 
-/// Estimates the size of all runs after a merge. New keys are assumed to be as large as those of the oldest run, so
-/// state that only grows is not rewritten as a whole.
+/// Estimates the size of all runs after a merge. Keys are assumed to be as large as those of the oldest run, so state
+/// that only grows is not rewritten as a whole, and state that has shrunk is.
 fn live_bytes(sizes: &[Size]) -> usize {
-    let ((bytes, oldest), all) = (sizes.last().copied().unwrap_or_default(), sizes.iter().map(|(_, keys)| keys).sum());
+    let ((bytes, oldest), all) = (sizes.last().copied().unwrap_or_default(), keys(sizes));
     if bytes <= CHEAP_BYTES || oldest <= 0 {
         return bytes;
     }
-    (bytes as f64 * oldest.max(all) as f64 / oldest as f64) as usize
+    (bytes as f64 * all.max(0) as f64 / oldest as f64) as usize
+}
+
+fn keys(sizes: &[Size]) -> i64 {
+    sizes.iter().map(|(_, keys)| keys).sum()
 }
 
 #[cfg(test)]
@@ -79,6 +84,12 @@ mod tests {
     fn only_overwritten_keys_cause_a_merge_of_all_runs() {
         let runs = |added| [(50 * MIB, added), (50 * MIB, added), (100 * MIB, 100)];
         assert_eq!([0, 50].map(|added| runs_to_merge(&runs(added), true, 100 * MIB)), [3, 0]);
+    }
+
+    #[test]
+    fn removing_most_keys_frees_their_space() {
+        let runs = |removed: i64| [(MIB, -removed), (100 * MIB, 100)];
+        assert_eq!([10, 90].map(|removed| runs_to_merge(&runs(removed), true, 100 * MIB)), [0, 2]);
     }
 
     #[test]
