@@ -89,6 +89,7 @@ impl Accumulator {
             (State::IntSum { sum, count }, Value::Int(term)) => (*sum, *count) = (*sum + i128::from(*term), *count + 1),
             (State::Min(Value::Int(least)), Value::Int(number)) => *least = *number.min(least),
             (State::Max(Value::Int(greatest)), Value::Int(number)) => *greatest = *number.max(greatest),
+            (State::Distinct(set), _) => set.insert(value),
             _ => self.update_other(value),
         }
     }
@@ -182,7 +183,7 @@ impl Accumulator {
                 *mean += difference * share;
                 *count += n;
             }
-            (State::Distinct(set), State::Distinct(more)) => more.0.iter().for_each(|value| set.insert(value)),
+            (State::Distinct(set), State::Distinct(more)) => more.values().for_each(|value| set.insert(&value)),
             (State::Cardinality(sketch), State::Cardinality(more)) => sketch.merge(more),
             (State::Digest(digest), State::Digest(more)) => digest.merge(more),
             (State::DecimalSum { sum, count }, State::DecimalSum { sum: other_sum, count: other_count }) => {
@@ -223,7 +224,7 @@ impl Accumulator {
             State::FloatSum { sum, count } => row.extend([Float(sum), Int(count)]),
             State::Min(value) | State::Max(value) => row.push(value),
             State::Moments { count, mean, squares } => row.extend([Int(count), Float(mean), Float(squares)]),
-            State::Distinct(set) => row.push(Value::List(set.0.into_iter().collect())),
+            State::Distinct(set) => row.push(Value::List(set.values().collect())),
             State::Cardinality(sketch) => row.push(Value::Bytes(sketch.to_bytes().into())),
             State::Digest(digest) => row.push(Value::Bytes(digest.into_bytes().into())),
             // The count is negative, so that a restored sum of floats can tell that this one is exact.

@@ -10,27 +10,72 @@ use squall_types::Value;
 use super::AggregateError;
 
 /// The distinct arguments of a group.
-#[derive(Clone, Default)]
-pub(super) struct ValueSet(pub HashSet<Value>);
+#[derive(Clone)]
+pub(super) enum ValueSet {
+    Any(HashSet<Value>),
+    /// Ints take a third of the space of values, so more of a large set stays in the CPU's cache. The box keeps this
+    /// variant from enlarging every accumulator.
+    Ints(Box<HashSet<i64>>),
+}
+
+impl Default for ValueSet {
+    fn default() -> Self {
+        Self::Any(HashSet::default())
+    }
+}
 
 impl ValueSet {
+    #[inline]
     pub fn insert(&mut self, value: &Value) {
-        self.0.get_or_insert_with(value, Value::clone);
+        match (&mut *self, value) {
+            (Self::Ints(set), Value::Int(number)) => _ = set.insert(*number),
+            (Self::Any(set), Value::Int(number)) if set.is_empty() => *self = Self::Ints(Box::new([*number].into())),
+            (Self::Any(set), _) => _ = set.get_or_insert_with(value, Value::clone),
+            (Self::Ints(_), _) => *self = Self::Any(self.values().chain([value.clone()]).collect()),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        match self {
+            Self::Any(set) => set.len(),
+            Self::Ints(set) => set.len(),
+        }
+    }
+
+    /// Iterates over the values in no particular order.
+    pub fn values(&self) -> impl Iterator<Item = Value> {
+        let (any, ints) = match self {
+            Self::Any(set) => (Some(set), None),
+            Self::Ints(set) => (None, Some(&**set)),
+        };
+        any.into_iter().flatten().cloned().chain(ints.into_iter().flatten().copied().map(Value::Int))
+    }
+
+    /// Returns the values in ascending order.
+    pub fn sorted(&self) -> Vec<Value> {
+        if let Self::Ints(set) = self {
+            let mut numbers = Vec::from_iter(set.iter().copied());
+            numbers.sort_unstable();
+            return numbers.into_iter().map(Value::Int).collect();
+        }
+        let mut values = Vec::from_iter(self.values());
+        values.sort_unstable();
+        values
     }
 }
 
 impl Serialize for ValueSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Equal state must produce equal bytes.
-        let mut values: Vec<_> = self.0.iter().collect();
-        values.sort_unstable();
-        values.serialize(serializer)
+        self.sorted().serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for ValueSet {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self(Vec::deserialize(deserializer)?.into_iter().collect()))
+        let values = Vec::<Value>::deserialize(deserializer)?;
+        let ints = values.iter().map(Value::as_i64).collect::<Option<HashSet<_>>>().filter(|set| !set.is_empty());
+        Ok(ints.map_or_else(|| Self::Any(values.into_iter().collect()), |ints| Self::Ints(Box::new(ints))))
     }
 }
 

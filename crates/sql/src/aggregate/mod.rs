@@ -206,13 +206,11 @@ impl Function {
 
     fn finish_distinct(self, set: &ValueSet) -> Result<Value, AggregateError> {
         if self == Self::Count {
-            return Ok(Value::Int(set.0.len() as i64));
+            return Ok(Value::Int(set.len() as i64));
         }
         let mut accumulator = Accumulator(self.start());
         // A float result must not depend on the order of the set, because its removal repeats it exactly.
-        let mut values: Vec<_> = set.0.iter().collect();
-        values.sort_unstable();
-        values.into_iter().for_each(|value| accumulator.update(value));
+        set.sorted().iter().for_each(|value| accumulator.update(value));
         self.finish(&accumulator.0)
     }
 }

@@ -1,5 +1,6 @@
 //! The format templates of `to_char`, `to_timestamp` and `to_date`.
 
+use std::cell::RefCell;
 use std::fmt::Write;
 
 use compact_str::CompactString;
@@ -148,15 +149,27 @@ impl Compile for Template {
 impl Template {
     /// Formats a timestamp in UTC, or a local time if `zoned` is false.
     pub fn write(&self, at: Timestamp, zoned: bool) -> Eval<CompactString> {
-        let (time, mut out) = (calendar::civil(at)?, CompactString::default());
+        thread_local! {
+            /// Appending to a `String` is faster than appending to inline text.
+            static BUFFER: RefCell<String> = const { RefCell::new(String::new()) };
+        }
+        let time = calendar::civil(at)?;
+        Ok(BUFFER.with_borrow_mut(|out| {
+            out.clear();
+            self.write_to(out, time, zoned);
+            CompactString::new(out)
+        }))
+    }
+
+    fn write_to(&self, out: &mut String, time: DateTime, zoned: bool) {
         for item in &self.0 {
             match item {
                 Item::Literal(c) => out.push(*c),
                 Item::Field { field: Field::Zone, .. } if !zoned => {}
                 Item::Field { field, width, spelling, padded } => {
                     let start = out.len();
-                    if let Some(number) = write_name(&mut out, time, *field, *width, *padded) {
-                        write_number(&mut out, number, if *padded || *field == Field::Fraction { *width } else { 0 });
+                    if let Some(number) = write_name(out, time, *field, *width, *padded) {
+                        write_number(out, number, if *padded || *field == Field::Fraction { *width } else { 0 });
                         continue;
                     }
                     if !spelling.contains(char::is_lowercase) {
@@ -167,12 +180,11 @@ impl Template {
                 }
             }
         }
-        Ok(out)
     }
 }
 
 /// Writes a field that is text, or returns the number that the field stands for.
-fn write_name(out: &mut CompactString, time: DateTime, field: Field, width: usize, padded: bool) -> Option<i32> {
+fn write_name(out: &mut String, time: DateTime, field: Field, width: usize, padded: bool) -> Option<i32> {
     let padding = if padded { width } else { 0 };
     let mut text = |text: &str| {
         let _ = write!(out, "{text:padding$.width$}");
@@ -208,7 +220,7 @@ fn write_name(out: &mut CompactString, time: DateTime, field: Field, width: usiz
 }
 
 /// Writes a number with at least `digits` digits. The most common lengths avoid the cost of the formatting machinery.
-fn write_number(out: &mut CompactString, number: i32, digits: usize) {
+fn write_number(out: &mut String, number: i32, digits: usize) {
     const PAIRS: &str = "00010203040506070809101112131415161718192021222324252627282930313233343536373839\
                          40414243444546474849505152535455565758596061626364656667686970717273747576777879\
                          8081828384858687888990919293949596979899";
