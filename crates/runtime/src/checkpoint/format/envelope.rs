@@ -16,15 +16,15 @@ pub(super) const CHECKSUM_BYTES: usize = 8;
 
 /// Wraps `body`.
 pub(super) fn seal(magic: [u8; 4], body: &[u8]) -> Vec<u8> {
-    seal_as(FORMAT, magic, body)
+    seal_as(FORMAT, magic, &[body])
 }
 
-/// Wraps `body` with this format number.
-pub(super) fn seal_as(format: u16, magic: [u8; 4], body: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.len() + CHECKSUM_BYTES);
+/// Wraps the pieces of a body with this format number.
+pub(super) fn seal_as(format: u16, magic: [u8; 4], body: &[&[u8]]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.iter().map(|it| it.len()).sum::<usize>() + CHECKSUM_BYTES);
     bytes.extend(magic);
     bytes.extend(format.to_le_bytes());
-    bytes.extend_from_slice(body);
+    body.iter().for_each(|piece| bytes.extend_from_slice(piece));
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     bytes
 }

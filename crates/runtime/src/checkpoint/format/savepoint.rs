@@ -40,7 +40,7 @@ pub async fn write_savepoint(
     if json.len() > MAX_MANIFEST_BYTES {
         return Err(StoreError::permanent("the checkpoint's manifest is larger than 256 MiB"));
     }
-    write(&[&envelope::seal_as(manifest.format(), MAGIC, &[&length_of(&json)[..], &json].concat())])?;
+    write(&[&envelope::seal_as(manifest.format(), MAGIC, &[&length_of(&json)[..], &json])])?;
     for batch in parts(&manifest).chunks(CONCURRENT_PARTS) {
         let fetches: Vec<_> = batch.iter().map(|part| part.fetch(&*store)).collect();
         for (part, file) in batch.iter().zip(try_join_all(fetches).await?) {

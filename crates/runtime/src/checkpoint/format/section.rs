@@ -132,24 +132,23 @@ impl Part {
 
     /// Compresses the part, and returns the name and the content of its file in `store`.
     pub(crate) fn into_file(self, store: &dyn Store) -> (String, Bytes) {
-        let block = compress(&self.data, store.is_local());
-        drop(self.data);
-        (self.name, envelope::seal_as(self.format, MAGIC, &block).into())
+        let (start, rest) = compress(&self.data, store.is_local());
+        (self.name, envelope::seal_as(self.format, MAGIC, &[&start, rest]).into())
     }
 }
 
-/// Returns an LZ4 block. Large data is compressed only if a sample of it shrinks by a third, because compressing random
+/// Returns an LZ4 block in two pieces. Large data is compressed only if a sample of it shrinks by a third, because compressing random
 /// keys costs much CPU time and saves little space. For a local store, which writes faster, the sample must shrink by
 /// two thirds.
-fn compress(data: &[u8], is_local: bool) -> Vec<u8> {
+fn compress(data: &[u8], is_local: bool) -> (Vec<u8>, &[u8]) {
     let thirds = if is_local { 1 } else { 2 };
     let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
     if data.len() < 16 * SAMPLE_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
-        return lz4_flex::block::compress(data);
+        return (lz4_flex::block::compress(data), &[]);
     }
     // A single run of literals. Its length is 15 plus the sum of the bytes after the token.
     let rest = data.len() - 15;
-    [&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8], data].concat()
+    ([&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8]].concat(), data)
 }
 
 impl std::fmt::Debug for Part {
@@ -354,10 +353,11 @@ mod tests {
     fn a_part_is_compressed_only_if_it_shrinks_and_is_a_valid_block_either_way() {
         let random: Vec<_> = (0..40_000_u64).flat_map(|number| xxh3_64(&number.to_le_bytes()).to_le_bytes()).collect();
         for data in [&random[..], &random[..15 + 255 * 1_100]] {
-            let block = compress(data, false);
+            let (start, rest) = compress(data, false);
+            let block = [&start, rest].concat();
             assert!(block.ends_with(data));
             assert!(lz4_flex::block::decompress(&block, data.len()).unwrap() == data);
         }
-        assert!(compress(&vec![7; PART_BYTES], true).len() < PART_BYTES / 100);
+        assert!(matches!(compress(&vec![7; PART_BYTES], true), (block, []) if block.len() < PART_BYTES / 100));
     }
 }
