@@ -339,15 +339,17 @@ fn large_new_values_count_before_a_checkpoint_encodes_them() {
 fn frequent_keys_stay_cached_while_others_pass_through() {
     let folder = tempfile::tempdir().unwrap();
     let mut task = Task::new(&pool(400_000, folder.path(), false), 0..GROUPS, &[]);
-    let mut misses = 0;
+    let (mut misses, mut peak) = (0, 0);
     for key in 0..30_000 {
         task.insert(1_000 + key, "rare".to_owned());
         let before = task.state.stored.stats().disk_reads;
         task.insert(key % 100, key.to_string());
-        misses += task.state.stored.stats().disk_reads - before;
+        let after = task.state.stored.stats();
+        misses += after.disk_reads - before;
+        peak = peak.max(after.memory_bytes);
     }
     let stats = task.state.stored.stats();
-    assert!(misses < 200 && stats.keys == 30_100 && stats.memory_bytes < 500_000, "{misses} {stats:?}");
+    assert!(misses < 200 && stats.keys == 30_100 && peak < 400_000 * 3 / 2, "{misses} {peak} {stats:?}");
     assert!(stats.disk_bytes > 1 << 20, "{stats:?}");
 }
 
