@@ -14,6 +14,8 @@ pub enum Step {
     Checkpoints,
     /// Thirty kills of slots, connections and the server while `postgres-cdc` follows pgbench.
     Cdc,
+    /// Deaths at the other steps of migrations and upgrades, and further network faults.
+    Faults,
     /// Histories of five masters under faults, which must be linearizable.
     Histories,
     /// A tenfold step in load and a hot key, on real processes.
@@ -38,10 +40,11 @@ pub enum Step {
     Upgrade,
 }
 
-fn checkpoints() -> Result<(), Error> {
+/// Runs cluster tests, including those that need root.
+fn root_tests(filters: &[&str]) -> Result<(), Error> {
     crate::testing::build_programs()?;
     let tests = tools::nextest()?.args(["--package=squall-tests", SHARED_FEATURES, "--test=it", "--profile=soak"]);
-    tests.args(["--run-ignored=all", "--no-capture", "pipelines::soak::"]).run()
+    tests.args(["--run-ignored=all", "--no-capture"]).args(filters).run()
 }
 
 fn soak_tests(package: &str, filter: &str) -> Result<(), Error> {
@@ -65,11 +68,15 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
             steps.skip("chaos", tools::NEEDS_ROOT);
         }
     }
-    if wanted(Step::Checkpoints) {
+    let on_hosts = [
+        (Step::Checkpoints, "checkpoints", &["pipelines::soak::"][..]),
+        (Step::Faults, "faults", &["moves::soak::", "upgrades::soak::", "cables::soak::"]),
+    ];
+    for (_, name, filters) in on_hosts.into_iter().filter(|(step, ..)| wanted(*step)) {
         if tools::can_create_hosts()? {
-            steps.run("checkpoints", checkpoints);
+            steps.run(name, || root_tests(filters));
         } else {
-            steps.skip("checkpoints", tools::NEEDS_ROOT);
+            steps.skip(name, tools::NEEDS_ROOT);
         }
     }
     if wanted(Step::Cdc) {

@@ -59,29 +59,6 @@ async fn a_cut_between_masters_and_workers_moves_nothing_one_way_or_both() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both() {
-    let field = Field::start().await;
-    let hosts = field.cluster.hosts();
-    for (forth, back) in [(true, true), (true, false), (false, true)] {
-        for master in MASTERS {
-            if forth {
-                hosts.cut(WORKERS[1], master);
-            }
-            if back {
-                hosts.cut(master, WORKERS[1]);
-            }
-        }
-        field.worker_is("worker-2", "cut-off").await;
-        field.oracle.makes_progress().await;
-        hosts.reunite(&MASTERS, &[WORKERS[1]]);
-        field.worker_is("worker-2", "alive").await;
-    }
-    field.nothing_has_moved().await;
-    field.is_whole().await;
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
 async fn a_disconnected_leader_is_replaced_and_nothing_moves() {
     let field = Field::start().await;
     let leader = field.cluster.leader().await;
@@ -119,26 +96,6 @@ async fn two_workers_recover_when_a_one_way_or_full_cut_heals() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn slow_and_lossy_links_move_nothing() {
-    let field = Field::start().await;
-    let hosts = field.cluster.hosts();
-    let ways = [
-        Spoilt { lost_of_16: 1, kbit: None },
-        Spoilt { lost_of_16: 0, kbit: Some(4_000) },
-        Spoilt { lost_of_16: 1, kbit: Some(8_000) },
-    ];
-    for how in ways {
-        WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.spoil(*host, how));
-        field.oracle.goes_on(5_000).await;
-        WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.mend(*host));
-        field.oracle.makes_progress().await;
-    }
-    field.nothing_has_moved().await;
-    field.is_whole().await;
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
 async fn the_cli_fails_over_between_masters() {
     let field = Field::start().await;
     for host in MASTERS {
@@ -150,4 +107,52 @@ async fn the_cli_fails_over_between_masters() {
         field.cluster.hosts().plug(host);
     }
     field.nothing_has_moved().await;
+}
+
+/// Milder faults than those above.
+mod soak {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both() {
+        let field = Field::start().await;
+        let hosts = field.cluster.hosts();
+        for (forth, back) in [(true, true), (true, false), (false, true)] {
+            for master in MASTERS {
+                if forth {
+                    hosts.cut(WORKERS[1], master);
+                }
+                if back {
+                    hosts.cut(master, WORKERS[1]);
+                }
+            }
+            field.worker_is("worker-2", "cut-off").await;
+            field.oracle.makes_progress().await;
+            hosts.reunite(&MASTERS, &[WORKERS[1]]);
+            field.worker_is("worker-2", "alive").await;
+        }
+        field.nothing_has_moved().await;
+        field.is_whole().await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs root"]
+    async fn slow_and_lossy_links_move_nothing() {
+        let field = Field::start().await;
+        let hosts = field.cluster.hosts();
+        let ways = [
+            Spoilt { lost_of_16: 1, kbit: None },
+            Spoilt { lost_of_16: 0, kbit: Some(4_000) },
+            Spoilt { lost_of_16: 1, kbit: Some(8_000) },
+        ];
+        for how in ways {
+            WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.spoil(*host, how));
+            field.oracle.goes_on(5_000).await;
+            WORKERS.iter().chain(&MASTERS).for_each(|host| hosts.mend(*host));
+            field.oracle.makes_progress().await;
+        }
+        field.nothing_has_moved().await;
+        field.is_whole().await;
+    }
 }

@@ -210,11 +210,6 @@ async fn slot_dies(_: &Whole, slot: i32) {
 }
 
 #[tokio::test]
-async fn a_slot_may_die_while_a_move_is_prepared() {
-    survives(1, "move-prepared", KeyedState::MayBeLost, a_slot, slot_dies).await;
-}
-
-#[tokio::test]
 async fn a_slot_may_die_while_it_hands_over() {
     survives(1, "move-switched", KeyedState::MayBeLost, a_slot, slot_dies).await;
 }
@@ -238,11 +233,6 @@ async fn a_new_slot_dies(step: &str) {
 }
 
 #[tokio::test]
-async fn a_destination_slot_may_die_while_it_starts() {
-    a_new_slot_dies("move-prepared").await;
-}
-
-#[tokio::test]
 async fn a_destination_slot_may_die_while_it_receives_state() {
     a_new_slot_dies("move-switched").await;
 }
@@ -259,22 +249,12 @@ fn all_slots(cluster: &Whole) -> Vec<SlotProcess> {
 }
 
 #[tokio::test]
-async fn a_node_may_die_while_a_move_is_prepared() {
-    survives(1, "move-prepared", KeyedState::MayBeLost, all_slots, node_dies).await;
-}
-
-#[tokio::test]
 async fn a_node_may_die_while_executors_hand_over() {
     survives(1, "move-switched", KeyedState::MayBeLost, all_slots, node_dies).await;
 }
 
 async fn it_dies(cluster: &Whole, name: String) {
     cluster.kill(&name);
-}
-
-#[tokio::test]
-async fn the_leader_may_die_while_a_move_is_prepared() {
-    survives(3, "move-prepared", KeyedState::Stays, leader, it_dies).await;
 }
 
 #[tokio::test]
@@ -285,27 +265,6 @@ async fn the_leader_may_die_while_executors_hand_over() {
 #[tokio::test]
 async fn all_masters_may_die_while_executors_hand_over_and_come_back() {
     survives(3, "move-switched", KeyedState::Stays, |_| (), async |cluster, ()| all_masters_die(cluster)).await;
-}
-
-#[tokio::test]
-async fn all_masters_may_die_while_a_move_is_prepared_and_come_back() {
-    let cluster = Whole::start(3, 2);
-    let oracle = Oracle::submit(&cluster);
-    cluster.running("oracle").await;
-    oracle.makes_progress().await;
-    let slots = cluster.slots("oracle").expect("masters answer");
-    let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
-    let _again = all_masters_die(&cluster);
-    drop(hold);
-    reaches(&cluster, "move-finished", 1).await;
-    assert_eq!(cluster.running("oracle").await, slots, "no process was started anew");
-    oracle.makes_progress().await;
-    has_kept_all(&cluster, &oracle).await;
-}
-
-#[tokio::test]
-async fn a_workers_daemon_may_die_while_a_move_is_prepared_and_come_back() {
-    survives(1, "move-prepared", KeyedState::Stays, |_| (), a_daemon_dies).await;
 }
 
 #[tokio::test]
@@ -331,22 +290,6 @@ fn leader(cluster: &Whole) -> String {
 }
 
 #[tokio::test]
-async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
-    let cluster = Whole::start(1, 2);
-    let oracle = Oracle::submit(&cluster);
-    cluster.running("oracle").await;
-    let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
-    // The leader's own limit on the step is 30 s, and started before the hold was reached.
-    tokio::time::sleep(std::time::Duration::from_secs(32)).await;
-    let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
-    assert!(status.contains("component sink is still preparing") && !status.contains("SQ8021"), "{status}");
-    drop(hold);
-    reaches(&cluster, "move-finished", 1).await;
-    assert_eq!(steps(&cluster, "move-undone"), 0);
-    oracle.makes_progress().await;
-}
-
-#[tokio::test]
 async fn a_killed_topology_finishes_a_slow_cleanup() {
     let cluster = Whole::start(1, 2);
     let oracle = Oracle::submit(&cluster);
@@ -360,4 +303,66 @@ async fn a_killed_topology_finishes_a_slow_cleanup() {
     assert!(alive(), "the slots were stopped during cleanup");
     drop(hold);
     until("the slots to exit", SOON, || async { if alive() { Err("still running") } else { Ok(()) } }).await;
+}
+
+/// Faults before the switch, when no state has moved yet.
+mod soak {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slot_may_die_while_a_move_is_prepared() {
+        survives(1, "move-prepared", KeyedState::MayBeLost, a_slot, slot_dies).await;
+    }
+
+    #[tokio::test]
+    async fn a_destination_slot_may_die_while_it_starts() {
+        a_new_slot_dies("move-prepared").await;
+    }
+
+    #[tokio::test]
+    async fn a_node_may_die_while_a_move_is_prepared() {
+        survives(1, "move-prepared", KeyedState::MayBeLost, all_slots, node_dies).await;
+    }
+
+    #[tokio::test]
+    async fn the_leader_may_die_while_a_move_is_prepared() {
+        survives(3, "move-prepared", KeyedState::Stays, leader, it_dies).await;
+    }
+
+    #[tokio::test]
+    async fn all_masters_may_die_while_a_move_is_prepared_and_come_back() {
+        let cluster = Whole::start(3, 2);
+        let oracle = Oracle::submit(&cluster);
+        cluster.running("oracle").await;
+        oracle.makes_progress().await;
+        let slots = cluster.slots("oracle").expect("masters answer");
+        let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
+        let _again = all_masters_die(&cluster);
+        drop(hold);
+        reaches(&cluster, "move-finished", 1).await;
+        assert_eq!(cluster.running("oracle").await, slots, "no process was started anew");
+        oracle.makes_progress().await;
+        has_kept_all(&cluster, &oracle).await;
+    }
+
+    #[tokio::test]
+    async fn a_workers_daemon_may_die_while_a_move_is_prepared_and_come_back() {
+        survives(1, "move-prepared", KeyedState::Stays, |_| (), a_daemon_dies).await;
+    }
+
+    #[tokio::test]
+    async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
+        let cluster = Whole::start(1, 2);
+        let oracle = Oracle::submit(&cluster);
+        cluster.running("oracle").await;
+        let hold = hold_in(&cluster, &oracle, "move-prepared", || rebalance(&cluster, 8)).await;
+        // The leader's own limit on the step is 30 s, and started before the hold was reached.
+        tokio::time::sleep(std::time::Duration::from_secs(32)).await;
+        let status = String::from_utf8_lossy(&cluster.squall(&["status"]).stdout).into_owned();
+        assert!(status.contains("component sink is still preparing") && !status.contains("SQ8021"), "{status}");
+        drop(hold);
+        reaches(&cluster, "move-finished", 1).await;
+        assert_eq!(steps(&cluster, "move-undone"), 0);
+        oracle.makes_progress().await;
+    }
 }

@@ -245,16 +245,6 @@ const HANDS_OVER: Step = Step { events: ["upgrade-handing", "upgrade-switched"],
 const OLD_WAITS: Step = Step { events: ["upgrade-switched", "upgrade-finished"], hold: None };
 
 #[tokio::test]
-async fn a_slot_of_the_new_version_may_die_while_it_is_prepared() {
-    survives(Victim::NewSlot, PREPARED).await;
-}
-
-#[tokio::test]
-async fn a_slot_of_the_old_version_may_die_while_it_drains() {
-    survives(Victim::OldSlot, AT_REST).await;
-}
-
-#[tokio::test]
 async fn a_slot_of_the_old_version_may_die_while_it_hands_over() {
     survives(Victim::OldSlot, HANDS_OVER).await;
 }
@@ -265,28 +255,8 @@ async fn a_slot_of_the_new_version_may_die_while_it_takes_over() {
 }
 
 #[tokio::test]
-async fn a_slot_of_the_old_version_may_die_while_it_waits() {
-    survives(Victim::OldSlot, OLD_WAITS).await;
-}
-
-#[tokio::test]
-async fn the_leader_may_die_while_a_version_is_prepared() {
-    survives(Victim::Leader, PREPARED).await;
-}
-
-#[tokio::test]
-async fn the_leader_may_die_while_the_old_version_drains() {
-    survives(Victim::Leader, AT_REST).await;
-}
-
-#[tokio::test]
 async fn the_leader_may_die_while_keyed_state_is_transferred() {
     survives(Victim::Leader, HANDS_OVER).await;
-}
-
-#[tokio::test]
-async fn the_leader_may_die_while_the_old_version_waits() {
-    survives(Victim::Leader, OLD_WAITS).await;
 }
 
 #[tokio::test]
@@ -369,4 +339,39 @@ async fn a_new_version_continues_the_old_versions_counts() {
     assert_eq!(version(&cluster), 3);
     oracle.makes_progress().await;
     is_counted(&cluster, &oracle).await;
+}
+
+/// Faults before and after the transfer of state.
+mod soak {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slot_of_the_new_version_may_die_while_it_is_prepared() {
+        survives(Victim::NewSlot, PREPARED).await;
+    }
+
+    #[tokio::test]
+    async fn a_slot_of_the_old_version_may_die_while_it_drains() {
+        survives(Victim::OldSlot, AT_REST).await;
+    }
+
+    #[tokio::test]
+    async fn a_slot_of_the_old_version_may_die_while_it_waits() {
+        survives(Victim::OldSlot, OLD_WAITS).await;
+    }
+
+    #[tokio::test]
+    async fn the_leader_may_die_while_a_version_is_prepared() {
+        survives(Victim::Leader, PREPARED).await;
+    }
+
+    #[tokio::test]
+    async fn the_leader_may_die_while_the_old_version_drains() {
+        survives(Victim::Leader, AT_REST).await;
+    }
+
+    #[tokio::test]
+    async fn the_leader_may_die_while_the_old_version_waits() {
+        survives(Victim::Leader, OLD_WAITS).await;
+    }
 }
