@@ -30,6 +30,12 @@ const RECORD_BYTES: usize = 128;
 const ADMIT_EVERY: u32 = 32;
 /// The number of recent misses that stay decoded. Many streams use a key a few times in quick succession.
 const PASSING_SLOTS: usize = 512;
+/// A recent miss that is used again outweighs this many that are not. While few are, a miss replaces the previous one,
+/// whose record is still in the CPU's first cache.
+const REUSE_WEIGHT: u32 = 8;
+/// The credit for reuse starts at this number, does not exceed it, and is renewed after `RETRY_EVERY` misses.
+const REUSE_CREDIT: u32 = 2 << 10;
+const RETRY_EVERY: u32 = 64 << 10;
 /// The values of the first few new keys are weighed, and then one in this many. The others are assumed to be like them.
 const WEIGH_EVERY: usize = 8;
 /// The most room that the record of a new key reserves for its value.
@@ -81,6 +87,7 @@ pub(crate) struct Cache<V> {
     /// The slots that the next misses replace, unless those are admitted. Some may have been released since.
     passing: VecDeque<usize>,
     misses: u32,
+    reuse_credit: u32,
     /// The number of keys that were loaded without a value, and the slot of one that has yet to be weighed.
     new_keys: usize,
     sample: Option<usize>,
@@ -106,6 +113,7 @@ impl<V: StateValue> Cache<V> {
             free,
             passing,
             misses,
+            reuse_credit: REUSE_CREDIT,
             new_keys,
             sample,
             hand,
@@ -177,6 +185,9 @@ impl<V: StateValue> Cache<V> {
     /// Releases a slot in favor of a new one.
     fn replace_other(&mut self, new: usize) -> Result {
         self.misses = self.misses.wrapping_add(1);
+        if self.misses.is_multiple_of(RETRY_EVERY) {
+            self.reuse_credit = REUSE_CREDIT;
+        }
         let is_admitted = self.misses.is_multiple_of(ADMIT_EVERY);
         let passed = if is_admitted { None } else { self.next_passed() };
         if let Some(old) = passed.or_else(|| self.victim(Some(new))) {
@@ -189,14 +200,16 @@ impl<V: StateValue> Cache<V> {
         Ok(())
     }
 
-    /// Returns the oldest passing slot that has not been used again, once there are enough.
+    /// Returns a passing slot that has not been used again, once there are enough.
     fn next_passed(&mut self) -> Option<usize> {
         while self.passing.len() >= PASSING_SLOTS.min((self.slots.len() - self.free.len()) / 2) {
-            let number = self.passing.pop_front()?;
+            let number = if self.reuse_credit > 0 { self.passing.pop_front() } else { self.passing.pop_back() }?;
             let Some(slot) = self.slots[number].as_mut().filter(|slot| slot.is_passing) else { continue };
             if !std::mem::take(&mut slot.is_used) {
+                self.reuse_credit = self.reuse_credit.saturating_sub(1);
                 return Some(number);
             }
+            self.reuse_credit = REUSE_CREDIT.min(self.reuse_credit + REUSE_WEIGHT);
             self.passing.push_back(number);
         }
         None
