@@ -6,6 +6,9 @@ const FAN_IN: usize = 12;
 const MANY_RUNS: usize = 32;
 /// A merge of up to this size costs little, so it is neither avoided nor postponed.
 const CHEAP_BYTES: usize = 16 << 20;
+/// State above `CHEAP_BYTES` may take up to this much more space, and up to twice as much, before all runs are merged.
+/// Otherwise state of which most changes each second would be rewritten after every other checkpoint.
+const SLACK_BYTES: usize = 256 << 20;
 /// A larger merge waits until the task has written this fraction of its size. A restored task thus does not begin by
 /// rewriting and uploading the runs whose merge its predecessor had not finished.
 const WRITTEN_FRACTION: usize = 8;
@@ -19,9 +22,11 @@ pub(super) fn runs_to_merge(sizes: &[Size], has_oldest: bool, written: usize) ->
     let has_many = sizes.len() > MANY_RUNS;
     let most = if has_many { usize::MAX } else { written.saturating_mul(WRITTEN_FRACTION).max(CHEAP_BYTES) };
     let total: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
-    // Overwritten and removed entries then take at most about half of the space.
+    let live = live_bytes(sizes);
+    let slack = if live > CHEAP_BYTES { SLACK_BYTES.min(live.saturating_mul(2)) } else { 0 };
     let has_enough = sizes.len() > 2 || sizes.len() == 2 && total > CHEAP_BYTES && keys(sizes) < sizes[1].1 / 2;
-    if has_oldest && has_enough && total <= most && total / 2 >= live_bytes(sizes) {
+    // Apart from the slack, overwritten and removed entries then take at most about half of the space.
+    if has_oldest && has_enough && total <= most && total.saturating_sub(slack) / 2 >= live {
         return sizes.len();
     }
     let (mut sum, mut largest, mut count) = (0, 0, 0);
@@ -82,8 +87,8 @@ mod tests {
 
     #[test]
     fn only_overwritten_keys_cause_a_merge_of_all_runs() {
-        let runs = |added| [(50 * MIB, added), (50 * MIB, added), (100 * MIB, 100)];
-        assert_eq!([0, 50].map(|added| runs_to_merge(&runs(added), true, 100 * MIB)), [3, 0]);
+        let runs = |added| [(150 * MIB, added), (150 * MIB, added), (100 * MIB, 100)];
+        assert_eq!([0, 150].map(|added| runs_to_merge(&runs(added), true, 300 * MIB)), [3, 0]);
     }
 
     #[test]
