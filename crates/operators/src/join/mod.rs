@@ -246,6 +246,7 @@ impl JoinBolt {
         let mut values = Vec::new();
         for side in [LEFT, RIGHT] {
             let (since, until) = expired_times(&self.join, side, out);
+            self.recent.iter_mut().for_each(|recent| recent[side].discard_before(since.min(until)));
             while let Some(recent) = self.recent.as_mut().map(|it| &mut it[side])
                 && recent.first_time().is_some_and(|time| time < until)
                 && let Some((group, time)) = recent.pop(&mut values)

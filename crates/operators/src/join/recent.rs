@@ -102,6 +102,14 @@ impl Recent {
         passed
     }
 
+    /// Removes the rows that arrived before the first one from `time` on.
+    pub fn discard_before(&mut self, time: i64) {
+        let count = self.rows.iter().take_while(|row| row.time < time).count();
+        self.bytes -= self.rows.drain(..count).map(|row| row.bytes).sum::<usize>();
+        self.values.drain(..count * self.width);
+        self.removed += count as Number;
+    }
+
     /// Removes the row that arrived first. Replaces `values` with its key and columns, and returns its group and time.
     pub fn pop(&mut self, values: &mut Vec<Value>) -> Option<(KeyGroup, i64)> {
         let row = self.rows.pop_front()?;
@@ -130,6 +138,8 @@ mod tests {
             assert!(steps.eq(expected.map(|it| it.2)), "{step}");
             recent.push((KeyGroup::new(0), hash), &[Value::Int(key)], time, &[Value::Int(step)]);
             list.push_back((key, time, step));
+            recent.discard_before(time - 150);
+            while list.pop_front_if(|it| it.1 < time - 150).is_some() {}
             for _ in 0..step / 500 % 2 * 2 {
                 let first = recent.pop(&mut popped).map(|(_, time)| (time, popped[1].as_i64().unwrap()));
                 assert_eq!(first, list.pop_front().map(|it| (it.1, it.2)));
