@@ -28,6 +28,8 @@ impl ValueSet {
     #[inline]
     pub fn insert(&mut self, value: &Value) {
         match (&mut *self, value) {
+            // Most arguments are repeated, and a search is faster than an insertion that finds its value.
+            (Self::Ints(set), Value::Int(number)) if set.contains(number) => {}
             (Self::Ints(set), Value::Int(number)) => _ = set.insert(*number),
             (Self::Any(set), Value::Int(number)) if set.is_empty() => *self = Self::Ints(Box::new([*number].into())),
             (Self::Any(set), _) => _ = set.get_or_insert_with(value, Value::clone),

@@ -2,6 +2,8 @@
 
 use std::cell::RefCell;
 use std::fmt::Write;
+use std::ops::Range;
+use std::sync::Arc;
 
 use compact_str::CompactString;
 use jiff::civil::DateTime;
@@ -115,8 +117,36 @@ enum Item {
     },
 }
 
+impl Item {
+    /// Returns the length of the periods, from midnight on, within which the item's text stays the same.
+    fn period(&self) -> i64 {
+        match self {
+            Self::Field { field: Field::Fraction, .. } => 1,
+            Self::Field { field: Field::Second | Field::Derived(Derived::SecondOfDay), .. } => SECOND,
+            Self::Field { field: Field::Minute, .. } => MINUTE,
+            Self::Field { field: Field::Hour12 | Field::Hour24 | Field::Meridiem, .. } => HOUR,
+            _ => 24 * HOUR,
+        }
+    }
+}
+
 #[derive(Clone)]
-pub(super) struct Template(Vec<Item>);
+pub(super) struct Template {
+    items: Arc<[Item]>,
+    /// The shortest [period](Item::period) of the items.
+    period: i64,
+}
+
+/// A recent result of `to_char`. Consecutive rows usually have the same day or minute.
+struct Written {
+    items: Arc<[Item]>,
+    zoned: bool,
+    times: Range<i64>,
+    text: CompactString,
+}
+
+/// The number of templates for which each thread keeps a result.
+const KEPT_RESULTS: usize = 4;
 
 impl Compile for Template {
     fn compile(template: &str) -> Eval<Self> {
@@ -142,7 +172,7 @@ impl Compile for Template {
                 items.push(Item::Field { field, width, spelling: before[..name.len()].into(), padded });
             }
         }
-        Ok(Self(items))
+        Ok(Self { period: items.iter().map(Item::period).min().unwrap_or(1), items: items.into() })
     }
 }
 
@@ -150,19 +180,29 @@ impl Template {
     /// Formats a timestamp in UTC, or a local time if `zoned` is false.
     pub fn write(&self, at: Timestamp, zoned: bool) -> Eval<CompactString> {
         thread_local! {
-            /// Appending to a `String` is faster than appending to inline text.
-            static BUFFER: RefCell<String> = const { RefCell::new(String::new()) };
+            static RECENT: RefCell<Vec<Written>> = const { RefCell::new(Vec::new()) };
         }
-        let time = calendar::civil(at)?;
-        Ok(BUFFER.with_borrow_mut(|out| {
-            out.clear();
-            self.write_to(out, time, zoned);
-            CompactString::new(out)
-        }))
+        RECENT.with_borrow_mut(|recent| {
+            let own = recent.iter().position(|it| Arc::ptr_eq(&it.items, &self.items) && it.zoned == zoned);
+            if let Some(known) = own.map(|own| &recent[own]).filter(|it| it.times.contains(&at.micros())) {
+                return Ok(known.text.clone());
+            }
+            let (time, mut text) = (calendar::civil(at)?, CompactString::default());
+            self.write_to(&mut text, time, zoned);
+            if self.period > 1 {
+                let start = at.micros() - at.micros().rem_euclid(self.period);
+                own.or((recent.len() == KEPT_RESULTS).then_some(0))
+                    .into_iter()
+                    .for_each(|old| drop(recent.remove(old)));
+                let (items, times) = (Arc::clone(&self.items), start..start + self.period);
+                recent.push(Written { items, zoned, times, text: text.clone() });
+            }
+            Ok(text)
+        })
     }
 
-    fn write_to(&self, out: &mut String, time: DateTime, zoned: bool) {
-        for item in &self.0 {
+    fn write_to(&self, out: &mut CompactString, time: DateTime, zoned: bool) {
+        for item in &*self.items {
             match item {
                 Item::Literal(c) => out.push(*c),
                 Item::Field { field: Field::Zone, .. } if !zoned => {}
@@ -184,7 +224,7 @@ impl Template {
 }
 
 /// Writes a field that is text, or returns the number that the field stands for.
-fn write_name(out: &mut String, time: DateTime, field: Field, width: usize, padded: bool) -> Option<i32> {
+fn write_name(out: &mut CompactString, time: DateTime, field: Field, width: usize, padded: bool) -> Option<i32> {
     let padding = if padded { width } else { 0 };
     let mut text = |text: &str| {
         let _ = write!(out, "{text:padding$.width$}");
@@ -220,7 +260,7 @@ fn write_name(out: &mut String, time: DateTime, field: Field, width: usize, padd
 }
 
 /// Writes a number with at least `digits` digits. The most common lengths avoid the cost of the formatting machinery.
-fn write_number(out: &mut String, number: i32, digits: usize) {
+fn write_number(out: &mut CompactString, number: i32, digits: usize) {
     const PAIRS: &str = "00010203040506070809101112131415161718192021222324252627282930313233343536373839\
                          40414243444546474849505152535455565758596061626364656667686970717273747576777879\
                          8081828384858687888990919293949596979899";
@@ -245,7 +285,7 @@ impl Compile for Reader {
 impl Reader {
     /// Fails if the template has a field that cannot be read.
     pub fn new(template: Template) -> Eval<Self> {
-        for item in &template.0 {
+        for item in &*template.items {
             if let Item::Field { field: Field::Derived(_) | Field::Zone, spelling, .. } = item {
                 return Err(EvalError::new(format!("the pattern {spelling} works only in to_char")));
             }
@@ -279,12 +319,12 @@ impl Reader {
 
     fn parts(&self, cursor: &mut Cursor<'_>) -> Option<Parts> {
         let mut parts = Parts::default();
-        for (index, item) in self.0.0.iter().enumerate() {
+        for (index, item) in self.0.items.iter().enumerate() {
             match item {
                 Item::Literal(c) if c.is_alphanumeric() => cursor.eat(c.encode_utf8(&mut [0; 4])).then_some(())?,
                 // A separator matches any one separator or none, but leaves the sign of an offset.
                 Item::Literal(_) => {
-                    let offset = matches!(self.0.0.get(index + 1), Some(Item::Field { field: Field::Offset, .. }));
+                    let offset = matches!(self.0.items.get(index + 1), Some(Item::Field { field: Field::Offset, .. }));
                     let separator = |c: char| !(c.is_alphanumeric() || offset && matches!(c, '+' | '-'));
                     cursor.0 = cursor.0.strip_prefix(separator).unwrap_or(cursor.0);
                 }
@@ -333,5 +373,23 @@ impl Parts {
         let day = calendar::date(self.year.unwrap_or(1), self.month.unwrap_or(1), self.day.unwrap_or(1))?;
         let offset = i64::from(zoned) * if self.west { -self.offset } else { self.offset };
         calendar::shift(day, calendar::time_of_day(hour, self.minute, self.micros)? - offset).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kept_result_ends_with_its_period() {
+        for (pattern, ..) in PATTERNS {
+            let template = Template::compile(pattern).unwrap();
+            let boundaries = [0, 1_000, SECOND, MINUTE, HOUR, 12 * HOUR, 24 * HOUR];
+            for micros in boundaries.into_iter().flat_map(|at| [at - 1, at]) {
+                let (at, mut expected) = (Timestamp::from_micros(micros), CompactString::default());
+                template.write_to(&mut expected, calendar::civil(at).unwrap(), true);
+                assert_eq!(template.write(at, true).unwrap(), expected, "{pattern} at {micros}");
+            }
+        }
     }
 }
