@@ -7,6 +7,7 @@ mod copies;
 mod journal;
 mod layout;
 mod pace;
+mod prefetch;
 mod reading;
 mod sink;
 mod source;
@@ -22,7 +23,7 @@ use squall::HealthReporter;
 use crate::outage::Fault;
 
 /// One version of an object.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub name: String,
     pub size: u64,
@@ -53,6 +54,9 @@ impl Content<()> {
 
 /// The objects that a source reads.
 pub(crate) trait Origin: Clone + Send + Sync + 'static {
+    /// Whether opening an object downloads it, and is therefore worth beginning early.
+    const DOWNLOADS: bool = false;
+
     /// Returns a copy with its own connections, which reports slow requests to `health`.
     fn reporting_to(&self, health: HealthReporter) -> Self;
 

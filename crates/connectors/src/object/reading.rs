@@ -12,6 +12,7 @@ use squall_types::Backoff;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::copies::{self, Fingerprint, Versions};
+use super::prefetch::Prefetch;
 use super::source::{Listing, Position, Text, name_of, report};
 use super::{Content, Origin};
 use crate::file::feed::{Event, Sender};
@@ -59,6 +60,7 @@ struct Stop;
 
 pub(super) struct Reading<O> {
     pub origin: O,
+    pub prefetch: Prefetch,
     pub follow: bool,
     pub losses: FileLosses,
     pub is_parquet: bool,
@@ -163,6 +165,10 @@ impl<O: Origin> Reading<O> {
                 last.records = None;
             }
             let Some(outcome) = self.open(&mut splits[index]).await else { return Ok(()) };
+            let next = splits.iter().skip(index + 1).find(|it| it.records.is_none() && !it.paused);
+            if let Some(object) = next.filter(|it| it.failure.is_none()).and_then(|it| self.listing.get(&it.id)) {
+                self.prefetch.start(object);
+            }
             outcome
         };
         match outcome {
@@ -202,7 +208,11 @@ impl<O: Origin> Reading<O> {
             _ => None,
         };
         let Some(object) = listed.or_else(|| known.and(successor.clone())) else { return missing() };
-        let file = match self.origin.open(&object).await {
+        let content = match self.prefetch.take(&object).await {
+            Some(file) => Ok(Content::Ready(file)),
+            None => self.origin.open(&object).await,
+        };
+        let file = match content {
             Ok(Content::Ready(file)) if known.is_some_and(|known| !known.is_prefix_of(&file)) => return missing(),
             Ok(Content::Ready(file)) => file,
             // A following source gives up only when the listing agrees.

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::copies::Fingerprint;
+use super::prefetch::{self, Prefetch};
 use super::reading::{Command, Reading};
 use super::{Object, Origin};
 use crate::backoff::jittered;
@@ -293,7 +294,15 @@ impl<O: Origin> Source for ObjectSource<O> {
         let (health, waker) = (context.health(), context.waker());
         let list = move || keep_listing(lister, follow, listing, health, waker);
         spawn("squall-list", stopped.clone(), context.health(), list)?;
+        let (prefetch, requests) = Prefetch::new();
+        if O::DOWNLOADS {
+            let health = context.health();
+            let origin = origin.reporting_to(health.clone());
+            let serve = move || prefetch::serve(origin, requests, health);
+            spawn("squall-fetch", stopped.clone(), context.health(), serve)?;
+        }
         let reading = Reading {
+            prefetch,
             origin: origin.reporting_to(context.health()),
             follow: follow.is_some(),
             losses: FileLosses::new(on_loss, context),

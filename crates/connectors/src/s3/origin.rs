@@ -49,6 +49,8 @@ impl Selection {
 }
 
 impl Origin for Selection {
+    const DOWNLOADS: bool = true;
+
     fn reporting_to(&self, health: HealthReporter) -> Self {
         Self { connection: self.connection.with_health(health), ..self.clone() }
     }

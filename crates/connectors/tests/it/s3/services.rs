@@ -1,7 +1,7 @@
 //! Keys, storage classes and missing operations that the real test server cannot reproduce.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::body::{Body, Bytes};
@@ -22,6 +22,7 @@ use crate::job::{Job, id_lines, ids, with};
 struct Bucket {
     objects: Mutex<BTreeMap<String, Bytes>>,
     denies_deletes: AtomicBool,
+    downloads: AtomicUsize,
 }
 
 fn error(status: StatusCode, code: &str) -> Response {
@@ -68,7 +69,10 @@ async fn answer(
         Method::GET if key.ends_with("archived") => error(StatusCode::FORBIDDEN, "InvalidObjectState"),
         Method::GET if key.ends_with("vanishing") => error(StatusCode::NOT_FOUND, "NoSuchKey"),
         Method::GET if key.ends_with("flaky") => broken_download(&objects[key], &headers),
-        Method::GET => objects[key].clone().into_response(),
+        Method::GET => {
+            bucket.downloads.fetch_add(1, Ordering::SeqCst);
+            objects[key].clone().into_response()
+        }
         Method::PUT => {
             objects.insert(key.to_owned(), body);
             [("etag", "tag")].into_response()
@@ -111,6 +115,15 @@ fn odd_keys_and_broken_downloads_are_read_and_an_archived_object_follows_on_loss
     let mut job = reading(&options, json!({ "on_loss": "fail", "follow": true }));
     job.start();
     job.wait_until("the other objects", |job| job.rows().len() == 7 && job.problem("source").is_some());
+}
+
+#[test]
+fn objects_are_read_in_order_and_downloaded_once() {
+    let objects: Vec<_> = (10..40).map(|id| (format!("in/{id}"), [id])).collect();
+    let (_runtime, bucket, options) = serve(&Vec::from_iter(objects.iter().map(|(key, ids)| (&**key, &ids[..]))));
+    let mut job = reading(&options, json!({}));
+    job.run().unwrap();
+    assert_eq!((ids(&job.rows()), bucket.downloads.load(Ordering::SeqCst)), (Vec::from_iter(10..40), 30));
 }
 
 #[test]
