@@ -6,6 +6,8 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +16,10 @@ use squall::SinkError;
 
 use super::output::io_error;
 use crate::OUTPUT_AHEAD;
+
+/// A large patch is written in pieces of this size, and the disk works on this many while the next one is copied.
+const PIECE_BYTES: usize = if cfg!(test) { 2 } else { 8 << 20 };
+const PIECES_IN_FLIGHT: u64 = 4;
 
 /// Logs a warning.
 pub(super) type Warn<'a> = &'a dyn Fn(&str);
@@ -48,8 +54,8 @@ impl Patch {
             _ if rows.is_empty() || has_at(file, offset - 1, b"\n")? => &[],
             _ => &b"\n"[..],
         };
-        // The next checkpoint's rows are likely to need as much room.
-        let next = Vec::with_capacity(rows.len());
+        // The next checkpoint's rows are likely to need about as much room, and growing would copy them.
+        let next = Vec::with_capacity(rows.len() + rows.len() / 2);
         let mut bytes = std::mem::replace(rows, next);
         if !prefix.is_empty() {
             bytes.splice(..0, prefix.iter().copied());
@@ -112,14 +118,37 @@ impl Patch {
                 self.check_end(&metadata)?;
             }
             // Bytes that are present are written too, because after a failed sync they may only be in the page cache.
-            file.write_all_at(&self.bytes, self.offset).map_err(io)?;
+            write_at(file, &self.bytes, self.offset).map_err(io)?;
         } else if length < size || !has_at(file, length - size, &self.bytes).map_err(io)? {
             let path = self.path.display();
             warn(&format!("{path} was truncated or replaced; appending the rows of the last checkpoint"));
-            file.write_all_at(&self.bytes, length).map_err(io)?;
+            write_at(file, &self.bytes, length).map_err(io)?;
         }
         if size > 0 { file.sync_data().map_err(io) } else { Ok(()) }
     }
+}
+
+/// Writes bytes that the caller will sync.
+fn write_at(file: &File, bytes: &[u8], start: u64) -> io::Result<()> {
+    let mut end = start;
+    for piece in bytes.chunks(PIECE_BYTES) {
+        if end > start {
+            start_writeback(file, end.saturating_sub(PIECES_IN_FLIGHT * PIECE_BYTES as u64).max(start)..end);
+        }
+        file.write_all_at(piece, end)?;
+        end += piece.len() as u64;
+    }
+    Ok(())
+}
+
+/// Starts to write the dirty pages of a range to the disk, and frees its clean ones. It is only a hint: the next sync
+/// reports a failed writeback.
+fn start_writeback(file: &File, range: Range<u64>) {
+    let length = NonZeroU64::new(range.end - range.start);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, range.start, length, rustix::fs::Advice::DontNeed);
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, length);
 }
 
 /// Opens a file for patches. Returns `None` if it does not exist.
