@@ -300,10 +300,19 @@ fn read(file: &Path) -> Result<Option<Cell>, StoreError> {
     }
 }
 
+/// A file of this size is removed from the page cache once it is durable.
+#[cfg(target_os = "linux")]
+const UNCACHED_BYTES: usize = 256 << 10;
+
 fn write(directory: &Path, file: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut out = File::create(temporary)?;
     out.write_all(bytes)?;
     out.sync_all()?;
+    // Large files are rarely read again. Freeing their pages lets the next write reuse them, and keeps input cached.
+    #[cfg(target_os = "linux")]
+    if bytes.len() >= UNCACHED_BYTES {
+        let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
+    }
     fs::rename(temporary, file)?;
     sync(directory)
 }
