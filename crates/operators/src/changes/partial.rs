@@ -60,7 +60,8 @@ pub(crate) fn combinable(query: &Query, index: usize, options: &QueryOptions) ->
         }
         _ => return None,
     };
-    aggregates.iter().all(merges_exactly).then(|| Combining {
+    // Only `GROUP BY` keeps the distinct arguments in its accumulators.
+    aggregates.iter().all(|it| merges_exactly(it) || group.is_some() && it.counts_distinct()).then(|| Combining {
         keys: reader.keys,
         aggregates: aggregates.clone(),
         group,
@@ -230,14 +231,19 @@ pub(crate) struct PartialBolt {
     bypass: usize,
     /// Set if the reader is a `GROUP BY`: its component, and the columns that it sums.
     group: Option<(ComponentId, Vec<usize>)>,
+    /// The columns whose distinct values are counted.
+    distinct: Vec<usize>,
 }
 
 impl PartialBolt {
     /// Creates the bolt. `names` are the components of the query's stages.
     pub fn new(transformer: Transformer, Combining { keys, aggregates, group }: Combining, names: &[String]) -> Self {
-        let sums = (0..aggregates.len()).filter(|call| aggregates[*call].is_sum()).map(|call| keys + call);
-        let group = group.map(|stage| (ComponentId::new(names[stage].as_str()), sums.collect()));
-        Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0, group }
+        let columns = |test: fn(&Aggregate) -> bool| {
+            Vec::from_iter((0..aggregates.len()).filter(|call| test(&aggregates[*call])).map(|call| keys + call))
+        };
+        let group = group.map(|stage| (ComponentId::new(names[stage].as_str()), columns(Aggregate::is_sum)));
+        let distinct = columns(Aggregate::is_distinct);
+        Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0, group, distinct }
     }
 }
 
@@ -260,8 +266,12 @@ impl Bolt for PartialBolt {
         let added = self.transformer.run(tuple.values(), |row| {
             let is_large =
                 |column: &usize| row.get(*column).as_i64().is_some_and(|it| it.unsigned_abs() > MAX_INT_TERM);
+            // In a list of distinct values, such a value could be too deep to send.
+            let is_nested = |column: &usize| matches!(row.get(*column), Value::List(_) | Value::Map(_));
             match &self.group {
-                Some((_, sums)) if self.bypass > 0 || sums.iter().any(is_large) => {
+                Some((_, sums))
+                    if self.bypass > 0 || sums.iter().any(is_large) || self.distinct.iter().any(is_nested) =>
+                {
                     // The rows before a large term must reach the sum first.
                     self.groups.flush(out);
                     out.emit(Values(row.values().chain([Value::Int(1)])));

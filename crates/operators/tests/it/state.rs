@@ -172,6 +172,19 @@ fn a_group_by_that_skips_unread_results_has_the_same_changes() {
 }
 
 #[test]
+fn distinct_counts_are_combined() {
+    let mut pipeline = Pipeline::new(1, 1);
+    (pipeline.options.changes, pipeline.options.skips_unread_results) = (true, true);
+    let input = Mock::rows((0..3_000).map(|n| event(if n == 7 { "y" } else { "x" }, n, 0)));
+    let sql = "SELECT k, count(DISTINCT n % 700), count(DISTINCT n::text) FILTER (WHERE n > 2900) FROM a GROUP BY k";
+    let done = pipeline.query("q", sql).run(input, Mock::new());
+    let result = fold(done.rows("q", squall_operators::CHANGES).iter().map(CapturedRow::values));
+    assert_eq!(result, [vec!["x".into(), Value::Int(700), 99.into()], vec!["y".into(), 1.into(), 0.into()]]);
+    let received = done.metrics().component("q").expect("q").total.executed;
+    assert!(received < 2_000, "{received}");
+}
+
+#[test]
 fn a_combined_sum_rejects_only_the_row_at_which_it_overflows() {
     let mut pipeline = Pipeline::new(1, 1);
     (pipeline.options.changes, pipeline.options.skips_unread_results) = (true, true);

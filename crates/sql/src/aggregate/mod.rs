@@ -302,6 +302,11 @@ impl Aggregate {
         !self.distinct && matches!(self.function, Function::SumInt | Function::SumFloat | Function::SumDecimal)
     }
 
+    /// Returns `true` for `count(DISTINCT ...)`.
+    pub fn counts_distinct(&self) -> bool {
+        self.distinct && self.function == Function::Count
+    }
+
     /// Returns `true` if the result over some rows is the sum of the results over their parts.
     pub fn is_additive(&self) -> bool {
         self.is_sum() || !self.distinct && self.function == Function::Count
