@@ -90,7 +90,7 @@ fn read<T: DataType>(
     convert: impl Fn(Vec<T::T>) -> Result<Vec<Value>> + 'static,
 ) -> Values {
     Box::new(move |count| {
-        let (mut levels, mut present) = (Vec::new(), Vec::new());
+        let (mut levels, mut present) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
         let present = convert(present)?;
         if present.len() == rows {
