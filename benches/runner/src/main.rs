@@ -38,7 +38,10 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
 fn run(args: &Args) -> Result<(), Box<dyn Error>> {
     let name = args.file.to_string_lossy();
     let contents = std::fs::read(&args.file).map_err(|error| format!("cannot read {name}: {error}"))?;
-    let pipeline = Pipeline::parse(&name, &contents, &args.params)?;
+    let mut pipeline = Pipeline::parse(&name, &contents, &args.params)?;
+    if args.state.is_some() {
+        pipeline.prepare_resume(args.state.as_deref())?;
+    }
     let mut options = Options::default();
     options.cores = args.cores.map_or(options.cores, NonZeroUsize::get);
     let program = pipeline.local(options.cores, args.state.is_some())?.build()?;
