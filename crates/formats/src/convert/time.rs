@@ -141,19 +141,9 @@ pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
     if offset.is_none() && zone.is_some() {
         return resolve(DateTime::from_parts(date, time), offset, zone).ok();
     }
-    let midnight = days_since_epoch(date) * 86_400;
+    let midnight = date.duration_since(Date::constant(1970, 1, 1)).as_secs();
     let seconds = midnight + i64::from(time.hour()) * 3_600 + i64::from(time.minute()) * 60 + i64::from(time.second());
     Some(Timestamp::from_micros(seconds * 1_000_000 + i64::from(nanos / 1_000)))
-}
-
-/// Returns the days from 1970-01-01 to a date whose year is not negative, faster than jiff's general subtraction.
-#[inline]
-fn days_since_epoch(date: Date) -> i64 {
-    // Years begin in March, so that a leap day is the last one. Adding 400 years keeps the year positive.
-    let (month, day) = (u32::from(date.month().unsigned_abs()), u32::from(date.day().unsigned_abs()));
-    let year = u32::from(date.year().unsigned_abs()) + 400 - u32::from(month < 3);
-    let day_of_year = (153 * (if month < 3 { month + 9 } else { month - 3 }) + 2) / 5 + day - 1;
-    i64::from(365 * year + year / 4 - year / 100 + year / 400 + day_of_year) - 146_097 - 719_468
 }
 
 /// Parses every unambiguous form.
@@ -228,21 +218,4 @@ pub(crate) fn epoch(text: &str, unit: Option<TimeUnit>) -> Option<Result<Timesta
     let valid = i64::try_from(micros).ok().filter(|micros| YEARS.contains(micros));
     let out_of_range = || format!("{} is outside the years -9999 to 9999; check the field's `unit`", quote(text));
     Some(valid.map(Timestamp::from_micros).ok_or_else(out_of_range))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn days_are_counted_as_jiff_counts_them() {
-        for year in [0, 1, 4, 100, 1600, 1900, 1969, 1970, 2000, 2024, 2100, 9999] {
-            for month in 1..=12 {
-                let first = Date::new(year, month, 1).unwrap();
-                for date in [first, first.last_of_month()] {
-                    assert_eq!(days_since_epoch(date) * 24, date.duration_since(Date::constant(1970, 1, 1)).as_hours());
-                }
-            }
-        }
-    }
 }
