@@ -4,7 +4,8 @@
 //! magic "SQCL" | format u16 (1) | version u64 | value | xxh3 of all before, u64
 //! ```
 //!
-//! Numbers are little-endian. Every write creates a temporary file, syncs it, renames it and syncs the directory.
+//! Numbers are little-endian. Every write creates a temporary file, syncs it and renames it. Only a cell can refer to a
+//! checkpoint file, so the folder of those files is synced once, before a cell is written.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, TryLockError};
@@ -58,7 +59,15 @@ impl Directory {
         }
         let temporary = file.with_extension(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
         // A full disk must not stay full because of the failed write.
-        write(&folder, file, &temporary, data).inspect_err(|_| drop(fs::remove_file(&temporary)))
+        replace(file, &temporary, data).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    }
+
+    /// Makes the names of the checkpoint files durable.
+    fn sync_files(&self) -> io::Result<()> {
+        match sync(&self.path.join(FILES)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            synced => synced,
+        }
     }
 }
 
@@ -168,7 +177,7 @@ impl DirectoryStore {
         if !if_new || entries.map_err(|error| failed("list", path, &error))?.iter().any(is_progress) {
             return Ok(false);
         }
-        write(path, &file, &file.with_extension("tmp"), &encode(1, &[])).map_err(|it| failed("write", &file, &it))?;
+        write_cell(path, &file, &encode(1, &[]))?;
         Ok(true)
     }
 
@@ -204,8 +213,8 @@ impl Store for DirectoryStore {
                 return Ok(Swap::Conflict);
             }
             let version = expected.map_or(1, |version| version + 1);
-            write(&directory.path, &file, &file.with_extension("tmp"), &encode(version, &value))
-                .map_err(|error| failed("write", &file, &error))?;
+            directory.sync_files().map_err(|error| failed("sync", &directory.path.join(FILES), &error))?;
+            write_cell(&directory.path, &file, &encode(version, &value))?;
             Ok(Swap::Stored(version))
         })
     }
@@ -304,7 +313,13 @@ fn read(file: &Path) -> Result<Option<Cell>, StoreError> {
 #[cfg(target_os = "linux")]
 const UNCACHED_BYTES: usize = 256 << 10;
 
-fn write(directory: &Path, file: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
+fn write_cell(directory: &Path, file: &Path, bytes: &[u8]) -> Result<(), StoreError> {
+    let written = replace(file, &file.with_extension("tmp"), bytes).and_then(|()| sync(directory));
+    written.map_err(|error| failed("write", file, &error))
+}
+
+/// Replaces a file atomically. The change is durable once its directory is synced.
+fn replace(file: &Path, temporary: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut out = File::create(temporary)?;
     out.write_all(bytes)?;
     out.sync_all()?;
@@ -313,8 +328,7 @@ fn write(directory: &Path, file: &Path, temporary: &Path, bytes: &[u8]) -> io::R
     if bytes.len() >= UNCACHED_BYTES {
         let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
     }
-    fs::rename(temporary, file)?;
-    sync(directory)
+    fs::rename(temporary, file)
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

@@ -35,9 +35,9 @@ pub trait Store: Send + Sync + 'static {
     /// Durably replaces the cell's value if its version is `expected`. `None` expects that the cell does not exist.
     fn swap<'a>(&'a self, key: &'a str, expected: Option<u64>, value: Bytes) -> StoreFuture<'a, Swap>;
 
-    /// Durably writes a file of at most 2 MiB. A name has 1 to 128 lowercase ASCII letters, digits and hyphens.
+    /// Writes a file of at most 2 MiB. A name has 1 to 128 lowercase ASCII letters, digits and hyphens.
     ///
-    /// A file may be written again, but only with the same content.
+    /// The file must be durable before any later [`swap`](Self::swap) takes effect. A file may be written again, but only with the same content.
     fn put_file<'a>(&'a self, _name: &'a str, _data: Bytes) -> StoreFuture<'a, ()> {
         no_files()
     }
