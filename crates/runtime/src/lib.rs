@@ -51,7 +51,7 @@ pub use health::{Health, Issue};
 pub use lane::StartError;
 pub use output::{AckBatch, CustomGrouping};
 pub use replay::{DeadLetter, Replay, Undelivered};
-pub use sink::StagedParts;
+pub use sink::{BackgroundCommit, StagedParts};
 pub use sink::{Batching, CommitId, DEFER_SETTING, Rejects, Rows, Sink, SinkError};
 pub use slot::{
     Applied, Code, DeliveryStats, Fault, GroupingFactory, InjectedFault, Injector, Membership, Misread, Monitor,

@@ -57,6 +57,8 @@ pub use squall_runtime::{
     Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
     Undelivered, metrics,
 };
+#[doc(hidden)]
+pub use squall_runtime::{BackgroundCommit, Work, key_of_each_group};
 pub use squall_runtime::{
     Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
@@ -64,8 +66,6 @@ pub use squall_runtime::{
 pub use squall_runtime::{CHANGE, Change, StagedParts};
 pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
 pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
-#[doc(hidden)]
-pub use squall_runtime::{Work, key_of_each_group};
 pub use squall_state::Scope;
 pub use squall_state::{MapState, SortKey, SortKeyReader, StoredError, StoredTimers, ValueState};
 pub use squall_types::topology::{CheckpointStore, Checkpoints};

@@ -76,6 +76,10 @@ impl Patch {
         Self { path: self.path.clone(), offset: self.end(), bytes: rows.into(), ..*self }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
     /// Returns the file's length after the patch.
     pub fn end(&self) -> u64 {
         self.offset + self.bytes.len() as u64

@@ -9,8 +9,8 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{
-    BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError, StagedParts,
-    TopologyBuilder,
+    BackgroundCommit, BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError,
+    StagedParts, TopologyBuilder,
 };
 use squall_formats::{EncodeOptions, Encoder, Format, Size};
 
@@ -331,6 +331,16 @@ impl Sink for FileSink {
         written.map_err(|error| io_error(&self.options.path, &error))?;
         self.buffer.clear();
         Ok(())
+    }
+
+    fn background_commit(&mut self, patch: &Option<Patch>) -> Option<BackgroundCommit<Option<Patch>>> {
+        let (Some(Target::Patched(file)), Some(patch)) = (&self.target, patch) else { return None };
+        if patch.is_empty() || patch.path != self.options.path {
+            return None;
+        }
+        let (file, (_, logger)) = (file.try_clone().ok()?, self.task().ok()?);
+        self.staged_end = None;
+        Some(Box::new(move |patch| patch.iter().try_for_each(|it| it.apply(&file, &|message| logger.warn(message)))))
     }
 
     fn stages_in_parts(&self) -> bool {

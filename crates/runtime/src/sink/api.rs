@@ -81,6 +81,14 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns a blocking function that commits a checkpoint's output, while the runtime keeps calling `write`. If it
+    /// fails with [`SinkError::retry`], the runtime calls [`commit`](Self::commit).
+    #[doc(hidden)]
+    fn background_commit(&mut self, staged: &Self::Staged) -> Option<BackgroundCommit<Self::Staged>> {
+        let _ = staged;
+        None
+    }
+
     /// Replaces [`commit`](Self::commit) for a checkpoint whose output was staged in several parts.
     fn commit_parts(
         &mut self,
@@ -112,6 +120,10 @@ pub trait Sink: Send + 'static {
         ready(Ok(()))
     }
 }
+
+/// Commits staged output on another thread.
+#[doc(hidden)]
+pub type BackgroundCommit<T> = Box<dyn FnOnce(&T) -> Result<(), SinkError> + Send>;
 
 /// The limits at which a sink commits.
 ///

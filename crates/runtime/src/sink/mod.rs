@@ -9,7 +9,7 @@ mod parts;
 mod transactional;
 mod writer;
 
-pub use api::{Batching, CommitId, Rejects, Rows, Sink, SinkError};
+pub use api::{BackgroundCommit, Batching, CommitId, Rejects, Rows, Sink, SinkError};
 pub use deferred::DEFER_SETTING;
 pub use parts::StagedParts;
 pub(crate) use transactional::SinkCheckpoints;

@@ -1,13 +1,14 @@
 //! The part of a sink's writer that stages at barriers and commits after checkpoints.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use squall_engine::state::decode_value;
 use squall_types::{KeyGroup, Schema};
 
 use super::parts::{self, PartWriter};
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
-use super::{CommitId, Rejects, Sink, StagedParts};
+use super::{BackgroundCommit, CommitId, Rejects, Sink, StagedParts};
 use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
@@ -19,7 +20,7 @@ const BATCHES_BEFORE_PARTS: usize = 3;
 
 /// The output of one checkpoint.
 enum Output<T> {
-    Whole(T),
+    Whole(Arc<T>),
     /// The parts are in the checkpoint store.
     Parts(Section),
 }
@@ -58,7 +59,7 @@ impl SinkCheckpoints {
             None => {
                 let mut writer = self.section_writer(checkpoint);
                 writer.push_shared(KeyGroup::NONE, parts::encode::<S>(&staged).map_err(unsaved)?);
-                (writer.finish(), Some(staged))
+                (writer.finish(), Some(Arc::new(staged)))
             }
         };
         files.into_iter().for_each(|file| self.participant.report(LaneReport::Part(file)));
@@ -108,11 +109,13 @@ impl Driver {
             let staged = match group == parts::GROUP {
                 true => Output::Parts(entry.staged.clone()),
                 false => {
-                    Output::Whole(decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?)
+                    let decoded =
+                        decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
+                    Output::Whole(Arc::new(decoded))
                 }
             };
             let id = checkpoints.commit_id(entry.index.into(), number);
-            self.commit(sink, checkpoints, id, &staged, Open::default()).await?;
+            self.commit(sink, checkpoints, id, (&staged, Open::default()), &mut Open::default()).await?;
         }
         Ok(())
     }
@@ -135,7 +138,7 @@ impl Driver {
             let message = tokio::select! {
                 biased;
                 () = participant.until(|progress| progress.committed >= awaited || progress.closed.is_some()) => None,
-                message = self.queue.recv() => Some(message),
+                message = self.receive() => Some(message),
             };
             match message {
                 Some(Some(Message::Rows(chunk))) => {
@@ -165,7 +168,9 @@ impl Driver {
                     let Some((checkpoint, staged, rows)) = waiting.take() else { return Ok(true) };
                     let id = checkpoints.commit_id(info.index, checkpoint);
                     // Only a further checkpoint can commit the rejected rows, even if this one was the last.
-                    if self.commit(sink, checkpoints, id, &staged, rows).await? && participant.progress().last {
+                    if self.commit(sink, checkpoints, id, (&staged, rows), &mut open).await?
+                        && participant.progress().last
+                    {
                         participant.report(LaneReport::Request);
                     }
                     participant.report(LaneReport::Committed(info.task));
@@ -174,19 +179,28 @@ impl Driver {
         }
     }
 
-    /// Commits staged output. Returns `true` if that produced rows for the `rejected` stream.
+    /// Commits staged output and its rows. Returns `true` if that produced rows for the `rejected` stream. Rows that are
+    /// written meanwhile are added to `open`.
     async fn commit<S: Sink>(
         &mut self,
         sink: &mut S,
         checkpoints: &SinkCheckpoints,
         id: CommitId,
-        staged: &Output<S::Staged>,
-        mut rows: Open,
+        (staged, mut rows): (&Output<S::Staged>, Open),
+        open: &mut Open,
     ) -> Result<bool, Stopped> {
         let (began, mut rejects) = (tokio::time::Instant::now(), Rejects::default());
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
         match staged {
-            Output::Whole(staged) => retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects))),
+            Output::Whole(staged) => {
+                let is_committed = match sink.background_commit(staged) {
+                    Some(commit) => self.commit_while_writing(sink, (commit, staged.clone()), rows.bytes, open).await?,
+                    None => false,
+                };
+                if !is_committed {
+                    retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+                }
+            }
             Output::Parts(section) => {
                 let mut parts = StagedParts::new(checkpoints.participant.store().clone(), section.clone());
                 retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
@@ -198,5 +212,34 @@ impl Driver {
         let has_rejected = !rows.rejected.is_empty();
         self.publish(&mut rows, began.elapsed());
         Ok(has_rejected)
+    }
+
+    /// Runs a commit on another thread. Returns `false` if it must be repeated.
+    ///
+    /// Meanwhile, this writes rows until `open` has `max_bytes`, so a commit that hangs still causes back-pressure.
+    async fn commit_while_writing<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        (commit, staged): (BackgroundCommit<S::Staged>, Arc<S::Staged>),
+        max_bytes: usize,
+        open: &mut Open,
+    ) -> Result<bool, Stopped> {
+        let mut committing = tokio::task::spawn_blocking(move || commit(&staged));
+        let joined = loop {
+            tokio::select! {
+                biased;
+                joined = &mut committing => break joined,
+                Some(message) = self.queue.recv(), if open.bytes < max_bytes && self.next.is_none() => match message {
+                    Message::Rows(chunk) => {
+                        self.write(sink, chunk, open).await?;
+                        // The caller counts the whole commit as busy time.
+                        self.publish(open, Duration::ZERO);
+                    }
+                    barrier @ Message::Barrier(_) => self.next = Some(barrier),
+                },
+            }
+        };
+        let Ok(result) = joined else { return Ok(false) };
+        Ok(self.check(result).await?.is_some())
     }
 }

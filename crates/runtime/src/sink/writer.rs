@@ -236,8 +236,8 @@ pub(crate) struct Driver {
     pub(super) queue: mpsc::UnboundedReceiver<Message>,
     pub(super) link: Arc<Link>,
     closing: CancellationToken,
-    /// A message that did not fit into the previous batch.
-    next: Option<Message>,
+    /// A message that was received, but could not be handled yet.
+    pub(super) next: Option<Message>,
     /// The number of times that the current call has failed.
     failures: u32,
 }
@@ -312,7 +312,7 @@ impl Driver {
         Ok(())
     }
 
-    async fn receive(&mut self) -> Option<Message> {
+    pub(super) async fn receive(&mut self) -> Option<Message> {
         match self.next.take() {
             Some(message) => Some(message),
             None => self.queue.recv().await,

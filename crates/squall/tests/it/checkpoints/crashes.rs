@@ -131,6 +131,17 @@ fn a_sink_outage_makes_the_checkpoint_late_and_names_the_task() {
 }
 
 #[test]
+fn a_failed_background_commit_is_repeated_in_the_foreground() {
+    let (topic, target) = (Topic::bounded([0..20_000, 20_000..40_000]), Target::default());
+    target.state().max_bytes = Some(10_000);
+    target.state().background_commits = Some(0);
+    let program = copying(&topic, SourceSettings::default(), &target, MINUTE * 60);
+    simulate(|| async { timeout(MINUTE, start(&program).await.ended).await.unwrap().unwrap() });
+    assert_eq!(numbers(&target), (0..40_000).collect::<Vec<_>>());
+    assert!(target.state().background_commits > Some(3));
+}
+
+#[test]
 fn a_sink_with_too_much_output_gets_a_checkpoint_early() {
     let (topic, target) = (Topic::bounded([0..20_000, 20_000..40_000]), Target::default());
     target.state().max_bytes = Some(10_000);

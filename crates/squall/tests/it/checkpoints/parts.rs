@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use squall::store::{Bytes, Cell, MemoryStore, Store, StoreError, StoreFuture, Swap};
 use squall::{
-    Batching, Bolt, BoltContext, Checkpoints, Collector, CommitId, Declarer, EventTime, OnError, Rejects, Result, Rows,
-    Sink, SinkError, SourceSettings, StateHandle, TimeDomain, Timer, TimerHandle, TopologyBuilder, Tuple, Value,
+    BackgroundCommit, Batching, Bolt, BoltContext, Checkpoints, Collector, CommitId, Declarer, EventTime, OnError,
+    Rejects, Result, Rows, Sink, SinkError, SourceSettings, StateHandle, TimeDomain, Timer, TimerHandle,
+    TopologyBuilder, Tuple, Value,
 };
 use tokio::time::sleep;
 
@@ -110,6 +111,8 @@ pub struct TargetState {
     pub repeated: usize,
     pub largest_commit: usize,
     pub finished: usize,
+    /// If set, commits run in the background, and every second one fails. It counts them.
+    pub background_commits: Option<usize>,
 }
 
 /// The target of a transactional sink.
@@ -163,6 +166,21 @@ impl Sink for Committer {
     async fn stage(&mut self) -> Result<Self::Staged, SinkError> {
         sleep(Duration::from_millis(2)).await;
         Ok(std::mem::take(&mut self.written))
+    }
+
+    fn background_commit(&mut self, _: &Self::Staged) -> Option<BackgroundCommit<Self::Staged>> {
+        let target = self.target.clone();
+        let fails = target.state().background_commits.as_mut().map(|count| {
+            *count += 1;
+            count.is_multiple_of(2)
+        })?;
+        Some(Box::new(move |rows| {
+            if fails {
+                return Err(SinkError::retry("the disk is full"));
+            }
+            target.state().rows.extend(rows.iter().cloned());
+            Ok(())
+        }))
     }
 
     async fn commit(&mut self, id: Option<CommitId>, rows: &Self::Staged, out: &mut Rejects) -> Result<(), SinkError> {
