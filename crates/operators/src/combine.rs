@@ -52,6 +52,8 @@ struct Partials {
     /// Positions in `groups`.
     index: HashTable<u32>,
     groups: Vec<Group>,
+    /// The earliest time in `groups`, or `i64::MAX`.
+    earliest: i64,
     keys: Vec<Value>,
     accumulators: Vec<Accumulator>,
     /// An upper bound on the memory that keys and arguments retain.
@@ -81,6 +83,7 @@ impl Partials {
             Some(position) => *position as usize,
             None => self.insert(Group { hash, pane, first: time, last: time }, row),
         };
+        self.earliest = self.earliest.min(time);
         let group = &mut self.groups[position];
         (group.first, group.last) = (group.first.min(time), group.last.max(time));
         for (call, accumulator) in self.accumulators[position * calls..][..calls].iter_mut().enumerate() {
@@ -129,7 +132,7 @@ impl Partials {
             out.emit_unanchored(StreamHandle::DEFAULT, Drained(&mut row));
         }
         self.index.clear();
-        self.bytes = 0;
+        (self.bytes, self.earliest) = (0, i64::MAX);
     }
 }
 
@@ -156,6 +159,7 @@ impl CombineBolt {
             hasher: DefaultHashBuilder::default(),
             index: HashTable::new(),
             groups: Vec::new(),
+            earliest: i64::MAX,
             keys: Vec::new(),
             accumulators: Vec::new(),
             bytes: 0,
@@ -225,6 +229,13 @@ impl Bolt for CombineBolt {
         Ok(())
     }
 
+    fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
+        if self.partials.earliest < self.window.open_from(watermark.micros()) {
+            self.partials.flush(out);
+        }
+        Ok(())
+    }
+
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.partials.flush(out);
         self.late.iter_mut().for_each(LateRows::report);
@@ -232,6 +243,14 @@ impl Bolt for CombineBolt {
     }
 
     fn buffers_rows(&self) -> bool {
+        true
+    }
+
+    fn spaces_flushes(&self) -> bool {
+        true
+    }
+
+    fn emits_before_watermarks(&self) -> bool {
         true
     }
 }

@@ -314,6 +314,11 @@ impl Bolt for OverBolt {
         }
     }
 
+    /// Readers get changes only at barriers.
+    fn spaces_flushes(&self) -> bool {
+        self.output.stage().is_weighted
+    }
+
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.process(out)?;
         self.late.iter_mut().for_each(LateRows::report);

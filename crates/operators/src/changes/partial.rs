@@ -304,4 +304,8 @@ impl Bolt for PartialBolt {
     fn buffers_rows(&self) -> bool {
         true
     }
+
+    fn spaces_flushes(&self) -> bool {
+        true
+    }
 }

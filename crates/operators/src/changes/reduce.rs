@@ -207,6 +207,11 @@ impl Bolt for ReduceBolt {
         if self.batch.add(out.key_group(), key, arguments, weight) { self.process(out) } else { Ok(()) }
     }
 
+    /// Readers get changes only at barriers.
+    fn spaces_flushes(&self) -> bool {
+        self.output.stage().is_weighted
+    }
+
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.process(out)?;
         self.output.flush(out);

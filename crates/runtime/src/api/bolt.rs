@@ -107,6 +107,20 @@ pub trait Bolt: Send + 'static {
         false
     }
 
+    /// Returns `true` if an idle lane should flush the bolt at most every 10 ms, so that it combines more rows. Marks,
+    /// barriers and migrations still flush it at once. Called once, after `prepare`.
+    #[doc(hidden)]
+    fn spaces_flushes(&self) -> bool {
+        false
+    }
+
+    /// Returns `true` if [`watermark`](Self::watermark) emits the buffered rows that the watermark must not overtake. If
+    /// the bolt spaces its flushes, a watermark then causes no early one. Called once, after `prepare`.
+    #[doc(hidden)]
+    fn emits_before_watermarks(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the bolt needs [`rekey`](Self::rekey). Called once, after `prepare`.
     #[doc(hidden)]
     fn rekeys(&self) -> bool {

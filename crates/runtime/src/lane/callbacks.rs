@@ -40,6 +40,7 @@ impl Node {
         }
         self.flushes = self.flushes.map(|flushes| flushes + 1);
         let (before, began_ns) = (self.outputs.appended, run.clock.now_ns());
+        self.spacing.iter_mut().for_each(|spacing| spacing.flush(began_ns));
         self.metrics.run_begins(began_ns);
         for task in 0..self.tasks.len() {
             if self.tasks[task].is_running() {

@@ -181,8 +181,10 @@ impl<H: Head> Lane<H> {
             let busy = H::work(&mut self).await;
             self.tick().await;
             let busy = self.fire_due_timers().await || busy;
-            if !busy || self.chain.now_ns() >= self.flushed_ns + FLUSH_NS {
-                self.chain.run.is_busy_flush = busy;
+            if !busy {
+                self.flush_before_idle().await;
+            } else if self.chain.now_ns() >= self.flushed_ns + FLUSH_NS {
+                self.chain.run.is_busy_flush = true;
                 self.flush_bolts().await;
                 self.chain.run.is_busy_flush = false;
             }
@@ -240,7 +242,8 @@ impl<H: Head> Lane<H> {
         }
         let ticks = self.ticks.iter().map(|tick| tick.next_ns);
         let timer_ns = self.chain.timer_deadline_ns().filter(|_| !self.control.is_frozen());
-        let deadline_ns = ticks.chain(timer_ns).chain(self.transfer.deadline_ns()).min();
+        let flushes = self.chain.nodes.iter().filter_map(|node| node.spacing?.due_ns());
+        let deadline_ns = ticks.chain(timer_ns).chain(flushes).chain(self.transfer.deadline_ns()).min();
         H::idle(self, deadline_ns).await;
         self.begin_turn();
     }
@@ -398,6 +401,17 @@ impl<H: Head> Lane<H> {
         }
     }
 
+    /// Like [`flush_bolts`](Self::flush_bolts), but skips the bolts whose next flush is not due.
+    async fn flush_before_idle(&mut self) {
+        self.flushed_ns = self.chain.now_ns();
+        for node in 0..self.chain.nodes.len() {
+            let waits = self.chain.nodes[node].spacing.is_some_and(|it| it.waits(self.flushed_ns));
+            if !waits && !self.flush_node(node).await {
+                return;
+            }
+        }
+    }
+
     /// Calls `flush` on a node's bolts and processes their output. Returns `false` if the slot stops first.
     async fn flush_node(&mut self, node: usize) -> bool {
         if !self.is_stopping() && self.chain.flush_bolts(node) && self.finish_call().await {
@@ -494,7 +508,8 @@ impl<H: Head> Lane<H> {
             }
         }
         for node in 0..self.chain.nodes.len() {
-            if !self.flush_node(node).await {
+            let waits = self.chain.nodes[node].spacing.is_some_and(|it| it.waits_during(mark, self.chain.now_ns()));
+            if !waits && !self.flush_node(node).await {
                 return;
             }
             let received = self.chain.mark_for(node, mark);

@@ -17,6 +17,7 @@ mod prefetch;
 mod room;
 mod sink;
 mod sink_barrier;
+mod spacing;
 mod spout;
 mod spout_barrier;
 mod spout_cell;

@@ -10,6 +10,7 @@ use squall_state::{StoredError, TaskState};
 use squall_types::topology::Input;
 use squall_types::{ComponentId, EdgeId, Tuple};
 
+use super::spacing::Spacing;
 use crate::api::reject::{Rejecter, row_json};
 use crate::api::work::{Failed, Rows, RunCounts, Work};
 use crate::api::{Bolt, BoltContext, Collector, Failure, OnError, Row, TaskInfo};
@@ -117,6 +118,8 @@ pub struct Node {
     /// The number of flushes so far, if the bolt buffers rows. The number selects the task that gets all chained rows
     /// until the next flush.
     pub(super) flushes: Option<usize>,
+    /// Set if the bolt [spaces its flushes](Bolt::spaces_flushes).
+    pub(super) spacing: Option<Spacing>,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
     /// Whether a pending event-time timer keeps the node from being idle.
@@ -151,6 +154,7 @@ impl Node {
             tick_emitted: false,
             timer_turn: 0,
             flushes: None,
+            spacing: None,
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
             participant: None,
@@ -186,6 +190,9 @@ impl Node {
         if let Some(TaskCell { bolt, .. }) = self.tasks.first() {
             (self.flushes, self.watermark_delay) = (bolt.buffers_rows().then_some(0), bolt.watermark_delay());
             self.emits_on_event_timers = bolt.emits_on_event_timers();
+            // Without a final barrier, the slot could stop while rows wait.
+            let is_spaced = bolt.spaces_flushes() && self.participant.is_some();
+            self.spacing = is_spaced.then(|| Spacing::new(bolt.emits_before_watermarks()));
         }
         Ok(())
     }
@@ -219,6 +226,7 @@ impl Node {
             return Stretch::Restarting(until);
         }
         self.tick_emitted = false;
+        self.spacing.iter_mut().for_each(Spacing::receive);
         if self.cursor == 0 && !self.inputs.is_empty() {
             self.prefetch(rows);
         }
