@@ -59,6 +59,12 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         Self { first: None, others, hasher: FixedState::with_seed(seed) }
     }
 
+    /// Returns the key that is probably equal to `key`, without reading it.
+    #[inline]
+    pub(super) fn guess(&self, key: &str) -> Option<&K> {
+        self.others.find(self.hasher.hash_one(key), |_| true).map(|(own, _)| own)
+    }
+
     /// Returns the value for a key.
     #[inline]
     pub fn get<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
@@ -97,20 +103,21 @@ impl<K: Eq + Hash, V> GroupMap<K, V> {
         if self.is_empty() {
             return &mut self.first.insert((key.to_key(), value())).1;
         }
-        match &mut self.first {
-            Some((own, value)) if (*own).borrow() == key => value,
-            _ => {
-                let hash = self.hasher.hash_one(key);
-                match self.others.find_entry(hash, |(own, _)| own.borrow() == key) {
-                    Ok(entry) => &mut entry.into_mut().1,
-                    Err(absent) => {
-                        let entry = (key.to_key(), value());
-                        let others = absent.into_table();
-                        &mut others.insert_unique(hash, entry, |(own, _)| self.hasher.hash_one(own)).into_mut().1
-                    }
+        // In a large group, the key is rarely the first, so that is compared last.
+        let is_small = self.others.len() < 4;
+        let is_first = |first: &Option<(K, V)>| first.as_ref().is_some_and(|(own, _)| own.borrow() == key);
+        if !(is_small && is_first(&self.first)) {
+            let hash = self.hasher.hash_one(key);
+            match self.others.find_entry(hash, |(own, _)| own.borrow() == key) {
+                Ok(entry) => return &mut entry.into_mut().1,
+                Err(absent) if is_small || !is_first(&self.first) => {
+                    let (entry, others) = ((key.to_key(), value()), absent.into_table());
+                    return &mut others.insert_unique(hash, entry, |(own, _)| self.hasher.hash_one(own)).into_mut().1;
                 }
+                Err(_) => {}
             }
         }
+        &mut self.first.as_mut().expect("the first entry has the key").1
     }
 
     /// Returns the value for a key, inserting the default if it is missing.

@@ -109,6 +109,18 @@ impl StateStore {
         }
     }
 
+    /// Returns `true` if [`warm`](Self::warm) would speed up the next lookups.
+    #[doc(hidden)]
+    pub fn wants_warming(&self) -> bool {
+        self.tables.iter().any(|table| table.wants_warming())
+    }
+
+    /// Loads the entries of these keys into the CPU's cache.
+    #[doc(hidden)]
+    pub fn warm(&self, keys: &[(KeyGroup, &str)]) {
+        self.tables.iter().filter(|table| table.wants_warming()).for_each(|table| table.warm(keys));
+    }
+
     /// Returns `true` if all tables are empty, including restored tables that are not registered yet.
     pub fn is_empty(&self) -> bool {
         self.entries() == 0

@@ -10,10 +10,17 @@ use super::encoding::{self, Encoding, fingerprint};
 use super::form::is_primitive;
 use super::{GroupMap, StateError, StateKey, StateValue};
 
+/// A table with fewer entries is assumed to stay in the CPU's cache.
+const CACHED_ENTRIES: usize = 16 << 10;
+
 /// A table whose key and value types are erased.
 pub(super) trait Erased: Any + Send {
     fn name(&self) -> &str;
     fn entries(&self) -> usize;
+    /// Returns `true` if the table is large and its keys are strings.
+    fn wants_warming(&self) -> bool;
+    /// Loads the entries of these keys into the CPU's cache.
+    fn warm(&self, keys: &[(KeyGroup, &str)]);
     fn drop_group(&mut self, group: KeyGroup);
     /// Returns the groups that hold entries.
     fn held_groups(&self) -> Vec<KeyGroup>;
@@ -184,6 +191,20 @@ impl<K: StateKey, V: StateValue> Erased for Table<K, V> {
 
     fn entries(&self) -> usize {
         self.groups.iter().map(GroupMap::len).sum::<usize>() + self.unkeyed.len()
+    }
+
+    fn wants_warming(&self) -> bool {
+        let sample = self.groups.get(self.groups.len() / 2).map_or(0, GroupMap::len);
+        TypeId::of::<K>() == TypeId::of::<String>() && sample * self.groups.len() >= CACHED_ENTRIES
+    }
+
+    /// A lookup waits for three dependent reads from main memory. These short loops wait for many keys at once.
+    fn warm(&self, keys: &[(KeyGroup, &str)]) {
+        let mut found = Vec::with_capacity(keys.len());
+        found.extend(keys.iter().filter_map(|(group, key)| self.existing(*group)?.guess(key)));
+        let texts = found.into_iter().filter_map(|key| (key as &dyn Any).downcast_ref::<String>());
+        let ends = texts.map(|text| text.bytes().next().unwrap_or(0) ^ text.bytes().next_back().unwrap_or(0));
+        std::hint::black_box(ends.fold(0, |bits, byte| bits ^ byte));
     }
 
     fn held_groups(&self) -> Vec<KeyGroup> {
