@@ -76,8 +76,8 @@ impl Patch {
         Self { path: self.path.clone(), offset: self.end(), bytes: rows.into(), ..*self }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Returns the file's length after the patch.

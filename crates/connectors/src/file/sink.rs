@@ -335,7 +335,7 @@ impl Sink for FileSink {
 
     fn background_commit(&mut self, patch: &Option<Patch>) -> Option<BackgroundCommit<Option<Patch>>> {
         let (Some(Target::Patched(file)), Some(patch)) = (&self.target, patch) else { return None };
-        if patch.is_empty() || patch.path != self.options.path {
+        if patch.bytes().is_empty() || patch.path != self.options.path {
             return None;
         }
         let (file, (_, logger)) = (file.try_clone().ok()?, self.task().ok()?);
@@ -347,8 +347,8 @@ impl Sink for FileSink {
         true
     }
 
-    fn has_plain_staged_output() -> bool {
-        true
+    fn staged_payload(patch: &Option<Patch>) -> Option<&[u8]> {
+        Some(patch.as_ref().map_or(&[], Patch::bytes))
     }
 
     async fn commit_parts(

@@ -88,11 +88,38 @@ impl Write for Roomy {
 /// Like [`encode_described`], but does not decode a copy as a check. Use it for types that are known to round-trip
 /// through MessagePack.
 ///
+/// `payload` is a byte string within the value. If the value writes it in one piece, it is not copied, and the result is
+/// the bytes before and after it.
+///
 /// # Errors
 /// Fails if the value cannot be written.
 #[doc(hidden)]
-pub fn encode_unchecked(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    tagged(Encoding::MessagePack, value)
+pub fn encode_around(value: &impl Serialize, payload: &[u8]) -> Result<(Vec<u8>, Option<Vec<u8>>), Error> {
+    let mut around = Around { payload, before: vec![Encoding::MessagePack as u8], after: None };
+    Encoding::MessagePack.write(value, &mut around)?;
+    Ok((around.before, around.after))
+}
+
+/// Collects all bytes except one slice, which it recognizes by its address.
+struct Around<'a> {
+    payload: &'a [u8],
+    before: Vec<u8>,
+    after: Option<Vec<u8>>,
+}
+
+impl Write for Around<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.after {
+            Some(after) => after.extend_from_slice(bytes),
+            None if std::ptr::eq(bytes, self.payload) => self.after = Some(Vec::new()),
+            None => self.before.extend_from_slice(bytes),
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Like [`encode_value`], but always with field names.
@@ -158,6 +185,15 @@ mod tests {
         let table = store.register::<i64, V>("t").unwrap();
         store.group(&table, GROUP).insert(7, value);
         store
+    }
+
+    #[test]
+    fn the_bytes_around_a_payload_complete_its_encoding() {
+        let value = (1, "payload".to_owned(), "end".to_owned());
+        let whole = super::encode_described(&value).unwrap();
+        let (before, after) = super::encode_around(&value, value.1.as_bytes()).unwrap();
+        assert_eq!([&before, value.1.as_bytes(), &after.unwrap()].concat(), whole);
+        assert_eq!(super::encode_around(&value, b"payload").unwrap(), (whole, None));
     }
 
     /// Moves a value through a store that does not know its type. Returns the snapshot's format version.

@@ -21,7 +21,7 @@ use std::marker::PhantomData;
 use squall_types::KeyGroup;
 
 use codec::{RawGroup, Snapshot};
-pub use encoding::{decode_value, encode_described, encode_unchecked, encode_value};
+pub use encoding::{decode_value, encode_around, encode_described, encode_value};
 pub use error::StateError;
 pub use form::{entry, is_primitive};
 pub use group_map::{GroupMap, Key, StateKey, StateValue};

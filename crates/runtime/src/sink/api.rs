@@ -74,11 +74,12 @@ pub trait Sink: Send + 'static {
         false
     }
 
-    /// Returns `true` if every staged value is known to round-trip through MessagePack. Otherwise the runtime decodes
-    /// each value once, as a check.
+    /// Returns the byte string that makes up most of a staged value, so that the runtime need not copy it. The value
+    /// must round-trip through MessagePack. After `None`, the runtime decodes it once, as a check.
     #[doc(hidden)]
-    fn has_plain_staged_output() -> bool {
-        false
+    fn staged_payload(staged: &Self::Staged) -> Option<&[u8]> {
+        let _ = staged;
+        None
     }
 
     /// Returns a blocking function that commits a checkpoint's output, while the runtime keeps calling `write`. If it

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use squall_engine::state::{StateValue, decode_value, encode_unchecked, encode_value};
+use squall_engine::state::{StateValue, decode_value, encode_around, encode_value};
 use squall_types::KeyGroup;
 
 use super::{Sink, SinkError};
@@ -22,10 +22,25 @@ use crate::store::{Store, StoreError};
 
 pub(super) const GROUP: KeyGroup = KeyGroup::new(0);
 
-/// Encodes staged output, or a part of it.
-pub(super) fn encode<S: Sink>(staged: &S::Staged) -> Result<Bytes, String> {
-    let encoded = if S::has_plain_staged_output() { encode_unchecked(staged) } else { encode_value(staged) };
-    encoded.map(Bytes::from).map_err(|error| format!("{STATE_FAILED}: {error}"))
+/// Keeps staged output alive while its payload is uploaded.
+struct Payload<S: Sink>(Arc<S::Staged>);
+
+impl<S: Sink> AsRef<[u8]> for Payload<S> {
+    fn as_ref(&self) -> &[u8] {
+        S::staged_payload(&self.0).unwrap_or_default()
+    }
+}
+
+/// Encodes staged output, or a part of it. Returns the pieces of its record.
+pub(super) fn encode<S: Sink>(staged: &Arc<S::Staged>) -> Result<Vec<Bytes>, String> {
+    let encoded = match S::staged_payload(staged) {
+        Some(payload) => encode_around(&**staged, payload),
+        None => encode_value(&**staged).map(|whole| (whole, None)),
+    };
+    Ok(match encoded.map_err(|error| format!("{STATE_FAILED}: {error}"))? {
+        (before, Some(after)) => vec![before.into(), Bytes::from_owner(Payload::<S>(staged.clone())), after.into()],
+        (whole, None) => vec![whole.into()],
+    })
 }
 
 /// Writes the parts of one checkpoint.
@@ -43,8 +58,7 @@ impl PartWriter {
 
     /// Adds a part, and waits for its upload, so that a slow store causes back-pressure.
     pub async fn push<S: Sink>(&mut self, part: S::Staged) -> Result<(), String> {
-        self.section.push_shared(GROUP, encode::<S>(&part)?);
-        drop(part);
+        self.section.push_shared(GROUP, encode::<S>(&Arc::new(part))?);
         for file in self.section.take_parts() {
             let mut has_failed = false;
             let mut report = |error: &StoreError| {

@@ -57,9 +57,9 @@ impl SinkCheckpoints {
                 (parts.finish(), None)
             }
             None => {
-                let mut writer = self.section_writer(checkpoint);
+                let (mut writer, staged) = (self.section_writer(checkpoint), Arc::new(staged));
                 writer.push_shared(KeyGroup::NONE, parts::encode::<S>(&staged).map_err(unsaved)?);
-                (writer.finish(), Some(Arc::new(staged)))
+                (writer.finish(), Some(staged))
             }
         };
         files.into_iter().for_each(|file| self.participant.report(LaneReport::Part(file)));

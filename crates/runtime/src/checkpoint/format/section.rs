@@ -186,15 +186,17 @@ impl SectionWriter {
         self.append(record);
     }
 
-    /// Like [`push`](Self::push), but the full parts within the record share its memory.
-    pub(crate) fn push_shared(&mut self, group: KeyGroup, mut record: Bytes) {
-        self.begin(group, record.len());
-        self.append(&record.split_to(record.len().min(PART_BYTES - self.buffer.len())));
-        while record.len() >= PART_BYTES {
-            self.section.bytes += PART_BYTES as u64;
-            self.add_part(record.split_to(PART_BYTES));
+    /// Like [`push`](Self::push), for a record in pieces. The full parts within a piece share its memory.
+    pub(crate) fn push_shared(&mut self, group: KeyGroup, pieces: Vec<Bytes>) {
+        self.begin(group, pieces.iter().map(Bytes::len).sum());
+        for mut piece in pieces {
+            self.append(&piece.split_to(piece.len().min(PART_BYTES - self.buffer.len())));
+            while piece.len() >= PART_BYTES {
+                self.section.bytes += PART_BYTES as u64;
+                self.add_part(piece.split_to(PART_BYTES));
+            }
+            self.append(&piece);
         }
-        self.append(&record);
     }
 
     /// Begins a record, whose bytes must follow in calls of [`append`](Self::append).
@@ -344,7 +346,8 @@ mod tests {
         let [mut copied, mut shared] = [(); 2].map(|()| SectionWriter::new(id, TaskId::new(1), SectionKind::Staged));
         for (length, byte) in [0, 5, 3 * PART_BYTES, PART_BYTES - 45, 2 * PART_BYTES - 10, 1].into_iter().zip(0..) {
             copied.push(KeyGroup::NONE, &vec![byte; length]);
-            shared.push_shared(KeyGroup::NONE, vec![byte; length].into());
+            let pieces = [length / 7, length - length / 7].map(|length| vec![byte; length].into());
+            shared.push_shared(KeyGroup::NONE, pieces.into());
         }
         assert_eq!(shared.finish().0, copied.finish().0);
     }
