@@ -43,6 +43,35 @@ pub(crate) fn find_line_break(text: &[u8]) -> Option<usize> {
     find(text, 0, test_all, |byte| matches!(byte, b'\n' | b'\r'))
 }
 
+/// A text that is usually compared with one instruction.
+pub(crate) struct Literal {
+    /// The first bytes, and a bit for each that exists.
+    head: u8x16,
+    mask: u32,
+    bytes: Box<[u8]>,
+}
+
+impl Literal {
+    pub fn new(bytes: &[u8]) -> Self {
+        let head = u8x16::from_array(std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0)));
+        Self { head, mask: (1 << bytes.len().min(16)) - 1, bytes: bytes.into() }
+    }
+
+    /// Returns the position after the literal, if `text` has it at `from`.
+    #[inline(always)]
+    pub fn end_in(&self, text: &[u8], from: usize) -> Option<usize> {
+        let (rest, length) = (text.get(from..)?, self.bytes.len());
+        let is_equal = match rest.first_chunk() {
+            Some(first) => {
+                u8x16::from_array(*first).simd_eq(self.head).to_bitmask() & self.mask == self.mask
+                    && (length <= 16 || rest[16..].starts_with(&self.bytes[16..]))
+            }
+            None => rest.starts_with(&self.bytes),
+        };
+        is_equal.then_some(from + length)
+    }
+}
+
 const ONES: u64 = u64::from_le_bytes([1; 8]);
 
 /// Returns the value of each digit, and a word in which the lowest set bit is in the first byte that is no digit.
@@ -90,6 +119,22 @@ mod tests {
                 let found = [0, at, at + 1].map(|from| find_escapable(&text, from));
                 assert_eq!(found, [Some(at), Some(at), None]);
                 assert_eq!(find_line_break(&text), b"\n\r".contains(&byte).then_some(at));
+            }
+        }
+    }
+
+    #[test]
+    fn a_literal_is_compared_at_every_position() {
+        for length in 0..40 {
+            let plain: Vec<u8> = b"a#!\xa2\0".iter().copied().cycle().take(length).collect();
+            assert_eq!(Literal::new(&plain).end_in(&plain, 0), Some(length));
+            for at in 0..length {
+                let mut quoted = plain.clone();
+                quoted[at] = b'"';
+                assert_eq!(Literal::new(&plain).end_in(&quoted, 0), None);
+                assert_eq!(Literal::new(&plain).end_in(&plain[..at], 0), None);
+                assert_eq!(Literal::new(&plain[..at]).end_in(&quoted, 0), Some(at));
+                assert_eq!(Literal::new(&plain[at + 1..]).end_in(&quoted, at + 1), Some(length));
             }
         }
     }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use jiter::Jiter;
 
-use crate::search::{find_escapable, find_non_digit};
+use crate::search::{Literal, find_escapable, find_non_digit};
 
 /// After this many consecutive misses, the shape is learned again.
 const LEARN_AT: u8 = 3;
@@ -27,7 +27,7 @@ pub(super) fn is_simple(record: &str) -> bool {
 /// A string or another scalar in the model record.
 struct Leaf {
     /// The text since the previous leaf, including a string's opening quote.
-    before: Range<usize>,
+    before: Literal,
     is_string: bool,
     slot: Option<usize>,
 }
@@ -35,11 +35,10 @@ struct Leaf {
 /// The layout of a recent record.
 #[derive(Default)]
 pub(super) struct Shape {
-    /// Empty if no layout is known.
-    model: Vec<u8>,
+    is_known: bool,
     leaves: Vec<Leaf>,
-    /// The start of the text after the last leaf.
-    end: usize,
+    /// The text after the last leaf.
+    end: Vec<u8>,
     misses: u8,
 }
 
@@ -47,7 +46,7 @@ impl Shape {
     /// Fills `slots` as the parser would and returns `true`, if a record is [simple](is_simple) and has this shape.
     #[inline]
     pub fn matches(&mut self, record: &[u8], slots: &mut [Range<usize>]) -> bool {
-        let matches = self.misses < PAUSE_AT && !self.model.is_empty() && self.compare(record, slots).is_some();
+        let matches = self.misses < PAUSE_AT && self.is_known && self.compare(record, slots).is_some();
         self.misses = if matches { 0 } else { self.misses.wrapping_add(1) };
         matches
     }
@@ -55,38 +54,33 @@ impl Shape {
     #[inline]
     fn compare(&self, record: &[u8], slots: &mut [Range<usize>]) -> Option<()> {
         slots.fill(0..0);
-        let mut rest = record;
+        let mut at = 0;
         for leaf in &self.leaves {
-            rest = strip_prefix(rest, &self.model[leaf.before.clone()])?;
-            let at = record.len() - rest.len();
+            at = leaf.before.end_in(record, at)?;
             let value = if leaf.is_string {
                 at - 1..find_escapable(record, at).filter(|end| record[*end] == b'"')? + 1
             } else {
-                at..at + scalar_length(rest)?
+                at..at + scalar_length(record.get(at..)?)?
             };
-            rest = &record[value.end..];
+            at = value.end;
             if let Some(slot) = leaf.slot {
                 slots[slot] = value;
             }
         }
-        strip_prefix(rest, &self.model[self.end..])?.is_empty().then_some(())
+        record.get(at..)?.iter().eq(&self.end).then_some(())
     }
 
     /// Takes a simple record that did not match, and that the parser has accepted, as the model if one is due.
     pub fn learn(&mut self, record: &[u8], slots: &[Range<usize>]) {
         if self.misses == LEARN_AT {
-            self.model.clear();
-            if record.len() <= MAX_RECORD && self.find_leaves(record, slots).is_some() {
-                self.model.extend_from_slice(record);
-            }
+            self.is_known = record.len() <= MAX_RECORD && self.find_leaves(record, slots).is_some();
         }
     }
 
     /// Returns `None` if a slot holds an object or an array.
     fn find_leaves(&mut self, record: &[u8], slots: &[Range<usize>]) -> Option<()> {
         self.leaves.clear();
-        self.end = 0;
-        let mut at = 0;
+        let (mut at, mut end) = (0, 0);
         while let Some(&byte) = record.get(at) {
             let (start, is_string) = (at, byte == b'"');
             if b"{}[],: ".contains(&byte) {
@@ -96,32 +90,15 @@ impl Shape {
             at += if is_string { memchr::memchr(b'"', &record[at + 1..])? + 2 } else { scalar_length(&record[at..])? };
             if !record[at..].trim_ascii_start().starts_with(b":") {
                 let slot = slots.iter().position(|range| *range == (start..at));
-                self.leaves.push(Leaf { before: self.end..start + usize::from(is_string), is_string, slot });
-                self.end = at;
+                let before = Literal::new(&record[end..start + usize::from(is_string)]);
+                self.leaves.push(Leaf { before, is_string, slot });
+                end = at;
             }
         }
+        record[end..].clone_into(&mut self.end);
         let filled = slots.iter().filter(|range| range.start < range.end).count();
         (self.leaves.iter().filter(|leaf| leaf.slot.is_some()).count() == filled).then_some(())
     }
-}
-
-/// Like the slice method, but without a call to `memcmp`, which costs more than comparing a short key.
-#[inline]
-fn strip_prefix<'a>(text: &'a [u8], prefix: &[u8]) -> Option<&'a [u8]> {
-    let (start, rest) = text.split_at_checked(prefix.len())?;
-    let is_equal = match prefix.len() {
-        0..4 => start.iter().zip(prefix).all(|(a, b)| a == b),
-        4..8 => ends_match::<4>(start, prefix),
-        8..16 => ends_match::<8>(start, prefix),
-        16..=32 => ends_match::<16>(start, prefix),
-        _ => start == prefix,
-    };
-    is_equal.then_some(rest)
-}
-
-#[inline]
-fn ends_match<const N: usize>(a: &[u8], b: &[u8]) -> bool {
-    a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
 }
 
 /// Returns the length of the valid number, bool or null at the start of `text`.
@@ -154,20 +131,6 @@ fn parsed_length(text: &[u8]) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_comparison_of_a_prefix_sees_every_position() {
-        for length in 0..70 {
-            let plain: Vec<u8> = b"a#!\xa2\x01".iter().copied().cycle().take(length).collect();
-            assert_eq!(strip_prefix(&plain, &plain), Some(&[][..]));
-            for at in 0..length {
-                let mut quoted = plain.clone();
-                quoted[at] = b'"';
-                assert_eq!(strip_prefix(&quoted, &plain), None);
-                assert_eq!(strip_prefix(&quoted, &plain[..at]), Some(&quoted[at..]));
-            }
-        }
-    }
 
     #[test]
     fn plain_numbers_have_the_length_that_the_parser_finds() {
