@@ -127,7 +127,10 @@ impl Task {
                 model.values.insert(number, text);
             }
             3 => assert_eq!(self.values.remove(out, key).unwrap(), model.values.remove(&number)),
-            4 => assert_eq!(self.values.get(out, key).unwrap(), model.values.get(&number)),
+            4 => {
+                assert!(self.values.may_contain(out, key).unwrap() || !model.values.contains_key(&number));
+                assert_eq!(self.values.get(out, key).unwrap(), model.values.get(&number));
+            }
             5 if !model.maps.contains_key(&(number, at)) => {
                 self.maps.insert_new(out, key, &sort, &text).unwrap();
                 model.maps.insert((number, at), text);

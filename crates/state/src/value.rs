@@ -93,6 +93,10 @@ impl<V: StateValue> ValueState<V> {
         let table = &store.tables[self.table];
         let records = table.cache.as_ref().map(|cache| cache.records());
         let Some(records) = records.filter(|it| it.is_complete && store.inserts.keys == 0) else { return Ok(true) };
+        // The records of removed keys stay until the next checkpoint.
+        if records.values == Some(0) {
+            return Ok(false);
+        }
         write_key(&mut store.key, group, table.id, key);
         Ok(records.contains(&store.key))
     }

@@ -13,6 +13,10 @@ use super::sides::{FullPages, LEFT, RIGHT, Sides};
 use crate::changes::{Output, split_weight};
 use crate::transform::all_hold;
 
+/// After this many rows of a side without an equal one, only one in `SEARCH_EVERY` looks for one.
+const MAX_MISSES: u64 = 4_096;
+const SEARCH_EVERY: u64 = 31;
+
 /// The results of one row.
 #[derive(Default)]
 struct Pairs {
@@ -56,11 +60,13 @@ pub(crate) struct AppendJoinBolt {
     ttl: Option<Duration>,
     state: Option<(ValueState<Sides>, MapState<Page>)>,
     pairs: Pairs,
+    /// The number of each side's rows since one was stored as a copy of another.
+    misses: [u64; 2],
 }
 
 impl AppendJoinBolt {
     pub fn new(output: Output, keys: usize, join: RegularJoin, ttl: Option<Duration>) -> Self {
-        Self { output, keys, join, ttl, state: None, pairs: Pairs::default() }
+        Self { output, keys, join, ttl, state: None, pairs: Pairs::default(), misses: [0; 2] }
     }
 }
 
@@ -85,7 +91,7 @@ impl Bolt for AppendJoinBolt {
         if key.iter().any(Value::is_null) {
             return Ok(());
         }
-        let Self { output, join, state, pairs, .. } = self;
+        let Self { output, join, state, pairs, misses, .. } = self;
         let ((values, map), (own, other)) =
             (state.expect("the bolt is prepared"), if is_left { (LEFT, RIGHT) } else { (RIGHT, LEFT) });
         let (since, now) = values.live_times(out);
@@ -103,7 +109,13 @@ impl Bolt for AppendJoinBolt {
         }
         pairs.probe((own, row), &sides.sides[other].open, since)?;
         for _ in 0..weight {
-            sides.sides[own].open.push_copy((since, now), row)?;
+            let (page, misses) = (&mut sides.sides[own].open, &mut misses[own]);
+            *misses += 1;
+            if *misses > MAX_MISSES && weight == 1 && !misses.is_multiple_of(SEARCH_EVERY) {
+                page.push(now, false, row)?;
+            } else if page.push_copy((since, now), row)? {
+                *misses = 0;
+            }
         }
         if let Some((sort, page)) = sides.take_full(own) {
             map.insert_new(out, key, &sort, &page)?;

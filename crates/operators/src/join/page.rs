@@ -68,8 +68,8 @@ impl Page {
     }
 
     /// Like [`push`](Self::push), but adds a copy to an equal row whose time is at least `since`, and renews its time.
-    /// Rows with few distinct values then take little space, however many there are.
-    pub fn push_copy(&mut self, (since, time): (i64, i64), row: &[Value]) -> postcard::Result<()> {
+    /// Rows with few distinct values then take little space, however many there are. Returns `true` if it found one.
+    pub fn push_copy(&mut self, (since, time): (i64, i64), row: &[Value]) -> postcard::Result<bool> {
         let start = self.0.len();
         self.push(time, false, row)?;
         let new = &self.0[start + HEADER..];
@@ -78,12 +78,11 @@ impl Page {
         let mut older = self.rows().take_while(|old| old.offset < start);
         let equal = older.find(|old| is_equal(old.values) && old.time >= since && old.copies < u16::MAX);
         drop(older);
-        if let Some((offset, copies)) = equal.map(|old| (old.offset, old.copies + 1)) {
-            self.0[offset..][..8].copy_from_slice(&time.to_le_bytes());
-            self.0[offset + COPIES_AT..][..2].copy_from_slice(&copies.to_le_bytes());
-            self.0.truncate(start);
-        }
-        Ok(())
+        let Some((offset, copies)) = equal.map(|old| (old.offset, old.copies + 1)) else { return Ok(false) };
+        self.0[offset..][..8].copy_from_slice(&time.to_le_bytes());
+        self.0[offset + COPIES_AT..][..2].copy_from_slice(&copies.to_le_bytes());
+        self.0.truncate(start);
+        Ok(true)
     }
 
     #[inline]

@@ -74,8 +74,9 @@ impl Recent {
         self.values.extend(row.iter().cloned());
         self.rows.push_back(Row { time, latest: time, hash, previous: 0, group, bytes });
         let mut first = self.rows.len() - 1;
-        if self.rows.len() > self.buckets.len() / 2 {
-            (self.buckets, first) = (vec![0; (4 * self.rows.len()).next_power_of_two()], 0);
+        // A sparser index would save few comparisons, and miss the CPU's cache more often.
+        if self.rows.len() > self.buckets.len() {
+            (self.buckets, first) = (vec![0; (self.rows.len() + 1).next_power_of_two()], 0);
         }
         for position in first..self.rows.len() {
             let bucket = self.bucket(self.rows[position].hash);

@@ -244,7 +244,9 @@ impl<V: StateValue> Cache<V> {
 
     /// Sets or removes a slot's value, and returns the previous one.
     pub fn replace(&mut self, number: usize, now_ms: u64, value: Option<V>) -> Option<V> {
-        self.records.added_keys += i64::from(value.is_some()) - i64::from(self.slot(number).value.is_some());
+        let added = i64::from(value.is_some()) - i64::from(self.slot(number).value.is_some());
+        self.records.added_keys += added;
+        self.records.values = self.records.values.map(|values| values + added);
         std::mem::replace(self.change(number, now_ms), value)
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Records {
     pub added_keys: i64,
     /// `true` while the tree has no key that is not cached, so that a new key needs no read.
     pub is_complete: bool,
+    /// The number of values, as long as all have been inserted through the cache. It may include expired ones.
+    pub values: Option<i64>,
     /// The next key group to preload. `None` once all are loaded, or a record has been evicted.
     next_preload: Option<u16>,
     /// The number of entries that may be preloaded now.
@@ -59,6 +61,7 @@ impl Records {
             dirty_bytes: 0,
             added_keys: 0,
             is_complete,
+            values: is_complete.then_some(0),
             next_preload: (!is_complete).then_some(0),
             preload_credit: 0,
             cold_lookups: 0,
@@ -69,7 +72,7 @@ impl Records {
 
     /// Records that the tree has received keys from a checkpoint or another task.
     pub fn expect_uncached_keys(&mut self) {
-        (self.is_complete, self.next_preload) = (false, Some(0));
+        (self.is_complete, self.values, self.next_preload) = (false, None, Some(0));
     }
 
     /// Returns `true` if [`preload`](Self::preload) would read the tree.
