@@ -135,6 +135,20 @@ pub(crate) fn compare(one: &[u8], other: &[u8]) -> Ordering {
     prefix(one).cmp(&prefix(other)).then_with(|| one.cmp(other))
 }
 
+/// Like the slice method, but a short prefix needs no call of `memcmp`.
+#[inline]
+pub(crate) fn starts_with(bytes: &[u8], prefix: &[u8]) -> bool {
+    fn ends_match<const N: usize>(a: &[u8], b: &[u8]) -> bool {
+        a.first_chunk::<N>() == b.first_chunk::<N>() && a.last_chunk::<N>() == b.last_chunk::<N>()
+    }
+    bytes.get(..prefix.len()).is_some_and(|start| match prefix.len() {
+        1 => start[0] == prefix[0],
+        8..16 => ends_match::<8>(start, prefix),
+        16..=32 => ends_match::<16>(start, prefix),
+        _ => start == prefix,
+    })
+}
+
 /// Returns the length of the prefix that two keys share.
 #[inline]
 pub(crate) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
@@ -291,6 +305,11 @@ fn write_value(out: &mut Vec<u8>, value: &Value) {
     }
 }
 
+/// Returns a size that usually holds the encoded values.
+fn room_for(values: &[Value]) -> usize {
+    values.iter().map(|value| size_of::<Value>() + 3 + value.payload_bytes()).sum()
+}
+
 /// The position of an entry in a [`MapState`](crate::MapState). Sort keys compare part by part, and a key sorts before
 /// the keys that extend it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -300,6 +319,12 @@ impl SortKey {
     /// Creates a key without parts, which sorts first.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a key without parts, with room for these values.
+    #[doc(hidden)]
+    pub fn with_room_for(values: &[Value]) -> Self {
+        Self(Vec::with_capacity(room_for(values)))
     }
 
     /// Removes all parts, and keeps the memory.
@@ -326,7 +351,7 @@ impl SortKey {
     /// Appends each of the values.
     #[must_use]
     pub fn values(mut self, values: &[Value]) -> Self {
-        self.0.reserve(values.iter().map(|value| size_of::<Value>() + 3 + value.payload_bytes()).sum());
+        self.0.reserve(room_for(values));
         values.iter().for_each(|value| write_value(&mut self.0, value));
         self
     }
@@ -453,6 +478,19 @@ impl<'a> SortKeyReader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_test_for_a_prefix_sees_every_position() {
+        let bytes: Vec<u8> = (1..=40).collect();
+        for length in 0..=bytes.len() {
+            assert!(starts_with(&bytes, &bytes[..length]));
+            for at in 0..length {
+                let mut other = bytes[..length].to_vec();
+                other[at] = 0;
+                assert!(!starts_with(&bytes, &other) && !starts_with(&bytes[..at], &bytes[..length]));
+            }
+        }
+    }
 
     #[test]
     fn prefixes_and_shared_lengths_are_right_for_keys_of_any_length() {

@@ -23,8 +23,9 @@ pub(super) type Entries = BTreeMap<SortKey, Entry>;
 /// Encodes a whole row. Its other columns break ties in ascending order.
 pub(super) fn sort_key(over: &Over, row: &[Value]) -> SortKey {
     let keys = row.iter().zip(&over.order);
-    let sort =
-        keys.fold(SortKey::new(), |sort, (value, order)| sort.ordered(value, order.descending, order.nulls_first));
+    let sort = keys.fold(SortKey::with_room_for(row), |sort, (value, order)| {
+        sort.ordered(value, order.descending, order.nulls_first)
+    });
     sort.values(&row[over.order.len().min(row.len())..])
 }
 

@@ -91,6 +91,10 @@ impl Top {
             if others.next_if_eq(&own).is_none() {
                 self.result.clear();
                 match row {
+                    Some(row) if over.calls.is_empty() => {
+                        output.emit(row, weight, out);
+                        continue;
+                    }
                     Some(row) => self.result.extend_from_slice(row),
                     None => self.result.extend(decode(over, own.0)),
                 }

@@ -22,7 +22,7 @@ use squall::{
 use squall_sql::StreamSchema;
 use squall_sql::stage::layout_version;
 
-use self::queue::Queues;
+use self::queue::{DueRows, Queues};
 use crate::history::{Found, History, Span};
 use crate::keyed::{Counts, Stored, limit_lead, was_passed, watermark};
 use crate::legacy;
@@ -166,6 +166,7 @@ fn add_bolt<'a, L: Logic>(
         late: None,
         task: Task::default(),
         key: Vec::new(),
+        due: DueRows::default(),
         alerts: None,
         has_listed: false,
     });
@@ -268,6 +269,7 @@ struct OrderedBolt<L: Logic> {
     late: Option<LateRows>,
     task: Task,
     key: Vec<Value>,
+    due: DueRows,
     alerts: Option<AlertList>,
     /// Whether `alerts` has the episodes of the state that the task started with.
     has_listed: bool,
@@ -285,12 +287,15 @@ impl<L: Logic> OrderedBolt<L> {
 
     /// Processes the rows before the watermark in the queue of the current key group.
     fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) -> Stored {
-        while let Some((times, rows)) = self.handles().queues.pop_before(out, watermark)? {
-            for (time, row) in times.into_iter().zip(rows.chunks_exact(self.plan.input.len())) {
+        let (mut due, mut has_more) = (std::mem::take(&mut self.due), true);
+        while has_more {
+            has_more = self.handles().queues.pop_before(out, watermark, &mut due)?;
+            for (time, row) in due.times.iter().zip(due.values.chunks_exact(self.plan.input.len())) {
                 self.select_key(row);
-                self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, time, task))?;
+                self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, *time, task))?;
             }
         }
+        self.due = due;
         Ok(())
     }
 

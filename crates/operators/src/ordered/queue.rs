@@ -8,6 +8,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,14 @@ const PAGE: usize = 16;
 
 /// A row's time, its number in the order of arrival, and its values.
 type Row = (i64, u64, Box<[Value]>);
+
+/// Rows that have left a queue, oldest first.
+#[derive(Default)]
+pub(super) struct DueRows {
+    pub times: Vec<i64>,
+    /// The values, one row after the other.
+    pub values: Vec<Value>,
+}
 
 /// A group's queue in release 0.2.0.
 #[derive(Serialize, Deserialize)]
@@ -70,16 +79,18 @@ impl Queue {
         })
     }
 
-    /// Removes the rows before `until` that are older than every chunk, oldest first.
-    fn pop_before(&mut self, until: i64) -> Vec<Row> {
-        let (until, mut due) = (self.chunks_from.map_or(until, |from| from.min(until)), Vec::new());
+    /// Moves the rows before `until` that are older than every chunk to `due`.
+    fn pop_before(&mut self, until: i64, due: &mut DueRows) {
+        let until = self.chunks_from.map_or(until, |from| from.min(until));
         if self.back_from.take_if(|from| *from < until).is_some() {
             self.front.extend(self.back.drain(..).map(Reverse));
         }
-        while self.front.peek().is_some_and(|Reverse((time, ..))| *time < until) {
-            due.extend(self.front.pop().map(|Reverse(row)| row));
+        // The rows are scattered in memory. Copying them in a short loop lets their cache misses overlap.
+        while let Some(first) = self.front.peek_mut().filter(|first| first.0.0 < until) {
+            let Reverse((time, _, values)) = PeekMut::pop(first);
+            due.times.push(time);
+            due.values.append(&mut values.into_vec());
         }
-        due
     }
 }
 
@@ -147,26 +158,25 @@ impl Queues {
         Ok(())
     }
 
-    /// Removes some of the current key group's oldest rows before `until`, or returns `None` if there are no such rows.
-    /// Returns their times in ascending order, and their values, one row after the other.
-    pub fn pop_before(&self, out: &mut Collector<'_>, until: i64) -> Stored<Option<(Vec<i64>, Vec<Value>)>> {
+    /// Replaces `due` with some of the current key group's oldest rows before `until`, and removes them. Returns `true`
+    /// if there are more.
+    pub fn pop_before(&self, out: &mut Collector<'_>, until: i64, due: &mut DueRows) -> Stored<bool> {
         let queues = self.tables.queues;
-        let Some(queue) = queues.get(out, &[])? else { return Ok(None) };
-        let Some(before) = queue.oldest_time().filter(|time| *time < until) else { return Ok(None) };
+        due.times.clear();
+        due.values.clear();
+        let Some(queue) = queues.get(out, &[])? else { return Ok(false) };
+        let Some(before) = queue.oldest_time().filter(|time| *time < until) else { return Ok(false) };
         if queue.chunks_from == Some(before) {
             self.tables.read_chunk(out, before)?;
         }
         let queue = queues.get_or_insert_with(out, &[], Queue::default)?;
-        let (due, after) = (queue.pop_before(until), queue.oldest_time());
+        queue.pop_before(until, due);
+        let after = queue.oldest_time();
         if after.is_none() {
             queues.remove(out, &[])?;
         }
         self.move_timer(out, Some(before), after);
-        let times = due.iter().map(|(time, ..)| *time).collect();
-        // The rows are scattered in memory. Copying them in a short loop lets their cache misses overlap.
-        let mut values = Vec::with_capacity(due.iter().map(|(.., row)| row.len()).sum());
-        due.into_iter().for_each(|(.., row)| values.append(&mut row.into_vec()));
-        Ok(Some((times, values)))
+        Ok(after.is_some_and(|time| time < until))
     }
 
     /// Returns `true` if the current key group's queue has a row after `time` that `matches`.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use squall_types::{Str, Timestamp, Value};
+use squall_types::{RowWriter, Str, Timestamp, Value};
 
 use super::reader::Reader;
 use super::{FrameError, Unsendable, nested};
@@ -89,9 +89,10 @@ pub(super) fn read(
             FLOAT => values.push(Value::Float(f64::from_bits(reader.u64()?))),
             TIMESTAMP => values.push(Value::Timestamp(Timestamp::from_micros(reader.u64()? as i64))),
             tag @ SHORTEST..=LONGEST => {
-                let text = text(reader.bytes(usize::from(tag & !SHORT))?)?;
-                heap += text.heap_bytes();
-                values.push(Value::Str(text));
+                let text =
+                    std::str::from_utf8(reader.bytes(usize::from(tag & !SHORT))?).map_err(|_| FrameError::Text)?;
+                // Building the value in place avoids reading it back while its bytes are still being written.
+                RowWriter::new(values, &mut heap).put(text);
             }
             TEXT => {
                 let text = text(reader.sized()?)?;

@@ -11,7 +11,7 @@ use std::hash::BuildHasher as _;
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
-use crate::key::{HEADER, prefix, read_slice};
+use crate::key::{HEADER, prefix, read_slice, starts_with};
 use crate::tree::Batch;
 
 const SLOT_AT: usize = 1;
@@ -171,7 +171,7 @@ impl Shard {
 
     #[inline]
     pub fn find(&self, hasher: &FixedState, key: &[u8]) -> Option<Offset> {
-        self.index.find(hasher.hash_one(key), |at| self.arena.0[*at as usize + KEY_AT..].starts_with(key)).copied()
+        self.index.find(hasher.hash_one(key), |at| starts_with(&self.arena.0[*at as usize + KEY_AT..], key)).copied()
     }
 
     /// Returns the record that probably has the key with this hash, without reading it.
