@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use squall::testing::{Completed, EPOCH, Mock};
 use squall::{Checkpoints, LATE, Value};
+use squall_operators::CHANGES;
 
 use crate::common::{Pipeline, event, rows, run, second};
 
@@ -47,7 +48,7 @@ fn changes_wait_briefly_and_only_behind_other_rows() {
     let input = Mock::new().row(event("x", 1, 0)).wait(pause).row(event("x", 2, 0)).wait(Duration::from_secs(60));
     let sql = "SELECT k, n FROM (SELECT *, row_number() OVER (PARTITION BY k ORDER BY n DESC) AS r FROM a) WHERE r = 1";
     let done = run_with_checkpoints(sql, input);
-    let times = Vec::from_iter(done.rows("q", "default").iter().map(|row| row.at().millis() - EPOCH.millis()));
+    let times = Vec::from_iter(done.rows("q", CHANGES).iter().map(|row| row.at().millis() - EPOCH.millis()));
     let delays = Vec::from_iter(times.iter().map(|time| time - times[0]));
     assert!(matches!(delays[..], [0, 9..=12, 9..=12]), "{times:?}");
 }
