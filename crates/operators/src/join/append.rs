@@ -13,7 +13,7 @@ use super::sides::{FullPages, LEFT, RIGHT, Sides};
 use crate::changes::{Output, split_weight};
 use crate::transform::all_hold;
 
-/// After this many rows of a side without an equal one, only one in `SEARCH_EVERY` looks for one.
+/// After this many consecutive rows without a duplicate, a side searches for one only once in `SEARCH_EVERY` rows.
 const MAX_MISSES: u64 = 4_096;
 const SEARCH_EVERY: u64 = 31;
 
@@ -60,7 +60,7 @@ pub(crate) struct AppendJoinBolt {
     ttl: Option<Duration>,
     state: Option<(ValueState<Sides>, MapState<Page>)>,
     pairs: Pairs,
-    /// The number of each side's rows since one was stored as a copy of another.
+    /// The number of rows since each side's last duplicate.
     misses: [u64; 2],
 }
 

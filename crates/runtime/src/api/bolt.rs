@@ -107,15 +107,15 @@ pub trait Bolt: Send + 'static {
         false
     }
 
-    /// Returns `true` if an idle lane should flush the bolt at most every 10 ms, so that it combines more rows. Marks,
-    /// barriers and migrations still flush it at once. Called once, after `prepare`.
+    /// Returns `true` if an idle lane should flush the bolt at most every 10 ms, so that it combines more rows. This
+    /// applies only under checkpoints, and never to the flush at a barrier. Called once, after `prepare`.
     #[doc(hidden)]
     fn spaces_flushes(&self) -> bool {
         false
     }
 
-    /// Returns `true` if [`watermark`](Self::watermark) emits the buffered rows that the watermark must not overtake. If
-    /// the bolt spaces its flushes, a watermark then causes no early one. Called once, after `prepare`.
+    /// Returns `true` if [`watermark`](Self::watermark) emits the buffered rows that the watermark must not overtake.
+    /// The limit of `spaces_flushes` then also applies to the flush before a watermark. Called once, after `prepare`.
     #[doc(hidden)]
     fn emits_before_watermarks(&self) -> bool {
         false
