@@ -150,6 +150,7 @@ impl SinkHead {
                     for row in rows {
                         values.extend(batch.values[row * width..][..width].iter_mut().map(std::mem::take));
                     }
+                    Value::release_sparse_blocks(&mut values);
                     values.iter().map(Value::heap_bytes).sum()
                 };
                 for anchor in rows.iter().filter_map(|row| batch.anchors.get(*row)) {

@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-use squall_types::{Anchor, Batch, Mark, Route, Value};
+use squall_types::{Anchor, Batch, Mark, Route, RowWriter, Value};
 
 use super::routing::Names;
 use crate::control::Control;
@@ -172,8 +172,7 @@ impl Target {
 
     /// Appends copies of a row's values.
     pub fn push_values(&mut self, values: &[Value]) {
-        self.batch.values.extend_from_slice(values);
-        self.batch.heap_bytes += values.iter().map(Value::heap_bytes).sum::<usize>();
+        RowWriter::new(&mut self.batch.values, &mut self.batch.heap_bytes).copy(values);
     }
 
     /// Sends the batch if the policy selects it, and wakes the receiver as `wake` directs. Returns `Blocked` if the
@@ -243,6 +242,9 @@ impl Target {
 
     fn put(&mut self, mut batch: Batch, sender: u16, now_ns: u64, wake: WakeReceiver) -> Option<Blocked> {
         let rows = batch.rows;
+        if batch.heap_bytes > 0 {
+            Value::release_sparse_blocks(&mut batch.values);
+        }
         (batch.input, batch.sender, batch.width, batch.sent_ns) = (self.input, sender, self.width, now_ns);
         let sent = match &self.feedback {
             Some(control) => self.inbox.push(batch, wake).inspect(|_| control.add_feedback(i64::from(rows))),

@@ -163,14 +163,17 @@ impl RecordBatch {
         if self.values.len() < self.values.capacity() / 2 {
             self.values.shrink_to_fit();
         }
+        if self.heap_bytes > 0 && !self.gaps.is_empty() {
+            Value::release_sparse_blocks(&mut self.values);
+        }
         std::mem::take(&mut self.gaps)
     }
 
     /// Appends copies of some rows to `to`, and returns their heap memory.
     pub(super) fn copy_rows(&self, rows: Range<usize>, to: &mut Vec<Value>) -> usize {
-        let values = &self.values[rows.start * self.width..rows.end * self.width];
-        to.extend_from_slice(values);
-        self.heap_bytes_of(values)
+        let mut heap_bytes = 0;
+        RowWriter::new(to, &mut heap_bytes).copy(&self.values[rows.start * self.width..rows.end * self.width]);
+        heap_bytes
     }
 
     /// Moves some rows to the end of `to`, and returns their heap memory. They must not be read here again.
@@ -183,11 +186,7 @@ impl RecordBatch {
             to.resize_with(first + rows.len() * self.width, Value::default);
             to[first..].swap_with_slice(&mut self.values[rows.start * self.width..rows.end * self.width]);
         }
-        self.heap_bytes_of(&to[first..])
-    }
-
-    fn heap_bytes_of(&self, values: &[Value]) -> usize {
-        if self.heap_bytes == 0 { 0 } else { values.iter().map(Value::heap_bytes).sum() }
+        if self.heap_bytes == 0 { 0 } else { to[first..].iter().map(Value::heap_bytes).sum() }
     }
 
     #[inline]

@@ -95,9 +95,8 @@ pub(super) fn read(
                 RowWriter::new(values, &mut heap).put(text);
             }
             TEXT => {
-                let text = text(reader.sized()?)?;
-                heap += text.heap_bytes();
-                values.push(Value::Str(text));
+                let text = std::str::from_utf8(reader.sized()?).map_err(|_| FrameError::Text)?;
+                RowWriter::new(values, &mut heap).put(text);
             }
             BYTES => {
                 let bytes = reader.sized()?;

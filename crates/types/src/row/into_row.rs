@@ -44,7 +44,7 @@ impl IntoRow for () {
 
 /// Collections of values.
 macro_rules! values {
-    ($($({ const $n:ident: usize })? $type:ty: |$own:ident| $values:expr;)+) => {$(
+    ($($({ const $n:ident: usize })? $type:ty: |$own:ident| $method:ident($values:expr);)+) => {$(
         impl $(<const $n: usize>)? IntoRow for $type {
             fn fields() -> Option<&'static [&'static str]> {
                 None
@@ -52,18 +52,18 @@ macro_rules! values {
             #[inline]
             fn write(self, row: &mut RowWriter<'_>) {
                 let $own = self;
-                row.extend($values);
+                row.$method($values);
             }
         }
     )+};
 }
 
 values! {
-    { const N: usize } [Value; N]: |values| values;
-    Vec<Value>: |values| values;
-    &[Value]: |values| values.iter().cloned();
-    Tuple<'_>: |tuple| tuple.values().iter().cloned();
-    &Tuple<'_>: |tuple| tuple.values().iter().cloned();
-    OwnedTuple: |tuple| tuple.into_values();
-    &OwnedTuple: |tuple| tuple.view().values().iter().cloned();
+    { const N: usize } [Value; N]: |values| extend(values);
+    Vec<Value>: |values| extend(values);
+    &[Value]: |values| copy(values);
+    Tuple<'_>: |tuple| copy(tuple.values());
+    &Tuple<'_>: |tuple| copy(tuple.values());
+    OwnedTuple: |tuple| extend(tuple.into_values());
+    &OwnedTuple: |tuple| copy(tuple.view().values());
 }

@@ -1,13 +1,11 @@
 //! Traits that convert between Rust types and rows.
 
-mod appending;
 mod from_value;
 mod into_row;
 mod to_value;
 
-use appending::append_with;
-
 use crate::topology::Fields;
+use crate::value::appending::append_with;
 use crate::{Code, Tuple, Value};
 
 /// An error reading a field from a row.
@@ -174,6 +172,29 @@ impl<'a> RowWriter<'a> {
         let first = self.values.len();
         self.values.extend(values);
         *self.heap_bytes += self.values[first..].iter().map(Value::heap_bytes).sum::<usize>();
+    }
+
+    /// Appends copies of values.
+    ///
+    /// This is faster than cloning them, because reading a clone back from the stack stalls the CPU, and because
+    /// [packed](crate::Str::packed) strings stay packed. Use it for rows that are passed on soon.
+    #[doc(hidden)]
+    #[inline]
+    pub fn copy<'v>(&mut self, values: impl IntoIterator<Item = &'v Value>) {
+        for value in values {
+            match value {
+                Value::Int(number) => append_with(self.values, || Value::Int(*number)),
+                Value::Timestamp(instant) => append_with(self.values, || Value::Timestamp(*instant)),
+                Value::Float(number) => append_with(self.values, || Value::Float(*number)),
+                Value::Bool(truth) => append_with(self.values, || Value::Bool(*truth)),
+                Value::Null => append_with(self.values, || Value::Null),
+                Value::Str(text) => {
+                    *self.heap_bytes += text.heap_bytes();
+                    text.share_with(self.values);
+                }
+                Value::Bytes(_) | Value::List(_) | Value::Map(_) => self.push(value.clone()),
+            }
+        }
     }
 
     /// Converts `item` to a value and appends it.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ToValue;
-use super::appending::append_with;
+use crate::value::appending::append_with;
 use crate::{Bytes, Map, Str, Timestamp, Value};
 
 /// Takes entries of the form `$type: |own| conversion`.
@@ -53,7 +53,7 @@ impl ToValue for &str {
 
     #[inline(always)]
     fn append_to(self, values: &mut Vec<Value>) -> usize {
-        append_with(values, || self.to_value());
+        append_with(values, || Value::Str(Str::packed(self)));
         Str::bytes_outside(self)
     }
 }

@@ -1,5 +1,6 @@
 //! The dynamically typed values of tuple fields.
 
+pub(crate) mod appending;
 mod binary;
 mod convert;
 mod decimal;
@@ -7,6 +8,7 @@ mod json;
 mod memory;
 mod octets;
 mod order;
+mod packed;
 mod serial;
 mod show;
 mod text;

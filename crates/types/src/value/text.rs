@@ -11,8 +11,11 @@ use compact_str::CompactString;
 use serde::de::{Deserialize, Deserializer, Error, Visitor};
 use serde::ser::{Serialize, Serializer};
 
+use super::Value;
+use super::appending::append_with;
+use super::packed::{MAX_PACKED, Packed};
+
 /// An immutable string that is cheap to clone. Up to 24 bytes are stored inline; longer strings are shared.
-#[derive(Clone)]
 pub struct Str(Repr);
 
 /// The storage of a string. Text of up to `INLINE` bytes is always inline.
@@ -22,6 +25,7 @@ enum Repr {
     Shared(Arc<str>),
     /// A `String` that was adopted without copying, at the cost of one more indirection.
     Taken(Arc<String>),
+    Packed(Packed),
 }
 
 /// The longest text that is held inline, in bytes.
@@ -38,6 +42,35 @@ impl Str {
         }
     }
 
+    /// Like [`new`](Self::new), for a value of a row that passes through a pipeline. Such strings share allocations.
+    ///
+    /// A clone gets its own allocation, so that a bolt that keeps one string does not keep its neighbours.
+    /// [`RowWriter::copy`](crate::RowWriter::copy) passes the string on without one.
+    #[doc(hidden)]
+    #[inline]
+    pub fn packed(text: &str) -> Self {
+        match text.len() {
+            ..=INLINE => Self(Repr::Inline(CompactString::new(text))),
+            length if length <= MAX_PACKED => Self(Repr::Packed(Packed::new(text))),
+            _ => Self(Repr::Shared(shared(text))),
+        }
+    }
+
+    /// Appends a clone that stays packed. Each case builds its value in place, which a common one would do on the stack.
+    #[inline(always)]
+    pub(crate) fn share_with(&self, values: &mut Vec<Value>) {
+        match &self.0 {
+            Repr::Inline(text) => append_with(values, || Value::Str(Self(Repr::Inline(text.clone())))),
+            Repr::Packed(text) => append_with(values, || Value::Str(Self(Repr::Packed(text.clone())))),
+            Repr::Shared(_) | Repr::Taken(_) => values.push(Value::Str(self.clone())),
+        }
+    }
+
+    #[inline]
+    pub(super) fn as_packed(&self) -> Option<&Packed> {
+        if let Repr::Packed(text) = &self.0 { Some(text) } else { None }
+    }
+
     /// Returns the string slice.
     #[inline]
     pub fn as_str(&self) -> &str {
@@ -45,6 +78,7 @@ impl Str {
             Repr::Inline(text) => text,
             Repr::Shared(text) => text,
             Repr::Taken(text) => text,
+            Repr::Packed(text) => text.as_str(),
         }
     }
 
@@ -60,6 +94,7 @@ impl Str {
         match &self.0 {
             Repr::Inline(_) => 0,
             Repr::Shared(text) => text.len(),
+            Repr::Packed(text) => text.len(),
             Repr::Taken(text) => size_of::<String>() + text.capacity(),
         }
     }
@@ -73,6 +108,13 @@ impl Str {
 #[inline(never)]
 fn shared(text: &str) -> Arc<str> {
     Arc::from(text)
+}
+
+impl Clone for Str {
+    #[inline]
+    fn clone(&self) -> Self {
+        self.as_packed().map_or_else(|| Self(self.0.clone()), |text| Self(Repr::Shared(shared(text.as_str()))))
+    }
 }
 
 impl Default for Str {
@@ -155,6 +197,7 @@ impl From<Str> for String {
             Repr::Taken(text) => Arc::unwrap_or_clone(text),
             Repr::Inline(text) => text.into_string(),
             Repr::Shared(text) => Self::from(&*text),
+            Repr::Packed(text) => Self::from(text.as_str()),
         }
     }
 }

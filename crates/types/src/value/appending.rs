@@ -8,7 +8,7 @@ use crate::Value;
 /// one item adds a check and is not inlined, which costs 16 of 750 instructions per word in the word count benchmark.
 #[inline(always)]
 #[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
-pub(super) fn append_with(values: &mut Vec<Value>, make: impl FnOnce() -> Value) {
+pub(crate) fn append_with(values: &mut Vec<Value>, make: impl FnOnce() -> Value) {
     if values.len() == values.capacity() {
         grow(values);
     }
