@@ -7,23 +7,22 @@ const BLOCK: usize = 32;
 /// Returns the position of the first byte from `from` on that passes the tests, which must agree.
 #[inline(always)]
 fn find(text: &[u8], from: usize, test_all: impl Fn(u8x16) -> u8x16, test: impl Fn(u8) -> bool) -> Option<usize> {
-    let Some(last) = text.len().checked_sub(BLOCK) else {
-        return text.get(from..)?.iter().position(|byte| test(*byte)).map(|at| from + at);
+    let test_block = |block: &[u8; BLOCK]| {
+        let (halves, _) = block.as_chunks();
+        test_all(u8x16::from_array(halves[0])).to_bitmask() | test_all(u8x16::from_array(halves[1])).to_bitmask() << 16
     };
-    let mut at = from;
-    while at < text.len() {
-        // The last block overlaps bytes that have been searched, and the shift discards those.
-        let start = at.min(last);
-        let block = &text[start..][..BLOCK];
-        let [low, high] =
-            [block.first_chunk()?, block.last_chunk()?].map(|half| test_all(u8x16::from_array(*half)).to_bitmask());
-        let found = (low | high << 16) >> (at - start);
-        if found != 0 {
-            return Some(at + found.trailing_zeros() as usize);
+    let mut rest = text.get(from..)?;
+    while let Some((block, after)) = rest.split_first_chunk() {
+        match test_block(block) {
+            0 => rest = after,
+            found => return Some(text.len() - rest.len() + found.trailing_zeros() as usize),
         }
-        at = start + BLOCK;
     }
-    None
+    let at = text.len() - rest.len();
+    let Some(last) = text.last_chunk() else { return rest.iter().position(|byte| test(*byte)).map(|it| at + it) };
+    // The last block overlaps bytes that have been searched, and the shift discards those.
+    let found = u64::from(test_block(last)) >> (BLOCK - rest.len());
+    (found != 0).then(|| at + found.trailing_zeros() as usize)
 }
 
 /// Returns the position of the first quote, backslash or control character from `from` on. A JSON string escapes those.
@@ -84,9 +83,13 @@ fn digits(word: u64) -> (u64, u64) {
 /// Returns the position of the first byte that is no digit.
 #[inline(always)]
 pub(crate) fn find_non_digit(text: &[u8]) -> Option<usize> {
-    match text.first_chunk().map(|word| digits(u64::from_le_bytes(*word)).1) {
+    let others = |block: &[u8; 16]| {
+        let values = u8x16::from_array(*block) ^ u8x16::splat(b'0');
+        values.simd_eq(values.max(u8x16::splat(10))).to_bitmask()
+    };
+    match text.first_chunk().map(others) {
         None | Some(0) => text.iter().position(|byte| !byte.is_ascii_digit()),
-        Some(others) => Some(others.trailing_zeros() as usize / 8),
+        Some(others) => Some(others.trailing_zeros() as usize),
     }
 }
 
@@ -144,7 +147,7 @@ mod tests {
         for length in 1..=9 {
             let number = &"907654321"[..length];
             for other in (0..=255).filter(|byte: &u8| !byte.is_ascii_digit()) {
-                let after = [number.as_bytes(), &[other], b"12345678"].concat();
+                let after = [number.as_bytes(), &[other], b"1234567812345678"].concat();
                 assert_eq!(find_non_digit(&after), Some(length));
                 let before = [b"12345678", &[other][..], number.as_bytes()].concat();
                 assert_eq!(trailing_number(&before, length), number.parse().ok().filter(|_| length <= 8));

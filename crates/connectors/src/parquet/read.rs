@@ -27,15 +27,25 @@ pub(crate) struct Columns {
     fields: Vec<Vec<Value>>,
     /// An estimate of the memory that the values take.
     pub bytes: usize,
+    heap_bytes: usize,
 }
 
 impl Columns {
     /// Converts the rows. Rejected ones have the position `NAME:ROW`, counted from 1.
-    pub(crate) fn decode(&self, decoder: &mut Decoder, out: &mut RecordBatch) {
+    pub(crate) fn decode(self, decoder: &mut Decoder, out: &mut RecordBatch) {
         let null = Value::Null;
         for row in 0..self.rows {
             let position = || format!("{}:{}", self.name, self.start + row as u64 + 1);
-            decoder.typed_row(|field| self.fields[field].get(row).unwrap_or(&null), position, out);
+            decoder.typed_row_within(
+                self.heap_bytes,
+                |field| self.fields[field].get(row).unwrap_or(&null),
+                position,
+                out,
+            );
+        }
+        if self.heap_bytes == 0 {
+            // The values own no memory, so their destructors would only cost time.
+            self.fields.into_iter().flatten().for_each(std::mem::forget);
         }
     }
 }
@@ -172,6 +182,6 @@ impl ParquetReader {
         self.batch_rows = (BATCH_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS.min(self.batch_rows * 4));
         let start = self.row;
         self.row += rows as u64;
-        Ok(Columns { name: self.name.clone(), start, rows, fields, bytes })
+        Ok(Columns { name: self.name.clone(), start, rows, fields, bytes, heap_bytes: heap })
     }
 }

@@ -4,7 +4,6 @@ pub(crate) mod number;
 pub(crate) mod time;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -14,7 +13,6 @@ use squall::{DataType, Str, Timestamp, Value};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, json_fits};
 
 use crate::error::quote;
-use crate::search::trailing_number;
 use crate::{Size, TimeUnit};
 
 const MICROS_PER_DAY: i64 = 86_400_000_000;
@@ -80,7 +78,7 @@ impl Converter {
     pub fn text(&self, text: &str) -> Result<Value, String> {
         if self.null_values.is_empty() {
             match self.data_type {
-                DataType::Text => return Ok(Value::Str(Str::new(text))),
+                DataType::Text => return Ok(Value::Str(Str::packed(text))),
                 DataType::Timestamp if self.format.is_none() => {
                     if let Some(time) = time::common(text, self.zone.as_ref()) {
                         return Ok(Value::Timestamp(time));
@@ -106,33 +104,10 @@ impl Converter {
         written.is_some()
     }
 
-    /// Writes the most common JSON values to `value`, and returns `false` for the others. The value is valid, has no
-    /// escapes, and is at `range` of a record.
-    #[inline(always)]
-    pub fn common_json(&self, record: &str, range: Range<usize>, value: &mut Value) -> bool {
-        let string = || record.get(range.start + 1..range.end - 1).filter(|_| record.as_bytes()[range.start] == b'"');
-        let written = match self.data_type {
-            _ if !self.null_values.is_empty() => None,
-            // A JSON number has no leading zeros.
-            DataType::Int => trailing_number(&record.as_bytes()[..range.end], range.len())
-                .map(|number| *value = Value::Int(number.into())),
-            DataType::Text => string().map(|text| *value = Value::Str(Str::new(text))),
-            DataType::Timestamp if self.format.is_none() => string()
-                .and_then(|text| time::common(text, self.zone.as_ref()))
-                .map(|time| *value = Value::Timestamp(time)),
-            _ => None,
-        };
-        written.is_some() || record.get(range).is_some_and(|json| self.common_cell(json, value))
-    }
-
     /// Like [`json`](Self::json), for a value that may be absent.
     #[inline(never)]
     pub fn any_json(&self, json: Option<&str>, escapes: bool) -> Result<Value, String> {
-        let mut value = Value::Null;
-        match json {
-            Some(json) if !self.common_cell(json, &mut value) => self.json(json, escapes),
-            _ => Ok(value),
-        }
+        json.map_or(Ok(Value::Null), |json| self.json(json, escapes))
     }
 
     fn other_text(&self, text: &str) -> Result<Value, String> {
@@ -141,7 +116,7 @@ impl Converter {
             return Ok(Value::Null);
         }
         match self.data_type {
-            DataType::Text => Ok(Value::Str(Str::new(text))),
+            DataType::Text => Ok(Value::Str(Str::packed(text))),
             DataType::Bytes => match BASE64_STANDARD.decode(trimmed) {
                 Ok(bytes) => Ok(Value::Bytes(bytes.into())),
                 Err(_) => Err(format!("{} is not base64; declare the field as text", quote(text))),

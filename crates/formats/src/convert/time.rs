@@ -146,6 +146,42 @@ pub(crate) fn common(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
     Some(Timestamp::from_micros(seconds * 1_000_000 + i64::from(nanos / 1_000)))
 }
 
+/// The minute of a recent time, as text and in microseconds. The times of consecutive records usually share it.
+#[derive(Clone, Copy)]
+pub(crate) struct Minute([u8; 16], i64);
+
+impl Minute {
+    /// Returns the same as [`common`] without a zone. `recent` holds the minute of the previous call.
+    #[inline(always)]
+    pub fn parse(recent: &mut Option<Self>, text: &str) -> Option<Timestamp> {
+        let (head, rest) = text.as_bytes().split_first_chunk()?;
+        if let Some(Self(_, start)) = recent.filter(|minute| minute.0 == *head)
+            && let Some(micros) = within_minute(rest)
+        {
+            return Some(Timestamp::from_micros(start + micros));
+        }
+        let time = common(text, None)?;
+        *recent = Some(Self(*head, time.micros() - time.micros().rem_euclid(60_000_000)));
+        Some(time)
+    }
+}
+
+/// Parses `:SS`, `:SS.mmm` or `:SS.uuuuuu`, with an optional `Z`, as microseconds.
+#[inline(always)]
+fn within_minute(text: &[u8]) -> Option<i64> {
+    #[inline(always)]
+    fn number<const N: usize>(digits: [u8; N]) -> Option<i64> {
+        digits.iter().try_fold(0, |sum, digit| digit.is_ascii_digit().then(|| sum * 10 + i64::from(digit - b'0')))
+    }
+    let micros = match *text.strip_suffix(b"Z").unwrap_or(text) {
+        [b':', tens, ones] => number([tens, ones])? * 1_000_000,
+        [b':', tens, ones, b'.', d1, d2, d3] => number([tens, ones, d1, d2, d3])? * 1_000,
+        [b':', tens, ones, b'.', d1, d2, d3, d4, d5, d6] => number([tens, ones, d1, d2, d3, d4, d5, d6])?,
+        _ => return None,
+    };
+    (micros < 60_000_000).then_some(micros)
+}
+
 /// Parses every unambiguous form.
 pub(crate) fn any(text: &str, zone: Option<&TimeZone>) -> Result<Timestamp, String> {
     if let Some(time) = iso(text, zone) {
@@ -218,4 +254,26 @@ pub(crate) fn epoch(text: &str, unit: Option<TimeUnit>) -> Option<Result<Timesta
     let valid = i64::try_from(micros).ok().filter(|micros| YEARS.contains(micros));
     let out_of_range = || format!("{} is outside the years -9999 to 9999; check the field's `unit`", quote(text));
     Some(valid.map(Timestamp::from_micros).ok_or_else(out_of_range))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_known_minute_changes_no_result() {
+        for minute in ["2026-01-31T12:34", "1969-12-31 23:59"] {
+            for rest in [":50", ":50Z", ":50.7", ":50.789", ":50.789Z", ":50.789012Z", ":50.789012345", ":50+00:00"] {
+                let valid = format!("{minute}{rest}");
+                for (at, byte) in (0..valid.len()).flat_map(|at| (0..128u8).map(move |byte| (at, byte))) {
+                    let mut recent = None;
+                    assert!(Minute::parse(&mut recent, &valid).is_some());
+                    let changed = format!("{}{}{}", &valid[..at], char::from(byte), &valid[at + 1..]);
+                    for text in [&valid[..at], &changed, &valid] {
+                        assert_eq!(Minute::parse(&mut recent, text), common(text, None), "{text:?}");
+                    }
+                }
+            }
+        }
+    }
 }

@@ -113,7 +113,7 @@ impl LocalTimes {
         row: &mut [Value],
         order: &mut Order,
         converters: &[Converter],
-        convert: impl Fn(usize, &Converter) -> Option<Timestamp>,
+        mut convert: impl FnMut(usize, &Converter) -> Option<Timestamp>,
     ) {
         let mut reference = order.recent;
         for (index, &field) in self.fields.iter().enumerate() {

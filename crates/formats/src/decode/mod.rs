@@ -7,6 +7,7 @@ mod changes;
 pub(crate) mod coverage;
 pub(crate) mod csv;
 mod debezium;
+mod direct;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod pattern;
@@ -24,6 +25,7 @@ use squall::{RecordBatch, Timestamp, Value};
 
 use self::coverage::Tally;
 use self::csv::Header;
+use self::direct::Direct;
 use self::local_time::{Order, Recent, TAIL};
 use self::plan::Plan;
 use self::shape::Shape;
@@ -91,6 +93,7 @@ pub struct Decoder {
     row: Vec<Value>,
     slots: Vec<Range<usize>>,
     shape: Shape,
+    direct: Vec<Direct>,
     splitter: Splitter,
     captures: Captures,
     /// The schema of the last change event, and the encoding of each field in it.
@@ -172,6 +175,7 @@ impl Decoder {
             splitter: Splitter::default(),
             captures: Captures::default(),
             encodings: Default::default(),
+            direct: plan.converters.iter().zip(&plan.slots).map(|(it, slots)| Direct::new(it, slots)).collect(),
             plan,
             row,
             slots,
@@ -314,6 +318,7 @@ impl Decoder {
                 let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
                 match line.map(|line| line.strip_prefix('\u{feff}').unwrap_or(line)) {
+                    Some(line) if self.plan.format == Format::Json && line.starts_with('{') => self.json(line, out),
                     Some(line) if line.trim_ascii_start().is_empty() || line == "\u{1a}" => Ok(()),
                     Some(line) => self.record(line, chunk.header.as_deref(), out),
                     None => Err(self.bad_encoding()),
@@ -395,9 +400,9 @@ impl Decoder {
             ranges.find(|range| range.start < range.end && text.as_bytes()[range.start] != b'n')
         };
         let convert = |field: usize, converter: &Converter, value: &mut Value| -> Decoded {
-            match find(field) {
-                Some(range) if is_simple && converter.common_json(text, range.clone(), value) => {}
-                range => *value = converter.any_json(range.and_then(|range| text.get(range.clone())), !is_simple)?,
+            match find(field).and_then(|range| text.get(range.clone())) {
+                Some(json) if converter.common_cell(json, value) => {}
+                json => *value = converter.any_json(json, !is_simple)?,
             }
             Ok(())
         };
@@ -408,7 +413,22 @@ impl Decoder {
                 checked.map_err(|reason| field_error(plan, field, &reason))?;
             }
         }
-        emit_in_place(plan, &mut self.row, &mut self.order, out, convert)
+        let direct = if is_simple { &mut self.direct[..] } else { &mut [] };
+        emit_in_place(
+            plan,
+            &mut self.row,
+            &mut self.order,
+            out,
+            #[inline(always)]
+            |field, converter, value| {
+                if let Some(direct) = direct.get_mut(field)
+                    && direct.convert(text, slots, value).is_some()
+                {
+                    return Ok(());
+                }
+                convert(field, converter, value)
+            },
+        )
     }
 
     fn csv(&mut self, text: &str, file_header: Option<&Header>, out: &mut impl Output) -> Decoded {
@@ -455,22 +475,9 @@ fn emit_in_place(
     row: &mut [Value],
     order: &mut Order,
     out: &mut impl Output,
-    convert: impl Fn(usize, &Converter, &mut Value) -> Decoded,
+    mut convert: impl FnMut(usize, &Converter, &mut Value) -> Decoded,
 ) -> Decoded {
-    let fill = |row: &mut [Value], fields: &[usize]| {
-        for &field in fields {
-            let (converter, value) = (&plan.converters[field], &mut row[field]);
-            match convert(field, converter, value) {
-                Ok(()) if converter.required && value.is_null() => {
-                    return Err(field_error(plan, field, "a value is required, but it is missing or null"));
-                }
-                Ok(()) => {}
-                Err(reason) => return Err(field_error(plan, field, &reason)),
-            }
-        }
-        Ok(())
-    };
-    fill(row, &plan.early)?;
+    fill(plan, row, &plan.early, &mut convert)?;
     if let Some(local_times) = &plan.local_times {
         local_times.resolve(row, order, &plan.converters, |field, converter| {
             let mut value = Value::Null;
@@ -481,8 +488,29 @@ fn emit_in_place(
         }
     }
     if passes(plan, row, out) {
-        fill(row, &plan.late)?;
+        fill(plan, row, &plan.late, &mut convert)?;
         out.row(row.iter_mut().map(mem::take));
+    }
+    Ok(())
+}
+
+/// Converts some fields of a record.
+#[inline(always)]
+fn fill(
+    plan: &Plan,
+    row: &mut [Value],
+    fields: &[usize],
+    convert: &mut impl FnMut(usize, &Converter, &mut Value) -> Decoded,
+) -> Decoded {
+    for &field in fields {
+        let (converter, value) = (&plan.converters[field], &mut row[field]);
+        match convert(field, converter, value) {
+            Ok(()) if converter.required && value.is_null() => {
+                return Err(field_error(plan, field, "a value is required, but it is missing or null"));
+            }
+            Ok(()) => {}
+            Err(reason) => return Err(field_error(plan, field, &reason)),
+        }
     }
     Ok(())
 }

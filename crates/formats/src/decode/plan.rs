@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     /// Set if a used field can hold a local time that occurs twice.
     pub local_times: Option<LocalTimes>,
     /// Whether a used field holds lists or maps.
-    has_trees: bool,
+    pub has_trees: bool,
     /// The schemas of Avro or Protobuf messages.
     pub(super) schemas: Option<Schemas>,
     /// Set if the format is `regex`.

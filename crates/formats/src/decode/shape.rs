@@ -13,6 +13,8 @@ use crate::search::{Literal, find_escapable, find_non_digit};
 const LEARN_AT: u8 = 3;
 /// After this many, matching pauses until the count wraps around.
 const PAUSE_AT: u8 = 8;
+/// A length counts as stable once it has been repeated this often.
+const STABLE_AT: usize = 16;
 const MAX_RECORD: usize = 16 << 10;
 /// Longer numbers go to the parser, which limits their length.
 const MAX_PLAIN_NUMBER: usize = 32;
@@ -30,6 +32,24 @@ struct Leaf {
     before: Literal,
     is_string: bool,
     slot: Option<usize>,
+    /// The length of the last value, and the number of consecutive values before it that had the same.
+    length: usize,
+    repeats: usize,
+}
+
+impl Leaf {
+    /// Returns `value.end`. If the leaf's length is stable, the result is computed from that length, so the CPU can start
+    /// on the next leaf before the search for the end of this one is done.
+    #[inline(always)]
+    fn end(&mut self, value: &Range<usize>) -> usize {
+        let length = value.end - value.start;
+        if self.repeats >= STABLE_AT && length == self.length {
+            // The compiler would otherwise replace the sum with `value.end`.
+            return value.start + *std::hint::black_box(&self.length);
+        }
+        (self.repeats, self.length) = ((self.repeats + 1) * usize::from(length == self.length), length);
+        value.end
+    }
 }
 
 /// The layout of a recent record.
@@ -37,6 +57,8 @@ struct Leaf {
 pub(super) struct Shape {
     is_known: bool,
     leaves: Vec<Leaf>,
+    /// The slots that have no leaf.
+    absent: Vec<usize>,
     /// The text after the last leaf.
     end: Vec<u8>,
     misses: u8,
@@ -52,19 +74,19 @@ impl Shape {
     }
 
     #[inline]
-    fn compare(&self, record: &[u8], slots: &mut [Range<usize>]) -> Option<()> {
-        slots.fill(0..0);
+    fn compare(&mut self, record: &[u8], slots: &mut [Range<usize>]) -> Option<()> {
+        self.absent.iter().for_each(|slot| slots[*slot] = 0..0);
         let mut at = 0;
-        for leaf in &self.leaves {
+        for leaf in &mut self.leaves {
             at = leaf.before.end_in(record, at)?;
             let value = if leaf.is_string {
                 at - 1..find_escapable(record, at).filter(|end| record[*end] == b'"')? + 1
             } else {
                 at..at + scalar_length(record.get(at..)?)?
             };
-            at = value.end;
+            at = leaf.end(&value);
             if let Some(slot) = leaf.slot {
-                slots[slot] = value;
+                slots[slot] = value.start..at;
             }
         }
         record.get(at..)?.iter().eq(&self.end).then_some(())
@@ -91,24 +113,28 @@ impl Shape {
             if !record[at..].trim_ascii_start().starts_with(b":") {
                 let slot = slots.iter().position(|range| *range == (start..at));
                 let before = Literal::new(&record[end..start + usize::from(is_string)]);
-                self.leaves.push(Leaf { before, is_string, slot });
+                self.leaves.push(Leaf { before, is_string, slot, length: 0, repeats: 0 });
                 end = at;
             }
         }
         record[end..].clone_into(&mut self.end);
-        let filled = slots.iter().filter(|range| range.start < range.end).count();
+        self.absent = (0..slots.len()).filter(|slot| slots[*slot].is_empty()).collect();
+        let filled = slots.len() - self.absent.len();
         (self.leaves.iter().filter(|leaf| leaf.slot.is_some()).count() == filled).then_some(())
     }
 }
 
 /// Returns the length of the valid number, bool or null at the start of `text`.
-#[inline]
+#[inline(always)]
 fn scalar_length(text: &[u8]) -> Option<usize> {
-    plain_number_length(text).or_else(|| parsed_length(text))
+    match find_non_digit(text) {
+        Some(length @ 1..=MAX_PLAIN_NUMBER) if text[length] == b',' && text[0] != b'0' => Some(length),
+        _ => plain_number_length(text).or_else(|| parsed_length(text)),
+    }
 }
 
 /// Handles the common numbers, which are short and have no exponent, faster than the parser.
-#[inline]
+#[inline(never)]
 fn plain_number_length(text: &[u8]) -> Option<usize> {
     let digits = |from: usize| find_non_digit(&text[from..]).filter(|count| *count > 0);
     let start = usize::from(*text.first()? == b'-');
@@ -143,6 +169,21 @@ mod tests {
             }
         }
         assert_eq!(plain_number_length(b"-10.25}"), Some(6));
+    }
+
+    #[test]
+    fn a_length_may_change_after_it_has_been_stable() {
+        let record = |length: usize| format!(r#"{{"s":"{}","n":1{}}}"#, "x".repeat(length), "0".repeat(length));
+        let expected = |length: usize| [5..7 + length, 12 + length..13 + 2 * length];
+        let (mut shape, mut slots) = (Shape::default(), [0..0, 0..0]);
+        while !shape.matches(record(3).as_bytes(), &mut slots) {
+            assert!(shape.misses <= LEARN_AT);
+            shape.learn(record(3).as_bytes(), &expected(3));
+        }
+        for length in [3, 2, 4, 0, 12].into_iter().flat_map(|length| [length; 2 * STABLE_AT]) {
+            assert!(shape.matches(record(length).as_bytes(), &mut slots));
+            assert_eq!(slots, expected(length));
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use squall::{DataType, Timestamp, Value};
 
 use super::csv::Header;
+use super::direct::set;
 use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place};
 use crate::convert::{Converter, time};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
@@ -64,18 +65,36 @@ impl Decoder {
         position: impl Fn() -> String,
         out: &mut impl Output,
     ) {
+        self.typed_row_within(usize::MAX, value, position, out);
+    }
+
+    /// Like [`typed_row`](Self::typed_row), for a row whose values are known to have at most `max_bytes` of payload.
+    #[doc(hidden)]
+    #[inline]
+    pub fn typed_row_within<'a>(
+        &mut self,
+        max_bytes: usize,
+        value: impl Fn(usize) -> &'a Value,
+        position: impl Fn() -> String,
+        out: &mut impl Output,
+    ) {
         let plan = &*self.plan;
-        let size: usize = (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum();
-        let is_too_large = size > plan.max_record_size;
+        let size = || (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum::<usize>();
+        let is_too_large = max_bytes > plan.max_record_size && size() > plan.max_record_size;
         let result = if is_too_large {
             Err(format!(
                 "the record is larger than {}; raise `max_record_size`",
                 crate::Size(plan.max_record_size as u64)
             ))
         } else {
-            emit_in_place(plan, &mut self.row, &mut self.order, out, |field, converter, slot| {
-                write(value(field), converter, slot)
-            })
+            emit_in_place(
+                plan,
+                &mut self.row,
+                &mut self.order,
+                out,
+                #[inline(always)]
+                |field, converter, slot| write(value(field), converter, slot),
+            )
         };
         if let Err(reason) = result {
             let fields = plan.names.iter().enumerate().map(|(field, name)| (name.into(), value(field).clone()));
@@ -87,13 +106,16 @@ impl Decoder {
     }
 }
 
-/// Like [`convert`], but writes a number or a time of the field's type straight into `slot`.
-#[inline]
+/// Like [`convert`], but writes a number, a time or a text of the field's type straight into `slot`.
+#[inline(always)]
 fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Decoded {
     match (value, converter.data_type) {
-        (Value::Int(number), DataType::Int) => *slot = Value::Int(*number),
-        (Value::Float(number), DataType::Float) => *slot = Value::Float(*number),
-        (Value::Timestamp(time), DataType::Timestamp) => *slot = Value::Timestamp(*time),
+        (Value::Int(number), DataType::Int) => set(slot, || Value::Int(*number)),
+        (Value::Float(number), DataType::Float) => set(slot, || Value::Float(*number)),
+        (Value::Timestamp(time), DataType::Timestamp) => set(slot, || Value::Timestamp(*time)),
+        (Value::Str(text), DataType::Text) if converter.null_values.is_empty() => {
+            set(slot, || Value::Str(text.clone()));
+        }
         _ => *slot = convert(value, converter)?,
     }
     Ok(())

@@ -259,6 +259,9 @@ impl Reader {
         let scanner = self.scanner.as_mut()?;
         let data = self.buffer.bytes();
         let mut records = Vec::with_capacity((data.len() / 128).min(MAX_RECORDS));
+        if !self.plan.has_trees {
+            scanner.lines(data, &mut records, MAX_RECORDS);
+        }
         let mut tree_memory = 0;
         while records.len() < MAX_RECORDS
             // A first record that is passed over must not be the only one.

@@ -160,6 +160,17 @@ impl Scanner {
         if found.is_some() || !end { found } else { self.last(data) }
     }
 
+    /// Appends plain lines to `records` until it has `limit`. This is faster than [`next`](Self::next), which must
+    /// follow, because it handles all other records.
+    pub fn lines(&mut self, data: &[u8], records: &mut Vec<Record>, limit: usize) {
+        while matches!(self.framing, Framing::Lines)
+            && records.len() < limit
+            && let Some(record) = self.line(data, false)
+        {
+            records.push(record);
+        }
+    }
+
     /// Returns the record that the end of the input completes.
     #[cold]
     fn last(&mut self, data: &[u8]) -> Option<Record> {
@@ -189,7 +200,7 @@ impl Scanner {
         record
     }
 
-    #[inline]
+    #[inline(always)]
     fn line(&mut self, data: &[u8], end: bool) -> Option<Record> {
         let rest = &data[self.at..];
         let found = if matches!(self.framing, Framing::RawLines) { memchr(b'\n', rest) } else { find_line_break(rest) };
