@@ -101,6 +101,24 @@ impl<V: StateValue> ValueState<V> {
         Ok(records.contains(&store.key))
     }
 
+    /// Records that a key of the current key group will be read after the next call of [`warm`](Self::warm).
+    #[doc(hidden)]
+    #[inline]
+    pub fn expect(&self, out: &mut impl Scope, key: &[Value]) -> Result {
+        let (store, group) = keyed(out)?;
+        let table = &mut store.tables[self.table];
+        write_key(&mut store.key, group, table.id, key);
+        table.cache.iter_mut().for_each(|cache| cache.records_mut().expect(&store.key));
+        Ok(())
+    }
+
+    /// Loads the cached values of the expected keys into the CPU's cache.
+    #[doc(hidden)]
+    pub fn warm(&self, out: &mut impl Scope) {
+        let (store, _) = out.scope();
+        cache::<V>(&mut store.tables[self.table]).expect(FOREIGN).warm();
+    }
+
     /// Returns the earliest write time that has not expired, and the time of a write now, in Unix milliseconds.
     #[doc(hidden)]
     #[inline]

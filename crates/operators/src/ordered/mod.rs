@@ -290,6 +290,12 @@ impl<L: Logic> OrderedBolt<L> {
         let (mut due, mut has_more) = (std::mem::take(&mut self.due), true);
         while has_more {
             has_more = self.handles().queues.pop_before(out, watermark, &mut due)?;
+            let state = self.handles().state;
+            for row in due.values.chunks_exact(self.plan.input.len()) {
+                self.select_key(row);
+                state.expect(out, &self.key)?;
+            }
+            state.warm(out);
             for (time, row) in due.times.iter().zip(due.values.chunks_exact(self.plan.input.len())) {
                 self.select_key(row);
                 self.update(out, |plan, entry, key, task| plan.process_queued(entry, key, row, *time, task))?;

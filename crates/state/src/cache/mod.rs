@@ -125,6 +125,13 @@ impl<V: StateValue> Cache<V> {
         }
     }
 
+    /// Loads the records and the slots of the expected keys into the CPU's cache.
+    pub fn warm(&mut self) {
+        // The result has no meaning. It only makes the CPU read the fields that a lookup needs.
+        let read = |slot: &Slot<V>| slot.value.is_some() & (slot.written_ms > 0);
+        self.records.warm_with(|slot| self.slots[slot].as_ref().is_some_and(read));
+    }
+
     /// Returns the slot of a stored key, which is valid until the next call, and the memory that loading it has added.
     /// `has_room` is `false` if a new slot must replace another.
     #[inline]

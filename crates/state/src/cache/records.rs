@@ -171,10 +171,16 @@ impl Records {
     /// Loads the expected records into the CPU's cache. A lookup waits for three dependent reads from main memory,
     /// whereas these short loops let the CPU wait for those of many keys at once.
     pub fn warm(&mut self) {
+        self.warm_with(|_| true);
+    }
+
+    /// Like [`warm`](Self::warm), and then calls `read` with the slot of each decoded value.
+    pub(super) fn warm_with(&mut self, read: impl Fn(usize) -> bool) {
         let guess = |(group, hash): &(u16, u64)| self.shard(*group).and_then(|it| Some((it, it.guess(*hash)?)));
         let mut found = Vec::with_capacity(self.expected.len());
         found.extend(self.expected.iter().filter_map(guess));
         std::hint::black_box(found.iter().fold(0, |bits, (shard, at)| bits ^ shard.peek(*at)));
+        std::hint::black_box(found.iter().filter_map(|(shard, at)| shard.slot(*at)).filter(|slot| read(*slot)).count());
         self.expected.clear();
     }
 

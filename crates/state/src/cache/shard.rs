@@ -187,6 +187,11 @@ impl Shard {
         byte(0) ^ byte(PEEK_BYTES)
     }
 
+    #[inline]
+    pub fn slot(&self, at: Offset) -> Option<usize> {
+        self.arena.slot(at)
+    }
+
     /// Records a hit, and returns the slot of the decoded value if there is one.
     #[inline]
     pub fn touch(&mut self, at: Offset) -> Option<usize> {
