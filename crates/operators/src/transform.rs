@@ -7,7 +7,7 @@ use squall_sql::Expr;
 use squall_sql::stage::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Stage, Step};
 
 use crate::table::{Index, SharedTable, TableReader};
-use crate::values::Values;
+use crate::values::append;
 
 /// The most bytes that the output rows of one input row may hold. A value that they share counts for each of them,
 /// because sinks and other slots get a copy of it in every row.
@@ -79,7 +79,22 @@ impl IntoRow for Row<'_> {
 
     #[inline]
     fn write(self, row: &mut RowWriter<'_>) {
-        row.extend(self.values());
+        row.copy((0..self.slots.len()).map(|column| self.get(column)));
+    }
+}
+
+/// An output row, followed by its weight.
+pub(crate) struct Weighted<'a>(pub Row<'a>, pub i64);
+
+impl IntoRow for Weighted<'_> {
+    fn fields() -> Option<&'static [&'static str]> {
+        None
+    }
+
+    #[inline]
+    fn write(self, row: &mut RowWriter<'_>) {
+        self.0.write(row);
+        row.put(self.1);
     }
 }
 
@@ -95,6 +110,21 @@ pub(crate) fn event_time(value: &Value) -> Checked<i64> {
 
 pub(crate) fn timestamp(micros: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(micros))
+}
+
+fn window_time(bound: &Value, offset: i64) -> Value {
+    bound.as_timestamp().map_or(Value::Null, |at| timestamp(at.micros().saturating_add(offset)))
+}
+
+/// Replaces `row` with `input`, followed by the times of the [`Step::WindowTime`] among `steps`.
+fn append_times(steps: &[Step], input: &[Value], row: &mut Vec<Value>) {
+    row.clear();
+    append(row, input);
+    for step in steps {
+        if let Step::WindowTime { column, offset } = step {
+            row.push(window_time(&row[*column], *offset));
+        }
+    }
 }
 
 /// Returns the elements of the argument of `UNNEST`.
@@ -125,6 +155,8 @@ pub(crate) struct Transformer {
     constants: usize,
     /// The slots of a row in `Buffers::results`.
     consecutive: Vec<Slot>,
+    /// Whether all steps after the leading filters derive a window's time, so that no row expands.
+    only_appends_times: bool,
     tables: Vec<Option<TableReader>>,
     buffers: Buffers,
 }
@@ -175,7 +207,9 @@ impl Transformer {
             slots.push(slot);
         }
         let consecutive = (0..items.len()).map(Slot::Input).collect();
+        let mut rest = setup.stage.transform.steps.iter().skip_while(|step| matches!(step, Step::Filter(_)));
         Self {
+            only_appends_times: rest.all(|step| matches!(step, Step::WindowTime { .. })),
             setup,
             slots,
             formulas,
@@ -213,11 +247,16 @@ impl Transformer {
             }
             step += 1;
         }
-        if step < steps.len() {
+        let input = if step == steps.len() {
+            input
+        } else if self.only_appends_times {
+            append_times(&steps[step..], input, &mut self.buffers.row);
+            &self.buffers.row
+        } else {
             self.expand(input, step)?;
             let mut results = self.buffers.results.chunks(self.consecutive.len());
             return results.try_for_each(|input| each(Row { input, computed: &[], slots: &self.consecutive }));
-        }
+        };
         self.computed.truncate(self.constants);
         for formula in &self.formulas {
             self.computed.push(formula.eval(input)?);
@@ -236,7 +275,7 @@ impl Transformer {
         buffers.results.clear();
         buffers.failed_pairs.clear();
         buffers.row.clear();
-        buffers.row.extend_from_slice(input);
+        append(&mut buffers.row, input);
         let transform = &self.setup.stage.transform;
         let (steps, items) = (&transform.steps, &transform.items);
         let expanded = Expansion { steps, items, tables: &self.tables, buffers, rows: 0, bytes: 0 }.run(step);
@@ -278,7 +317,7 @@ impl Transformer {
         out: &mut Collector<'_>,
     ) -> Checked {
         self.run(row, |row| {
-            out.emit_on(stream, Values(row.values().chain([Value::Int(weight)])));
+            out.emit_on(stream, Weighted(row, weight));
             Ok(())
         })
     }
@@ -324,10 +363,7 @@ impl Expansion<'_> {
                     Ok(())
                 }
             }
-            Some(Step::WindowTime { column, offset }) => {
-                let time = row[*column].as_timestamp().map(|at| timestamp(at.micros().saturating_add(*offset)));
-                self.extend(step, [time.unwrap_or_default()])
-            }
+            Some(Step::WindowTime { column, offset }) => self.extend(step, [window_time(&row[*column], *offset)]),
             Some(Step::Unnest(list)) => {
                 let list = list.eval(row).map_err(|error| error.to_string())?;
                 elements(&list)?.iter().try_for_each(|element| self.extend(step, [element.clone()]))

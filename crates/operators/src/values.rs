@@ -1,6 +1,14 @@
-//! Emits a row from an iterator.
+//! Emits and copies rows without temporary values.
 
 use squall::{IntoRow, RowWriter, Value};
+
+/// Appends copies of values, and returns their heap memory.
+#[inline]
+pub(crate) fn append<'a>(to: &mut Vec<Value>, values: impl IntoIterator<Item = &'a Value>) -> usize {
+    let mut heap_bytes = 0;
+    RowWriter::new(to, &mut heap_bytes).copy(values);
+    heap_bytes
+}
 
 /// A row that an iterator yields, so that its values go to the output without another copy.
 pub(crate) struct Values<I>(pub I);
@@ -26,7 +34,22 @@ impl IntoRow for WithLast<'_> {
 
     #[inline]
     fn write(self, row: &mut RowWriter<'_>) {
-        row.extend(self.0.iter().cloned());
+        row.copy(self.0);
         row.push(self.1);
+    }
+}
+
+/// A row that consists of two slices.
+pub(crate) struct Concatenated<'a>(pub &'a [Value], pub &'a [Value]);
+
+impl IntoRow for Concatenated<'_> {
+    fn fields() -> Option<&'static [&'static str]> {
+        None
+    }
+
+    #[inline]
+    fn write(self, row: &mut RowWriter<'_>) {
+        row.copy(self.0);
+        row.copy(self.1);
     }
 }

@@ -5,6 +5,8 @@ use std::hash::BuildHasher as _;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{KeyGroup, Value};
 
+use crate::values::append;
+
 /// An operator processes its batch early when it has this many rows, or about this many bytes. A larger batch would not
 /// stay in the CPU's cache.
 const MAX_ROWS: usize = 8_192;
@@ -73,14 +75,13 @@ impl Batch {
         let position = *self.positions.entry(hash, is_own, |at| self.keys[*at].hash).or_insert(count).get();
         if position == count {
             self.keys.push(Key { group, hash, first: number, last: number });
-            self.key_values.extend_from_slice(key);
+            append(&mut self.key_values, key);
         } else {
             self.rows[std::mem::replace(&mut self.keys[position].last, number)].next = Some(number as u32);
         }
         (self.key_width, self.width) = (key.len(), row.len());
         self.rows.push(Row { weight, next: None });
-        self.values.extend_from_slice(row);
-        self.bytes += size_of_val(row) + row.iter().map(Value::heap_bytes).sum::<usize>();
+        self.bytes += size_of_val(row) + append(&mut self.values, row);
         self.rows.len() >= MAX_ROWS || self.bytes >= MAX_BYTES
     }
 

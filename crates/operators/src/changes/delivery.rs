@@ -17,7 +17,7 @@ use super::batch::split_weight;
 use super::drain::Drain;
 use super::pending::{Pending, row_bytes};
 use super::{UNPREPARED, WEIGHT};
-use crate::values::Values;
+use crate::values::Concatenated;
 
 /// The field that is `true` if a row of [`Delivery::Upserts`] deletes its key.
 pub const DELETED: &str = "squall.deleted";
@@ -130,7 +130,7 @@ struct DeliveryBolt {
 
 impl DeliveryBolt {
     fn emit(&self, before: Option<&[Value]>, after: Option<&[Value]>, out: &mut Collector<'_>) {
-        let mut emit = |row: &[Value], added: &[Value]| out.emit(Values(row.iter().chain(added).cloned()));
+        let mut emit = |row: &[Value], added: &[Value]| out.emit(Concatenated(row, added));
         let Some(row) = after.or(before).filter(|_| before != after) else { return };
         match (self.delivery, before, after) {
             (Delivery::Upserts, ..) => emit(row, &[Value::Bool(after.is_none())]),
@@ -288,7 +288,7 @@ impl Bolt for DeliveryBolt {
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
         let (state, timers) = self.state.ok_or(UNPREPARED)?;
         for (row, copies) in state.remove(out, timers.key(timer).ok_or("unknown timer")?)?.unwrap_or_default() {
-            (0..copies).for_each(|_| out.emit(Values(row.iter().cloned())));
+            (0..copies).for_each(|_| out.emit(row.as_slice()));
         }
         Ok(())
     }

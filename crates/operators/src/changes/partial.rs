@@ -16,7 +16,7 @@ use squall_types::{ComponentId, StreamId};
 use super::WEIGHT;
 use crate::QueryOptions;
 use crate::combine::{MAX_BYTES, MAX_GROUPS};
-use crate::transform::{Row, Transformer};
+use crate::transform::{Row, Transformer, Weighted};
 use crate::values::Values;
 
 /// If a flush of at least this many rows does not halve their number, combining costs more than it saves.
@@ -112,9 +112,10 @@ impl State {
     }
 
     /// Adds an argument. Returns an upper bound on the memory that this retains.
-    #[inline]
+    #[inline(always)]
     fn add(&mut self, argument: &Value) -> usize {
         match self {
+            _ if argument.is_null() => 0,
             Self::Plain(accumulator) => {
                 accumulator.update(argument);
                 accumulator.retained_bytes(argument)
@@ -274,7 +275,7 @@ impl Bolt for PartialBolt {
                 {
                     // The rows before a large term must reach the sum first.
                     self.groups.flush(out);
-                    out.emit(Values(row.values().chain([Value::Int(1)])));
+                    out.emit(Weighted(row, 1));
                 }
                 None if self.bypass > 0 => out.emit(row),
                 _ => self.groups.add(row),

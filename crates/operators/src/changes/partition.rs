@@ -22,11 +22,13 @@ pub(super) type Entries = BTreeMap<SortKey, Entry>;
 
 /// Encodes a whole row. Its other columns break ties in ascending order.
 pub(super) fn sort_key(over: &Over, row: &[Value]) -> SortKey {
+    order_key(over, row, SortKey::with_room_for(row)).values(&row[over.order.len().min(row.len())..])
+}
+
+/// Replaces the content of `buffer` with the start of a row's [`sort_key`], which has the columns of `ORDER BY`.
+pub(super) fn order_key(over: &Over, row: &[Value], buffer: SortKey) -> SortKey {
     let keys = row.iter().zip(&over.order);
-    let sort = keys.fold(SortKey::with_room_for(row), |sort, (value, order)| {
-        sort.ordered(value, order.descending, order.nulls_first)
-    });
-    sort.values(&row[over.order.len().min(row.len())..])
+    keys.fold(buffer.cleared(), |sort, (value, order)| sort.ordered(value, order.descending, order.nulls_first))
 }
 
 /// Returns the values of the row that [`sort_key`] has encoded.

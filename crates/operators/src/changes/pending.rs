@@ -6,6 +6,11 @@ use hashbrown::{DefaultHashBuilder, HashTable};
 use smallvec::SmallVec;
 use squall::{KeyGroup, Value};
 
+use crate::values::append;
+
+/// Each time this many values have been appended, they are checked for strings that keep much other memory alive.
+const CHECKED_VALUES: usize = 512;
+
 /// Returns the approximate memory of a row.
 pub(super) fn row_bytes(row: &[Value]) -> usize {
     size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>()
@@ -29,6 +34,8 @@ pub(super) struct Pending {
     key_width: usize,
     values: Vec<Value>,
     width: usize,
+    /// The number of values that have passed [`Value::release_sparse_blocks`].
+    checked: usize,
     /// The starts of the rows in `values` that have cancelled out.
     free: Vec<usize>,
     /// The memory of the other rows.
@@ -67,7 +74,11 @@ impl Pending {
                 let start = self.free.pop().unwrap_or(self.values.len());
                 match self.values[start..].get_mut(..row.len()) {
                     Some(free) => free.clone_from_slice(row),
-                    None => self.values.extend_from_slice(row),
+                    None => _ = append(&mut self.values, row),
+                }
+                if self.values.len() - self.checked >= CHECKED_VALUES {
+                    Value::release_sparse_blocks(&mut self.values[self.checked..]);
+                    self.checked = self.values.len();
                 }
                 rows.push((start, weight));
                 self.bytes += row_bytes(row);
@@ -95,6 +106,6 @@ impl Pending {
         self.key_values.clear();
         self.values.clear();
         self.free.clear();
-        Self { bytes: 0, ..self }
+        Self { bytes: 0, checked: 0, ..self }
     }
 }

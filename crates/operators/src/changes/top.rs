@@ -1,7 +1,9 @@
 //! Top N by `row_number` over rows that are never removed. It compares encoded rows, and decodes only those whose
 //! results change.
 
+use std::collections::BinaryHeap;
 use std::iter::repeat_n;
+use std::mem::{swap, take};
 
 use smallvec::SmallVec;
 use squall::{Collector, Result, SortKey, Value};
@@ -9,7 +11,8 @@ use squall_sql::stage::{Limit, Over, OverCall, OverMode, Ranking};
 
 use super::Output;
 use super::batch::Changes;
-use super::partition::{Partitions, decode, sort_key};
+use super::partition::{Partitions, decode, order_key, sort_key};
+use crate::values::append;
 
 /// One copy of a row. Only a new one has its values.
 type Candidate<'a> = (&'a SortKey, Option<&'a [Value]>);
@@ -18,6 +21,8 @@ pub(super) struct Top {
     limit: Limit,
     /// The current result.
     result: Vec<Value>,
+    /// The [`order_key`] of the current row.
+    order: SortKey,
 }
 
 impl Top {
@@ -26,7 +31,22 @@ impl Top {
         let only_numbers = over.calls.iter().all(|call| matches!(call, OverCall::Rank(Ranking::Row)));
         let is_simple = over.mode == OverMode::Updating && only_numbers && !over.has_removals && !over.by_arrival;
         let limit = over.limit.filter(|limit| is_simple && limit.ranking == Ranking::Row && limit.last > 0)?;
-        Some(Self { limit, result: Vec::new() })
+        Some(Self { limit, result: Vec::new(), order: SortKey::new() })
+    }
+
+    /// Returns the [`order_key`] beyond which new rows are outranked by other new rows, if there are enough of them.
+    fn cutoff(&mut self, over: &Over, changes: &Changes<'_>) -> Option<SortKey> {
+        let rows = || changes.iter().filter(|(_, weight)| *weight > 0).map(|(row, _)| row);
+        rows().nth(self.limit.last)?;
+        let mut best: BinaryHeap<_> =
+            rows().take(self.limit.last).map(|row| order_key(over, row, SortKey::new())).collect();
+        for row in rows().skip(self.limit.last) {
+            self.order = order_key(over, row, take(&mut self.order));
+            if let Some(mut worst) = best.peek_mut().filter(|worst| self.order < **worst) {
+                swap(&mut *worst, &mut self.order);
+            }
+        }
+        best.pop()
     }
 
     /// Adds rows to a partition, and emits the changes of its result.
@@ -42,7 +62,16 @@ impl Top {
         let stored = table.scan(out, key, .., last)?;
         let before = || stored.iter().flat_map(|(sort, count)| repeat_n((sort, None), copies(*count)));
         let (bound, mut added) = (before().nth(last - 1), SmallVec::<[_; 2]>::new());
+        let own_cutoff = self.cutoff(over, changes);
+        let cutoff = own_cutoff.iter().chain(bound.map(|(bound, _)| bound)).min();
         for (row, weight) in changes.iter() {
+            // Most rows lose by their order alone, which is much cheaper to encode than the whole row.
+            if let Some(cutoff) = cutoff {
+                self.order = order_key(over, row, take(&mut self.order));
+                if self.order > *cutoff {
+                    continue;
+                }
+            }
             let sort = sort_key(over, row);
             if bound.is_none_or(|(bound, _)| sort <= *bound) {
                 added.extend(repeat_n((sort, row), copies(weight)));
@@ -95,7 +124,7 @@ impl Top {
                         output.emit(row, weight, out);
                         continue;
                     }
-                    Some(row) => self.result.extend_from_slice(row),
+                    Some(row) => _ = append(&mut self.result, row),
                     None => self.result.extend(decode(over, own.0)),
                 }
                 self.result.extend(repeat_n(Value::Int(own.1), over.calls.len()));

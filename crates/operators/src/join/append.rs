@@ -12,6 +12,7 @@ use super::page::Page;
 use super::sides::{FullPages, LEFT, RIGHT, Sides};
 use crate::changes::{Output, split_weight};
 use crate::transform::all_hold;
+use crate::values::append;
 
 /// After this many consecutive rows without a duplicate, a side searches for one only once in `SEARCH_EVERY` rows.
 const MAX_MISSES: u64 = 4_096;
@@ -30,9 +31,9 @@ impl Pairs {
     fn probe(&mut self, (side, row): (usize, &[Value]), page: &Page, since: i64) -> Result {
         let (before, after) = if side == LEFT { (row, &[][..]) } else { (&[][..], row) };
         for kept in page.rows().filter(|kept| kept.time >= since) {
-            self.values.extend_from_slice(before);
+            append(&mut self.values, before);
             kept.decode(&mut self.values)?;
-            self.values.extend_from_slice(after);
+            append(&mut self.values, after);
             self.copies.push(kept.copies.into());
         }
         Ok(())

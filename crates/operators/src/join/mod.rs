@@ -25,6 +25,7 @@ use crate::history::{Found, History, Span};
 use crate::keyed::{self, Keyed, Stored, was_passed};
 use crate::legacy;
 use crate::transform::{Transformer, all_hold, event_time};
+use crate::values::append;
 
 pub(crate) const DECODERS: &[Decoder] = &[decode::<Sides>, decode::<Page>];
 
@@ -80,19 +81,19 @@ impl Joined {
         self.failed.clear();
     }
 
-    /// Joins a row of `side` with a kept row, whose values `append` appends. Returns `true` if they match.
+    /// Joins a row of `side` with a kept row, whose values `append_kept` appends. Returns `true` if they match.
     #[inline]
     fn pair(
         &mut self,
         join: &IntervalJoin,
         (side, row): (usize, &[Value]),
         (time, number): (i64, i64),
-        append: impl FnOnce(&mut Vec<Value>) -> postcard::Result<()>,
+        append_kept: impl FnOnce(&mut Vec<Value>) -> postcard::Result<()>,
     ) -> Result<bool> {
         let (start, (before, after)) = (self.values.len(), if side == LEFT { (row, &[][..]) } else { (&[][..], row) });
-        self.values.extend_from_slice(before);
-        append(&mut self.values)?;
-        self.values.extend_from_slice(after);
+        append(&mut self.values, before);
+        append_kept(&mut self.values)?;
+        append(&mut self.values, after);
         let holds = all_hold(&join.conditions, &self.values[start..]);
         let is_match = holds == Ok(true);
         match holds {
@@ -197,7 +198,7 @@ impl JoinBolt {
         let passed = recent[other].find(hash, key, times, &mut self.found);
         for (number, time) in self.found.iter().rev() {
             joined.pair(join, (own, row), (*time, OPEN), |values| {
-                values.extend(recent[other].values(*number).skip(key.len()).cloned());
+                append(values, recent[other].values(*number).skip(key.len()));
                 Ok(())
             })?;
         }

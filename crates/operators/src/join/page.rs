@@ -5,11 +5,24 @@
 //! ```
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use squall::Value;
+use squall::{RowWriter, Timestamp, ToValue, Value};
 
 const HEADER: usize = 15;
 const MATCHED_AT: usize = 12;
 const COPIES_AT: usize = 13;
+
+/// Variant numbers in the binary form of a [`Value`].
+const INT: u8 = 2;
+const TEXT: u8 = 4;
+const TIMESTAMP: u8 = 6;
+
+/// Decodes one item into `row`, and returns the remaining bytes.
+#[inline(always)]
+fn take<'a, T: Deserialize<'a> + ToValue>(bytes: &'a [u8], row: &mut RowWriter<'_>) -> postcard::Result<&'a [u8]> {
+    let (item, rest) = postcard::take_from_bytes::<T>(bytes)?;
+    row.put(item);
+    Ok(rest)
+}
 
 /// Keeping rows encoded saves an allocation for each, and lets a row expire without being decoded.
 #[derive(Default)]
@@ -33,9 +46,15 @@ impl Kept<'_> {
     pub fn decode(self, row: &mut Vec<Value>) -> postcard::Result<()> {
         let mut rest = self.values;
         while !rest.is_empty() {
-            let value;
-            (value, rest) = postcard::take_from_bytes(rest)?;
-            row.push(value);
+            // Decoding the payload alone lets the most common values be built in place.
+            let mut heap_bytes = 0;
+            let mut row = RowWriter::new(row, &mut heap_bytes);
+            rest = match rest {
+                [INT, payload @ ..] => take::<i64>(payload, &mut row),
+                [TEXT, payload @ ..] => take::<&str>(payload, &mut row),
+                [TIMESTAMP, payload @ ..] => take::<Timestamp>(payload, &mut row),
+                _ => take::<Value>(rest, &mut row),
+            }?;
         }
         Ok(())
     }

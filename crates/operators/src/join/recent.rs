@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 
 use squall::{KeyGroup, Value};
 
+use crate::values::append;
+
 /// The oldest rows move to the state store beyond these limits, which bound the pause at a barrier.
 const MAX_ROWS: usize = 32 << 10;
 const MAX_BYTES: usize = 8 << 20;
@@ -13,13 +15,19 @@ const MAX_BYTES: usize = 8 << 20;
 /// A row's position in the order of arrival, from 1.
 pub(super) type Number = u64;
 
+/// A reference to a row, which may have been removed.
+#[derive(Clone, Copy, Default)]
+struct Link {
+    number: Number,
+    /// The latest time of that row and the earlier ones in its bucket. Keeping it here saves reading the row.
+    latest: i64,
+}
+
 struct Row {
     time: i64,
-    /// The latest time of this row and the earlier ones in its bucket.
-    latest: i64,
     hash: u64,
-    /// The previous row in the bucket, which may have been removed.
-    previous: Number,
+    /// The previous row in the bucket.
+    previous: Link,
     group: KeyGroup,
     bytes: usize,
 }
@@ -32,8 +40,10 @@ pub(super) struct Recent {
     /// Each row's key and columns, which are `width` values.
     values: VecDeque<Value>,
     width: usize,
+    /// A buffer for the row that is being added.
+    added: Vec<Value>,
     /// The newest row of each bucket. The length is 0 or a power of two.
-    buckets: Vec<Number>,
+    buckets: Vec<Link>,
     removed: Number,
     bytes: usize,
 }
@@ -67,23 +77,21 @@ impl Recent {
 
     /// Adds a row. `hash` is that of its key.
     pub fn push(&mut self, (group, hash): (KeyGroup, u64), key: &[Value], time: i64, row: &[Value]) {
-        let bytes = [key, row].map(|values| size_of_val(values) + values.iter().map(Value::heap_bytes).sum::<usize>());
-        let bytes = size_of::<Row>() + bytes[0] + bytes[1];
+        let heap_bytes = append(&mut self.added, key) + append(&mut self.added, row);
+        let bytes = size_of::<Row>() + size_of_val(&*self.added) + heap_bytes;
         (self.width, self.bytes) = (key.len() + row.len(), self.bytes + bytes);
-        self.values.extend(key.iter().cloned());
-        self.values.extend(row.iter().cloned());
-        self.rows.push_back(Row { time, latest: time, hash, previous: 0, group, bytes });
+        self.values.extend(self.added.drain(..));
+        self.rows.push_back(Row { time, hash, previous: Link::default(), group, bytes });
         let mut first = self.rows.len() - 1;
         // A sparser index would save few comparisons, and miss the CPU's cache more often.
         if self.rows.len() > self.buckets.len() {
-            (self.buckets, first) = (vec![0; (self.rows.len() + 1).next_power_of_two()], 0);
+            (self.buckets, first) = (vec![Link::default(); (self.rows.len() + 1).next_power_of_two()], 0);
         }
         for position in first..self.rows.len() {
             let bucket = self.bucket(self.rows[position].hash);
-            let previous = std::mem::replace(&mut self.buckets[bucket], self.removed + 1 + position as Number);
-            let latest = self.row(previous).map_or(i64::MIN, |row| row.latest);
-            let row = &mut self.rows[position];
-            (row.previous, row.latest) = (previous, row.time.max(latest));
+            let (head, row) = (&mut self.buckets[bucket], &mut self.rows[position]);
+            let latest = if head.number > self.removed { head.latest.max(row.time) } else { row.time };
+            row.previous = std::mem::replace(head, Link { number: self.removed + 1 + position as Number, latest });
         }
     }
 
@@ -91,14 +99,14 @@ impl Recent {
     /// number of other rows that the search has passed.
     pub fn find(&self, hash: u64, key: &[Value], (first, last): (i64, i64), found: &mut Vec<(Number, i64)>) -> usize {
         found.clear();
-        let (mut number, mut passed) = (self.buckets.get(self.bucket(hash)).copied().unwrap_or(0), 0);
-        while let Some(row) = self.row(number).filter(|row| row.latest >= first) {
+        let (mut link, mut passed) = (self.buckets.get(self.bucket(hash)).copied().unwrap_or_default(), 0);
+        while let Some(row) = self.row(link.number).filter(|_| link.latest >= first) {
+            let number = std::mem::replace(&mut link, row.previous).number;
             if row.hash == hash && (first..=last).contains(&row.time) && self.values(number).take(key.len()).eq(key) {
                 found.push((number, row.time));
             } else {
                 passed += 1;
             }
-            number = row.previous;
         }
         passed
     }

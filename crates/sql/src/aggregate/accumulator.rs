@@ -81,7 +81,7 @@ pub(super) fn add_decimals(a: &Value, b: &Value) -> Value {
 
 impl Accumulator {
     /// Adds one argument. Nulls are ignored.
-    #[inline]
+    #[inline(always)]
     pub fn update(&mut self, value: &Value) {
         match (&mut self.0, value) {
             (_, Value::Null) => {}

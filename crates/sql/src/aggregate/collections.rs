@@ -27,9 +27,14 @@ impl Default for ValueSet {
 impl ValueSet {
     #[inline]
     pub fn insert(&mut self, value: &Value) {
+        // Most arguments are repeated, and a search is faster than an insertion that finds its value.
+        if !matches!((&*self, value), (Self::Ints(set), Value::Int(number)) if set.contains(number)) {
+            self.insert_other(value);
+        }
+    }
+
+    fn insert_other(&mut self, value: &Value) {
         match (&mut *self, value) {
-            // Most arguments are repeated, and a search is faster than an insertion that finds its value.
-            (Self::Ints(set), Value::Int(number)) if set.contains(number) => {}
             (Self::Ints(set), Value::Int(number)) => _ = set.insert(*number),
             (Self::Any(set), Value::Int(number)) if set.is_empty() => *self = Self::Ints(Box::new([*number].into())),
             (Self::Any(set), _) => _ = set.get_or_insert_with(value, Value::clone),
@@ -56,9 +61,7 @@ impl ValueSet {
     /// Returns the values in ascending order.
     pub fn sorted(&self) -> Vec<Value> {
         if let Self::Ints(set) = self {
-            let mut numbers = Vec::from_iter(set.iter().copied());
-            numbers.sort_unstable();
-            return numbers.into_iter().map(Value::Int).collect();
+            return sorted_ints(set).collect();
         }
         let mut values = Vec::from_iter(self.values());
         values.sort_unstable();
@@ -66,10 +69,19 @@ impl ValueSet {
     }
 }
 
+fn sorted_ints(set: &HashSet<i64>) -> impl Iterator<Item = Value> {
+    let mut numbers = Vec::from_iter(set.iter().copied());
+    numbers.sort_unstable();
+    numbers.into_iter().map(Value::Int)
+}
+
 impl Serialize for ValueSet {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         // Equal state must produce equal bytes.
-        self.sorted().serialize(serializer)
+        match self {
+            Self::Ints(set) => serializer.collect_seq(sorted_ints(set)),
+            Self::Any(_) => self.sorted().serialize(serializer),
+        }
     }
 }
 
