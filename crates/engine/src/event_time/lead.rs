@@ -7,8 +7,10 @@ use std::collections::VecDeque;
 
 use squall_types::Timestamp;
 
-/// The number of records that a split may read past its allowed lead without waiting. This keeps sparse data flowing.
-const FREE_RECORDS: u64 = 2_048;
+/// The number of records that the splits of a task may read past their allowed lead without waiting, together and each
+/// at least. This keeps sparse data flowing, and lets the bolt work on one part of a backlog while the next is read.
+const TASK_FREE_RECORDS: usize = 32_768;
+const MIN_FREE_RECORDS: usize = 2_048;
 /// A split may read at most this many bytes beyond the bolt's watermark.
 const MAX_BYTES: u64 = 64 << 20;
 /// Batches with fewer records than this share one entry.
@@ -40,10 +42,16 @@ impl Lead {
         self.bytes += bytes as u64;
     }
 
-    /// Returns `true` if the split must wait for a bolt that has this watermark and accepts rows up to `limit`.
-    pub fn is_ahead(&self, watermark: Timestamp, limit: Timestamp) -> bool {
+    /// Returns the number of records that each of a task's splits may read past its allowed lead.
+    pub fn free_records(splits: usize) -> usize {
+        (TASK_FREE_RECORDS / splits.max(1)).max(MIN_FREE_RECORDS)
+    }
+
+    /// Returns `true` if the split must wait for a bolt that has this watermark and accepts rows up to `limit`. `splits`
+    /// is the number of the task's splits.
+    pub fn is_ahead(&self, watermark: Timestamp, limit: Timestamp, splits: usize) -> bool {
         let first_after = |time| self.entries.get(self.entries.partition_point(|(at, ..)| *at <= time));
-        first_after(limit).is_some_and(|(_, records, _)| self.records - records >= FREE_RECORDS)
+        first_after(limit).is_some_and(|(_, records, _)| self.records - records >= Self::free_records(splits) as u64)
             || first_after(watermark).is_some_and(|(.., bytes)| self.bytes - bytes >= MAX_BYTES)
     }
 }
@@ -88,8 +96,9 @@ mod tests {
             small.read(at(second), 1_000, 1_000);
             large.read(at(second), 1_000, 10 << 20);
         }
-        assert_eq!([7, 8].map(|limit| small.is_ahead(at(0), at(limit))), [true, false]);
-        assert_eq!([3, 4].map(|watermark| large.is_ahead(at(watermark), at(100))), [true, false]);
+        assert_eq!([7, 8].map(|limit| small.is_ahead(at(0), at(limit), 100)), [true, false]);
+        assert_eq!([1, 2].map(|limit| small.is_ahead(at(0), at(limit), 4)), [true, false]);
+        assert_eq!([3, 4].map(|watermark| large.is_ahead(at(watermark), at(100), 1)), [true, false]);
     }
 
     #[test]

@@ -470,7 +470,7 @@ impl Bolt for Distance {
 
 #[test]
 fn a_fast_source_or_split_waits_for_the_slowest_input_of_its_join() {
-    let backlog = |step: usize| (0..30_000).step_by(step).map(|n| entry(-1, (n, "x", 0), n - 100_000)).collect();
+    let backlog = |step: usize| (0..80_000).step_by(step).map(|n| entry(-1, (n, "x", 0), n - 100_000)).collect();
     let sql = "SELECT a.id FROM a JOIN b ON a.id = b.id AND b.at BETWEEN a.at AND a.at + INTERVAL '1 minute'";
     // The first and third partitions share a task.
     let (fast, slow) = (Log::new(&[backlog(1), Vec::new(), backlog(2)], 500), Log::new(&[backlog(1)], 20));
@@ -479,9 +479,10 @@ fn a_fast_source_or_split_waits_for_the_slowest_input_of_its_join() {
     let greatest = Arc::clone(&lead);
     pipeline.builder.bolt("distance", move || Distance(Arc::clone(&handed), Arc::clone(&greatest))).global("a");
     let done = Scenario::of(Vec::new()).run(pipeline);
-    assert_eq!(rows(&done, "q").len(), 45_000);
+    assert_eq!(rows(&done, "q").len(), 120_000);
     let lead = *lead.lock().expect("no panic");
-    assert!(lead < 6_000, "{lead}");
+    // The third partition has half of its task's 32,768 free rows, and only every second id.
+    assert!(lead < 38_000, "{lead}");
 }
 
 #[test]

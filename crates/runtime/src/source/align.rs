@@ -21,8 +21,8 @@ const PAUSE_BYTES: usize = 2 << 20;
 const MAX_PARKED_BYTES: usize = 16 << 20;
 /// A split whose event time is within this distance of the clock is not reading a backlog, and never waits.
 const LIVE: Duration = Duration::from_secs(60);
-/// A task sends its watermark after this many records, if that lets other splits continue.
-pub(super) const MARK_RECORDS: usize = 1_024;
+/// The lowest result of [`Aligner::mark_records`].
+const MIN_MARK_RECORDS: usize = 1_024;
 
 /// The progress of the bolts that a source feeds.
 #[derive(Clone, Copy, Debug)]
@@ -81,12 +81,19 @@ impl Aligner {
         split.lead.read(watermark, size.0, size.1);
         split.is_live = watermark >= now - LIVE;
         self.unmarked += size.0;
-        self.unmarked >= MARK_RECORDS && self.consumers.is_some_and(|it| watermark > sent + it.lead / 2)
+        self.unmarked >= self.mark_records() && self.consumers.is_some_and(|it| watermark > sent + it.lead / 2)
+    }
+
+    /// Returns the number of records after which the task sends its watermark, if that lets other splits continue. Each
+    /// watermark flushes combiners and fires timers, but several must fit into a split's free records.
+    pub fn mark_records(&self) -> usize {
+        (Lead::free_records(self.splits.len()) / 4).max(MIN_MARK_RECORDS)
     }
 
     fn is_ahead(&self, split: usize) -> bool {
         let SplitLead { lead, is_live, .. } = &self.splits[split];
-        !is_live && self.consumers.is_some_and(|it| lead.is_ahead(it.watermark, it.watermark + it.lead))
+        !is_live
+            && self.consumers.is_some_and(|it| lead.is_ahead(it.watermark, it.watermark + it.lead, self.splits.len()))
     }
 
     /// Returns the splits that have parked batches.

@@ -11,7 +11,7 @@ use squall_engine::ledger::FailureKind;
 use squall_types::{Backoff, Mark, Timestamp};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::align::{Aligner, MARK_RECORDS};
+use super::align::Aligner;
 use super::api::{Reports, SourceEvent, SplitGauges};
 use super::erased::{DynSource, Position};
 use super::intake::{Cursor, Intake, Times};
@@ -270,7 +270,7 @@ impl Task {
         let done = if self.draining { self.is_drained() } else { self.is_finished() };
         // A split may be waiting for this task's own watermark.
         let is_waiting = self.aligner.waiting().len() > 0;
-        if now_ns >= self.update_ns || done || is_waiting && self.aligner.unmarked >= MARK_RECORDS / 2 {
+        if now_ns >= self.update_ns || done || is_waiting && self.aligner.unmarked >= self.aligner.mark_records() / 2 {
             wake_ns = wake_ns.min(self.update(now_ns));
         }
         if self.outbox.is_empty() && (now_ns >= self.mark_ns || done || is_waiting) {
