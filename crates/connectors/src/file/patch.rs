@@ -10,8 +10,9 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall::SinkError;
 
 use super::output::io_error;
@@ -30,9 +31,9 @@ pub(super) struct Patch {
     pub path: PathBuf,
     inode: u64,
     pub offset: u64,
-    /// Release 0.2.0 stored a list of numbers, which this reads too.
-    #[serde(with = "serde_bytes")]
-    bytes: Vec<u8>,
+    /// Shared, so that a clone is cheap. Release 0.2.0 stored a list of numbers, which this reads too.
+    #[serde(serialize_with = "serialize_shared", deserialize_with = "deserialize_shared")]
+    bytes: Arc<Vec<u8>>,
     /// Whether the file is in a folder of rolled files.
     pub is_segment: bool,
     /// Whether the bytes complete a file in a folder.
@@ -40,6 +41,14 @@ pub(super) struct Patch {
     /// Whether another patch of the same checkpoint follows. Only a commit can tell, so this is not stored.
     #[serde(skip)]
     pub has_successor: bool,
+}
+
+fn serialize_shared<S: Serializer>(bytes: &Arc<Vec<u8>>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
+}
+
+fn deserialize_shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<Vec<u8>>, D::Error> {
+    serde_bytes::deserialize(deserializer).map(Arc::new)
 }
 
 impl Patch {
@@ -64,7 +73,7 @@ impl Patch {
             path: path.to_owned(),
             inode: metadata.ino(),
             offset,
-            bytes,
+            bytes: Arc::new(bytes),
             is_segment: false,
             is_last: false,
             has_successor: false,
@@ -73,7 +82,7 @@ impl Patch {
 
     /// Returns the patch that appends `rows` after this one, which need not be applied yet.
     pub fn followed_by(&self, rows: &[u8]) -> Self {
-        Self { path: self.path.clone(), offset: self.end(), bytes: rows.into(), ..*self }
+        Self { path: self.path.clone(), offset: self.end(), bytes: Arc::new(rows.into()), ..*self }
     }
 
     pub fn bytes(&self) -> &[u8] {
@@ -207,7 +216,7 @@ mod tests {
         let old = b"\x01\x86\xa4path\xa1f\xa5inode\x01\xa6offset\x02\xa5bytes\x93\x61\xcc\xc8\x0a\
                     \xaais_segment\xc2\xa7is_last\xc2";
         let patch: Patch = squall::decode_value(old).unwrap();
-        assert_eq!(patch.bytes, [97, 200, 10]);
+        assert_eq!(*patch.bytes, [97, 200, 10]);
     }
 
     #[test]

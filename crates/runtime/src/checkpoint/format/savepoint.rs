@@ -145,9 +145,9 @@ impl SavepointReader {
         let mut files = Vec::new();
         for part in unread.take(CONCURRENT_PARTS) {
             let length = read_exactly(input, 4, subject)?.try_into().map_or(0, u32::from_le_bytes) as usize;
-            let file = read_exactly(input, length.min(MAX_FILE_BYTES), subject)?;
+            let file = Bytes::from(read_exactly(input, length.min(MAX_FILE_BYTES), subject)?);
             part.decode(&file).map_err(|error| damaged(format_args!("{subject}: {error}")))?;
-            files.push(file.into());
+            files.push(file);
         }
         if files.is_empty() && !read_up_to(input, 1, subject)?.is_empty() {
             return Err(damaged(format_args!("{subject} is damaged: it has data after its end")));

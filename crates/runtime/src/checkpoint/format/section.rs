@@ -22,6 +22,8 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 pub(super) const INLINE_BYTES: usize = 8 << 10;
 /// The size of the sample that shows whether a part is worth compressing.
 const SAMPLE_BYTES: usize = 16 << 10;
+/// Smaller parts are always compressed.
+const MIN_SAMPLED_BYTES: usize = 16 * SAMPLE_BYTES;
 const RECORD_HEADER_BYTES: usize = 10;
 /// The number of parts that are read or written at once.
 pub(super) const CONCURRENT_PARTS: usize = 4;
@@ -103,12 +105,17 @@ impl PartRef {
     }
 
     /// Verifies and decompresses the part's file.
-    pub(super) fn decode(&self, file: &[u8]) -> Result<Bytes, StoreError> {
+    pub(super) fn decode(&self, file: &Bytes) -> Result<Bytes, StoreError> {
         let subject = format!("checkpoint file {}", self.name.escape_debug());
         let block = envelope::open(MAGIC, file, &subject)?;
-        let data = lz4_flex::block::decompress(block, PART_BYTES.min(self.bytes as usize)).ok();
+        let length = PART_BYTES.min(self.bytes as usize);
+        let data = match (length >= MIN_SAMPLED_BYTES).then(|| block.strip_prefix(&*literals_header(length))).flatten()
+        {
+            Some(literals) => Some(file.slice_ref(literals)),
+            None => lz4_flex::block::decompress(block, length).ok().map(Bytes::from),
+        };
         let data = data.filter(|data| data.len() == self.bytes as usize && xxh3_64(data) == self.checksum);
-        data.map(Bytes::from).ok_or_else(|| damaged(format_args!("{subject} does not match its manifest")))
+        data.ok_or_else(|| damaged(format_args!("{subject} does not match its manifest")))
     }
 }
 
@@ -143,12 +150,17 @@ impl Part {
 fn compress(data: &[u8], is_local: bool) -> (Vec<u8>, &[u8]) {
     let thirds = if is_local { 1 } else { 2 };
     let shrinks = |sample: &[u8]| lz4_flex::block::compress(sample).len() < sample.len() * thirds / 3;
-    if data.len() < 16 * SAMPLE_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
+    if data.len() < MIN_SAMPLED_BYTES || shrinks(&data[data.len() / 2..][..SAMPLE_BYTES]) {
         return (lz4_flex::block::compress(data), &[]);
     }
-    // A single run of literals. Its length is 15 plus the sum of the bytes after the token.
-    let rest = data.len() - 15;
-    ([&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8]].concat(), data)
+    (literals_header(data.len()), data)
+}
+
+/// Returns the start of an LZ4 block that is a single run of at least 15 literals. Their number is 15 plus the sum of the
+/// bytes after the token.
+fn literals_header(length: usize) -> Vec<u8> {
+    let rest = length - 15;
+    [&[0xf0][..], &vec![0xff; rest / 255], &[(rest % 255) as u8]].concat()
 }
 
 impl std::fmt::Debug for Part {
@@ -312,11 +324,20 @@ impl SectionReader {
                     Err(damaged("a checkpoint ends inside a record"))
                 };
             }
+            self.reserve_record();
             let count = self.pieces.len().min(CONCURRENT_PARTS);
             let loads: Vec<_> = self.pieces.range(..count).map(|piece| load(&*self.store, piece)).collect();
             let loaded = try_join_all(loads).await?;
             self.pieces.drain(..count);
             loaded.iter().for_each(|bytes| self.buffer.extend_from_slice(bytes));
+        }
+    }
+
+    /// Makes room for the rest of a record that has begun, because growing the buffer would copy it several times.
+    fn reserve_record(&mut self) {
+        if let Some(mut length) = self.buffer.get(size_of::<u16>()..RECORD_HEADER_BYTES) {
+            let length = usize::try_from(length.get_u64_le()).unwrap_or(usize::MAX).min(self.pieces.len() * PART_BYTES);
+            self.buffer.reserve((length + CONCURRENT_PARTS * PART_BYTES).saturating_sub(self.buffer.len()));
         }
     }
 
@@ -360,6 +381,10 @@ mod tests {
             let block = [&start, rest].concat();
             assert!(block.ends_with(data));
             assert!(lz4_flex::block::decompress(&block, data.len()).unwrap() == data);
+            let part = PartRef { name: String::new(), bytes: data.len() as u32, checksum: xxh3_64(data) };
+            let decode = |block: &[u8]| part.decode(&envelope::seal(MAGIC, block).into());
+            assert!(decode(&block).unwrap() == data);
+            assert!(decode(&block[..block.len() - 1]).is_err());
         }
         assert!(matches!(compress(&vec![7; PART_BYTES], true), (block, []) if block.len() < PART_BYTES / 100));
     }

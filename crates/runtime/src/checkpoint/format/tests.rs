@@ -284,7 +284,7 @@ proptest! {
         prop_assert!(verify(envelope::seal(*b"SQSP", &framed)).is_err());
         let mut writer = SectionWriter::new(ID, TaskId::new(1), SectionKind::State);
         writer.push(KeyGroup::NONE, b"record");
-        prop_assert!(writer.finish_in_files().0.parts[0].decode(&envelope::seal(*b"SQCP", &body)).is_err());
+        prop_assert!(writer.finish_in_files().0.parts[0].decode(&envelope::seal(*b"SQCP", &body).into()).is_err());
     }
 
     #[test]
