@@ -1,6 +1,8 @@
 //! Sources and sinks for files, S3, message brokers, databases and web protocols.
 
 mod backoff;
+#[cfg(any(feature = "kafka", feature = "mqtt", feature = "nats", feature = "redis"))]
+mod batching;
 #[cfg(feature = "bluesky")]
 pub mod bluesky;
 #[cfg(any(feature = "mqtt", feature = "nats", feature = "redis"))]

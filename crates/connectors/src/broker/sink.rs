@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use squall::{
-    BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError,
+    Batching, BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError,
     TopologyBuilder, Value,
 };
 use tokio::time::Instant;
@@ -148,6 +148,10 @@ fn repeat_later_rows(part: &mut [Delivery<'_>]) {
 
 impl<P: Publisher> Sink for BrokerSink<P> {
     type Staged = ();
+
+    fn batching(&self) -> Batching {
+        crate::batching::for_messages()
+    }
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         let watch = Watch::new(self.publisher.server(), context.health());

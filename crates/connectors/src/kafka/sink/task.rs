@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::Producer as _;
-use squall::{BoltContext, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, StagedParts, Value};
+use squall::{Batching, BoltContext, CommitId, HealthReporter, Rejects, Rows, Sink, SinkError, StagedParts, Value};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -248,6 +248,10 @@ fn failure(producer: &Producer, topic: &str, code: Option<RDKafkaErrorCode>) -> 
 
 impl Sink for KafkaSink {
     type Staged = StagedRows;
+
+    fn batching(&self) -> Batching {
+        crate::batching::for_messages()
+    }
 
     fn is_transactional(&self) -> bool {
         self.options.exactly_once
