@@ -84,12 +84,21 @@ pub fn benches() -> Vec<Bench> {
     benches.push(Bench::new("connector-postgres", 0.0, connectors::postgres_append).told("mrows_s", "M rows/s"));
     benches.push(Bench::new("connector-s3-sink", 0.0, crate::s3::sink).told("mrows_s", "M rows/s"));
     benches.push(Bench::new("connector-s3-source", 0.0, crate::s3::source).told("mrows_s", "M rows/s"));
+    benches.extend(kafka_latencies());
     benches.extend(brokers());
     benches.extend(web_sources());
     benches.extend(masters());
     benches.extend(clusters());
     benches.extend([10.0, 100.0, 1_000.0, 10_000.0].map(hops));
     benches
+}
+
+fn kafka_latencies() -> [Bench; 2] {
+    [("at-least-once", false), ("exactly-once", true)].map(|(name, exactly_once)| {
+        let run = move |seconds| crate::kafka_latency::run(exactly_once, seconds);
+        let bench = Bench::new(format!("connector-latency-{name}"), 10.0, run);
+        bench.told("mrows_s", "M rows/s").told("p50_ms", "ms").told("p99_ms", "ms")
+    })
 }
 
 fn brokers() -> [Bench; 3] {

@@ -16,6 +16,7 @@ mod derive;
 mod frames;
 mod harness;
 mod idle;
+mod kafka_latency;
 mod latency;
 mod line;
 mod masters;

@@ -28,6 +28,12 @@ impl Started {
     }
 }
 
+impl From<Child> for Started {
+    fn from(child: Child) -> Self {
+        Self(vec![child])
+    }
+}
+
 impl Drop for Started {
     fn drop(&mut self) {
         for child in &mut self.0 {
