@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
-from statistics import median
+from statistics import geometric_mean, median
 
 from harness.options import SQUALL, STARTUP_EVENTS, Options
 from harness.process import Cost
@@ -98,6 +98,18 @@ def print_timings(results: Results, options: Options) -> None:
     if rows:
         print("\nSquall's figure divided by the other engine's, in the same round:")
         print_table(["job", "compared with", "net rate", "net CPU time", "gross rate", "gross CPU time"], rows)
+        print_means(results, options)
+
+
+def print_means(results: Results, options: Options) -> None:
+    """Prints the geometric mean of the median ratios of net rates, over the jobs that have one."""
+    print()
+    for engine in options.engines():
+        pairs = [(results[job, engine], results[job, SQUALL]) for job in options.jobs if engine != SQUALL]
+        times = [(a.net(WALL), b.net(WALL)) for a, b in pairs if a.status == b.status == "correct"]
+        medians = [median(a / b for a, b in zip(other, own, strict=True)) for other, own in times if other and own]
+        if len(medians) > 1:
+            print(f"Geometric mean of the net rate against {engine}: {geometric_mean(medians):.2f} ({len(medians)} jobs)")
 
 
 def print_statuses(results: Results, options: Options) -> None:
