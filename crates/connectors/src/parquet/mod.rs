@@ -1,6 +1,10 @@
 //! Reads and writes Parquet files.
 
+mod column;
+mod dictionary;
 mod read;
+#[cfg(test)]
+mod tests;
 mod values;
 mod write;
 

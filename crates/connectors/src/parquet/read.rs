@@ -10,12 +10,15 @@ use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use squall::{RecordBatch, Value};
 use squall_formats::Decoder;
 
+use super::column::Column;
 use super::values::{self, Values};
 
 /// The size of a row is unknown until it is read, so batches start small and grow towards these limits.
 const FIRST_ROWS: usize = 16;
-const MAX_ROWS: usize = 2_048;
+const MAX_ROWS: usize = 4_096;
 const BATCH_BYTES: usize = 512 << 10;
+/// Columns become rows in blocks of this size, which stay in the CPU's cache.
+const BLOCK_ROWS: usize = 64;
 
 /// Consecutive rows of a file.
 pub(crate) struct Columns {
@@ -23,29 +26,41 @@ pub(crate) struct Columns {
     /// The number of rows before these.
     start: u64,
     pub rows: usize,
-    /// The values of each field. They are empty if the field is missing or unused.
-    fields: Vec<Vec<Value>>,
-    /// An estimate of the memory that the values take.
+    /// The values of each field.
+    fields: Vec<Column>,
+    /// An estimate of the memory that the values take as rows.
     pub bytes: usize,
     heap_bytes: usize,
 }
 
 impl Columns {
     /// Converts the rows. Rejected ones have the position `NAME:ROW`, counted from 1.
-    pub(crate) fn decode(self, decoder: &mut Decoder, out: &mut RecordBatch) {
-        let null = Value::Null;
-        for row in 0..self.rows {
-            let position = || format!("{}:{}", self.name, self.start + row as u64 + 1);
-            decoder.typed_row_within(
-                self.heap_bytes,
-                |field| self.fields[field].get(row).unwrap_or(&null),
-                position,
-                out,
-            );
+    pub(crate) fn decode(mut self, decoder: &mut Decoder, out: &mut RecordBatch) {
+        let width = self.fields.len();
+        let is_converted = (0..width).all(|it| self.fields[it].all(decoder.needs_no_conversion(it, self.heap_bytes)));
+        let mut block = vec![Value::Null; BLOCK_ROWS.min(self.rows) * width];
+        for first in (0..self.rows).step_by(BLOCK_ROWS) {
+            for (field, column) in self.fields.iter_mut().enumerate() {
+                column.move_to(first, &mut block[field..], width);
+            }
+            for offset in 0..BLOCK_ROWS.min(self.rows - first) {
+                let row = &mut block[offset * width..][..width];
+                if is_converted {
+                    decoder.converted_row(row, out);
+                } else {
+                    let position = || format!("{}:{}", self.name, self.start + (first + offset) as u64 + 1);
+                    decoder.typed_row_within(self.heap_bytes, |field| &row[field], position, out);
+                }
+            }
+            if self.heap_bytes > 0 {
+                block.iter_mut().filter(|value| value.heap_bytes() > 0).for_each(|value| *value = Value::Null);
+            }
         }
-        if self.heap_bytes == 0 {
-            // The values own no memory, so their destructors would only cost time.
-            self.fields.into_iter().flatten().for_each(std::mem::forget);
+        // The values that are left own no memory, so their destructors would only cost time.
+        for column in self.fields {
+            if let Column::Values(values) = column {
+                values.into_iter().for_each(std::mem::forget);
+            }
         }
     }
 }
@@ -156,28 +171,23 @@ impl ParquetReader {
         let mut fields = Vec::with_capacity(self.readers.len());
         let schema = self.file.metadata().file_metadata().schema().get_fields();
         for (index, (alternatives, columns)) in self.readers.iter_mut().zip(&self.selected).enumerate() {
-            let mut field: Vec<Value> = Vec::new();
+            let mut field: Option<Column> = None;
             for (reader, column) in alternatives.iter_mut().zip(columns) {
                 let mut values = reader(rows)?;
                 if values::is_local_time(&schema[*column]) {
-                    for value in &mut values {
-                        if let Value::Timestamp(time) = value {
-                            *time = self.decoder.in_timezone(index, *time);
-                        }
-                    }
+                    values.convert_timestamps(|time| self.decoder.in_timezone(index, time));
                 }
                 if values.len() != rows {
                     return Err(ParquetError::EOF("a column has fewer rows than its row group".to_owned()));
                 }
-                if field.is_empty() {
-                    field = values;
-                } else {
-                    field.iter_mut().zip(values).filter(|it| it.0.is_null()).for_each(|(slot, value)| *slot = value);
-                }
+                field = Some(match field {
+                    Some(earlier) => earlier.or(values),
+                    None => values,
+                });
             }
-            fields.push(field);
+            fields.push(field.unwrap_or(Column::Values(Vec::new())));
         }
-        let heap: usize = fields.iter().flatten().map(Value::heap_bytes).sum();
+        let heap: usize = fields.iter().map(Column::heap_bytes).sum();
         let bytes = heap + rows * fields.len() * size_of::<Value>();
         self.batch_rows = (BATCH_BYTES * rows / bytes.max(1)).clamp(1, MAX_ROWS.min(self.batch_rows * 4));
         let start = self.row;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
-use parquet::data_type::{ByteArray, DataType, Decimal, Int96};
+use parquet::data_type::{ByteArray, ByteArrayType, DataType, Decimal, Int96};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::reader::RowGroupReader;
 use parquet::record::Field;
@@ -13,10 +13,13 @@ use parquet::schema::types::{ColumnDescPtr, SchemaDescriptor, Type, TypePtr};
 use squall::{Str, Timestamp, Value};
 use squall_types::MAX_DEPTH;
 
+use super::column::Column;
+use super::dictionary::{self, Dictionary};
+
 const MICROS_PER_DAY: i64 = 86_400_000_000;
 
 /// Returns the values of the next rows, up to the given number.
-pub(super) type Values = Box<dyn FnMut(usize) -> Result<Vec<Value>>>;
+pub(super) type Values = Box<dyn FnMut(usize) -> Result<Column>>;
 
 /// Opens the top-level column with this index.
 pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
@@ -32,9 +35,7 @@ pub(super) fn open(group: &dyn RowGroupReader, index: usize) -> Result<Values> {
         return Err(ParquetError::General(format!("the column {:?} {problem}; remove its field", root.name())));
     }
     match leaves[..] {
-        [leaf] if root.is_primitive() && schema.column(leaf).max_rep_level() == 0 => {
-            Ok(flat(group.get_column_reader(leaf)?, schema.column(leaf)))
-        }
+        [leaf] if root.is_primitive() && schema.column(leaf).max_rep_level() == 0 => flat(group, leaf),
         _ => nested(group, root.clone()),
     }
 }
@@ -50,56 +51,72 @@ pub(super) fn is_local_time(column: &Type) -> bool {
 }
 
 /// Chooses the conversion once for the column. The common types bypass the library's much slower [`Field`].
-fn flat(reader: ColumnReader, column: ColumnDescPtr) -> Values {
+fn flat(group: &dyn RowGroupReader, leaf: usize) -> Result<Values> {
     use ConvertedType::{ENUM, INT_64, JSON, NONE, TIMESTAMP_MICROS, TIMESTAMP_MILLIS, UTF8};
+    let column = group.metadata().schema_descr().column(leaf);
     let (converted, is_plain) = (column.converted_type(), column.logical_type_ref().is_none());
-    match reader {
+    Ok(match group.get_column_reader(leaf)? {
         ColumnReader::BoolColumnReader(reader) => read(reader, each(Value::Bool)),
         ColumnReader::Int32ColumnReader(reader) => {
             read(reader, each(move |number| value(&Field::convert_int32(&column, number), column.self_type())))
         }
         ColumnReader::Int64ColumnReader(reader) => match converted {
-            INT_64 => read(reader, each(Value::Int)),
-            NONE if is_plain => read(reader, each(Value::Int)),
-            TIMESTAMP_MILLIS => read(reader, each(|millis| timestamp(millis, 1_000))),
-            TIMESTAMP_MICROS => read(reader, each(|micros| timestamp(micros, 1))),
+            INT_64 => read(reader, |numbers| Ok(Column::Ints(numbers))),
+            NONE if is_plain => read(reader, |numbers| Ok(Column::Ints(numbers))),
+            TIMESTAMP_MILLIS => read(reader, |millis| Ok(timestamps(millis, 1_000))),
+            TIMESTAMP_MICROS => read(reader, |micros| Ok(timestamps(micros, 1))),
             _ => read(reader, each(move |number| value(&Field::convert_int64(&column, number), column.self_type()))),
         },
         ColumnReader::Int96ColumnReader(reader) => read(reader, each(|time: Int96| timestamp(time.to_micros(), 1))),
         ColumnReader::FloatColumnReader(reader) => read(reader, each(|number: f32| Value::Float(number.into()))),
-        ColumnReader::DoubleColumnReader(reader) => read(reader, each(Value::Float)),
+        ColumnReader::DoubleColumnReader(reader) => read(reader, |numbers| Ok(Column::Floats(numbers))),
         ColumnReader::ByteArrayColumnReader(reader) if matches!(converted, UTF8 | ENUM | JSON) => {
-            read(reader, |arrays| Ok(arrays.iter().map(|array| text(array.data())).collect()))
+            read_text(reader, dictionary::open(group, leaf)?)
         }
-        ColumnReader::ByteArrayColumnReader(reader) => {
-            read(reader, move |arrays| arrays.into_iter().map(|array| bytes(&column, array)).collect())
-        }
-        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            read(reader, move |arrays| arrays.into_iter().map(|array| bytes(&column, array.into())).collect())
-        }
-    }
+        ColumnReader::ByteArrayColumnReader(reader) => read(reader, move |arrays| byte_arrays(&column, arrays)),
+        ColumnReader::FixedLenByteArrayColumnReader(reader) => read(reader, move |arrays| byte_arrays(&column, arrays)),
+    })
 }
 
-fn each<T>(convert: impl Fn(T) -> Value) -> impl Fn(Vec<T>) -> Result<Vec<Value>> {
-    move |present| Ok(present.into_iter().map(&convert).collect())
+fn each<T>(convert: impl Fn(T) -> Value) -> impl Fn(Vec<T>) -> Result<Column> {
+    move |present| Ok(Column::Values(present.into_iter().map(&convert).collect()))
 }
 
-/// `convert` gets the values of a batch that are not null.
 fn read<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
-    convert: impl Fn(Vec<T::T>) -> Result<Vec<Value>> + 'static,
+    convert: impl Fn(Vec<T::T>) -> Result<Column> + 'static,
 ) -> Values {
+    Box::new(move |count| read_batch(&mut reader, count, &convert))
+}
+
+/// Reads up to `count` rows. `convert` gets the values that are not null.
+fn read_batch<T: DataType>(
+    reader: &mut ColumnReaderImpl<T>,
+    count: usize,
+    convert: impl FnOnce(Vec<T::T>) -> Result<Column>,
+) -> Result<Column> {
+    let (mut levels, mut present) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
+    let present = convert(present)?;
+    Ok(if present.len() == rows { present } else { present.with_nulls(&levels) })
+}
+
+/// Reads text through its dictionary for as long as the pages use it, and then continues with `reader`.
+fn read_text(mut reader: ColumnReaderImpl<ByteArrayType>, dictionary: Option<Dictionary>) -> Values {
+    let mut dictionary = dictionary.map(|it| (it.entries.iter().map(text).collect::<Arc<[Value]>>(), it.indexes));
+    let mut rows_read = 0;
     Box::new(move |count| {
-        let (mut levels, mut present) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let (rows, ..) = reader.read_records(count, Some(&mut levels), None, &mut present)?;
-        let present = convert(present)?;
-        if present.len() == rows {
-            return Ok(present);
+        if let Some((entries, indexes)) = &mut dictionary {
+            let entries = entries.clone();
+            let column = read_batch(indexes, count, |indexes| Ok(Column::Dictionary { entries, indexes }))?;
+            if column.len() == count {
+                rows_read += count;
+                return Ok(column);
+            }
+            dictionary = None;
+            reader.skip_records(rows_read)?;
         }
-        let mut present = present.into_iter();
-        // A required column has no levels.
-        let next = |row| if levels.get(row) == Some(&0) { None } else { present.next() };
-        Ok((0..rows).map(next).map(Option::unwrap_or_default).collect())
+        read_batch(&mut reader, count, |arrays| Ok(Column::Values(arrays.iter().map(text).collect())))
     })
 }
 
@@ -110,12 +127,18 @@ fn nested(group: &dyn RowGroupReader, root: TypePtr) -> Result<Values> {
     Ok(Box::new(move |count| {
         let first =
             |row: parquet::record::Row| row.get_column_iter().next().map_or(Value::Null, |it| value(it.1, &root));
-        rows.by_ref().take(count).map(|row| row.map(first)).collect()
+        rows.by_ref().take(count).map(|row| row.map(first)).collect::<Result<_>>().map(Column::Values)
     }))
 }
 
 fn timestamp(count: i64, micros_per_unit: i64) -> Value {
     Value::Timestamp(Timestamp::from_micros(count.saturating_mul(micros_per_unit)))
+}
+
+fn timestamps(counts: Vec<i64>, micros_per_unit: i64) -> Column {
+    Column::Timestamps(
+        counts.into_iter().map(|it| Timestamp::from_micros(it.saturating_mul(micros_per_unit))).collect(),
+    )
 }
 
 /// Converts an `INT64` that the library has left as a number. It does not know nanoseconds.
@@ -161,12 +184,14 @@ fn member(kind: &Type, index: usize, count: usize) -> &Type {
 }
 
 /// Invalid text stays as bytes, so that only its row is rejected.
-fn text(data: &[u8]) -> Value {
+fn text(array: &ByteArray) -> Value {
+    let data = array.data();
     str::from_utf8(data).map_or_else(|_| Value::Bytes(data.into()), |text| Value::Str(Str::new(text)))
 }
 
-fn bytes(column: &ColumnDescPtr, array: ByteArray) -> Result<Value> {
-    Ok(value(&Field::convert_byte_array(column, array)?, column.self_type()))
+fn byte_arrays(column: &ColumnDescPtr, arrays: Vec<impl Into<ByteArray>>) -> Result<Column> {
+    let fields = arrays.into_iter().map(|array| Field::convert_byte_array(column, array.into()));
+    fields.map(|field| Ok(value(&field?, column.self_type()))).collect::<Result<_>>().map(Column::Values)
 }
 
 /// Converts a value of the library. Numbers that fit neither an int nor a float become text, so that no digit is lost.

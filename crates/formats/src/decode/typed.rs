@@ -4,7 +4,7 @@ use squall::{DataType, Timestamp, Value};
 
 use super::csv::Header;
 use super::direct::set;
-use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place};
+use super::{Decoded, Decoder, KEPT_PREFIX, Output, Pushdown, emit_in_place, passes};
 use crate::convert::{Converter, time};
 use crate::{DecodeOptions, Format, FormatError, SourceOptions, options, write_json};
 
@@ -104,6 +104,24 @@ impl Decoder {
             out.rejected(&record, position(), reason);
         }
     }
+
+    /// Returns a test that accepts only values which [`typed_row`](Self::typed_row) would pass on unchanged as `field`.
+    /// `max_bytes` bounds the payload of their rows. For numbers and times, the result depends only on the type.
+    #[doc(hidden)]
+    pub fn needs_no_conversion(&self, field: usize, max_bytes: usize) -> impl Fn(&Value) -> bool {
+        let (plan, converter) = (&self.plan, &self.plan.converters[field]);
+        let is_plain = max_bytes <= plan.max_record_size && plan.local_times.is_none();
+        move |value| is_plain && if value.is_null() { !converter.required } else { has_type(value, converter) }
+    }
+
+    /// Filters a row whose values all [need no conversion](Self::needs_no_conversion), and moves them to `out`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn converted_row(&self, row: &mut [Value], out: &mut impl Output) {
+        if passes(&self.plan, row, out) {
+            out.row(row.iter_mut().map(std::mem::take));
+        }
+    }
 }
 
 /// Like [`convert`], but writes a number, a time or a text of the field's type straight into `slot`.
@@ -121,17 +139,26 @@ fn write(value: &Value, converter: &Converter, slot: &mut Value) -> Decoded {
     Ok(())
 }
 
-/// Keeps a value that has the field's type, and converts any other as if it had been read from CSV or JSON.
+/// Returns `true` if a value is null or already has the field's type.
 #[inline]
-fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
+fn has_type(value: &Value, converter: &Converter) -> bool {
     match (value, converter.data_type) {
         (Value::Null, _)
         | (Value::Bool(_), DataType::Bool | DataType::Json)
         | (Value::Int(_), DataType::Int | DataType::Json)
         | (Value::Float(_), DataType::Float)
         | (Value::Bytes(_), DataType::Bytes)
-        | (Value::Timestamp(_), DataType::Timestamp) => Ok(value.clone()),
-        (Value::Str(_), DataType::Text) if converter.null_values.is_empty() => Ok(value.clone()),
+        | (Value::Timestamp(_), DataType::Timestamp) => true,
+        (Value::Str(_), DataType::Text) => converter.null_values.is_empty(),
+        _ => false,
+    }
+}
+
+/// Keeps a value that has the field's type, and converts any other as if it had been read from CSV or JSON.
+#[inline]
+fn convert(value: &Value, converter: &Converter) -> Result<Value, String> {
+    match (value, converter.data_type) {
+        _ if has_type(value, converter) => Ok(value.clone()),
         (Value::Str(text), DataType::Bytes) => Ok(Value::Bytes(text.as_bytes().into())),
         (Value::Str(text), _) => converter.text(text),
         (Value::List(items), DataType::List(_) | DataType::TextList) => {
