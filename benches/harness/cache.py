@@ -14,6 +14,15 @@ from harness.process import prepare
 DUCKDB = "duckdb==2.0.1"
 
 
+def preload(path: Path) -> None:
+    """Reads a file, or the files of a folder, into the page cache. An earlier run may have evicted them."""
+    buffer = bytearray(1 << 20)
+    for part in path.iterdir() if path.is_dir() else [path]:
+        with part.open("rb", buffering=0) as file:
+            while file.readinto(buffer):
+                pass
+
+
 @dataclass(frozen=True)
 class Cache:
     """A folder of entries that are each built once. It is safe to delete between runs."""

@@ -13,7 +13,8 @@ RUNNER = Path(__file__).with_name("RunScript.java")
 COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
 
 # `flink` has one reader. `flink-split` has one for each core, and its input is partitioned beforehand.
-ENGINES = ["flink", "flink-split"]
+SPLIT = "flink-split"
+ENGINES = ["flink", SPLIT]
 
 SETTINGS = {
     "execution.runtime-mode": "streaming",
@@ -52,11 +53,11 @@ def file_table(path: Path, encoding: str = "json") -> str:
     )
 
 
-def command(options: Options, folder: Path, script: str, parallelism: int, settings: Mapping[str, str]) -> Command:
+def command(options: Options, engine: str, folder: Path, script: str, settings: Mapping[str, str]) -> Command:
     """Writes `script` to `folder`, and returns the command that runs it there with these additional settings."""
     (folder / "job.sql").write_text(script.strip() + "\n")
     classes = install(options.cache)
     jvm = [f"-Xms{options.heap}", f"-Xmx{options.heap}", "-XX:+UseParallelGC", "-Djava.io.tmpdir=."]
-    merged = {**SETTINGS, **settings, "parallelism.default": str(parallelism)}
+    merged = {**SETTINGS, **settings, "parallelism.default": str(options.cores if engine == SPLIT else 1)}
     pairs = [f"{key}={value}" for key, value in merged.items()]
     return ["java", *jvm, "-cp", f"{classes}:{classes}/lib/*", "RunScript", "job.sql", *pairs]

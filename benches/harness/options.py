@@ -37,6 +37,7 @@ class Options(argparse.Namespace):
     topologies: Path | None
     heap: str
     json: Path | None
+    resume: bool
 
     def engines(self) -> list[str]:
         """Returns the engines to run. The two Squall binaries are adjacent, so that their runs form a pair."""
@@ -111,7 +112,10 @@ def parse_comparison(
     add("--topologies", metavar="DIR", type=existing_folder, help="files here replace topologies with the same name")
     add("--heap", metavar="SIZE", default=heap, help="Flink's heap, which holds its state (default: %(default)s)")
     add("--json", metavar="FILE", type=Path, help="append a line to this file for each timed run")
+    add("--resume", action="store_true", help="reuse the runs in the --json file instead of repeating them")
     options = parse(parser)
+    if options.resume and not options.json:
+        parser.error("--resume requires --json")
     if options.peers is None:
         options.peers = [] if options.baseline else list(default_peers)
     if options.rounds is None:

@@ -6,10 +6,12 @@ import shutil
 import subprocess
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness import process, report
+from harness import flink, process, report
+from harness.cache import preload
 from harness.options import BASELINE, NO_STATE, SQUALL, STARTUP_EVENTS, Options
 from harness.process import Command, Cost, RunError
 from harness.report import Result
@@ -29,11 +31,13 @@ class JobError(Exception):
 
 @dataclass
 class Suite(ABC):
-    """A set of jobs with their input and expected output. `data` is always a folder returned by `dataset`."""
+    """A set of jobs with their input and expected output. `data` is a folder from `dataset`, or a partitioned copy."""
 
     options: Options
     # The folder with a pipeline file for each job.
     topologies: Path
+    # The names of the files in a dataset that the jobs read.
+    inputs: Sequence[str]
 
     @abstractmethod
     def dataset(self, events: int) -> Path:
@@ -76,6 +80,12 @@ class Suite(ABC):
 
     def _run_round(self, number: int, job: str, engine: str, result: Result) -> None:
         options, label = self.options, f"round {number}: {job} on {engine}"
+        settings = {"events": options.events, "cores": options.cores, "state": self._uses_state(engine)}
+        run = {"round": number, "job": job, "engine": engine, **settings}
+        if saved := self._saved_costs(run):
+            result.startup.append(saved[0])
+            result.full.append(saved[1])
+            return
         try:
             if options.rounds:
                 result.startup.append(self._measure(engine, job, self.dataset(STARTUP_EVENTS)))
@@ -86,10 +96,18 @@ class Suite(ABC):
             return
         print(f"{label}: correct, {result.full[-1].wall_seconds:.2f} s", file=sys.stderr)
         if options.json and options.rounds:
-            run = {"round": number, "job": job, "engine": engine, "events": options.events, "cores": options.cores}
             costs = {"startup": asdict(result.startup[-1]), "full": asdict(result.full[-1])}
             with options.json.open("a") as file:
-                print(json.dumps({**run, "state": self._uses_state(engine), **costs}), file=file)
+                print(json.dumps({**run, **costs}), file=file)
+
+    def _saved_costs(self, run: Mapping[str, object]) -> tuple[Cost, Cost] | None:
+        """With `--resume`, returns the start-up and full costs that the `--json` file last recorded for `run`."""
+        path = self.options.json
+        if self.options.resume and path and path.exists():
+            for saved in map(json.loads, reversed(path.read_text().splitlines())):
+                if run.items() <= saved.items():
+                    return Cost(**saved["startup"]), Cost(**saved["full"])
+        return None
 
     def _uses_state(self, engine: str) -> bool:
         return self.options.state and engine in (SQUALL, BASELINE)
@@ -106,10 +124,15 @@ class Suite(ABC):
 
     def _measure(self, engine: str, job: str, data: Path) -> Cost:
         """Runs a job once in a new folder, which is kept if the run fails or its output is wrong."""
-        folder = self.options.cache.run_folder(f"{engine}-{job}")
+        cache, source = self.options.cache, data
+        if engine == flink.SPLIT:
+            source = cache.partitioned(data, self.inputs, self.options.cores)
+        for name in self.inputs:
+            preload(source / name)
+        folder = cache.run_folder(f"{engine}-{job}")
         output = folder / "output.jsonl"
         try:
-            with process.start(self._command(engine, job, data, output), folder, self.options.timeout) as running:
+            with process.start(self._command(engine, job, source, output), folder, self.options.timeout) as running:
                 cost = running.wait()
         except RunError as error:
             log = (folder / "log").read_text(errors="replace")

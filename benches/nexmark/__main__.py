@@ -47,16 +47,12 @@ class Nexmark(Suite):
         return job in FLINK_QUERIES
 
     def peer_command(self, engine: str, job: str, data: Path, output: Path) -> Command:
-        readers = 1
-        if engine == "flink-split":
-            readers = self.options.cores
-            data = self.options.cache.partitioned(data, [f"{table}.jsonl" for table in TABLES], readers)
         kind, query = FLINK_QUERIES[job]
         tables = FLINK_TABLES.format(**{table: flink.file_table(data / f"{table}.jsonl") for table in TABLES})
         partitions = "PARTITIONED BY (bid_day, bid_hour)" if kind == "partitioned" else ""
         sink = flink.file_table(output, "debezium-json" if kind == "changes" else "json")
         script = f"{tables}CREATE TABLE results {partitions} {sink} AS {query}"
-        return flink.command(self.options, output.parent, script, readers, MINI_BATCHES)
+        return flink.command(self.options, engine, output.parent, script, MINI_BATCHES)
 
     def check_command(self, job: str, data: Path, output: Path) -> Command:
         cache, script = self.options.cache, HERE / "oracle.py"
@@ -74,7 +70,7 @@ def main() -> None:
         "--queries", dest="jobs", nargs="+", choices=QUERIES, default=QUERIES, metavar="qN", help="default: q0 to q23"
     )
     options = parse_comparison(parser, peers=flink.ENGINES, default_peers=[], rounds=0, heap="2g")
-    Nexmark(options, HERE / "topologies").run()
+    Nexmark(options, HERE / "topologies", [f"{table}.jsonl" for table in TABLES]).run()
 
 
 if __name__ == "__main__":

@@ -43,8 +43,9 @@ def output_files(output: Path) -> list[str]:
 def weighted_rows(query: str, has_changes: bool) -> str:
     """Returns SQL for the rows of the view `output`, with a weight `n` of 1 to add a row or -1 to remove it."""
     if has_changes:
-        return """SELECT unnest("after"), 1 AS n FROM output WHERE "after" IS NOT NULL
-                  UNION ALL SELECT unnest("before"), -1 FROM output WHERE "before" IS NOT NULL"""
+        return """SELECT unnest(image), n
+                  FROM (SELECT unnest(["after", "before"]) AS image, unnest([1, -1]) AS n FROM output)
+                  WHERE image IS NOT NULL"""
     if query in KEYS:
         return f"""SELECT * EXCLUDE (line), 1 AS n FROM (SELECT *, row_number() OVER () AS line FROM output)
                    QUALIFY line = max(line) OVER (PARTITION BY {KEYS[query]})"""
@@ -74,12 +75,14 @@ def check(db: duckdb.DuckDBPyConnection, query: str, expected: Path, output: Pat
     values = ", ".join(
         f"floor({name} * 1000 + 0.318)" if kind == "DOUBLE" else f"{name}::{kind}" for name, kind in types.items()
     )
+    both = f"""SELECT row({values}) AS r, 1 AS n FROM expected
+               UNION ALL SELECT row({values}), -n FROM ({weighted_rows(query, has_changes)})"""
+    # Equal results cancel out in a sum of 64-bit hashes, which needs no memory. The outer hash mixes the columns' bits.
+    if not any(db.execute(f"SELECT sum(n), sum(n * hash(hash(r))::HUGEINT) FROM ({both})").fetchall()[0]):
+        return
     missing, extra = db.execute(f"""
-        SELECT sum(greatest(balance, 0)), sum(greatest(-balance, 0)) FROM (
-            SELECT sum(n) AS balance
-            FROM (SELECT row({values}) AS r, 1 AS n FROM expected
-                  UNION ALL SELECT row({values}), -n FROM ({weighted_rows(query, has_changes)}))
-            GROUP BY r)
+        SELECT sum(greatest(balance, 0)), sum(greatest(-balance, 0))
+        FROM (SELECT sum(n) AS balance FROM ({both}) GROUP BY r)
     """).fetchall()[0]
     if missing or extra:
         sys.exit(f"{missing} of {len(rows)} rows missing, {extra} extra")

@@ -19,17 +19,14 @@ class Pipeline(Suite):
         return f"input={data / EVENTS_FILE}"
 
     def peer_command(self, engine: str, job: str, data: Path, output: Path) -> Command:
-        cache, readers = self.options.cache, 1
+        cache = self.options.cache
         if engine == "duckdb":
             return duckdb_command(cache, "run", job, data / EVENTS_FILE, output)
         if engine == "bytewax":
             return [cache.python(*BYTEWAX), HERE / "with_bytewax.py", job, data / EVENTS_FILE, output]
-        if engine == "flink-split":
-            readers = self.options.cores
-            data = cache.partitioned(data, [EVENTS_FILE], readers)
         template = (HERE / f"flink/{job}.sql").read_text()
         script = template.format(events=flink.file_table(data / EVENTS_FILE), results=flink.file_table(output))
-        return flink.command(self.options, output.parent, script, readers, {})
+        return flink.command(self.options, engine, output.parent, script, {})
 
     def check_command(self, job: str, data: Path, output: Path) -> Command:
         return duckdb_command(self.options.cache, "check", job, data / f"{job}.jsonl", output)
@@ -40,7 +37,7 @@ def main() -> None:
     parser.add_argument("--jobs", nargs="+", choices=JOBS, default=JOBS, help="jobs to run (default: all)")
     peers = ["duckdb", *flink.ENGINES, "bytewax"]
     options = parse_comparison(parser, peers=peers, default_peers=["duckdb"], rounds=3, heap="768m")
-    Pipeline(options, HERE / "topologies").run()
+    Pipeline(options, HERE / "topologies", [EVENTS_FILE]).run()
 
 
 if __name__ == "__main__":
