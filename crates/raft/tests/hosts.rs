@@ -81,7 +81,7 @@ async fn a_member_can_restart_at_a_new_address() {
     let mut cluster = Cluster::form(3, 1_000, 1_000).await;
     cluster.apply(0..3).await;
     let (mut moved, file) = cluster.crash_a_follower().await;
-    moved.address = member(moved.id.get()).await.address;
+    moved.address = member(moved.id.get()).address;
     cluster.nodes.push(Node::start(&moved, &file, 1_000, 1_000).await);
     cluster.apply(3..6).await;
     assert_eq!(cluster.agree().await, expected(6));
@@ -106,7 +106,7 @@ async fn a_wiped_master_rejoins_as_a_learner_with_a_new_id() {
     let (old, file) = hosts.crash_a_follower().await;
     std::fs::remove_file(&file).unwrap();
 
-    let mut new = member(9).await;
+    let mut new = member(9);
     new.name = old.name.clone();
     let (mut disk, _) = RedbDisk::open(&file, &new.name).unwrap();
     let identity = Identity { name: new.name.clone(), id: new.id, cluster: Some(cluster()) };

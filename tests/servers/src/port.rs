@@ -1,6 +1,7 @@
 //! Reserves loopback ports.
 
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Mutex, PoisonError};
 
 /// The range is below the kernel's ephemeral ports, so no client takes a port while its server is down.
 const FIRST: u16 = 12_000;
@@ -25,6 +26,15 @@ impl Port {
             Some(Self { number, _lock: lock })
         };
         (0..COUNT).find_map(reserve).expect("a free loopback port")
+    }
+
+    /// Reserves a port until the process exits, and returns its address.
+    pub fn reserve_until_exit() -> SocketAddr {
+        static RESERVED: Mutex<Vec<Port>> = Mutex::new(Vec::new());
+        let port = Self::reserve();
+        let address = (Ipv4Addr::LOCALHOST, port.number).into();
+        RESERVED.lock().unwrap_or_else(PoisonError::into_inner).push(port);
+        address
     }
 
     /// Returns the port number.

@@ -1,7 +1,7 @@
 //! Tests masters that restart on new addresses, and masters behind slow or failing DNS.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,18 +12,13 @@ use squall_proto::v1;
 use squall_types::codes;
 
 use crate::packages::{package, put};
-use crate::support::{Master, config, submit, within};
+use crate::support::{Master, config, free_addresses, submit, within};
 use crate::three::Three;
 
 /// Creates three stopped masters without names or addresses.
 fn unnamed() -> Three {
     let disks: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
     Three { configs: disks.iter().map(config).collect(), disks, nodes: vec![None, None, None] }
-}
-
-fn free_addresses() -> Vec<SocketAddr> {
-    let held: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    held.iter().map(|it| it.local_addr().unwrap()).collect()
 }
 
 /// Stops all masters, starts them on `addresses`, and waits until the cluster has recorded those.
@@ -59,7 +54,7 @@ async fn move_all(three: &mut Three, addresses: &[SocketAddr]) {
 async fn masters_that_all_move_or_swap_addresses_elect_a_leader_and_keep_their_state() {
     let mut three = Three::formed().await;
     submit(three.get(0), "words", 1).await.unwrap();
-    let mut addresses = free_addresses();
+    let mut addresses = free_addresses(3);
     for size in [10, 11] {
         move_all(&mut three, &addresses).await;
         assert!(three.get(1).get("words").await.is_ok());
@@ -77,9 +72,9 @@ async fn masters_that_all_move_or_swap_addresses_elect_a_leader_and_keep_their_s
 #[tokio::test]
 async fn a_master_named_after_its_address_keeps_that_name_but_a_copy_of_its_disk_is_refused() {
     let mut three = unnamed();
-    move_all(&mut three, &free_addresses()).await;
+    move_all(&mut three, &free_addresses(3)).await;
     let name = three.get(0).node.name().clone();
-    let elsewhere = free_addresses();
+    let elsewhere = free_addresses(3);
     three.kill(0).await;
     let mut copy = three.configs[1].clone();
     (copy.listen, copy.data_dir) = (elsewhere[0], three.configs[0].data_dir.clone());
@@ -122,7 +117,7 @@ async fn start_behind(three: &mut Three, number: usize, network: Arc<SlowDns>) {
 
 #[tokio::test]
 async fn masters_form_a_cluster_despite_slow_dns_and_reconnect_while_it_is_down() {
-    let (mut three, addresses, dns) = (unnamed(), free_addresses(), Arc::<SlowDns>::default());
+    let (mut three, addresses, dns) = (unnamed(), free_addresses(3), Arc::<SlowDns>::default());
     let named = |number: usize| format!("m{number}.test:{}", addresses[number].port()).parse().unwrap();
     for (number, address) in addresses.iter().enumerate() {
         let config = &mut three.configs[number];

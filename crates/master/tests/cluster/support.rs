@@ -1,5 +1,6 @@
 //! Starts test masters and creates clients for them.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use squall_master::config::MasterConfig;
@@ -8,6 +9,7 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_proto::v1::worker_link_client::WorkerLinkClient;
+use squall_test_servers::Port;
 use squall_types::cluster::{RequestId, UnixMillis};
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -65,6 +67,11 @@ pub fn config(disk: &TempDir) -> MasterConfig {
     // Most stub workers send no heartbeats, and must stay alive however long a test takes.
     config.workers.dead_after = Duration::from_secs(600);
     config
+}
+
+/// Returns addresses for masters that must know each other before they start. No other test gets them.
+pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
+    (0..count).map(|_| Port::reserve_until_exit()).collect()
 }
 
 pub async fn start(config: MasterConfig) -> Node {

@@ -1,7 +1,5 @@
 //! Tests cluster formation and failover with three masters.
 
-use std::net::TcpListener;
-
 use squall_master::config::MasterConfig;
 use squall_proto::v1::blobs_client::BlobsClient;
 use squall_proto::{Failure, v1};
@@ -13,7 +11,9 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::packages::{get, package, put};
-use crate::support::{Master, Worker, config, header, hello, mutation, request_id, start, submission, submit, within};
+use crate::support::{
+    Master, Worker, config, free_addresses, header, hello, mutation, request_id, start, submission, submit, within,
+};
 
 /// The masters of one cluster, by number.
 pub struct Three {
@@ -23,10 +23,9 @@ pub struct Three {
 }
 
 impl Three {
-    /// Reserves ports from the kernel, which are released just before the masters bind them.
+    /// Creates three stopped masters.
     pub fn new() -> Self {
-        let held: Vec<_> = (0..3).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
+        let addresses = free_addresses(3);
         let disks: Vec<_> = (0..3).map(|_| tempfile::tempdir().unwrap()).collect();
         let configs = addresses.iter().zip(&disks).enumerate().map(|(number, (address, disk))| {
             let mut config = config(disk);

@@ -12,6 +12,7 @@ use squall_raft::{
     Contents, Dial, Disk, Fatal, Identity, Member, Members, Raft, RedbDisk, Retention, Running, Settings, StateMachine,
     Status, StopReason, StorageError, Writer, start,
 };
+use squall_test_servers::Port;
 use squall_types::cluster::{ClusterId, MasterName, RaftId, Revision};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -185,9 +186,8 @@ async fn bind_with_retry(address: SocketAddr) -> TcpListener {
 }
 
 /// Returns a member with a free port.
-pub async fn member(number: u64) -> Member {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = listener.local_addr().unwrap().to_string();
+pub fn member(number: u64) -> Member {
+    let address = Port::reserve_until_exit().to_string();
     Member { id: RaftId::new(number).unwrap(), name: name(number), address }
 }
 
@@ -200,10 +200,7 @@ impl Cluster {
     /// Starts a newly bootstrapped cluster.
     pub async fn form(size: u64, snapshot_every: u64, tail: u64) -> Self {
         let folder = TempDir::new().unwrap();
-        let mut members = Vec::new();
-        for number in 1..=size {
-            members.push(member(number).await);
-        }
+        let members: Vec<_> = (1..=size).map(member).collect();
         let mut nodes = Vec::new();
         for member in &members {
             let file = folder.path().join(format!("{}.redb", member.name));

@@ -14,6 +14,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
+use squall_test_servers::Port;
 
 use support::{Up, ran, squall};
 
@@ -78,7 +79,7 @@ fn a_package_round_trips() {
 
 #[test]
 fn a_cluster_recovers_from_a_disk_or_a_backup_in_a_new_epoch() {
-    let listen = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let listen = Port::reserve_until_exit().to_string();
     let up = Up::start(&["--listen", &listen]);
     assert_eq!(up.run("tokens create ann").0, 0);
     assert_eq!(up.run("masters backup state.bin").0, 0);
@@ -117,9 +118,7 @@ fn a_cluster_recovers_from_a_disk_or_a_backup_in_a_new_epoch() {
 
 #[test]
 fn a_missing_cluster_is_reported_quickly_with_its_own_exit_code() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = Port::reserve_until_exit().to_string();
     let (code, stdout, stderr) = ran(squall().args(["--connect", &address, "status"]));
     assert_eq!((code, stdout.as_str()), (3, ""));
     assert!(stderr.starts_with(&format!("error[SQ7001]: cannot reach a master at {address}\n")), "{stderr}");

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
+use squall_test_servers::Port;
 
 use super::support::{Up, ran, squall, until};
 
@@ -48,9 +49,7 @@ struct Nodes {
 
 impl Nodes {
     fn start() -> Self {
-        let listeners: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let ports = listeners.iter().map(|it| it.local_addr().unwrap().port()).collect();
-        drop(listeners);
+        let ports = (0..3).map(|_| Port::reserve_until_exit().port()).collect();
         let mut nodes = Self { dir: tempfile::tempdir().unwrap(), ports, running: Vec::new() };
         for number in 0..3 {
             let node = nodes.spawn(number);

@@ -19,7 +19,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::store::access;
-use crate::support::{Worker, config, header, hello, mutation, now, submission, within};
+use crate::support::{Worker, config, free_addresses, header, hello, mutation, now, submission, within};
 
 /// A certificate authority and the certificates that it has issued.
 struct Pki {
@@ -115,9 +115,7 @@ async fn rejection(client: &Client, node: &Node) -> String {
 }
 
 async fn three(pki: &Pki) -> (Vec<Node>, Vec<TempDir>) {
-    let held: Vec<_> = (0..3).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
-    drop(held);
+    let addresses = free_addresses(3);
     let (mut nodes, mut disks) = (Vec::new(), Vec::new());
     for (number, address) in addresses.iter().enumerate() {
         let disk = tempfile::tempdir().unwrap();
@@ -269,9 +267,7 @@ async fn connect_raw(connector: tokio_rustls::TlsConnector, node: &Node) -> Chan
 #[tokio::test]
 async fn a_master_with_another_authoritys_certificate_forms_no_cluster_and_both_report_why() {
     let (pki, other) = (Pki::new(), Pki::new());
-    let held: Vec<_> = (0..2).map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<_> = held.iter().map(|it| it.local_addr().unwrap()).collect();
-    drop(held);
+    let addresses = free_addresses(2);
     let mut nodes = Vec::new();
     for (number, authority) in [&pki, &other].into_iter().enumerate() {
         let disk = tempfile::tempdir().unwrap();
