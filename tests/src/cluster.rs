@@ -60,7 +60,7 @@ impl Cluster {
     /// # Panics
     /// If they don't form a cluster.
     pub async fn start_direct(binary: PathBuf, dir: TempDir, masters: usize) -> Self {
-        let network = Network::direct(masters).await.expect("loopback has free ports");
+        let network = Network::direct(masters).expect("loopback has free ports");
         Self::form(binary, network, dir, masters).await
     }
 

@@ -108,13 +108,8 @@ impl Network {
     ///
     /// # Errors
     /// If a port cannot be bound.
-    pub async fn direct(masters: usize) -> io::Result<Self> {
-        let mut listeners = Vec::new();
-        for _ in 0..masters {
-            listeners.push(TcpListener::bind("127.0.0.1:0").await?);
-        }
-        // Hold all the listeners at once so that the ports differ. They are released when this returns.
-        let addresses = listeners.iter().map(TcpListener::local_addr).collect::<io::Result<_>>()?;
+    pub fn direct(masters: usize) -> io::Result<Self> {
+        let addresses = (0..masters).map(|_| sockets::free_address()).collect::<io::Result<_>>()?;
         Ok(Self::without_proxies(addresses))
     }
 

@@ -1,8 +1,9 @@
-//! Finds the processes that own TCP sockets, from the kernel's tables.
+//! Finds free TCP ports, and the processes that own sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::{fs, io};
 
 /// The state of a socket that listens, as `/proc/net/tcp` writes it.
 const LISTENING: &str = "0A";
@@ -14,6 +15,15 @@ pub struct Ports {
     pub local: u16,
     /// The port of its peer, or 0 if it listens.
     pub remote: u16,
+}
+
+/// Returns a free address. It is left in `TIME_WAIT`, so the kernel does not give it to a concurrent test.
+pub(crate) fn free_address() -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let address = listener.local_addr()?;
+    let _client = TcpStream::connect(address)?;
+    drop(listener.accept()?);
+    Ok(address)
 }
 
 /// The ports on which a process listens.

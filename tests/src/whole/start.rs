@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 
 use super::{Certs, Member, Whole, cleared, pid, shown, squall};
-use crate::binary;
+use crate::{binary, sockets};
 
 impl Whole {
     /// Starts masters and workers with `squall up`.
@@ -141,13 +141,8 @@ fn daemon(dir: &Path, role: &str, name: &str, listen: &str, masters: &str) -> Co
     command
 }
 
-/// Returns a free address. It is left in `TIME_WAIT`, so the kernel does not give it to a concurrent test.
 fn free() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a port");
-    let address = listener.local_addr().expect("it is bound");
-    let _client = std::net::TcpStream::connect(address).expect("the listener is open");
-    drop(listener.accept());
-    address.to_string()
+    sockets::free_address().expect("a port is free").to_string()
 }
 
 /// Waits for the line that a daemon prints when it is ready.
