@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 use squall::{Column, DataType, SinkError, Timestamp, Value};
 use squall_formats::{EncodeOptions, Encoder, Format};
 
@@ -48,7 +49,9 @@ impl Partition {
 }
 
 /// Encoded rows by partition. Each key is a folder with a `/` at the end, or empty if there are no partitions.
-pub(super) type Partitions = BTreeMap<String, Vec<u8>>;
+///
+/// Release 0.2.0 staged the rows as a list of numbers, which `ByteBuf` reads too.
+pub(super) type Partitions = BTreeMap<String, ByteBuf>;
 
 /// The way encoded rows become a file. Checkpoints store it, because the next version may have other options.
 #[derive(Clone, Serialize, Deserialize)]
@@ -140,7 +143,7 @@ impl Layout {
             }
         };
         let rows = std::mem::take(&mut self.rows).into_iter().filter(|(_, rows)| !rows.is_empty());
-        rows.map(|(start, rows)| (folder(start), rows)).collect()
+        rows.map(|(start, rows)| (folder(start), rows.into())).collect()
     }
 }
 

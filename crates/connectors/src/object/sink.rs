@@ -78,7 +78,7 @@ struct Roll {
 
 impl Roll {
     fn is_due(self, segment: &Segment, now: Instant) -> bool {
-        segment.rows.values().map(Vec::len).sum::<usize>() >= self.size
+        segment.rows.values().map(|rows| rows.len()).sum::<usize>() >= self.size
             || now - segment.since >= self.interval
             || segment.rows.len() >= MAX_PARTITIONS
             || segment.entries >= MAX_JOURNAL_ENTRIES
@@ -322,6 +322,10 @@ impl<T: Target> Sink for ObjectSink<T> {
 
     fn stages_in_parts(&self) -> bool {
         true
+    }
+
+    fn staged_payload(batch: &Option<Batch>) -> Option<&[u8]> {
+        batch.as_ref()?.rows.values().map(|rows| rows.as_slice()).max_by_key(|rows| rows.len())
     }
 
     async fn commit_parts(
