@@ -125,12 +125,26 @@ pub(super) fn push(result: &mut CompactString, text: &str) -> Eval<()> {
     Ok(())
 }
 
+/// Like [`str::split`] for a separator that is not empty, but several times faster if that is one byte.
+fn split<'a>(text: &'a str, separator: &str) -> impl Iterator<Item = &'a str> {
+    let mut rest = Some(text);
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let end = match separator.as_bytes() {
+            [byte] => memchr::memchr(*byte, text.as_bytes()),
+            _ => text.find(separator),
+        };
+        rest = end.map(|end| &text[end + separator.len()..]);
+        Some(&text[..end.unwrap_or(text.len())])
+    })
+}
+
 fn replace(text: &str, from: &str, to: &str) -> Eval<CompactString> {
     if from.is_empty() {
         return Ok(text.into());
     }
     let mut result = CompactString::default();
-    for (index, part) in text.split(from).enumerate() {
+    for (index, part) in split(text, from).enumerate() {
         push(&mut result, if index == 0 { "" } else { to })?;
         push(&mut result, part)?;
     }
@@ -148,9 +162,9 @@ fn split_part<'a>(text: &'a str, separator: &str, n: i64) -> Eval<&'a str> {
         0 => return Err(EvalError::new("the position for split_part must not be zero")),
         _ if separator.is_empty() => return Ok(if n.unsigned_abs() == 1 { text } else { "" }),
         1.. => n - 1,
-        _ => text.split(separator).count() as i64 + n,
+        _ => split(text, separator).count() as i64 + n,
     };
-    Ok(usize::try_from(index).ok().and_then(|index| text.split(separator).nth(index)).unwrap_or(""))
+    Ok(usize::try_from(index).ok().and_then(|index| split(text, separator).nth(index)).unwrap_or(""))
 }
 
 fn repeat(text: &str, count: i64) -> Eval<String> {
