@@ -19,7 +19,6 @@ use super::packed::{MAX_PACKED, Packed};
 pub struct Str(Repr);
 
 /// The storage of a string. Text of up to `INLINE` bytes is always inline.
-#[derive(Clone)]
 enum Repr {
     Inline(CompactString),
     Shared(Arc<str>),
@@ -113,7 +112,12 @@ fn shared(text: &str) -> Arc<str> {
 impl Clone for Str {
     #[inline]
     fn clone(&self) -> Self {
-        self.as_packed().map_or_else(|| Self(self.0.clone()), |text| Self(Repr::Shared(shared(text.as_str()))))
+        Self(match &self.0 {
+            Repr::Inline(text) => Repr::Inline(text.clone()),
+            Repr::Shared(text) => Repr::Shared(text.clone()),
+            Repr::Taken(text) => Repr::Taken(text.clone()),
+            Repr::Packed(text) => Repr::Shared(shared(text.as_str())),
+        })
     }
 }
 
