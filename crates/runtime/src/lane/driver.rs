@@ -129,6 +129,9 @@ pub struct Lane<H> {
     /// Whether the lane handled its commands and tokens in the middle of this iteration. If so, it may have new work
     /// and must not go idle.
     pub(super) serviced: bool,
+    /// Whether the lane has run no rows since it was idle for [`MAX_AGE_NS`]. At such a low rate, batches do not fill, so
+    /// the next output is sent before the lane's bookkeeping.
+    pub(super) has_rested: bool,
 }
 
 impl<H: Head> Lane<H> {
@@ -145,6 +148,7 @@ impl<H: Head> Lane<H> {
             turn_began_ns: 0,
             flushed_ns: 0,
             serviced: false,
+            has_rested: false,
         }
     }
 
@@ -244,8 +248,10 @@ impl<H: Head> Lane<H> {
         let timer_ns = self.chain.timer_deadline_ns().filter(|_| !self.control.is_frozen());
         let flushes = self.chain.nodes.iter().filter_map(|node| node.spacing?.due_ns());
         let deadline_ns = ticks.chain(timer_ns).chain(flushes).chain(self.transfer.deadline_ns()).min();
+        let began_ns = self.chain.now_ns();
         H::idle(self, deadline_ns).await;
         self.begin_turn();
+        self.has_rested = self.turn_began_ns.saturating_sub(began_ns) >= MAX_AGE_NS;
     }
 
     /// Yields the core if the lane has used up its time slice.
@@ -326,7 +332,13 @@ impl<H: Head> Lane<H> {
                 Step::Ran if self.chain.flush_step(MAX_AGE_NS) => {}
                 Step::Ran => self.send(FlushPolicy::Busy(MAX_AGE_NS)).await,
                 Step::Restarting(until_ns) => _ = self.back_off(until_ns).await,
-                Step::Idle => return true,
+                Step::Idle => {
+                    if std::mem::take(&mut self.has_rested) {
+                        // A batch whose receiver is full stays for the next call of `send`.
+                        let _ = self.chain.flush(FlushPolicy::All);
+                    }
+                    return true;
+                }
             }
             self.yield_if_due().await;
             if self.is_stopping() {
