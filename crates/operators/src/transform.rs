@@ -42,6 +42,8 @@ enum Slot {
 /// The output values that are a column or a constant if one condition holds, and otherwise null.
 struct Choice {
     condition: Expr,
+    /// Whether the slots are set for a row for which the condition holds.
+    held: bool,
     /// The position of each value in the output, and its slot if the condition holds.
     slots: Vec<(usize, Slot)>,
 }
@@ -60,10 +62,21 @@ pub(crate) struct Row<'a> {
 impl<'a> Row<'a> {
     #[inline]
     pub fn get(&self, column: usize) -> &'a Value {
-        match self.slots[column] {
+        self.resolve(self.slots[column])
+    }
+
+    #[inline]
+    fn resolve(&self, slot: Slot) -> &'a Value {
+        match slot {
             Slot::Input(at) => &self.input[at],
             Slot::Computed(at) => &self.computed[at],
         }
+    }
+
+    /// Iterates over the values from a column on.
+    #[inline]
+    pub fn iter_from(self, column: usize) -> impl Iterator<Item = &'a Value> {
+        self.slots[column..].iter().map(move |slot| self.resolve(*slot))
     }
 
     #[inline]
@@ -201,7 +214,7 @@ impl Transformer {
                     |other: &Expr| other.columns() == condition.columns() && other.to_string() == condition.to_string();
                 match choices.iter_mut().find(|choice| is_same(&choice.condition)) {
                     Some(choice) => choice.slots.push((slots.len(), slot)),
-                    None => choices.push(Choice { condition, slots: vec![(slots.len(), slot)] }),
+                    None => choices.push(Choice { condition, held: true, slots: vec![(slots.len(), slot)] }),
                 }
             }
             slots.push(slot);
@@ -261,9 +274,11 @@ impl Transformer {
         for formula in &self.formulas {
             self.computed.push(formula.eval(input)?);
         }
-        for choice in &self.choices {
+        for choice in &mut self.choices {
             let holds = choice.condition.test(input).map_err(|error| error.to_string())?;
-            choice.slots.iter().for_each(|(column, slot)| self.slots[*column] = if holds { *slot } else { NULL });
+            if std::mem::replace(&mut choice.held, holds) != holds {
+                choice.slots.iter().for_each(|(column, slot)| self.slots[*column] = if holds { *slot } else { NULL });
+            }
         }
         each(Row { input, computed: &self.computed, slots: &self.slots })
     }

@@ -10,7 +10,7 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
 use squall_sql::Query;
-use squall_sql::stage::{Accumulator, Aggregate, AggregateError, Operator, StageInput};
+use squall_sql::stage::{Accumulator, Aggregate, AggregateError, Item, Operator, StageInput};
 use squall_types::{ComponentId, StreamId};
 
 use super::WEIGHT;
@@ -172,22 +172,29 @@ impl Groups {
     #[inline]
     fn add(&mut self, row: Row<'_>) {
         let (keys, calls) = (self.keys, self.aggregates.len());
-        let mut hasher = self.hasher.build_hasher();
-        (0..keys).for_each(|key| row.get(key).hash(&mut hasher));
-        let hash = hasher.finish();
         let is_match = |position: &u32| {
             let own = &self.first_rows[*position as usize * (keys + calls)..][..keys];
             own.iter().enumerate().all(|(key, value)| value == row.get(key))
         };
-        let position = match self.index.find(hash, is_match) {
-            Some(position) => *position as usize,
-            None => self.insert(hash, row),
+        // A key such as a date rarely changes.
+        let position = if self.groups.len() == 1 && is_match(&0) {
+            0
+        } else {
+            let mut hasher = self.hasher.build_hasher();
+            (0..keys).for_each(|key| row.get(key).hash(&mut hasher));
+            let hash = hasher.finish();
+            match self.index.find(hash, is_match) {
+                Some(position) => *position as usize,
+                None => self.insert(hash, row),
+            }
         };
         self.groups[position].1 += 1;
         self.rows += 1;
-        for (call, state) in self.states[position * calls..][..calls].iter_mut().enumerate() {
-            self.bytes += state.add(row.get(keys + call));
+        let mut bytes = 0;
+        for (state, argument) in self.states[position * calls..][..calls].iter_mut().zip(row.iter_from(keys)) {
+            bytes += state.add(argument);
         }
+        self.bytes += bytes;
     }
 
     fn insert(&mut self, hash: u64, row: Row<'_>) -> usize {
@@ -232,7 +239,7 @@ pub(crate) struct PartialBolt {
     bypass: usize,
     /// Set if the reader is a `GROUP BY`: its component, and the columns that it sums.
     group: Option<(ComponentId, Vec<usize>)>,
-    /// The columns whose distinct values are counted.
+    /// The columns whose distinct values are counted, except those that only filter another of them.
     distinct: Vec<usize>,
 }
 
@@ -243,7 +250,13 @@ impl PartialBolt {
             Vec::from_iter((0..aggregates.len()).filter(|call| test(&aggregates[*call])).map(|call| keys + call))
         };
         let group = group.map(|stage| (ComponentId::new(names[stage].as_str()), columns(Aggregate::is_sum)));
-        let distinct = columns(Aggregate::is_distinct);
+        let mut distinct = columns(Aggregate::is_distinct);
+        let items = &transformer.setup().stage.transform.items;
+        let plain = Vec::from_iter(distinct.iter().filter_map(|at| items[*at].as_column()));
+        distinct.retain(|at| match &items[*at] {
+            Item::Filtered(_, item) => item.as_column().is_none_or(|column| !plain.contains(&column)),
+            _ => true,
+        });
         Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0, group, distinct }
     }
 }
