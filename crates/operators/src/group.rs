@@ -12,11 +12,12 @@ use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
 
 use crate::changes::{Latest, Retractable, has_row_readers, merge_combined, split_weight};
 use crate::decoder::{Decoder, decode};
+use crate::distinct::{DistinctPages, Page};
 use crate::keyed::{Counts, Keyed};
 use crate::legacy;
 use crate::transform::Transformer;
 
-pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>];
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>, decode::<Page>];
 
 #[derive(Serialize, Deserialize)]
 struct Group {
@@ -30,6 +31,7 @@ pub(crate) struct GroupBolt {
     aggregation: Aggregation,
     ttl: Option<Duration>,
     keyed: Keyed<Group>,
+    pages: DistinctPages,
     /// The number of groups that never expire.
     lasting: Option<Counts>,
     /// Whether the groups from before an update that added the TTL have been given one.
@@ -75,6 +77,7 @@ impl GroupBolt {
         let (keyed, result, latest, retractable) = Default::default();
         Self {
             transformer,
+            pages: DistinctPages::new(&aggregation),
             aggregation,
             ttl,
             keyed,
@@ -104,7 +107,11 @@ impl GroupBolt {
         let (row, weight) = split_weight(change)?;
         let key = &row[..self.aggregation.keys];
         let mut old = self.keyed.values().remove(out, key)?;
-        old.iter_mut().for_each(|group| group.upgrade(&self.aggregation));
+        if let Some(group) = &mut old {
+            group.upgrade(&self.aggregation);
+            // A removal rebuilds a set from the values that it had when the input only appended.
+            self.pages.inline(key, &mut group.accumulators, out)?;
+        }
         let place = self.latest.replace(key, || old.as_ref()?.result(key, &self.aggregation));
         let was_lasting = old.as_ref().is_some_and(|group| group.expires.is_none());
         let new = retractable.apply(&self.aggregation, old.map(|group| group.accumulators), (row, weight), out)?;
@@ -173,6 +180,7 @@ impl Bolt for GroupBolt {
         Latest::declare(&self.transformer, streams);
         self.keyed.declare::<Group>(streams, TimeDomain::Processing);
         Counts::declare(streams);
+        DistinctPages::declare(streams);
         Retractable::declare(streams);
     }
 
@@ -184,6 +192,7 @@ impl Bolt for GroupBolt {
         let may_skip = self.retractable.is_none() && self.transformer.setup().skips_unread_results;
         self.outdated = (may_skip && !has_row_readers(context, context.component())).then(Vec::new);
         self.keyed.prepare(context)?;
+        self.pages.prepare(context)?;
         let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
         context.on_restore(move |old, out| {
             let count = keyed.convert(old, out, |group| usize::from(group.expires.is_none()))?;
@@ -240,7 +249,7 @@ impl Bolt for GroupBolt {
             existed = false;
             Group { accumulators: self.aggregation.start().collect(), expires: None }
         };
-        let group = self.keyed.values().get_or_insert_with(out, key, empty)?;
+        let mut group = self.keyed.values().get_or_insert_with(out, key, empty)?;
         group.upgrade(&self.aggregation);
         let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
         let is_combined = self.has_combiner && arguments.last() != Some(&Value::Int(1));
@@ -262,6 +271,11 @@ impl Bolt for GroupBolt {
         let place = self.latest.replace(key, || existed.then(|| group.result(key, &self.aggregation)).flatten());
         for (accumulator, argument) in group.accumulators.iter_mut().zip(arguments) {
             if is_combined { merge_combined(accumulator, argument)? } else { accumulator.update(argument) }
+        }
+        if self.pages.collect(&group.accumulators, arguments, is_combined) {
+            self.pages.write(key, out)?;
+            group = self.keyed.values().get_mut(out, key)?.ok_or("a group is missing from the state")?;
+            self.pages.count(&mut group.accumulators);
         }
         let finished = (self.outdated.is_none() || place.is_none()).then(|| {
             self.result.clear();
@@ -294,7 +308,9 @@ impl Bolt for GroupBolt {
                 group.upgrade(&self.aggregation);
                 let place = self.latest.replace(key, || group.result(key, &self.aggregation));
                 self.postpone(key, place, out);
-                self.keyed.values().remove(out, key)?;
+                if let Some(group) = self.keyed.values().remove(out, key)? {
+                    self.pages.remove(key, &group.accumulators, out)?;
+                }
             }
             None => {}
         }

@@ -61,6 +61,7 @@ mod computed_time;
 mod corrections;
 mod decoder;
 mod dedupe;
+mod distinct;
 mod events;
 mod expression;
 mod group;

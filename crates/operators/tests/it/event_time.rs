@@ -282,6 +282,26 @@ fn a_group_keeps_the_rows_that_it_got_while_retractions_were_off() {
 }
 
 #[test]
+fn large_distinct_counts_keep_their_values_when_retractions_begin() {
+    // The second window repeats 100 values of the first. It is closed by idleness, and then corrected.
+    let window =
+        |numbers: std::ops::Range<i64>, stored, time| numbers.map(move |n| entry(stored, (time, "x", n * 99), time));
+    let rows = [
+        window(-150..150, 0, 0),
+        window(-150..-50, 220, 220),
+        window(-150..-149, 300, 221),
+        window(150..151, 400, 400),
+    ];
+    let scenario = Scenario::of(rows.into_iter().flatten().collect());
+    let windows = "SELECT k, n, window_start, count(*) AS c FROM TUMBLE(a, at, '10s') GROUP BY k, n, window_start";
+    let counts = "SELECT k, count(DISTINCT n) AS i, count(DISTINCT n::text) AS t, sum(c) AS c FROM w GROUP BY k";
+    let plain = scenario.pipeline(Corrections::None).query("w", windows).query("q", counts);
+    let retracting = scenario.pipeline(Corrections::None).retracting(&[("w", windows), ("q", counts)]);
+    let done = run_updates(vec![plain, retracting], &[200]);
+    assert_eq!(self::rows(&done, "q").pop(), Some(vec!["x".into(), Value::Int(301), 301.into(), 402.into()]));
+}
+
+#[test]
 fn a_result_that_cannot_be_corrected_is_emitted_once_and_its_missing_rows_are_late() {
     let sql = "SELECT k, window_start, count(DISTINCT id) AS n FROM TUMBLE(a, at, '10s') GROUP BY k, window_start";
     for scenario in (0..SEEDS).map(Scenario::random) {

@@ -5,6 +5,7 @@ mod combining;
 mod common;
 mod dedupe;
 mod dialects;
+mod distinct;
 mod errors;
 mod event_time;
 mod functions;

@@ -52,6 +52,16 @@ fn an_added_aggregate_starts_from_the_update_and_the_others_continue() {
 }
 
 #[test]
+fn large_distinct_counts_continue_when_other_aggregates_are_added() {
+    let lists = ["count(DISTINCT n) AS d", "count(*) AS c, count(DISTINCT n) AS d, count(DISTINCT n / 2) AS e"];
+    let builders =
+        lists.map(|list| Pipeline::new(1, 1).query("q", &format!("SELECT k, {list} FROM a GROUP BY k")).builder);
+    let [before, after] = [0..300, 200..400].map(|numbers| numbers.map(|n| event("x", n, 0)).collect());
+    let done = update(builders, before, after).expect("the state fits");
+    assert_same_rows(rows(&done, "q").pop(), [("x", 200, 400, 100)]);
+}
+
+#[test]
 fn a_column_that_is_added_to_a_top_n_or_a_join_keeps_its_rows() {
     let top = |list| {
         format!(

@@ -52,6 +52,8 @@ pub(super) enum State {
     /// All arguments, in the order of their arrival.
     Items(Vec<Value>),
     Pairs(Box<Pairs>),
+    /// The number of distinct values that the operator stores itself. Such a state cannot be merged into another.
+    Paged(i64),
 }
 
 /// This type is stored.
@@ -84,7 +86,7 @@ impl Accumulator {
     #[inline(always)]
     pub fn update(&mut self, value: &Value) {
         match (&mut self.0, value) {
-            (_, Value::Null) => {}
+            (_, Value::Null) | (State::Paged(_), _) => {}
             (State::Count(count), _) => *count += 1,
             (State::IntSum { sum, count }, Value::Int(term)) => (*sum, *count) = (*sum + i128::from(*term), *count + 1),
             (State::Min(Value::Int(least)), Value::Int(number)) => *least = *number.min(least),
@@ -109,7 +111,7 @@ impl Accumulator {
             }
             State::Min(least) if least.is_null() || value < least => *least = value.clone(),
             State::Max(greatest) if greatest.is_null() || value > greatest => *greatest = value.clone(),
-            State::Min(_) | State::Max(_) => {}
+            State::Min(_) | State::Max(_) | State::Paged(_) => {}
             State::Moments { count, mean, squares } => {
                 *count += 1;
                 let difference = number - *mean;
@@ -145,7 +147,10 @@ impl Accumulator {
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         // Release 0.2.0 kept sums of decimals as floats.
         let is_sum = |it: &Self| matches!(it.0, State::FloatSum { .. } | State::DecimalSum { .. });
-        std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0) || (is_sum(self) && is_sum(other))
+        let is_set = |it: &Self| matches!(it.0, State::Distinct(_) | State::Paged(_));
+        std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0)
+            || (is_sum(self) && is_sum(other))
+            || (is_set(self) && is_set(other))
     }
 
     /// Returns an upper bound on the memory that an update with `value` retains.
@@ -219,7 +224,7 @@ impl Accumulator {
     pub fn write(self, row: &mut Vec<Value>) {
         use Value::{Float, Int};
         match self.0 {
-            State::Count(count) => row.push(Int(count)),
+            State::Count(count) | State::Paged(count) => row.push(Int(count)),
             State::IntSum { sum, count } => row.extend([Int((sum >> 64) as i64), Int(sum as i64), Int(count)]),
             State::FloatSum { sum, count } => row.extend([Float(sum), Int(count)]),
             State::Min(value) | State::Max(value) => row.push(value),
@@ -265,6 +270,7 @@ impl Accumulator {
                 values.iter().for_each(|value| self.update(value));
                 return Ok(());
             }
+            (State::Paged(_), [List(_)]) => return Ok(()),
             (State::Cardinality(_), [Bytes(bytes)]) => State::Cardinality(Cardinality::from_bytes(bytes)?),
             (State::Digest(_), [Bytes(bytes)]) => State::Digest(Digest::from_bytes(bytes)?),
             _ => return Err(AggregateError::Malformed),

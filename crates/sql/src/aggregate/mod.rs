@@ -7,6 +7,7 @@ mod accumulator;
 mod collections;
 mod decimal_sum;
 mod ordered;
+mod paged;
 mod regression;
 mod removal;
 
@@ -164,7 +165,7 @@ impl Function {
 
     fn finish(self, state: &State) -> Result<Value, AggregateError> {
         let float = match (self, state) {
-            (_, State::Count(count)) => return Ok(Value::Int(*count)),
+            (_, State::Count(count) | State::Paged(count)) => return Ok(Value::Int(*count)),
             (_, State::Min(value) | State::Max(value)) => return Ok(value.clone()),
             (_, State::Cardinality(sketch)) => return Ok(Value::Int(sketch.estimate())),
             (_, State::Distinct(set)) => return self.finish_distinct(set),
