@@ -8,6 +8,8 @@ use crate::process::run;
 
 const KAFKA_VERSION: &str = "4.3.1";
 const SEAWEEDFS_VERSION: &str = "4.18";
+/// The folder in the cache that has Debian's PostgreSQL packages, for a user who cannot install them.
+const UNPACKED_POSTGRES: &str = "postgresql-unpacked";
 const COPY_DEPENDENCIES: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies";
 
 /// Installs a package from PyPI unless its `program` exists, and returns the path of that program.
@@ -29,8 +31,11 @@ pub(crate) fn pip_install(package: &str, version: &str, program: &str) -> PathBu
 /// Returns the directory that holds `initdb`, `postgres` and `psql`.
 pub(crate) fn postgres() -> PathBuf {
     let _lock = lock("postgres");
-    if find_postgres().is_none() {
-        require_root("postgresql");
+    if let Some(programs) = find_postgres() {
+        return programs;
+    }
+
+    if rustix::process::geteuid().is_root() {
         // Without this setting, the package creates a cluster and leaves it running on port 5432.
         let settings = Path::new("/etc/postgresql-common/createcluster.d");
         let setting = settings.join("squall-tests.conf");
@@ -40,13 +45,67 @@ pub(crate) fn postgres() -> PathBuf {
         let installed = apt_install("postgresql");
         fs::remove_file(setting).expect("restore the PostgreSQL package settings");
         installed.unwrap_or_else(|error| panic!("{error}"));
+    } else {
+        let unpacked = unpack_with_dependencies("postgresql", &cache().join(UNPACKED_POSTGRES));
+        unpacked.unwrap_or_else(|error| panic!("this test needs PostgreSQL; put `initdb` on the PATH: {error}"));
     }
     find_postgres().expect("the postgresql package installs /usr/lib/postgresql/VERSION/bin")
 }
 
+/// Returns the directory that holds the programs of PostgreSQL 18.
+pub(crate) fn postgres_18() -> PathBuf {
+    let _lock = lock("postgres-18");
+    let mut folder = cache();
+    if rustix::process::geteuid().is_root() {
+        // Debian's package creates the user that runs the server, who cannot enter root's home directory.
+        postgres();
+        folder = PathBuf::from("/var/cache/squall-tools");
+    }
+
+    let initdb = conda_install("postgresql", "18", &folder, "initdb");
+    let mut programs = initdb.expect("this test needs PostgreSQL 18: put `micromamba`, `mamba` or `conda` on the PATH");
+    programs.pop();
+    programs
+}
+
+/// Unpacks a Debian package, and those of its dependencies that are not installed. This needs no root.
+fn unpack_with_dependencies(package: &str, into: &Path) -> Result<(), String> {
+    eprintln!("unpacking the package {package} into {}", into.display());
+    let work = tempfile::tempdir_in(cache()).expect("create a download directory");
+    for folder in ["lists/partial", "archives/partial"] {
+        fs::create_dir_all(work.path().join(folder)).expect("create apt's directories");
+    }
+
+    for args in [&["update"][..], &["install", "--yes", "--download-only", "--no-install-recommends", package]] {
+        let mut apt = Command::new("apt-get");
+        apt.args(["-o", "Debug::NoLocking=1"]);
+        apt.args(["-o", &format!("Dir::Cache={}", work.path().display())]);
+        apt.args(["-o", &format!("Dir::State::Lists={}/lists", work.path().display())]);
+        run(apt.args(args), b"")?;
+    }
+
+    // If the client package is installed, its programs are not among the downloads.
+    let extract = r#"
+        for deb in archives/*.deb; do dpkg-deb --extract "$deb" files; done
+        for bin in files/usr/lib/"$1"/*/bin; do
+            for program in "${bin#files}"/*; do
+                if [ -f "$program" ] && [ ! -e "files$program" ]; then ln -s "$program" "$bin"; fi
+            done
+        done"#;
+    run(Command::new("sh").args(["-ec", extract, "extract", package]).current_dir(work.path()), b"")?;
+    fs::rename(work.path().join("files"), into).map_err(|error| format!("cannot create {}: {error}", into.display()))
+}
+
+/// Returns the folder with the shared libraries of PostgreSQL's `programs`, if they are unpacked and not installed.
+pub(crate) fn unpacked_libraries(programs: &Path) -> Option<PathBuf> {
+    let root = programs.ancestors().find(|folder| folder.ends_with(UNPACKED_POSTGRES))?;
+    Some(root.join(format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH)))
+}
+
 /// Returns the newest of Debian's installations, or else one on the `PATH`.
 fn find_postgres() -> Option<PathBuf> {
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let roots = [PathBuf::from("/"), cache().join(UNPACKED_POSTGRES)];
+    let versions = roots.iter().flat_map(|root| fs::read_dir(root.join("usr/lib/postgresql"))).flatten().flatten();
     let mut debian: Vec<_> = versions.map(|version| version.path().join("bin")).collect();
     debian.sort();
     let complete = |dir: &PathBuf| ["initdb", "postgres", "psql"].iter().all(|program| dir.join(program).is_file());
@@ -69,23 +128,33 @@ pub(crate) fn kafka() -> PathBuf {
 /// Returns the path of SeaweedFS's `weed`: conda-forge's build, or else the one on the `PATH`.
 pub(crate) fn seaweedfs() -> PathBuf {
     let _lock = lock("seaweedfs");
-    let find = |program: &str| search_path().into_iter().map(|dir| dir.join(program)).find(|path| path.is_file());
-    let prefix = cache().join(format!("seaweedfs-{SEAWEEDFS_VERSION}"));
-    let weed = prefix.join("bin/weed");
-    if weed.is_file() {
-        return weed;
+    let weed = conda_install("seaweedfs", SEAWEEDFS_VERSION, &cache(), "weed").or_else(|| find_program("weed"));
+    weed.expect("this test needs SeaweedFS: put `weed` or `micromamba` on the PATH")
+}
+
+/// Installs a package from conda-forge below `folder` unless its `program` exists, and returns the path of that program.
+/// Returns `None` if there is no installer.
+fn conda_install(package: &str, version: &str, folder: &Path, program: &str) -> Option<PathBuf> {
+    let prefix = folder.join(format!("{package}-{version}"));
+    let program = prefix.join("bin").join(program);
+    if program.is_file() {
+        return Some(program);
     }
-    let Some(installer) = ["micromamba", "mamba", "conda"].into_iter().find_map(find) else {
-        return find("weed").expect("this test needs SeaweedFS: put `weed` or `micromamba` on the PATH");
-    };
-    eprintln!("installing SeaweedFS {SEAWEEDFS_VERSION} into {}", prefix.display());
+
+    let installer = ["micromamba", "mamba", "conda"].into_iter().find_map(find_program)?;
+    eprintln!("installing {package} {version} into {}", prefix.display());
     // An interrupted installation may have left the folder.
     let _ = fs::remove_dir_all(&prefix);
+
     let mut create = Command::new(installer);
     create.args(["create", "--yes", "--quiet", "--override-channels", "--channel", "conda-forge", "--prefix"]);
-    create.arg(&prefix).arg(format!("seaweedfs={SEAWEEDFS_VERSION}"));
-    run(&mut create, b"").unwrap_or_else(|error| panic!("cannot install SeaweedFS from conda-forge: {error}"));
-    weed
+    create.arg(&prefix).arg(format!("{package}={version}"));
+    run(&mut create, b"").unwrap_or_else(|error| panic!("cannot install {package} from conda-forge: {error}"));
+    Some(program)
+}
+
+fn find_program(program: &str) -> Option<PathBuf> {
+    search_path().into_iter().map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// Downloads into a temporary directory first, so that an interrupted download is not taken for an installation.
@@ -112,7 +181,8 @@ pub(crate) fn require_library(package: &str) {
 }
 
 pub(crate) fn require(program: &str, package: &str) {
-    if !search_path().iter().any(|dir| dir.join(program).is_file()) {
+    refuse_in_quick_tier(package);
+    if find_program(program).is_none() {
         require_root(package);
         apt_install(package).unwrap_or_else(|error| panic!("{error}"));
     }
@@ -146,8 +216,18 @@ pub(crate) fn search_path() -> Vec<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect()
 }
 
-/// Takes a lock that other test processes see, until the file is dropped.
+/// Fails a test of the quick tier, even on a machine that has `tool`. That tier must pass without root, conda or pip.
+fn refuse_in_quick_tier(tool: &str) {
+    let is_quick = std::env::var_os("NEXTEST_PROFILE").is_some_and(|profile| profile == "quick");
+    assert!(!is_quick, "this test installs a tool ({tool}); move it out of the quick tier in .config/nextest.toml");
+}
+
+/// Takes the lock for an installation, which other test processes see, until the file is dropped.
 pub(crate) fn lock(name: &str) -> File {
+    if !["postgres", "apt"].contains(&name) {
+        refuse_in_quick_tier(name);
+    }
+
     let path = cache().join(format!("{name}.lock"));
     let locked = File::create(&path).and_then(|file| file.lock().map(|()| file));
     locked.unwrap_or_else(|error| panic!("cannot lock {}: {error}", path.display()))

@@ -38,7 +38,15 @@ pub struct Postgres {
 impl Postgres {
     /// Starts a server and waits until it answers a query. Installs PostgreSQL if it is missing.
     pub fn start() -> Self {
-        let programs = install::postgres();
+        Self::start_from(install::postgres())
+    }
+
+    /// Like [`start`](Self::start), with PostgreSQL 18 from conda-forge instead of the system's version.
+    pub fn start_18() -> Self {
+        Self::start_from(install::postgres_18())
+    }
+
+    fn start_from(programs: PathBuf) -> Self {
         let dir = tempfile::Builder::new().prefix("squall-postgres-").tempdir().expect("create a data directory");
         let owner = rustix::process::geteuid().is_root().then(|| (id("-u"), id("-g")));
         let certificates = Certificates::create(dir.path());
@@ -80,9 +88,15 @@ impl Postgres {
         fs::write(data.join("pg_hba.conf"), ACCESS_RULES).expect("write pg_hba.conf");
     }
 
-    fn server_command(&self, program: &str) -> Command {
+    fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
-        command.current_dir(self.dir.path()).env_clear().arg("-D").arg(self.dir.path().join("data"));
+        command.env_clear().envs(install::unpacked_libraries(&self.programs).map(|path| ("LD_LIBRARY_PATH", path)));
+        command
+    }
+
+    fn server_command(&self, program: &str) -> Command {
+        let mut command = self.command(program);
+        command.current_dir(self.dir.path()).arg("-D").arg(self.dir.path().join("data"));
         if let Some((user, group)) = self.owner {
             command.uid(user).gid(group);
         }
@@ -133,8 +147,8 @@ impl Postgres {
 
     /// Returns the command for one of PostgreSQL's client programs, such as `pgbench`.
     pub fn client(&self, program: &str) -> Command {
-        let mut command = Command::new(self.programs.join(program));
-        command.env_clear().env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
+        let mut command = self.command(program);
+        command.env("PGSSLMODE", "disable").env("PGCLIENTENCODING", "UTF8");
         command
     }
 
