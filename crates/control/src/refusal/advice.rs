@@ -96,12 +96,13 @@ impl Refusal {
             Self::CellChanged(_) => "read the cell again, then retry",
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::KeyingChanged { .. } => {
-                "undo the change, or rename the component so that it starts with empty state; with checkpoints, \
-                 `squall savepoint` first keeps a copy of the old state"
+                "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \
+                 empty targets; a renamed component would start empty, and overwrite totals with wrong ones"
             }
             Self::TableUnreadable { .. } => {
-                "rename the component so that it starts with empty state; in Rust, you can also store the new type in \
-                 a table with a different name, or declare with state_version that it can read the old entries"
+                "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \
+                 empty targets; in Rust, you can also copy the entries to a table with a different name, or declare \
+                 with state_version that the new type can read them"
             }
             Self::NotNewer { .. } => "restart this master; if the error recurs, replace the master and report a bug",
         }

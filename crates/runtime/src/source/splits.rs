@@ -133,7 +133,8 @@ impl Splits {
             let (saved, skip) = self.restored.get(id).map_or((saved, 0), |(saved, skip)| (saved, *skip));
             let from = source.decode(&saved.position).map_err(|error| {
                 Stop::Fatal(format!(
-                    "the saved position of {id:?} does not fit this source ({error}); rename the source to start over"
+                    "the saved position of {id:?} does not fit this source ({error}); undo the change, or start the \
+                     whole topology with empty state and targets"
                 ))
             })?;
             source.assign(SplitHandle(self.ids.len()), id, &from).map_err(Stop::Retry)?;

@@ -160,7 +160,10 @@ impl StoreError {
             codes::CHECKPOINT_STORE_MISMATCH => {
                 "use the topology's own store or an empty one; `squall explain SQ2945` shows how to move checkpoints"
             }
-            codes::CHECKPOINT_INCOMPATIBLE => "undo the change; a bolt can also be renamed, which starts it empty",
+            codes::CHECKPOINT_INCOMPATIBLE => {
+                "undo the change, or start without the checkpoint, read the input from the start and write to new, \
+                 empty targets"
+            }
             codes::NO_CHECKPOINT => "check the name or path, and that `squall checkpoints` lists a checkpoint",
             _ => "check that the checkpoint store is reachable and that its settings are correct",
         }
