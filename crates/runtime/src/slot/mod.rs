@@ -524,9 +524,10 @@ impl Slot {
         self.stop(finished, if deadline.is_zero() { Duration::ZERO } else { cleanup }).await
     }
 
-    /// Stops the topology without draining it.
+    /// Stops the topology without draining it. Components that are cleaning up get three seconds to release what they
+    /// hold on their servers.
     pub async fn kill(self) -> DeliveryStats {
-        self.stop(false, Duration::ZERO).await
+        self.stop(false, Duration::from_secs(3)).await
     }
 
     async fn stop(mut self, finished: bool, cleanup: Duration) -> DeliveryStats {

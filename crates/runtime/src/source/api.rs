@@ -77,6 +77,13 @@ pub trait Source: Send + 'static {
         let _ = (split, paused);
     }
 
+    /// Called when a checkpoint saves the position of a new batch, before that checkpoint is durable.
+    ///
+    /// From then on, a later run may resume from `upto`, even if this instance never gets the [`commit`](Self::commit).
+    fn prepare_commit(&mut self, split: SplitHandle, upto: &Self::Position) {
+        let _ = (split, upto);
+    }
+
     /// Called when all records before `upto` have been acked. It is called for every batch, so it must be cheap.
     ///
     /// With checkpoints, it is called once the checkpoint that holds `upto` is durable.

@@ -48,6 +48,7 @@ pub(crate) trait DynSource: Send {
     fn assign(&mut self, split: SplitHandle, id: &str, from: &Position) -> Result;
     fn poll(&mut self, out: &mut SourceCollector<'_, Position>) -> Result<Next>;
     fn pause(&mut self, split: SplitHandle, paused: bool);
+    fn prepare_commit(&mut self, split: SplitHandle, upto: &Position);
     fn commit(&mut self, split: SplitHandle, upto: &Position);
     fn fail(&mut self, split: SplitHandle, end: &Position, kind: FailureKind) -> bool;
     fn abandoned(&self) -> u64;
@@ -114,6 +115,10 @@ impl<S: Source> DynSource for Erased<S> {
 
     fn pause(&mut self, split: SplitHandle, paused: bool) {
         self.0.pause(split, paused);
+    }
+
+    fn prepare_commit(&mut self, split: SplitHandle, upto: &Position) {
+        self.0.prepare_commit(split, typed(upto));
     }
 
     fn commit(&mut self, split: SplitHandle, upto: &Position) {

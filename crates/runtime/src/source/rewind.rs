@@ -67,6 +67,9 @@ impl Rewindable for Task {
     fn save(&mut self, entry: &mut TaskEntry) -> SaveOutcome {
         let Some(barrier) = self.barrier.as_mut().filter(|_| !self.halted) else { return SaveOutcome::Halted };
         (barrier.holding, barrier.records) = (false, 0);
+        for (split, position) in &barrier.unsaved {
+            self.source.prepare_commit(*split, position);
+        }
         barrier.uncommitted.append(&mut barrier.unsaved);
         for (split, id) in self.splits.ids.iter().enumerate() {
             let Saved { position, event_time } = &self.splits.progress[split];

@@ -368,6 +368,7 @@ fn decode(
 
 #[cfg(test)]
 mod tests {
+    use super::super::writes::Writes;
     use squall::{DataType, Secret};
 
     use super::super::pgoutput::RelationColumn;
@@ -402,8 +403,17 @@ mod tests {
             is_required: false,
         };
         let (name, columns, keys) = ("t".into(), Vec::new(), Vec::new());
-        let table =
-            Table { id: 1, file: 1, name, estimated_rows: 0, columns, has_full_identity: true, keys, partitions: None };
+        let table = Table {
+            id: 1,
+            file: 1,
+            name,
+            estimated_rows: 0,
+            columns,
+            has_full_identity: true,
+            keys,
+            partitions: None,
+            writes: Writes::Allowed,
+        };
         decoder.connect(vec![Published {
             table,
             columns: vec![column],

@@ -6,6 +6,7 @@ use squall::{DataType, Secret};
 
 use super::login::{Mode, connect};
 use super::table::{Table, field_type_name};
+use super::writes::Writes;
 use crate::outage::Fault;
 use crate::postgres::names;
 
@@ -74,7 +75,7 @@ fn describe(table: &Table) -> DescribedTable {
     let (mut fields, mut notes) = (Vec::<DescribedField>::new(), Vec::new());
     for column in &table.columns {
         if column.is_generated {
-            notes.push(format!("the generated column {:?} is left out, because changes omit it", column.name));
+            notes.push(format!("the generated column {:?} is left out, because changes can omit it", column.name));
             continue;
         }
         let mut name = column.name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
@@ -91,6 +92,8 @@ fn describe(table: &Table) -> DescribedTable {
     }
     if key.is_empty() && !table.has_full_identity {
         notes.push(format!("the table has no primary key, so run: {}", table.full_identity_statements()));
+    } else if let Writes::Blocked(cause) = &table.writes {
+        notes.push(cause.clone());
     }
     let field_of = |column: &String| fields.iter().find(|it| it.column == *column).map(|it| it.name.clone());
     DescribedTable { key: key.iter().filter_map(field_of).collect(), fields, notes }

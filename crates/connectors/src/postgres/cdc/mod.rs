@@ -3,6 +3,7 @@
 //! The spouts of one database are one source, with one slot, one snapshot and one position. Its batches mark the ends
 //! of transactions, so that no checkpoint divides one.
 
+mod created;
 mod decoder;
 mod describe;
 mod login;
@@ -11,6 +12,7 @@ mod pgoutput;
 mod plan;
 mod position;
 mod publication;
+mod publish;
 mod reader;
 mod slot;
 mod source;
@@ -18,6 +20,7 @@ mod table;
 mod text;
 mod watcher;
 mod wire;
+mod writes;
 
 use std::sync::Arc;
 

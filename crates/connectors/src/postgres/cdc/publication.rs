@@ -1,13 +1,11 @@
-//! Creates the publication, and checks that it has all changes of the spouts' tables.
+//! Checks that the publication has all changes of the spouts' tables, and does not block their writes.
 
 use super::plan::Plan;
 use super::table::{Column, Table};
-use super::wire::{Client, Error, NO_PRIVILEGE, literal};
+use super::wire::{Client, Error, literal};
+use super::writes::Writes;
 use crate::outage::Fault;
 use crate::postgres::names::quote;
-
-/// The option with which the changes of partitions are those of their table.
-const VIA_ROOT: &str = "publish_via_partition_root = true";
 
 /// The table of a spout, in the publication.
 #[derive(Clone, Debug)]
@@ -18,7 +16,7 @@ pub(super) struct Published {
     /// The ID of the spout's key, or 0 if it has none. If it changes, rows may have had equal keys for a while.
     pub key: u32,
     /// Changes if the table leaves the publication or the publication is altered, which can hide changes for a while.
-    /// It is empty if the table is not published.
+    /// It is empty if the table is not published, or if the publication lacks an option that the table needs.
     pub membership: String,
     /// The values of the enums in `columns`, oldest first. Renaming one changes rows without any event in the log.
     pub labels: Vec<String>,
@@ -29,18 +27,32 @@ pub(super) async fn read(client: &mut Client, plan: &Plan, publication: &str) ->
     let mut tables = Vec::new();
     for spout in &plan.spouts {
         let table = Table::read(client, &spout.table).await?;
-        let columns = table.columns_of(spout).map_err(Fault::setup)?;
         let query = format!(
             "SELECT concat_ws('/', p.oid, p.xmin, r.oid), p.pubinsert AND p.pubupdate AND p.pubdelete \
-             AND p.pubtruncate, to_jsonb(t) ->> 'rowfilter' FROM pg_publication p JOIN pg_publication_tables t \
+             AND p.pubtruncate, to_jsonb(t) ->> 'rowfilter', to_jsonb(p) ->> 'pubgencols', r.oid IS NOT NULL \
+             FROM pg_publication p JOIN pg_publication_tables t \
              USING (pubname) LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = {} \
              WHERE pubname = {} AND format('%I.%I', t.schemaname, t.tablename) = {}",
             table.id,
             literal(publication),
             literal(&table.name)
         );
-        let [membership, is_complete, filter] = client.query(&query).await?.pop().unwrap_or_default();
+        let row = client.query(&query).await?.pop().unwrap_or_default();
+        let [mut membership, is_complete, filter, generated, is_listed] = row;
         let name = quote(publication);
+
+        let columns = table.columns_of(spout).map_err(|mut cause| {
+            if is_listed == "t" && matches!(table.writes, Writes::Blocked(_)) {
+                cause = format!(
+                    "{}; to allow updates and deletes without changing the table, run: ALTER PUBLICATION {name} DROP \
+                     TABLE {};",
+                    cause.trim_end_matches(';'),
+                    table.with_partitions()
+                );
+            }
+            Fault::setup(cause)
+        })?;
+
         if is_complete == "f" {
             return Err(Fault::setup(format!(
                 "the publication omits some changes; run: ALTER PUBLICATION {name} SET (publish = 'insert, update, \
@@ -54,6 +66,10 @@ pub(super) async fn read(client: &mut Client, plan: &Plan, publication: &str) ->
         if membership.is_empty() {
             check_ancestors(client, &table, publication).await?;
         }
+        if table.writes == Writes::NeedGenerated && generated != "s" {
+            membership.clear();
+        }
+
         let labels = read_labels(client, &columns).await?;
         let key = table.key_of(spout).map_or(0, |key| key.id);
         tables.push(Published { table, columns, key, membership, labels });
@@ -87,49 +103,4 @@ async fn check_ancestors(client: &mut Client, table: &Table, publication: &str) 
         quote(publication),
         table.name
     )))
-}
-
-/// Like [`read`], but first publishes the tables that are not published.
-pub(super) async fn ensure(client: &mut Client, plan: &Plan, publication: &str) -> Result<Vec<Published>, Fault> {
-    let mut tables = read(client, plan, publication).await?;
-    if tables.iter().all(|it| !it.membership.is_empty()) {
-        return Ok(tables);
-    }
-    let query = format!("SELECT pubviaroot FROM pg_publication WHERE pubname = {}", literal(publication));
-    let via_root = client.query(&query).await?.pop().map(|[via_root]| via_root == "t");
-    let (name, has_partitions) = (quote(publication), tables.iter().any(|it| it.table.partitions.is_some()));
-    // A publication that the user has chosen may have other subscribers.
-    let may_alter = plan.publication.is_none();
-    if has_partitions && via_root == Some(false) {
-        let statement = format!("ALTER PUBLICATION {name} SET ({VIA_ROOT});");
-        if !may_alter {
-            let cause = "the publication has the changes of partitions under their own names";
-            return Err(Fault::setup(format!("{cause}; use another one, or run: {statement}")));
-        }
-        publish(client, &statement).await?;
-        tables = read(client, plan, publication).await?;
-    }
-    let missing = tables.iter().filter(|it| it.membership.is_empty()).map(|it| it.table.with_partitions());
-    let missing = Vec::from_iter(std::collections::BTreeSet::from_iter(missing)).join(", ");
-    let statement = match via_root {
-        _ if missing.is_empty() => return Ok(tables),
-        Some(_) => format!("ALTER PUBLICATION {name} ADD TABLE {missing};"),
-        None if has_partitions => format!("CREATE PUBLICATION {name} FOR TABLE {missing} WITH ({VIA_ROOT});"),
-        None => format!("CREATE PUBLICATION {name} FOR TABLE {missing};"),
-    };
-    if via_root.is_some() && !may_alter {
-        return Err(Fault::setup(format!("the publication lacks a table; run: {statement}")));
-    }
-    publish(client, &statement).await?;
-    read(client, plan, publication).await
-}
-
-/// Runs a statement that creates or alters the publication.
-async fn publish(client: &mut Client, statement: &str) -> Result<(), Fault> {
-    client.execute(statement).await.map_err(|error| match error {
-        Error { code, message } if code == NO_PRIVILEGE => {
-            Fault::setup(format!("cannot publish the tables: {message}; run as their owner: {statement}"))
-        }
-        error => error.into(),
-    })
 }

@@ -5,7 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use squall::metrics::Text;
@@ -14,13 +14,15 @@ use squall_types::Backoff;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
 
+use super::created::{Created, NewSlot, Object, drop_slot_statement};
 use super::decoder::Decoder;
 use super::login::{Mode, connect};
 use super::partitions::Partitions;
 use super::pgoutput::Message;
 use super::plan::Plan;
 use super::position::{Loaded, Position, Server, format_lsn, parse_lsn};
-use super::publication::{self, Published};
+use super::publication::Published;
+use super::publish::{self, Publication};
 use super::slot;
 use super::table::Table;
 use super::watcher::{Checked, Gauges, Watcher};
@@ -36,6 +38,8 @@ const STATUS_EVERY: Duration = Duration::from_millis(500);
 const MAX_SILENCE: Duration = Duration::from_secs(120);
 /// The time that a closing reader spends on its last status.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+/// The time that a reader spends on dropping the objects that it created. A topology that fails waits 3 s for it.
+const UNDO_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The oldest supported release.
 const MIN_VERSION: u32 = 130_000;
 
@@ -52,6 +56,8 @@ pub(super) struct Chunk {
 pub(super) struct Link {
     /// Whether a later run can resume from a checkpoint. Otherwise the slot is temporary.
     pub is_durable: bool,
+    /// Whether a checkpoint may have a position that needs the slot and the publication.
+    pub is_in_checkpoint: AtomicBool,
     /// The position of the newest durable checkpoint, or 0.
     pub confirmed: AtomicU64,
     /// The position of the last batch, or 0.
@@ -67,10 +73,16 @@ impl Link {
     /// Publishes the name of the slot, if there is one that outlives the topology.
     pub fn announce(&self, slot: &str) {
         if self.is_durable && !slot.is_empty() {
-            self.left_behind.set(&format!(
-                "a replication slot, for which PostgreSQL keeps its log until you run: \
-                 SELECT pg_drop_replication_slot('{slot}');"
-            ));
+            let statement = drop_slot_statement(slot);
+            self.left_behind
+                .set(&format!("a replication slot, for which PostgreSQL keeps its log until you run: {statement}"));
+        }
+    }
+
+    /// Records that a checkpoint has this position, or is about to have it.
+    pub fn note_saved(&self, position: &Position) {
+        if self.is_durable && !position.slot.is_empty() {
+            self.is_in_checkpoint.store(true, Ordering::Release);
         }
     }
 }
@@ -103,6 +115,9 @@ pub(super) struct Reader {
     /// Whether the stream has reached the decoder's position, which shows that the server's log is the one that was
     /// read. The slot stays where it is until then, so that a later connection can repeat the check.
     is_verified: bool,
+    /// The name for the publication of a run that cannot be resumed.
+    temporary_name: String,
+    created: Created,
 }
 
 impl Reader {
@@ -120,20 +135,50 @@ impl Reader {
             backoff,
             streams_from: None,
             is_verified: false,
+            temporary_name: publish::temporary_name(),
+            created: Created::default(),
         }
     }
 
-    /// Reads until `stop` resolves, and then confirms the last checkpoint.
+    /// Reads until `stop` resolves, and then confirms the last checkpoint. Without one, drops what it created.
     pub async fn run(mut self, stop: Stop) {
         let mut client = None;
         tokio::select! {
             _ = stop => {}
             never = Box::pin(self.reconnect(&mut client)) => match never {},
         }
-        if let Some(client) = &mut client {
+        if let Some(mut client) = client {
             // The next run confirms the position if this fails.
-            let _ = timeout(CLOSE_TIMEOUT, self.send_status(client)).await;
+            let _ = timeout(CLOSE_TIMEOUT, self.send_status(&mut client)).await;
         }
+
+        // The task has stopped, so no further checkpoint can take a position.
+        self.undo().await;
+    }
+
+    /// Drops the objects that this reader created, unless a checkpoint may need them.
+    async fn undo(&mut self) {
+        if self.created.is_empty() || self.link.is_in_checkpoint.load(Ordering::Acquire) {
+            return;
+        }
+
+        let had_slot = self.created.slot.is_some();
+        let undo = async {
+            let mut client = connect(&self.plan.url, self.plan.password.as_ref(), Mode::Plain).await?;
+            self.created.undo(&mut client).await.map_err(Fault::from)
+        };
+        let result = timeout(UNDO_TIMEOUT, Box::pin(undo)).await;
+        if had_slot && self.created.slot.is_none() {
+            self.link.left_behind.set("");
+        }
+
+        let cause = match result {
+            Ok(Ok(())) => return,
+            Ok(Err(fault)) => fault.message,
+            Err(_) => format!("the server has not answered for {} s", UNDO_TIMEOUT.as_secs_f32()),
+        };
+        let statements = self.created.undo_statements();
+        self.link.logger.warn(&format!("cannot drop what this run created in PostgreSQL: {cause}; run: {statements}"));
     }
 
     /// Retries even after an error of the setup, which an operator can correct while a cluster's task runs.
@@ -150,6 +195,12 @@ impl Reader {
             };
             (*open, self.streams_from) = (None, None);
             if fault.is_setup {
+                // A cluster's task can wait for an operator for days, while the slot keeps all log. Once the task has a
+                // position, a checkpoint can take it at any time.
+                let has_position = !self.position.slot.is_empty() || self.link.read.load(Ordering::Relaxed) != 0;
+                if !(self.link.is_durable && has_position) {
+                    self.undo().await;
+                }
                 self.link.health.fatal(&fault.message);
             } else {
                 self.link.health.problem(&fault.message);
@@ -188,8 +239,9 @@ impl Reader {
     }
 
     /// Checks the server, creates the publication and the slot if needed, and decides whether to load the tables.
-    async fn set_up(&self, client: &mut Client) -> Result<Setup, Fault> {
-        let (plan, link) = (&*self.plan, &*self.link);
+    async fn set_up(&mut self, client: &mut Client) -> Result<Setup, Fault> {
+        let plan = &*self.plan;
+        let link = &*self.link;
         let slow = format!(
             "PostgreSQL at {} has not answered for {} s; check the server, and the locks on its tables",
             client.address,
@@ -198,11 +250,24 @@ impl Reader {
         let inspect = async {
             let process = check_settings(client).await?;
             let [system, _, lsn, database] = client.query_one("IDENTIFY_SYSTEM").await?;
-            let publication = plan.publication.clone().unwrap_or_else(|| plan.default_name(&database));
+            let publication = match link.is_durable {
+                true => Publication::permanent(plan, &database),
+                false => Publication::temporary(client, plan, &database, &self.temporary_name).await?,
+            };
             let slot = match link.is_durable {
                 true => plan.slot.clone().unwrap_or_else(|| plan.default_name(&database)),
                 false => format!("squall_run_{process}"),
             };
+
+            self.created.set_session(client).await?;
+            Object::Slot(&slot).hold(client).await?;
+            Object::Publication(&publication.name).hold(client).await?;
+            if !link.is_durable {
+                for name in publish::abandoned(client, &self.temporary_name).await? {
+                    link.logger.warn(&format!("an earlier run has left a publication; run: DROP PUBLICATION {name};"));
+                }
+            }
+
             let state = slot::read(client, &slot).await?;
             let position = Position { lsn: self.decoder.lsn(), ..self.position.clone() };
             let resumes = link.is_durable && position.slot == slot;
@@ -210,14 +275,16 @@ impl Reader {
                 let server = Server { system: &system, lsn: parse_lsn(&lsn)?, slot: state };
                 position.check_log(&server).map_err(Fault::setup)?;
             }
-            let tables = publication::ensure(client, plan, &publication).await?;
+
+            let tables = publication.ensure(client, plan, &mut self.created).await?;
             let is_covered = resumes && position.covers(&plan.spouts, &tables).map_err(Fault::setup)?;
             let is_loaded = is_covered && !self.decoder.needs_snapshot();
             if resumes && self.restored == position.lsn {
                 link.confirmed.fetch_max(self.restored, Ordering::Relaxed);
             }
             let snapshot = (!is_loaded).then(|| format!("squall_snapshot_{process}"));
-            Ok::<_, Fault>((Setup { system, slot, publication, snapshot, tables, confirmed: 0 }, state))
+            let setup = Setup { system, slot, publication: publication.name, snapshot, tables, confirmed: 0 };
+            Ok::<_, Fault>((setup, state))
         };
         let (mut setup, state) = report_if_slow(Some(&link.health), || slow.clone(), inspect).await?;
         let slot = &setup.slot;
@@ -228,13 +295,26 @@ impl Reader {
                     // No position depends on this slot.
                     client.execute(&format!("DROP_REPLICATION_SLOT {}", quote(slot))).await?;
                 }
-                let temporary = if link.is_durable { "" } else { "TEMPORARY" };
-                let options = format!("{} {temporary} LOGICAL pgoutput NOEXPORT_SNAPSHOT", quote(slot));
-                slot::create(client, &link.health, &options).await?
+                self.create_slot(client, slot).await?
             }
         };
-        link.announce(slot);
+        self.link.announce(slot);
         Ok(setup)
+    }
+
+    /// Creates the slot that streams, and returns its first position.
+    async fn create_slot(&mut self, client: &mut Client, name: &str) -> Result<u64, Error> {
+        let is_durable = self.link.is_durable;
+        let temporary = if is_durable { "" } else { "TEMPORARY" };
+        let options = format!("{} {temporary} LOGICAL pgoutput NOEXPORT_SNAPSHOT", quote(name));
+        let record = |start| is_durable.then(|| NewSlot { name: name.to_owned(), start });
+
+        self.created.slot = record(None);
+        let result = slot::create(client, &self.link.health, &options).await;
+
+        // After an error, a slot of this name may be another reader's.
+        self.created.slot = result.as_ref().ok().and_then(|start| record(Some(*start)));
+        result
     }
 
     /// Replaces the rows of all tables with a snapshot.

@@ -1,7 +1,7 @@
 //! The task of the source, which takes batches from its reader's thread.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use squall::{CHANGE, Discovery, Next, RecordBatch, Result, Source, SourceCollector, Split, SplitHandle, SpoutContext};
 use tokio::sync::mpsc::{self, error::TryRecvError};
@@ -49,6 +49,7 @@ impl Source for CdcSource {
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
         let link = Link {
             is_durable: context.has_checkpoints() && context.setting(EPHEMERAL_SETTING)? != Some(true),
+            is_in_checkpoint: AtomicBool::new(false),
             confirmed: AtomicU64::new(0),
             read: AtomicU64::new(0),
             waker: context.waker(),
@@ -75,6 +76,7 @@ impl Source for CdcSource {
         // A temporary slot has ended with its connection.
         let mut from = if link.is_durable { from } else { Position::default() };
         link.announce(&from.slot);
+        link.note_saved(&from);
         self.restored = from.lsn;
         let (sender, chunks) = mpsc::channel(QUEUE);
         if from.retain(&self.plan.spouts) {
@@ -100,6 +102,12 @@ impl Source for CdcSource {
             }
         }
         Ok(Next::More)
+    }
+
+    fn prepare_commit(&mut self, _: SplitHandle, upto: &Position) {
+        if let Some(link) = &self.link {
+            link.note_saved(upto);
+        }
     }
 
     fn commit(&mut self, _: SplitHandle, upto: &Position) {

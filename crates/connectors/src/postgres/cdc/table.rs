@@ -5,6 +5,7 @@ use squall::DataType;
 use super::partitions::{Partitions, full_identity_statement};
 use super::plan::Spout;
 use super::wire::{Client, Error, literal, number};
+use super::writes::Writes;
 use crate::outage::Fault;
 use crate::postgres::names::{quote_all, quote_table};
 
@@ -107,6 +108,7 @@ pub(super) struct Table {
     pub keys: Vec<Key>,
     /// Set if the table is partitioned.
     pub partitions: Option<Partitions>,
+    pub writes: Writes,
 }
 
 impl Table {
@@ -133,7 +135,10 @@ impl Table {
         let estimated_rows = partitions.as_ref().map_or(number(&rows)?, Partitions::estimated_rows);
         let columns = read_columns(client, id).await?;
         let keys = read_keys(client, id, &identity, &columns).await?;
-        Ok(Self { id, file, name, estimated_rows, columns, has_full_identity: identity == "f", keys, partitions })
+        let writes = Writes::read(client, partitions.iter().flat_map(Partitions::ids).chain([id])).await?;
+
+        let has_full_identity = identity == "f";
+        Ok(Self { id, file, name, estimated_rows, columns, has_full_identity, keys, partitions, writes })
     }
 
     /// Returns the table as `FROM` and `LOCK` name it: with its partitions, but without tables that inherit from it.
@@ -164,15 +169,14 @@ impl Table {
         self.keys.iter().find(|key| spout.has_key(key.columns.iter().map(String::as_str)))
     }
 
-    /// Returns the column of each of the spout's fields. Fails if the spout cannot follow the table.
-    ///
-    /// This must precede the table's publication, which would make its updates fail if it has no replica identity.
+    /// Returns the column of each of the spout's fields. Fails if the spout cannot follow the table, or if publishing
+    /// the table would block its writes.
     pub fn columns_of(&self, spout: &Spout) -> Result<Vec<Column>, String> {
         let table = &self.name;
         let column = |(name, field): &(String, DataType)| match self.columns.iter().find(|it| it.name == *name) {
             None => Err(missing_column(table, name)),
             Some(column) if column.is_generated => {
-                Err(format!("the column `{name}` of {table} is generated, so changes omit it; compute it in SQL"))
+                Err(format!("the column `{name}` of {table} is generated, so changes can omit it; compute it in SQL"))
             }
             Some(column) if !column.fits(*field) => Err(format!(
                 "the column `{name}` of {table} has the type {}, which is not {}; declare it as {}",
@@ -184,7 +188,10 @@ impl Table {
         };
         let columns = spout.fields.iter().map(column).collect::<Result<_, _>>()?;
         match self.keys.first().map(|key| &key.columns) {
-            _ if self.key_of(spout).is_some() || spout.key.is_empty() && self.has_full_identity => Ok(columns),
+            _ if self.key_of(spout).is_some() || spout.key.is_empty() && self.has_full_identity => match &self.writes {
+                Writes::Blocked(cause) => Err(cause.clone()),
+                Writes::Allowed | Writes::NeedGenerated => Ok(columns),
+            },
             Some(key) => Err(format!("`key` does not identify the changed rows of {table}; write key = {key:?}")),
             None if self.has_full_identity => Err(format!("{table} has no primary key; remove `key`")),
             None => Err(format!(

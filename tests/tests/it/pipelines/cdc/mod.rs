@@ -1,5 +1,6 @@
 //! The `postgres-cdc` source, in local runs of the real binary. Each case has a database of its own on one server.
 
+mod footprint;
 pub mod parts;
 pub mod pgbench;
 mod soak;
@@ -8,6 +9,7 @@ mod tables;
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::process::{Pid, Signal, kill_process};
 use squall_test_servers::{Postgres, wait_for};
@@ -114,29 +116,61 @@ impl Drop for Run {
     }
 }
 
+/// The cases that run on each version of PostgreSQL.
+const CASES: &[fn(&Postgres)] = &[
+    tables::every_type_and_change_arrives,
+    tables::setup_errors_name_the_statement_that_fixes_them,
+    tables::a_changed_column_stops_the_source,
+    tables::no_change_after_a_dropped_key_or_a_replaced_column_is_committed,
+    tables::a_gap_in_the_log_is_an_error,
+    tables::a_table_that_may_have_missed_changes_is_loaded_again,
+    tables::a_renamed_value_of_an_enum_reaches_the_old_rows,
+    tables::a_partitioned_table_is_followed,
+    tables::the_summary_counts_the_rows_of_each_spout,
+    tables::a_crash_during_the_snapshot_commits_none_of_it,
+    footprint::a_stored_generated_column_blocks_no_write,
+    footprint::a_partition_that_has_lost_its_identity_is_refused,
+    footprint::a_run_without_state_has_its_own_publication,
+    footprint::a_failed_first_start_drops_only_what_it_created,
+    footprint::a_failed_sink_leaves_the_slot_only_after_a_checkpoint,
+];
+
+/// Runs the common cases and `more`.
+fn run_cases(server: &Postgres, more: &[fn(&Postgres)]) {
+    // The source limits the time of its cleanup, so the cases must not starve each other.
+    const THREADS: usize = 4;
+    let cases = [more, CASES].concat();
+    let next = AtomicUsize::new(0);
+    std::thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                while let Some(case) = cases.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    case(server);
+                }
+            });
+        }
+    });
+
+    footprint::a_stop_while_the_slot_is_created_leaves_nothing(server);
+}
+
 #[test]
 fn tables_are_followed_through_changes_and_failures() {
     let mut server = Postgres::start();
-    let cases: [fn(&Postgres); 13] = [
-        tables::every_type_and_change_arrives,
-        tables::setup_errors_name_the_statement_that_fixes_them,
-        tables::a_changed_column_stops_the_source,
-        tables::no_change_after_a_dropped_key_or_a_replaced_column_is_committed,
-        tables::a_gap_in_the_log_is_an_error,
-        tables::a_table_that_may_have_missed_changes_is_loaded_again,
-        tables::a_renamed_value_of_an_enum_reaches_the_old_rows,
-        tables::a_partitioned_table_is_followed,
-        tables::the_summary_counts_the_rows_of_each_spout,
-        tables::a_crash_during_the_snapshot_commits_none_of_it,
+    let more = [
         tables::a_snapshot_that_is_staged_in_parts_is_one_transaction,
         parts::a_snapshot_reaches_files_once_in_parts,
         super::recipes::live_table,
     ];
-    let shared = &server;
-    std::thread::scope(|scope| {
-        for case in cases {
-            scope.spawn(move || case(shared));
-        }
-    });
+    run_cases(&server, &more);
     pgbench::the_example_equals_the_batch_query(&mut server);
+}
+
+#[test]
+fn tables_are_followed_on_postgres_18() {
+    let more = [
+        footprint::a_virtual_column_is_refused_before_it_blocks_writes,
+        footprint::only_the_default_publication_is_repaired,
+    ];
+    run_cases(&Postgres::start_18(), &more);
 }

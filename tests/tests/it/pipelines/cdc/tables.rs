@@ -29,7 +29,7 @@ parallelism = 1
 "#;
 
 /// Creates a database in which `t` has three rows, and a run that has not started.
-fn copying<'a>(server: &'a Postgres, name: &str) -> (Database<'a>, Run) {
+pub(super) fn copying<'a>(server: &'a Postgres, name: &str) -> (Database<'a>, Run) {
     let database = Database::create(server, name);
     database.psql(
         "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE copy (LIKE t INCLUDING ALL);
@@ -41,7 +41,7 @@ fn copying<'a>(server: &'a Postgres, name: &str) -> (Database<'a>, Run) {
 
 /// Waits until `copy` has exactly the rows of a query.
 #[track_caller]
-fn assert_copied(database: &Database<'_>, run: &Run, query: &str) {
+pub(super) fn assert_copied(database: &Database<'_>, run: &Run, query: &str) {
     let rows = |query: &str| database.psql(&format!("SELECT * FROM ({query}) AS rows ORDER BY 1"));
     let expected = rows(query);
     wait_for(&format!("the rows\n{expected:.2000}\n"), || match rows("TABLE copy") {
@@ -52,7 +52,7 @@ fn assert_copied(database: &Database<'_>, run: &Run, query: &str) {
 
 /// Waits until the slot has passed the current end of the log.
 #[track_caller]
-fn await_confirmation(database: &Database<'_>, run: &Run) {
+pub(super) fn await_confirmation(database: &Database<'_>, run: &Run) {
     let lsn = database.psql("SELECT pg_current_wal_flush_lsn()");
     let slots = "pg_replication_slots WHERE database = current_database() AND active AND NOT temporary";
     database.wait_until(&format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM {slots}"), || run.log());
@@ -122,11 +122,10 @@ pub fn setup_errors_name_the_statement_that_fixes_them(server: &Postgres) {
     fix(r#"ALTER ROLE "reader" REPLICATION;"#);
     fix("ALTER TABLE public.t REPLICA IDENTITY FULL;");
     database.psql("ALTER TABLE t ADD PRIMARY KEY (id)");
-    fix(r#"CREATE PUBLICATION "squall_copy_setup" FOR TABLE ONLY public.t;"#);
+    fix(r#"CREATE PUBLICATION "squall_copy_setup" FOR TABLE ONLY public.t"#);
     fix("GRANT SELECT ON public.t TO reader;");
 
-    // Without a state directory, the slot ends with the run.
-    drop_slot(&database, "squall_copy_setup");
+    // Without a state directory, the slot ends with the run. This role has to use the existing publication.
     run.start_with(&[]);
     assert_copied(&database, &run, "TABLE t");
     run.kill();
