@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: packs the fully optimised binary, the manual and the deployment files into a tarball, and the
+//! `cargo xtask dist`: packs the binary, the manual and the deployment files into a tarball, and the
 //! binary and the Python package into a wheel.
 
 use std::env::consts::{ARCH, OS};
@@ -43,22 +43,4 @@ pub fn package(binary: &Path) -> Result<Packages, Error> {
     let wheel =
         pack.arg(staged.join("squall")).arg(version).arg(out).within(metadata.workspace_root.clone()).output()?;
     Ok(Packages { tarball, wheel: wheel.trim_end().into() })
-}
-
-#[cfg(test)]
-mod tests {
-    /// Returns the crates and levels of a section of the workspace's manifest.
-    fn levels(section: &str) -> Vec<(&'static str, &'static str)> {
-        let lines = include_str!("../../Cargo.toml").lines().skip_while(|line| *line != section).skip(1);
-        lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once(".opt-level = ")).collect()
-    }
-
-    #[test]
-    fn dist_raises_every_level_that_it_inherits_from_release() {
-        let (release, dist) = (levels("[profile.release.package]"), levels("[profile.dist.package]"));
-        assert!(!release.is_empty());
-        for (name, _) in release {
-            assert!(dist.contains(&(name, "3")), "add {name} to [profile.dist.package]");
-        }
-    }
 }

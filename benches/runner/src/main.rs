@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use clap::Parser;
 use squall::{Options, Runner};
-use squall_allocator as _;
 use squall_pipeline::Pipeline;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Runs a pipeline file until its input ends.
 #[derive(Parser)]

@@ -17,12 +17,14 @@ mod tests;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _};
-#[cfg(feature = "mimalloc")]
-use squall_allocator as _;
 
 use commands::Cli;
 use error::report;
 use output::OutputFlag;
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if demo::is_slot() {

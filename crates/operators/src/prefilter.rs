@@ -8,8 +8,6 @@ use squall_sql::Expr;
 type Predicate = dyn Fn(&[Value]) -> bool + Send + Sync;
 
 /// Returns a predicate that is `false` for the rows that all `filters` drop.
-///
-/// The predicate runs for every row, so it is compiled here: the release profile does not optimise its caller.
 pub fn prefilter(filters: Vec<Expr>) -> Arc<Predicate> {
     // A row on which a filter fails must reach its bolt, which rejects it.
     Arc::new(move |row| filters.iter().any(|filter| !matches!(filter.test(row), Ok(false))))

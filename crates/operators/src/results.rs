@@ -1,6 +1,4 @@
 //! Passes the results of an ad hoc query to the program that runs it.
-//!
-//! This code runs for every row, so it is compiled here: the release profile does not optimise its callers.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

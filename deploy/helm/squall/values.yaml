@@ -1,6 +1,6 @@
 image:
   repository: squall
-  tag: "0.3.0-dev"
+  tag: "0.4.0-dev"
   pullPolicy: IfNotPresent
 
 # Read the namespace and the existing StatefulSets, to refuse values that Kubernetes would reject later or without advice.

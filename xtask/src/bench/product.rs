@@ -16,7 +16,7 @@ pub struct Product {
 impl Product {
     /// Builds the benchmark programs, and the `squall` binary that some of them start.
     ///
-    /// This uses `dist`, because `release` does not fully optimise the daemons and the planner.
+    /// This uses `dist`, the profile of the released tarball.
     pub fn build() -> Result<Self, Error> {
         Cmd::cargo(&["build", "--profile=dist", "--locked", "-p", "squall-benches", "-p", "squall-cli"]).run()?;
         let target = Metadata::read()?.target_directory;

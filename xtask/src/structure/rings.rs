@@ -4,14 +4,13 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every allowed crate, with its ring. Ring 4 holds the project's tools, on which no product crate depends.
-const RINGS: [(&str, u8); 31] = [
+const RINGS: [(&str, u8); 30] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
     ("squall-engine", 1),
     ("squall-control", 1),
     ("squall-sql", 1),
-    ("squall-allocator", 2),
     ("squall-api", 2),
     ("squall-daemon", 2),
     ("squall-raft", 2),
