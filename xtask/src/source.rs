@@ -26,18 +26,9 @@ impl Source {
         self.lines().filter(|(_, _, test)| !test).map(|(number, line, _)| (number, line))
     }
 
-    /// Counts the lines outside tests, including blank lines and comments.
-    pub fn product_lines(&self) -> usize {
-        self.product().count()
-    }
-
-    /// Counts the lines of product code and of test code, without blank lines and comments.
-    pub fn code_lines(&self) -> (usize, usize) {
-        let code = self.lines().filter(|(_, line, _)| !line.trim().is_empty());
-        code.fold(
-            (0, 0),
-            |(product, tests), (_, _, test)| if test { (product, tests + 1) } else { (product + 1, tests) },
-        )
+    /// Counts the lines of product code, without blank lines and comments.
+    pub fn code_lines(&self) -> usize {
+        self.product().filter(|(_, line)| !line.trim().is_empty()).count()
     }
 
     fn lines(&self) -> impl Iterator<Item = (usize, &str, bool)> {

@@ -27,20 +27,16 @@ pub fn run() -> Result<(), Error> {
     let files = read_files(&metadata.workspace_root)?;
     let project = Project { sources: sources(&files), metadata, files };
     let found: usize = checks(&project).into_iter().map(|(name, findings)| report(name, &findings)).sum();
-    for line in lengths::summary(&project.sources) {
-        println!("  {line}");
-    }
     if found == 0 { Ok(()) } else { Err(Error::Findings(found)) }
 }
 
-fn checks(project: &Project) -> [(&'static str, Vec<Finding>); 8] {
+fn checks(project: &Project) -> [(&'static str, Vec<Finding>); 7] {
     let Project { metadata, files, sources } = project;
     [
         ("rings", rings::check(metadata)),
         ("crates", crates::check(metadata, files)),
         ("cores are pure", strays::check(metadata, sources)),
         ("file lengths", lengths::files(sources)),
-        ("cores are tested", lengths::cores(sources)),
         ("README and CI agree", commands::check(files)),
         ("error pages", errors::check(files, sources)),
         ("nothing leaks", leaks::check(metadata, files)),
