@@ -46,7 +46,30 @@ impl Postgres {
         Self::start_from(install::postgres_18())
     }
 
+    /// Starts a server that has the system identifier of another, as a restored backup does.
+    pub fn start_with_system_identifier(identifier: u64) -> Self {
+        let mut server = Self::create(install::postgres());
+
+        // The control file starts with the identifier.
+        let path = server.dir.path().join("data/global/pg_control");
+        let mut control = fs::read(&path).expect("read pg_control");
+        control[..8].copy_from_slice(&identifier.to_ne_bytes());
+        fs::write(path, control).expect("write pg_control");
+
+        // This corrects the file's checksum, and starts a log with the new identifier.
+        run(server.server_command("pg_resetwal").arg("--force"), b"").unwrap_or_else(|error| panic!("{error}"));
+
+        server.restart();
+        server
+    }
+
     fn start_from(programs: PathBuf) -> Self {
+        let mut server = Self::create(programs);
+        server.restart();
+        server
+    }
+
+    fn create(programs: PathBuf) -> Self {
         let dir = tempfile::Builder::new().prefix("squall-postgres-").tempdir().expect("create a data directory");
         let owner = rustix::process::geteuid().is_root().then(|| (id("-u"), id("-g")));
         let certificates = Certificates::create(dir.path());
@@ -55,9 +78,8 @@ impl Postgres {
                 chown(path, Some(user), Some(group)).expect("give the data directory to the user postgres");
             }
         }
-        let mut server = Self { process: None, programs, owner, certificates, port: Port::reserve(), dir };
+        let server = Self { process: None, programs, owner, certificates, port: Port::reserve(), dir };
         server.initialize();
-        server.restart();
         server
     }
 

@@ -1,7 +1,7 @@
-//! Restores a checkpoint of release 0.2.0 whose staged rows may or may not have been committed.
+//! Restores a checkpoint of each release whose staged rows may or may not have been committed.
 //!
-//! `crates/pipeline/tests/released/freeze.py` wrote the checkpoint with a PostgreSQL sink. That release's Kafka sink
-//! stages the same bytes and names its marker in the same way, so the checkpoint serves for both.
+//! `crates/pipeline/tests/released/freeze.py` wrote the checkpoints with a PostgreSQL sink. The Kafka sinks of these
+//! releases stage the same bytes and name their markers in the same way, so a checkpoint serves for both.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,8 +13,12 @@ use crate::job::Job;
 /// The number of input rows. The checkpoint has staged the first half.
 const ROWS: i64 = 96;
 
-fn released(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../pipeline/tests/released/0.2.0").join(name)
+const OLDEST: &str = "0.2.0";
+/// All of these releases have read the same input.
+const RELEASES: [&str; 2] = [OLDEST, "0.3.0"];
+
+fn released(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../pipeline/tests/released").join(release).join(name)
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -32,11 +36,11 @@ fn fresh(sink: Value) -> Job {
         "id": "int", "device": "text", "temp": "float", "ok": "bool", "raw": "bytes", "doc": "json", "at": "timestamp",
     });
     let job = Job::writing(fields, sink);
-    job.feed(&fs::read_to_string(released("input/events.jsonl")).unwrap());
+    job.feed(&fs::read_to_string(released(OLDEST, "input/events.jsonl")).unwrap());
     job
 }
 
-/// Returns a job that resumes the checkpoint with no further input, so that it only repeats the commit.
+/// Returns a job that resumes the oldest checkpoint with no further input, so that it only repeats the commit.
 #[cfg(feature = "kafka")]
 pub fn repeating(sink: Value) -> Job {
     let mut job = fresh(sink);
@@ -46,26 +50,37 @@ pub fn repeating(sink: Value) -> Job {
     job
 }
 
-/// Replaces a job's state with the checkpoint.
+/// Replaces a job's state with the oldest checkpoint.
+#[cfg(feature = "kafka")]
 pub fn restore(job: &mut Job) {
+    restore_from(OLDEST, job);
+}
+
+fn restore_from(release: &str, job: &mut Job) {
     (job.spec.durable, job.spec.checkpoints) = (true, true);
     for written in ["state", "rejected.json"].map(|name| job.path(name)) {
         let _ = fs::remove_dir_all(&written).or_else(|_| fs::remove_file(&written));
     }
-    copy(&released("postgres/state"), &job.path("state"));
+    copy(&released(release, "postgres/state"), &job.path("state"));
 }
 
-/// Resumes the checkpoint, and writes the rest of the input to `sink`.
-fn resume(sink: Value) {
+/// Resumes a release's checkpoint, and writes the rest of the input to `sink`.
+fn resume(release: &str, sink: Value) {
     let mut job = fresh(sink);
-    restore(&mut job);
+    restore_from(release, &mut job);
     job.run().unwrap();
     assert_eq!(job.metric("source.records"), Some(ROWS / 2), "the first half must come from the checkpoint");
 }
 
-/// Returns the writer, the checkpoint and the rejected rows that the release recorded with its commit.
+/// Returns the marker of the oldest release.
+#[cfg(feature = "kafka")]
 pub fn marker() -> [String; 3] {
-    let text = fs::read_to_string(released("postgres/marker.txt")).unwrap();
+    marker_of(OLDEST)
+}
+
+/// Returns the writer, the checkpoint and the rejected rows that the release recorded with its commit.
+fn marker_of(release: &str) -> [String; 3] {
+    let text = fs::read_to_string(released(release, "postgres/marker.txt")).unwrap();
     Vec::from_iter(text.trim_end().split('|').map(str::to_owned)).try_into().unwrap()
 }
 
@@ -73,6 +88,15 @@ pub fn marker() -> [String; 3] {
 #[cfg(feature = "postgres")]
 fn postgres_writes_staged_rows_unless_the_marker_covers_them() {
     let server = squall_test_servers::Postgres::start();
+
+    for release in RELEASES {
+        check_postgres(&server, release);
+        server.psql("DROP SCHEMA uninterrupted, uncommitted, committed CASCADE");
+    }
+}
+
+#[cfg(feature = "postgres")]
+fn check_postgres(server: &squall_test_servers::Postgres, release: &str) {
     let sink = |schema: &str| {
         server.psql(&format!(
             "CREATE SCHEMA {schema}; CREATE TABLE {schema}.events \
@@ -85,27 +109,33 @@ fn postgres_writes_staged_rows_unless_the_marker_covers_them() {
     };
     fresh(sink("uninterrupted")).run().unwrap();
 
-    resume(sink("uncommitted"));
+    resume(release, sink("uncommitted"));
     assert_eq!(rows("uncommitted", 0), rows("uninterrupted", 0));
 
-    let (committed, [writer, checkpoint, rejected]) = (sink("committed"), marker());
+    let committed = sink("committed");
+    let [writer, checkpoint, rejected] = marker_of(release);
     server.psql(&format!(
         "CREATE TABLE committed.squall_commits (writer text PRIMARY KEY, checkpoint bigint NOT NULL, \
          rejected text NOT NULL, committed_at timestamptz NOT NULL); \
          INSERT INTO committed.squall_commits VALUES ('{writer}', {checkpoint}, '{rejected}', now())"
     ));
-    resume(committed);
+    resume(release, committed);
     assert_eq!(rows("committed", 0), rows("uninterrupted", ROWS / 2));
 }
 
 #[test]
 #[cfg(feature = "kafka")]
 fn kafka_writes_staged_rows_unless_the_marker_covers_them() {
+    RELEASES.into_iter().for_each(check_kafka);
+}
+
+#[cfg(feature = "kafka")]
+fn check_kafka(release: &str) {
     use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
     use rdkafka::mocking::MockCluster;
     use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
-    let [writer, checkpoint, _] = marker();
+    let [writer, checkpoint, _] = marker_of(release);
     let checkpoint: i64 = checkpoint.parse().unwrap();
     // The last marker is that of a slow commit which was interrupted between two transactions.
     for (marker, first) in
@@ -126,7 +156,7 @@ fn kafka_writes_staged_rows_unless_the_marker_covers_them() {
             }
             consumer.commit(&offsets, CommitMode::Sync).unwrap();
         }
-        resume(json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));
+        resume(release, json!({ "type": "kafka", "brokers": brokers, "topic": "events" }));
 
         let mut partitions = TopicPartitionList::new();
         partitions.add_partition_offset("events", 0, Offset::Beginning).unwrap();

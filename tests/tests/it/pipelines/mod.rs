@@ -7,6 +7,7 @@ mod operations;
 mod proof;
 mod python;
 mod recipes;
+mod released;
 mod sensors;
 mod soak;
 mod upserts;

@@ -1,0 +1,211 @@
+//! Restores the checkpoints and savepoints that released binaries wrote, and pins their state versions.
+//!
+//! `tests/released/freeze.py` wrote the files, and describes them. They never change.
+
+mod files;
+mod rows;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use squall::{Options, Runner, Timestamp};
+use squall_pipeline::Pipeline;
+
+use self::files::{copy, copy_case, entries, has_extension, name};
+use self::rows::{Files, Row, compare, read_expected, read_output};
+use crate::valid;
+
+/// Makes a test resume the topology in the current folder. The value is the parallelism, or empty for the file's own.
+const RESUME: &str = "SQUALL_TEST_RESUME";
+/// 2024-04-02, a day after the wall clock of the checkpoints.
+const RESUMED_AT_MILLIS: i64 = 1_712_016_000_000;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn releases() -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    entries(&folder).into_iter().filter(|path| path.join("input").is_dir()).collect()
+}
+
+fn load(path: impl AsRef<Path>, params: &[(&str, &str)]) -> Pipeline {
+    valid(&fs::read_to_string(path).unwrap(), params)
+}
+
+fn runner<'a>(pipeline: &Pipeline, resumes: bool) -> Runner<'a> {
+    let mut options = Options::default();
+    options.cores = 2;
+    options.epoch = Some(Timestamp::from_millis(RESUMED_AT_MILLIS));
+
+    let program = pipeline.local(options.cores, resumes).unwrap().build().unwrap();
+    Runner::new(program).options(options).without_signals().drain_timeout(PATIENCE)
+}
+
+fn run(runner: Runner<'_>) {
+    let outcome = runner.run().unwrap();
+    assert!(outcome.is_success(), "{:?}\n{}", outcome.fatal(), outcome.report());
+}
+
+/// Resumes the topology in the current folder. If its input has no end, stops it once its output is complete.
+fn resume(parallelism: &str) {
+    let params = Vec::from_iter((!parallelism.is_empty()).then_some(("parallelism", parallelism)));
+    let pipeline = load("topology.toml", &params);
+    let mut resumed = runner(&pipeline, true).state_dir("state");
+    if Path::new("savepoint").exists() {
+        resumed = resumed.savepoint("savepoint");
+    }
+
+    let expected: Vec<Row> = serde_json::from_slice(&fs::read("expected.json").unwrap()).unwrap();
+    let is_endless = !pipeline.outline().bounded;
+    let stopper = resumed.stopper();
+    let start = Instant::now();
+    let mut is_stopped = false;
+
+    run(resumed.every(Duration::from_millis(50), move |_| {
+        let is_complete = || is_endless && compare(&read_output(Path::new("out"), Files::Finished), &expected).is_ok();
+
+        // A second request would interrupt the drain.
+        if !is_stopped && (is_complete() || start.elapsed() > PATIENCE) {
+            is_stopped = true;
+            stopper.stop();
+        }
+    }));
+
+    if Path::new("convert.toml").exists() {
+        run(runner(&load("convert.toml", &[]), false));
+    }
+}
+
+/// Resumes a copy of a case from `stored` with the earlier `output`, and compares the result with the expected rows.
+///
+/// The stored paths are relative to the current folder, so the topology runs in a child process.
+fn check(case: &Path, stored: &str, output: Option<&str>, parallelism: &str) {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    copy_case(case, folder);
+    copy(&case.join(stored), &folder.join(name(Path::new(stored))));
+    if let Some(output) = output {
+        copy(&case.join(output), &folder.join("out"));
+    }
+
+    let expected = read_expected(case, stored);
+    fs::write(folder.join("expected.json"), serde_json::to_vec(&expected).unwrap()).unwrap();
+
+    // Unlike the path of the test binary, this stays valid if a build replaces the file.
+    let mut command = Command::new("/proc/self/exe");
+    command.args(["--exact", &format!("released::{}", name(case)), "--nocapture"]);
+    let child = command.env(RESUME, parallelism).current_dir(folder).output().unwrap();
+    let subject = format!("{} with the output {output:?} and parallelism {parallelism:?}", case.join(stored).display());
+    assert!(child.status.success(), "cannot resume {subject}:\n{}", String::from_utf8_lossy(&child.stderr));
+
+    if let Err(differences) = compare(&read_output(&folder.join("out"), Files::Finished), &expected) {
+        panic!("wrong results from {subject}:\n{differences}");
+    }
+}
+
+/// Checks the case with this name in each release that has it.
+fn check_releases(name: &str) {
+    if let Ok(parallelism) = std::env::var(RESUME) {
+        return resume(&parallelism);
+    }
+    let cases: Vec<_> = releases().iter().map(|release| release.join(name)).filter(|case| case.is_dir()).collect();
+    assert!(!cases.is_empty(), "no release has the case {name}");
+    for case in &cases {
+        if case.join("committed").is_dir() {
+            for output in ["uncommitted", "committed"] {
+                check(case, "state", Some(output), "");
+                check(case, "state", Some(output), "1");
+            }
+        } else {
+            check(case, "state", None, "");
+            check(case, "state", None, "4");
+        }
+
+        if case.join("savepoint").exists() {
+            check(case, "savepoint", None, "1");
+        }
+
+        for ending in ["killed", "stopped"].into_iter().filter(|ending| case.join(ending).is_dir()) {
+            check(case, &format!("{ending}/state"), Some(&format!("{ending}/out")), "");
+            check(case, &format!("{ending}/savepoint"), None, "3");
+        }
+    }
+}
+
+macro_rules! cases {
+    ($($case:ident),+) => {
+        $(#[test]
+        fn $case() {
+            check_releases(stringify!($case));
+        })+
+
+        #[test]
+        fn every_case_has_a_test() {
+            let cases = releases().into_iter().flat_map(|release| entries(&release));
+
+            // `squall-tests` resumes the cases that need a server.
+            for case in cases.filter(|case| case.join("expected.txt").exists() && name(case) != "cdc") {
+                assert!([$(stringify!($case)),+].contains(&name(&case)), "add {} to `cases!`", case.display());
+            }
+        }
+    };
+}
+
+cases!(
+    aggregates,
+    bounded,
+    idleness,
+    joins,
+    keys,
+    operators,
+    over,
+    processing_time,
+    python,
+    sinks,
+    spilled,
+    unbounded_joins,
+    updating,
+    wall_clock,
+    windows
+);
+
+/// Returns the files with this extension in the `queries/` of all releases.
+fn query_files(extension: &str) -> Vec<PathBuf> {
+    let files = releases().into_iter().flat_map(|release| entries(&release.join("queries")));
+    let files: Vec<_> = files.filter(|path| has_extension(path, extension)).collect();
+    assert!(!files.is_empty());
+
+    files
+}
+
+#[test]
+fn plans_are_unchanged() {
+    for file in query_files("plan") {
+        let mut actual = String::new();
+        for component in load(file.with_extension("toml"), &[]).explain().components {
+            if let Some(plan) = component.plan {
+                actual += &format!("[{}]\n{}\n", component.name, plan.trim_end());
+            }
+        }
+
+        let released = fs::read_to_string(&file).unwrap();
+        assert!(actual == released, "{} has changed from\n{released}\nto\n{actual}", file.display());
+    }
+}
+
+/// A restore matches state by component name, and refuses another version.
+#[test]
+fn component_names_and_state_versions_are_unchanged() {
+    let mut changes = Vec::new();
+    for file in query_files("toml") {
+        let builder = load(&file, &[]).local(2, true).unwrap();
+        let components = builder.topology().components.iter();
+        let actual: Vec<_> = components.map(|it| format!("{} {}", it.id, it.state.version)).collect();
+        let released = fs::read_to_string(file.with_extension("txt")).unwrap();
+        let lost = released.lines().filter(|line| actual.iter().all(|it| it != line));
+        changes.extend(lost.map(|line| format!("{}: - {line}", file.display())));
+        let added = actual.iter().filter(|it| released.lines().all(|line| line != it.as_str()));
+        changes.extend(added.map(|line| format!("{}: + {line}", file.display())));
+    }
+    assert!(changes.is_empty(), "components or state versions have changed:\n{}", changes.join("\n"));
+}

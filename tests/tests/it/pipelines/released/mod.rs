@@ -1,0 +1,38 @@
+//! Resumes the stored state of release 0.3.0 with the real binary, on a cluster and against real servers.
+//!
+//! `crates/pipeline/tests/released/freeze.py` wrote the files, and describes them.
+
+mod cdc;
+mod cluster;
+#[path = "../../../../../crates/pipeline/tests/it/released/files.rs"]
+mod files;
+#[path = "../../../../../crates/pipeline/tests/it/released/rows.rs"]
+mod rows;
+mod sinks;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use squall_test_servers::Postgres;
+
+fn released(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/pipeline/tests/released/0.3.0").join(name)
+}
+
+/// Copies a case to `folder`, and returns the command that resumes it there from a state directory or a savepoint.
+fn resume_command(case: &Path, stored: &str, folder: &Path, postgres: &Postgres) -> Command {
+    files::copy_case(case, folder);
+
+    let mut command = Command::new(squall_tests::binary::squall());
+    command.args(["run", "topology.toml", "--cores", "2", "--state", "state"]);
+    command.current_dir(folder).env("SQUALL_SECRET_DB", postgres.url());
+
+    let stored = case.join(stored);
+    if stored.is_dir() {
+        files::copy(&stored, &folder.join("state"));
+    } else {
+        command.arg("--from").arg(stored);
+    }
+
+    command
+}
