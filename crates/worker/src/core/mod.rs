@@ -225,7 +225,7 @@ pub struct Core {
     /// The persisted state may be older than the running processes, so it never causes a process to be stopped.
     startup_deadline: Option<Duration>,
     started_at: Duration,
-    last_tick: Duration,
+    last_event: Duration,
     /// The time of this daemon's last contact with a master.
     last_master_contact: Option<Duration>,
     refused: Option<String>,
@@ -255,7 +255,7 @@ impl Core {
             packages: Packages::default(),
             startup_deadline: Some(now + timeouts.startup_wait),
             started_at: now,
-            last_tick: now,
+            last_event: now,
             last_master_contact: None,
             refused: None,
             failed_exits: 0,
@@ -268,6 +268,9 @@ impl Core {
 
     /// Handles an event and returns the effects to perform. `random` is used only for the jitter of restart backoffs.
     pub fn handle(&mut self, now: Duration, random: u64, event: Event) -> Vec<Effect> {
+        // Any event can be the first after a stall, while the heartbeats of other slots are still queued.
+        self.discount_stall(now);
+
         match event {
             Event::Desired(desired) => {
                 self.last_master_contact = Some(now);
@@ -281,7 +284,7 @@ impl Core {
             Event::Exited { number, incarnation, exit } => self.on_exited(now, random, number, incarnation, exit),
             Event::MasterContact => self.last_master_contact = Some(now),
             Event::Leave => self.leave(),
-            Event::Tick => self.discount_stall(now),
+            Event::Tick => {}
         }
         self.reconcile(now)
     }

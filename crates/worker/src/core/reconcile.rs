@@ -131,13 +131,17 @@ impl Core {
 
     /// Excludes a stall of this daemon from the timeouts of its processes.
     pub(super) fn discount_stall(&mut self, now: Duration) {
-        let elapsed = now.saturating_sub(self.last_tick);
-        self.last_tick = now;
+        let elapsed = now.saturating_sub(self.last_event);
+        self.last_event = now;
         let Some(stall) = elapsed.checked_sub(self.timeouts.tick * 2) else { return };
         for slot in self.slots.values_mut() {
             if let ProcessState::Alive(process) = &mut slot.state {
                 process.last_seen += stall;
-                process.since += stall;
+
+                // After the handshake, this measures the uptime, which a stall of the daemon does not interrupt.
+                if process.phase == Phase::Started {
+                    process.since += stall;
+                }
             }
         }
     }

@@ -180,7 +180,7 @@ impl Core {
     /// Returns an issue for each slot that was recently killed for using too much memory.
     fn memory_issues(&self) -> impl Iterator<Item = HealthIssue> {
         self.slots.iter().filter_map(|(number, slot)| {
-            slot.out_of_memory_at.filter(|at| self.last_tick.saturating_sub(*at) < OUT_OF_MEMORY_SHOWN_FOR)?;
+            slot.out_of_memory_at.filter(|at| self.last_event.saturating_sub(*at) < OUT_OF_MEMORY_SHOWN_FOR)?;
             let topology = &self.persisted.wanted.get(number)?.program.topology;
             Some(HealthIssue {
                 code: codes::SLOT_OUT_OF_MEMORY,

@@ -206,9 +206,11 @@ fn a_silent_process_is_killed_and_started_again() {
 
 #[test]
 fn a_daemon_stall_does_not_time_out_its_processes() {
-    let mut core = running();
-    assert_eq!(core.handle(ms(60_000), 0, Event::Tick), []);
-    assert_eq!(core.handle(ms(60_100), 0, Event::Tick), []);
+    for first in [Event::Tick, Event::MasterContact] {
+        let mut core = running();
+        assert_eq!(core.handle(ms(60_000), 0, first), []);
+        assert_eq!(core.handle(ms(60_100), 0, Event::Tick), []);
+    }
 }
 
 #[test]
