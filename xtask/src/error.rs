@@ -52,6 +52,9 @@ pub enum Error {
     /// Steps of `verify` failed; the summary names them.
     #[error("failed: {0}")]
     Steps(String),
+    /// A test in a `soak` module is not marked as ignored.
+    #[error("`cargo test` would start the soak test {0}; mark it with #[ignore = \"soak\"]")]
+    UnmarkedSoak(String),
     /// There is no bench of this name.
     #[error("there is no bench `{name}`; there are: {known}")]
     NoBench {

@@ -56,7 +56,7 @@ fn cargo_install(source: &[&str]) -> Result<(), Error> {
 fn check(folder: &Path) -> Result<(), Error> {
     let binary = folder.join("squall");
     Cmd::at(&binary, &["demo", "--for", "3s"]).within(folder.into()).run()?;
-    let tests = tools::nextest()?.args(["--profile=soak", "--package=squall-cli", SHARED_FEATURES, "--test=it"]);
+    let tests = tools::soak_nextest()?.args(["--package=squall-cli", SHARED_FEATURES, "--test=it"]);
     tests.env("SQUALL_BINARY_UNDER_TEST", binary).run()
 }
 

@@ -1,5 +1,6 @@
 //! Squall's development tasks, as `cargo xtask …`.
 
+mod api;
 mod bench;
 mod chaos;
 mod deploy;
@@ -9,12 +10,14 @@ mod fix;
 mod install;
 mod profile;
 mod python;
+mod release;
 mod shell;
 mod sim;
 mod soak;
 mod source;
 mod steps;
 mod structure;
+mod suite;
 mod testing;
 mod tools;
 mod ui;
@@ -46,7 +49,7 @@ enum Task {
         #[arg(long, value_name = "STEP")]
         skip: Vec<verify::Step>,
     },
-    /// Run the tests of the workspace or of one crate.
+    /// Run the quick tests of the workspace, or all tests of one crate.
     Test(testing::Options),
     /// Run the long tests: chaos, fresh seeds, injected bugs, installation and upgrade.
     Soak {
@@ -67,9 +70,11 @@ enum Task {
     /// Test a rolling upgrade from earlier commits.
     Upgrade {
         /// The commit to upgrade from; may be given several times.
-        #[arg(long, value_name = "COMMIT", default_values = upgrade::RELEASES)]
+        #[arg(long, value_name = "COMMIT", default_values = release::RELEASES)]
         from: Vec<String>,
     },
+    /// Check that the public Rust API has no breaking change since the latest release.
+    Api,
     /// Fix Cargo.lock, lints and formatting.
     Fix,
     /// Run the benchmarks.
@@ -90,6 +95,7 @@ fn main() -> ExitCode {
         Task::Sim(options) => sim::run(&options),
         Task::Chaos(options) => chaos::run(&options),
         Task::Upgrade { from } => from.iter().try_for_each(|commit| upgrade::run(commit)),
+        Task::Api => api::run(release::LATEST),
         Task::Fix => fix::run(),
         Task::Bench(options) => bench::run(&options),
         Task::Profile(options) => profile::run(&options),

@@ -1,9 +1,9 @@
-//! `cargo xtask soak`: the second test tier, with the runs that take too long for every change.
+//! `cargo xtask soak`: the runs that take too long for every change.
 
 use crate::error::Error;
 use crate::steps::Steps;
 use crate::workspace::SHARED_FEATURES;
-use crate::{chaos, deploy, install, sim, tools, upgrade};
+use crate::{api, chaos, deploy, install, release, sim, tools, upgrade};
 
 /// One part of the soak.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -36,19 +36,19 @@ pub enum Step {
     Image,
     /// The Helm chart, on a Kubernetes API server.
     Chart,
-    /// A rolling upgrade from each release.
+    /// A rolling upgrade from each release, and a comparison of the public API with that of the latest.
     Upgrade,
 }
 
 /// Runs cluster tests, including those that need root.
 fn root_tests(filters: &[&str]) -> Result<(), Error> {
     crate::testing::build_programs()?;
-    let tests = tools::nextest()?.args(["--package=squall-tests", SHARED_FEATURES, "--test=it", "--profile=soak"]);
-    tests.args(["--run-ignored=all", "--no-capture"]).args(filters).run()
+    let tests = tools::soak_nextest()?.args(["--package=squall-tests", SHARED_FEATURES, "--test=it"]);
+    tests.arg("--no-capture").args(filters).run()
 }
 
 fn soak_tests(package: &str, filter: &str) -> Result<(), Error> {
-    let tests = tools::nextest()?.args(["--package", package, SHARED_FEATURES, "--test=it", "--profile=soak"]);
+    let tests = tools::soak_nextest()?.args(["--package", package, SHARED_FEATURES, "--test=it"]);
     tests.args(["--no-capture", filter]).run()
 }
 
@@ -101,9 +101,7 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("fresh seeds", sim::run_fresh_seeds);
     }
     if wanted(Step::Bugs) {
-        steps.run("injected bugs", || {
-            sim::select(tools::nextest()?).args(["--profile=soak", "--cargo-profile=sim"]).run()
-        });
+        steps.run("injected bugs", || sim::select(tools::soak_nextest()?).arg("--cargo-profile=sim").run());
     }
     if wanted(Step::Install) {
         steps.run("tarball", install::from_tarball);
@@ -121,7 +119,8 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         }
     }
     if wanted(Step::Upgrade) {
-        steps.run("upgrade", || upgrade::RELEASES.into_iter().try_for_each(upgrade::run));
+        steps.run("api", || api::run(release::LATEST));
+        steps.run("upgrade", || release::RELEASES.into_iter().try_for_each(upgrade::run));
     }
     steps.finish()
 }

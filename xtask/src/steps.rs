@@ -64,9 +64,9 @@ impl Steps {
 
     fn summary(&self) -> String {
         let line = |(name, outcome): &(&str, Outcome)| match outcome {
-            Outcome::Passed(took) => format!("{name:<14} ok      {:6.1} s\n", took.as_secs_f64()),
-            Outcome::Failed(took) => format!("{name:<14} FAILED  {:6.1} s\n", took.as_secs_f64()),
-            Outcome::Skipped(reason) => format!("{name:<14} SKIPPED  {reason}\n"),
+            Outcome::Passed(took) => format!("{name:<18} ok      {:6.1} s\n", took.as_secs_f64()),
+            Outcome::Failed(took) => format!("{name:<18} FAILED  {:6.1} s\n", took.as_secs_f64()),
+            Outcome::Skipped(reason) => format!("{name:<18} SKIPPED  {reason}\n"),
         };
         self.0.iter().map(line).collect()
     }

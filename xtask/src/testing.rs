@@ -1,10 +1,11 @@
-//! `cargo xtask test`: the first test tier, which every change must pass.
+//! `cargo xtask test`: the tests that every change must pass, in two tiers.
 
 use std::time::Duration;
 
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
+use crate::suite::{LeftOut, Suite};
 use crate::workspace::{Metadata, SHARED_FEATURES};
 use crate::{tools, ui};
 
@@ -12,11 +13,37 @@ const SDK: &str = "squall";
 const PROCESS_TESTS: &str = "squall-tests";
 const CLI: &str = "squall-cli";
 const DASHBOARD: &str = "squall-dashboard";
-const RUNTIME: &str = "squall-runtime";
-const ONNX_PACKAGES: [&str; 2] = ["squall-operators", "squall-pipeline"];
 
 /// An example must exit within this time.
 const EXAMPLE_LIMIT: Duration = Duration::from_secs(60);
+
+/// A part of the tests. `.config/nextest.toml` lists the members.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Tier {
+    /// In-process tests, the SQL oracle and a few cluster tests. They need no root.
+    Quick,
+    /// All other tests, with the doctests, examples and browser tests.
+    Rest,
+    /// Both tiers.
+    All,
+}
+
+impl Tier {
+    fn nextest_profile(self) -> &'static str {
+        match self {
+            Self::Quick => "quick",
+            Self::Rest => "rest",
+            Self::All => "default",
+        }
+    }
+
+    fn nextest_filter(self) -> &'static [&'static str] {
+        match self {
+            Self::Rest => &["--ignore-default-filter", "--filterset=not default() and not test(/(^|::)soak::/)"],
+            Self::Quick | Self::All => &[],
+        }
+    }
+}
 
 /// Selects the tests to run.
 #[derive(clap::Args, Default)]
@@ -26,6 +53,9 @@ pub struct Options {
     name: Option<String>,
     /// Run only the tests whose name contains this text.
     filter: Option<String>,
+    /// The tests to run [default: `quick`, or `all` with CRATE or NEXTEST_ARGS].
+    #[arg(long)]
+    tier: Option<Tier>,
     /// Also run the other checks of `cargo xtask verify`, in parallel with the tests.
     #[arg(long)]
     checks: bool,
@@ -34,32 +64,50 @@ pub struct Options {
     extra: Vec<String>,
 }
 
-/// Runs the selected tests. Without a filter, also runs doctests, examples and browser tests.
+impl Options {
+    /// Selects every test of the workspace.
+    pub fn all() -> Self {
+        Self { tier: Some(Tier::All), ..Self::default() }
+    }
+
+    fn tier(&self) -> Tier {
+        let has_selection = self.name.is_some() || !self.extra.is_empty();
+        self.tier.unwrap_or(if has_selection { Tier::All } else { Tier::Quick })
+    }
+}
+
+/// Runs the selected tests.
 ///
-/// Cluster tests mostly wait, so the browser tests, doctests and checks run in parallel with them.
+/// Cluster tests mostly wait, so the doctests and checks run beside them at a lower priority.
 pub fn run(options: &Options) -> Result<(), Error> {
     let metadata = Metadata::read()?;
     let package = options.name.as_deref().map(|name| metadata.package(name)).transpose()?;
     let includes = |name: &str| package.is_none_or(|package| package.name == name);
     let selection = package.map_or_else(|| "--workspace".to_owned(), |package| format!("--package={}", package.name));
+    let tier = options.tier();
+    let profile = tier.nextest_profile();
 
     let mut steps = Steps::default();
     let mut ignored = None;
-    if includes(PROCESS_TESTS) {
+    if tier != Tier::Quick && includes(PROCESS_TESTS) {
         tools::python()?;
         if tools::can_create_hosts()? {
-            // Needing root is the only reason for `#[ignore]`.
+            // Each tier leaves out the soak tests, and all other ignored tests need root.
             ignored = Some("--run-ignored=all");
         } else {
             steps.skip("root tests", tools::NEEDS_ROOT);
         }
     }
-    let is_unfiltered = options.filter.is_none() && options.extra.is_empty();
-    let (examples, browser) = (is_unfiltered && includes(SDK), is_unfiltered && includes(DASHBOARD));
+
+    let has_extras = tier != Tier::Quick && options.filter.is_none() && options.extra.is_empty();
+    let examples = has_extras && includes(SDK);
+    let browser = has_extras && includes(DASHBOARD);
 
     // Cargo and npm do one job at a time, so the foreground gets all that it needs before the background starts.
-    let (mut tests, mut browser_tests) = (Vec::new(), None);
-    let build = || {
+    let mut tests = None;
+    let mut left_out = None;
+    let mut browser_tests = None;
+    steps.run("build", || {
         if includes(PROCESS_TESTS) || includes(CLI) || browser {
             build_programs()?;
         } else if examples {
@@ -68,23 +116,20 @@ pub fn run(options: &Options) -> Result<(), Error> {
         if browser {
             browser_tests = Some(ui::prepare_tests(&metadata)?);
         }
-        if is_unfiltered {
-            for (name, args) in suites(package.map(|package| package.name.as_str())) {
-                tests.push((name, build_suite(&metadata, name, args)?));
-            }
+
+        if options.extra.is_empty() {
+            let suite = Suite::build(&metadata, package.map(|package| package.name.as_str()))?;
+            left_out = (tier == Tier::Quick).then(|| suite.left_out(profile)).transpose()?;
+            tests = Some(suite.run(profile));
         } else {
-            let filtered = tools::nextest()?.args([&selection, SHARED_FEATURES]);
-            tests.push(("tests", filtered.args(&options.filter).args(&options.extra)));
+            tests = Some(tools::nextest()?.args([&selection, SHARED_FEATURES, "--profile", profile]));
         }
         Ok(())
-    };
-    if !steps.run("build", build) {
-        return steps.finish();
-    }
+    });
+    let Some(tests) = tests else { return steps.finish() };
 
     let mut background = Vec::new();
-    background.extend(browser_tests.map(|command| ("browser", command)));
-    if is_unfiltered && package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
+    if has_extras && package.is_none_or(|package| package.targets.iter().any(|target| target.doctest)) {
         let doctests = Cmd::cargo(&["test", "--doc", "--quiet", "--locked", &selection, SHARED_FEATURES]);
         background.push(("doctests", doctests.niced()));
     }
@@ -93,48 +138,33 @@ pub fn run(options: &Options) -> Result<(), Error> {
         background.push(("checks", Cmd::cargo(&["xtask", "verify", "--skip=tests"]).niced()));
     }
     steps.run_beside(background, |steps| {
-        for (name, command) in tests {
-            steps.run(name, || command.args(ignored).run());
+        steps.run("tests", || {
+            tests.args(tier.nextest_filter()).args(ignored).args(&options.filter).args(&options.extra).run()
+        });
+        // The browser has a session of its own, to which Linux can give half of the CPU. That would starve cluster tests.
+        if let Some(browser_tests) = browser_tests {
+            steps.run("browser", || browser_tests.run());
         }
         if examples {
             steps.run("examples", || run_examples(&metadata));
         }
     });
+
+    println!("\nThe time of each test is in target/nextest/{profile}/junit.xml.");
+    left_out.iter().for_each(print_left_out);
     steps.finish()
 }
 
-/// Returns the names and cargo arguments of the builds that hold all tests of `package`, or of the workspace.
-///
-/// The packages with ONNX support get a build of their own. That runtime would double the size of the `squall` binary,
-/// which every cluster test hashes, copies and starts.
-///
-/// The runtime's unit tests are built without optimisation, which would take longer than it saves.
-fn suites(package: Option<&str>) -> Vec<(&'static str, Vec<String>)> {
-    let select = |name: &str| format!("--package={name}");
-    let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
-    let unoptimised = format!("--config=profile.dev.package.{RUNTIME}.opt-level=0");
-    // Without `--tests`, cargo would also build the library with that setting.
-    let runtime = vec![select(RUNTIME), "--tests".to_owned(), unoptimised];
-    match package {
-        Some(RUNTIME) => vec![("tests", runtime)],
-        Some(name) if ONNX_PACKAGES.contains(&name) => vec![("tests", with_onnx(&[name]))],
-        Some(name) => vec![("tests", vec![select(name)])],
-        None => {
-            let excluded = ONNX_PACKAGES.into_iter().chain([RUNTIME]).map(|name| format!("--exclude={name}"));
-            let others = ["--workspace".to_owned()].into_iter().chain(excluded).collect();
-            vec![("tests", others), ("operators", with_onnx(&ONNX_PACKAGES)), ("runtime", runtime)]
-        }
+fn print_left_out(left_out: &LeftOut) {
+    println!("\nThis tier left out the tests that are slow, or need root or more servers:");
+    for (package, count) in &left_out.by_package {
+        println!("  {count:4} in {package}");
     }
-}
-
-/// Builds tests, and returns a command that runs them without waiting for cargo's lock on the target folder.
-fn build_suite(metadata: &Metadata, name: &str, args: Vec<String>) -> Result<Cmd, Error> {
-    let nextest = tools::nextest_program()?;
-    let list = nextest.clone().args(["list", "--locked", "--list-type=binaries-only", "--message-format=json"]);
-    let binaries = list.args(args).arg(SHARED_FEATURES).output()?;
-    let path = metadata.target_directory.join(format!("{name}-binaries.json"));
-    std::fs::write(&path, binaries).map_err(|source| Error::File { path: path.clone(), source })?;
-    Ok(nextest.args(["run", "--binaries-metadata"]).arg(path))
+    println!("  and the doctests, examples and browser tests");
+    println!(
+        "Run them with `cargo xtask test --tier rest`, and {} soak tests with `cargo xtask soak`.",
+        left_out.soaks
+    );
 }
 
 /// Builds the `squall` binary, the chaos driver and the example topologies that cluster tests run.

@@ -6,6 +6,8 @@ use crate::error::Error;
 use crate::shell::Cmd;
 
 const NEXTEST_VERSION: &str = "0.9.132";
+const DENY_VERSION: &str = "0.19.0";
+const SEMVER_CHECKS_VERSION: &str = "0.51.0";
 const PYTHON_LINTERS: [&str; 2] = ["ruff==0.17.8", "mypy==2.5.0"];
 
 /// The reason shown for tests that [`can_create_hosts`] rules out.
@@ -16,23 +18,48 @@ pub fn nextest() -> Result<Cmd, Error> {
     Ok(nextest_program()?.args(["run", "--locked"]))
 }
 
-/// Returns `cargo nextest`. If nextest is not on the PATH, installs it once into the user's cache.
+/// Returns `cargo nextest run` for the soak tests, which are marked as ignored.
+pub fn soak_nextest() -> Result<Cmd, Error> {
+    Ok(nextest()?.args(["--profile=soak", "--run-ignored=all"]))
+}
+
+/// Returns `cargo nextest`.
 pub fn nextest_program() -> Result<Cmd, Error> {
-    let mut program = PathBuf::from("cargo-nextest");
-    if !Cmd::at(&program, &["--version"]).succeeds() {
-        let root = cache().join(format!("nextest-{NEXTEST_VERSION}"));
-        program = root.join("bin").join(program);
-        if !program.exists() && !install_from_conda_forge(&format!("cargo-nextest={NEXTEST_VERSION}"), &root) {
-            println!("building cargo-nextest into {}; this takes a few minutes, once", root.display());
-            // An optimised build takes much longer, and nextest mostly waits.
-            Cmd::cargo(&["install", "--quiet", "--locked", "--debug", "cargo-nextest", "--version", NEXTEST_VERSION])
-                .args(["--no-default-features", "--features", "default-no-update", "--root"])
-                .arg(root)
-                .env("CARGO_PROFILE_DEV_DEBUG", "false")
-                .run()?;
-        }
+    let features = ["--no-default-features", "--features=default-no-update"];
+    Ok(cargo_tool("nextest", NEXTEST_VERSION, &features)?.system_openssl())
+}
+
+/// Returns `cargo deny`.
+pub fn deny() -> Result<Cmd, Error> {
+    cargo_tool("deny", DENY_VERSION, &[])
+}
+
+/// Returns `cargo semver-checks`.
+pub fn semver_checks() -> Result<Cmd, Error> {
+    cargo_tool("semver-checks", SEMVER_CHECKS_VERSION, &[])
+}
+
+/// Returns `cargo NAME`. If the tool is not on the PATH, installs it once into the user's cache.
+fn cargo_tool(name: &str, version: &str, build_args: &[&str]) -> Result<Cmd, Error> {
+    let package = format!("cargo-{name}");
+    let on_path = Cmd::at(Path::new(&package), &[name]);
+    if on_path.clone().arg("--version").succeeds() {
+        return Ok(on_path);
     }
-    Ok(Cmd::at(&program, &["nextest"]).system_openssl())
+
+    let root = cache().join(format!("{name}-{version}"));
+    let program = root.join("bin").join(&package);
+    if !program.exists() && !install_from_conda_forge(&format!("{package}={version}"), &root) {
+        println!("building {package} into {}; this takes a few minutes, once", root.display());
+        // An optimised build would take longer than it saves.
+        Cmd::cargo(&["install", "--quiet", "--locked", "--debug", &package, "--version", version])
+            .args(build_args)
+            .arg("--root")
+            .arg(root)
+            .env("CARGO_PROFILE_DEV_DEBUG", "false")
+            .run()?;
+    }
+    Ok(Cmd::at(&program, &[name]))
 }
 
 /// Installs a prebuilt package into the folder `prefix`. Returns `false` if no installer is present or succeeds.

@@ -1,14 +1,10 @@
 //! `cargo xtask upgrade`: tests a rolling upgrade from an earlier commit to this tree.
 
-use std::path::Path;
-
 use crate::error::Error;
+use crate::release::Release;
 use crate::shell::Cmd;
-use crate::workspace::{Metadata, SHARED_FEATURES, empty_folder};
+use crate::workspace::{Metadata, SHARED_FEATURES};
 use crate::{testing, tools};
-
-/// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 2] = ["3c33707", "aa83f8c9"];
 
 /// The first feature level that has checkpoints.
 const CHECKPOINT_LEVEL: u64 = 7;
@@ -18,16 +14,10 @@ const LEVEL_FILE: &str = "crates/control/src/level.rs";
 
 /// Builds `squall` and the oracle topology at commit `from`, and runs the upgrade tests with them.
 pub fn run(from: &str) -> Result<(), Error> {
-    let metadata = Metadata::read()?;
-    let git = |args: &[&str]| Cmd::at(Path::new("git"), args).within(metadata.workspace_root.clone());
-    let source = git(&["show", &format!("{from}:{LEVEL_FILE}")]).output().ok();
+    let Release { folder, tree } = Release::unpack(&Metadata::read()?, from)?;
+    let source = std::fs::read_to_string(tree.join(LEVEL_FILE)).ok();
     let level = source.as_deref().and_then(feature_level).ok_or_else(|| Error::NoCommit(from.to_owned()))?;
 
-    // One folder per commit: `git archive` dates files by their commit, and cargo would not rebuild for older files.
-    let folder = metadata.target_directory.join("upgrade").join(git(&["rev-parse", from]).output()?.trim());
-    let (tree, archive) = (empty_folder(folder.join("tree"))?, folder.join("tree.tar"));
-    git(&["archive", from, "--output"]).arg(&archive).run()?;
-    Cmd::at(Path::new("tar"), &["-xf"]).arg(archive).within(tree.clone()).run()?;
     let build = Cmd::cargo(&["build", "--locked", "--workspace", "--bin=squall", "--example=oracle", "--target-dir"]);
     build.arg(&folder).env("CARGO_PROFILE_DEV_DEBUG", "false").within(tree).run()?;
 
@@ -47,6 +37,8 @@ fn feature_level(source: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::shell::Cmd;
 use crate::steps::Steps;
-use crate::{deploy, python, structure, testing, ui};
+use crate::{deploy, python, structure, testing, tools, ui};
 
 /// A check of `cargo xtask verify`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -12,6 +12,8 @@ pub enum Step {
     Format,
     /// Crate layers, file lengths, error pages and the README's commands are correct.
     Structure,
+    /// The licences and sources of all dependencies are allowed by `deny.toml`.
+    Deny,
     /// Clippy is silent.
     Lint,
     /// The build of `cargo demo`, which lacks most connectors, compiles without a warning.
@@ -24,14 +26,15 @@ pub enum Step {
     Docs,
     /// The systemd units are valid. Needs `systemd-analyze`.
     Deploy,
-    /// `cargo xtask test`.
+    /// `cargo xtask test --tier all`.
     Tests,
 }
 
 /// `Lint` is the last check because it keeps every core busy, also when it outlasts the tests.
-const STEPS: [Step; 9] = [
+const STEPS: [Step; 10] = [
     Step::Format,
     Step::Structure,
+    Step::Deny,
     Step::DemoBuild,
     Step::Ui,
     Step::Python,
@@ -46,6 +49,7 @@ impl Step {
         match self {
             Self::Format => "format",
             Self::Structure => "structure",
+            Self::Deny => "deny",
             Self::Lint => "lint",
             Self::DemoBuild => "demo-build",
             Self::Ui => "ui",
@@ -60,6 +64,8 @@ impl Step {
         match self {
             Self::Format => Cmd::cargo(&["fmt", "--all", "--check"]).run(),
             Self::Structure => structure::run(),
+            // The hosted workflow checks advisories, which need the network and can appear without any change here.
+            Self::Deny => tools::deny()?.args(["--locked", "check", "bans", "licenses", "sources"]).run(),
             Self::Lint => with_clippy(&["check", "--all-targets", "--keep-going"]).run(),
             Self::DemoBuild => Cmd::cargo(&["clippy", "--locked", "--package=squall-cli", "--no-default-features"])
                 .args(["--features=mimalloc", "--", "-D", "warnings"])
@@ -70,7 +76,7 @@ impl Step {
             Self::Python => python::check(),
             Self::Docs => with_clippy(&["doc", "--lib", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings").run(),
             Self::Deploy => deploy::run(),
-            Self::Tests => testing::run(&testing::Options::default()),
+            Self::Tests => testing::run(&testing::Options::all()),
         }
     }
 
@@ -79,12 +85,13 @@ impl Step {
         match self {
             Self::Format => "cargo xtask fix",
             Self::Structure => "cargo xtask verify --only structure   (names each file and what to do)",
+            Self::Deny => "cargo tree --invert CRATE   (then replace the dependency, or allow it in deny.toml)",
             Self::Lint | Self::Ui => "cargo xtask fix   (then fix the remaining warnings by hand)",
             Self::DemoBuild => "cargo clippy -p squall-cli --no-default-features --features mimalloc",
             Self::Python => "cargo xtask verify --only python   (names each line to fix)",
             Self::Docs => "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --workspace --all-features",
             Self::Deploy => "systemd-analyze verify deploy/systemd/UNIT   (with squall in /usr/bin)",
-            Self::Tests => "cargo xtask test",
+            Self::Tests => "cargo xtask test --tier all",
         }
     }
 }
@@ -121,6 +128,6 @@ mod tests {
     fn only_and_skip_choose_and_keep_the_order() {
         assert_eq!(chosen(&[], &[]), STEPS);
         assert_eq!(chosen(&[Step::Tests, Step::Format], &[]), [Step::Format, Step::Tests]);
-        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..8]);
+        assert_eq!(chosen(&[], &[Step::Tests]), STEPS[..9]);
     }
 }

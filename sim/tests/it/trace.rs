@@ -25,6 +25,7 @@ fn the_same_seed_gives_the_same_trace_to_the_byte() {
 
 mod soak {
     #[test]
+    #[ignore = "soak"]
     fn more_seeds_give_the_same_trace_to_the_byte() {
         let traces: std::collections::BTreeSet<_> = (2..=5).map(super::repeatable_trace).collect();
         assert_eq!(traces.len(), 4);
@@ -33,6 +34,7 @@ mod soak {
     /// With each of these seeds, an invariant once reported a false violation. In the first three, a rebalance
     /// correctly does not wait for a dead slot. In the last, a disk is lost after it has acknowledged an entry.
     #[test]
+    #[ignore = "soak"]
     fn seeds_that_once_failed_pass() {
         for seed in [3_000_053, 3_000_062, 3_000_279, 3_000_326] {
             super::trace(seed);

@@ -83,6 +83,7 @@ mod soak {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_new_project_builds_is_tested_describes_its_topology_and_runs_in_a_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let project = create_project(dir.path());

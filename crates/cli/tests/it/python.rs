@@ -79,7 +79,10 @@ fn the_examples_pass_their_tests() {
     for line in
         [["uv", "run", "card_fraud.py"], [squall, "test", "card-fraud.toml"], [squall, "test", "word-count.toml"]]
     {
-        assert_eq!(failure(with_uv(Command::new(line[0]).args(&line[1..]).current_dir(&folder))), None);
+        // Without cached bytecode, each Python process would compile scikit-learn again.
+        let mut command = Command::new(line[0]);
+        command.args(&line[1..]).current_dir(&folder).env("PYTHONDONTWRITEBYTECODE", "");
+        assert_eq!(failure(with_uv(&mut command)), None);
     }
 }
 

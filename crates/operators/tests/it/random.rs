@@ -249,6 +249,7 @@ fn random_queries_match_postgres() {
 mod soak {
     /// `SQUALL_QUERY_SEEDS=60..5060` selects other seeds, or a part of them.
     #[test]
+    #[ignore = "soak"]
     fn ten_thousand_random_queries_match_postgres() {
         let seeds = std::env::var("SQUALL_QUERY_SEEDS").unwrap_or_else(|_| "60..10060".to_owned());
         let parsed =

@@ -24,6 +24,7 @@ fn the_same_seed_gives_the_same_trace_to_the_byte() {
 
 mod soak {
     #[test]
+    #[ignore = "soak"]
     fn more_seeds_give_the_same_trace_to_the_byte() {
         assert!(super::repeatable_trace(2) != super::repeatable_trace(3));
     }

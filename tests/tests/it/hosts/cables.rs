@@ -114,7 +114,7 @@ mod soak {
     use super::*;
 
     #[tokio::test]
-    #[ignore = "needs root"]
+    #[ignore = "soak"]
     async fn a_cut_between_the_masters_and_one_worker_moves_nothing_one_way_or_both() {
         let field = Field::start().await;
         let hosts = field.cluster.hosts();
@@ -137,7 +137,7 @@ mod soak {
     }
 
     #[tokio::test]
-    #[ignore = "needs root"]
+    #[ignore = "soak"]
     async fn slow_and_lossy_links_move_nothing() {
         let field = Field::start().await;
         let hosts = field.cluster.hosts();

@@ -171,7 +171,7 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 #[tokio::test]
-#[ignore = "needs root"]
+#[ignore = "soak"]
 async fn output_is_exactly_once_after_mixed_faults() {
     let seed = setting("SQUALL_SOAK_SEED").unwrap_or_else(|| SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs());
     let faults = setting("SQUALL_SOAK_FAULTS").unwrap_or(50) as usize;

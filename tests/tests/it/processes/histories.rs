@@ -30,6 +30,7 @@ async fn histories_of_three_masters_under_kills_stops_and_partitions_are_lineari
 
 mod soak {
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "soak"]
     async fn histories_of_five_masters_under_kills_stops_and_partitions_are_linearizable() {
         super::histories(5, 2).await;
     }

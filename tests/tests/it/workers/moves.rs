@@ -310,26 +310,31 @@ mod soak {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_slot_may_die_while_a_move_is_prepared() {
         survives(1, "move-prepared", KeyedState::MayBeLost, a_slot, slot_dies).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_destination_slot_may_die_while_it_starts() {
         a_new_slot_dies("move-prepared").await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_node_may_die_while_a_move_is_prepared() {
         survives(1, "move-prepared", KeyedState::MayBeLost, all_slots, node_dies).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn the_leader_may_die_while_a_move_is_prepared() {
         survives(3, "move-prepared", KeyedState::Stays, leader, it_dies).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn all_masters_may_die_while_a_move_is_prepared_and_come_back() {
         let cluster = Whole::start(3, 2);
         let oracle = Oracle::submit(&cluster);
@@ -346,11 +351,13 @@ mod soak {
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_workers_daemon_may_die_while_a_move_is_prepared_and_come_back() {
         survives(1, "move-prepared", KeyedState::Stays, |_| (), a_daemon_dies).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_migration_waits_for_a_slow_prepare_and_status_names_the_component() {
         let cluster = Whole::start(1, 2);
         let oracle = Oracle::submit(&cluster);

@@ -93,6 +93,7 @@ mod soak {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_tenfold_step_takes_at_most_three_decisions_through_a_change_of_leader() {
         let cluster = Whole::start(3, 2);
         let scaled = Scaled::start(&cluster, &["--autoscale", "count=1..16"]).await;
@@ -116,6 +117,7 @@ mod soak {
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_hot_key_is_named_and_a_range_can_be_added_to_a_running_topology() {
         let cluster = Whole::start(1, 1);
         let scaled = Scaled::start(&cluster, &["--set", "keys=1", "--autoscale-window", "6s"]).await;

@@ -346,31 +346,37 @@ mod soak {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_slot_of_the_new_version_may_die_while_it_is_prepared() {
         survives(Victim::NewSlot, PREPARED).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_slot_of_the_old_version_may_die_while_it_drains() {
         survives(Victim::OldSlot, AT_REST).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn a_slot_of_the_old_version_may_die_while_it_waits() {
         survives(Victim::OldSlot, OLD_WAITS).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn the_leader_may_die_while_a_version_is_prepared() {
         survives(Victim::Leader, PREPARED).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn the_leader_may_die_while_the_old_version_drains() {
         survives(Victim::Leader, AT_REST).await;
     }
 
     #[tokio::test]
+    #[ignore = "soak"]
     async fn the_leader_may_die_while_the_old_version_waits() {
         survives(Victim::Leader, OLD_WAITS).await;
     }

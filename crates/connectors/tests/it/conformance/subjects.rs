@@ -186,6 +186,7 @@ mod kafka {
         use super::*;
 
         #[test]
+        #[ignore = "soak"]
         fn every_format_passes_every_case() {
             let broker = Broker(RefCell::new(Kafka::start()));
             formats::with_subjects(&Source(&broker), &|job, messages| broker.publish(job, messages), |subjects| {

@@ -127,6 +127,7 @@ mod soak {
 
     /// `SQUALL_SOAK_FILES` changes the number of files.
     #[test]
+    #[ignore = "soak"]
     fn a_drop_folder_takes_a_million_files() {
         let total = std::env::var("SQUALL_SOAK_FILES").map_or(1_000_000, |count| count.parse().unwrap());
         let (mut job, step) = (folder(true, true), total / 20);

@@ -43,6 +43,7 @@ fn assert_exactly_once(kafka: &Kafka, job: &Job, count: i64) {
 }
 
 #[test]
+#[ignore = "soak"]
 fn the_connector_survives_the_faults_of_a_single_broker() {
     let mut kafka = Kafka::start();
     default_replication_factor_and_truncated_log(&mut kafka);

@@ -33,9 +33,8 @@ fn load(path: impl AsRef<Path>, params: &[(&str, &str)]) -> Pipeline {
 }
 
 fn runner<'a>(pipeline: &Pipeline, resumes: bool) -> Runner<'a> {
-    let mut options = Options::default();
-    options.cores = 2;
-    options.epoch = Some(Timestamp::from_millis(RESUMED_AT_MILLIS));
+    let epoch = Some(Timestamp::from_millis(RESUMED_AT_MILLIS));
+    let options = Options { cores: 2, epoch, ..Options::default() };
 
     let program = pipeline.local(options.cores, resumes).unwrap().build().unwrap();
     Runner::new(program).options(options).without_signals().drain_timeout(PATIENCE)

@@ -13,6 +13,7 @@ const RATE: u32 = 500;
 const LARGE: &str = "UPDATE pgbench_accounts SET abalance = abalance + 1";
 
 #[tokio::test]
+#[ignore = "soak"]
 async fn the_report_equals_the_batch_query_after_many_kills() {
     let faults: usize = std::env::var("SQUALL_SOAK_FAULTS").map_or(30, |it| it.parse().unwrap());
     let (mut source, target, cluster) = (Postgres::start(), Postgres::start(), Whole::start(1, 3));

@@ -1,0 +1,69 @@
+//! `cargo xtask api`: compares the public Rust API with that of a release.
+
+use std::path::{Path, PathBuf};
+
+use crate::error::Error;
+use crate::release::Release;
+use crate::shell::Cmd;
+use crate::steps::Steps;
+use crate::tools;
+use crate::workspace::{Metadata, SHARED_FEATURES, empty_folder};
+
+/// The libraries that users depend on, and those whose items they re-export. `cargo-semver-checks` does not follow a
+/// re-export into another crate.
+const PACKAGES: [&str; 9] = [
+    "squall",
+    "squall-connectors",
+    "squall-formats",
+    "squall-operators",
+    "squall-sql",
+    "squall-engine",
+    "squall-runtime",
+    "squall-state",
+    "squall-types",
+];
+
+/// Fails if a change since `commit` can break a program.
+pub fn run(commit: &str) -> Result<(), Error> {
+    let metadata = Metadata::read()?;
+    let checker = tools::semver_checks()?;
+    let release = Release::unpack(&metadata, commit)?;
+
+    let baseline = describe(&metadata, &release.tree, release.folder.join("api-baseline"))?;
+    let current = describe(&metadata, &metadata.workspace_root, release.folder.join("api-current"))?;
+
+    let mut steps = Steps::default();
+    for package in PACKAGES {
+        let file = json_file(package);
+        // By the version numbers alone, every release before 1.0 would be allowed to break programs.
+        let check = checker.clone().arg("--release-type=minor");
+        let check = check.arg("--baseline-rustdoc").arg(baseline.join(&file));
+        steps.run(package, || check.arg("--current-rustdoc").arg(current.join(&file)).run());
+    }
+    steps.finish()
+}
+
+/// Writes rustdoc's JSON for the packages in `tree` into the folder `out`, and returns that folder.
+///
+/// The checker could do this itself, but it would ignore `Cargo.lock` and compile the dependencies for each package.
+fn describe(metadata: &Metadata, tree: &Path, out: PathBuf) -> Result<PathBuf, Error> {
+    // Cargo does not track the JSON files, so it could keep those of the other tree.
+    let docs = empty_folder(metadata.target_directory.join("doc"))?;
+    Cmd::cargo(&["doc", "--locked", "--no-deps", "--all-features", "--document-private-items", SHARED_FEATURES])
+        .args(PACKAGES.map(|name| format!("--package={name}")))
+        .env("CARGO_TARGET_DIR", &metadata.target_directory)
+        .env("RUSTDOC", metadata.workspace_root.join("xtask/rustdoc-json"))
+        .within(tree.to_owned())
+        .run()?;
+
+    let out = empty_folder(out)?;
+    for file in PACKAGES.map(json_file) {
+        let path = docs.join(&file);
+        std::fs::rename(&path, out.join(file)).map_err(|source| Error::File { path, source })?;
+    }
+    Ok(out)
+}
+
+fn json_file(package: &str) -> String {
+    format!("{}.json", package.replace('-', "_"))
+}
