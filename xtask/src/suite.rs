@@ -21,7 +21,7 @@ pub struct Suite {
     binaries: PathBuf,
 }
 
-/// The tests that a profile does not run.
+/// The tests that a filter does not select.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct LeftOut {
     /// The number of tests in each package, without soak tests.
@@ -55,10 +55,10 @@ impl Suite {
         self.command("run", profile).args(progress)
     }
 
-    /// Counts the tests that a profile does not run. Fails if plain `cargo test` would start a soak test.
-    pub fn left_out(&self, profile: &str) -> Result<LeftOut, Error> {
-        let selected = json(self.command("list", profile))?;
-        let all = json(self.command("list", profile).arg("--ignore-default-filter"))?;
+    /// Counts the tests that a filter does not select. Fails if plain `cargo test` would start a soak test.
+    pub fn left_out(&self, filter: &str) -> Result<LeftOut, Error> {
+        let selected = json(self.command("list", "default").args(["--filterset", filter]))?;
+        let all = json(self.command("list", "default").arg("--ignore-default-filter"))?;
         count_left_out(&all, &selected)
     }
 

@@ -14,10 +14,13 @@ const PROCESS_TESTS: &str = "squall-tests";
 const CLI: &str = "squall-cli";
 const DASHBOARD: &str = "squall-dashboard";
 
+/// The nextest filter that selects the quick tier.
+const QUICK_TESTS: &str = include_str!("../../.config/quick-tests.filter");
+
 /// An example must exit within this time.
 const EXAMPLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// A part of the tests. `.config/nextest.toml` lists the members.
+/// A part of the tests.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 enum Tier {
     /// In-process tests, the SQL oracle and a few cluster tests. They need no root.
@@ -37,10 +40,11 @@ impl Tier {
         }
     }
 
-    fn nextest_filter(self) -> &'static [&'static str] {
+    fn nextest_filter(self) -> Option<String> {
         match self {
-            Self::Rest => &["--ignore-default-filter", "--filterset=not default() and not test(/(^|::)soak::/)"],
-            Self::Quick | Self::All => &[],
+            Self::Quick => Some(format!("--filterset={QUICK_TESTS}")),
+            Self::Rest => Some(format!("--filterset=not ({QUICK_TESTS})")),
+            Self::All => None,
         }
     }
 }
@@ -119,7 +123,7 @@ pub fn run(options: &Options) -> Result<(), Error> {
 
         if options.extra.is_empty() {
             let suite = Suite::build(&metadata, package.map(|package| package.name.as_str()))?;
-            left_out = (tier == Tier::Quick).then(|| suite.left_out(profile)).transpose()?;
+            left_out = (tier == Tier::Quick).then(|| suite.left_out(QUICK_TESTS)).transpose()?;
             tests = Some(suite.run(profile));
         } else {
             tests = Some(tools::nextest()?.args([&selection, SHARED_FEATURES, "--profile", profile]));

@@ -219,7 +219,7 @@ pub(crate) fn search_path() -> Vec<PathBuf> {
 /// Fails a test of the quick tier, even on a machine that has `tool`. That tier must pass without root, conda or pip.
 fn refuse_in_quick_tier(tool: &str) {
     let is_quick = std::env::var_os("NEXTEST_PROFILE").is_some_and(|profile| profile == "quick");
-    assert!(!is_quick, "this test installs a tool ({tool}); move it out of the quick tier in .config/nextest.toml");
+    assert!(!is_quick, "this test installs a tool ({tool}); exclude it in .config/quick-tests.filter");
 }
 
 /// Takes the lock for an installation, which other test processes see, until the file is dropped.

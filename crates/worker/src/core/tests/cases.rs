@@ -126,6 +126,7 @@ fn only_a_running_process_resets_its_failures() {
     for (activity, failures) in [(Activity::Starting, 1), (Activity::Running, 0)] {
         let mut core = running();
         core.handle(ms(20), 0, exited(1_000));
+        core.handle(ms(30), 0, Event::HandshakeCompleted { number: 0, incarnation: slot_incarnation(1_001) });
         core.handle(
             ms(100_000),
             0,
