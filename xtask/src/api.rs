@@ -52,6 +52,8 @@ fn describe(metadata: &Metadata, tree: &Path, out: PathBuf) -> Result<PathBuf, E
     Cmd::cargo(&["doc", "--locked", "--no-deps", "--all-features", "--document-private-items", SHARED_FEATURES])
         .args(PACKAGES.map(|name| format!("--package={name}")))
         .env("CARGO_TARGET_DIR", &metadata.target_directory)
+        // With the same setting, both trees share their compiled dependencies.
+        .env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true")
         .env("RUSTDOC", metadata.workspace_root.join("xtask/rustdoc-json"))
         .within(tree.to_owned())
         .run()?;
