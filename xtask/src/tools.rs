@@ -50,7 +50,7 @@ fn cargo_tool(name: &str, version: &str, build_args: &[&str]) -> Result<Cmd, Err
     let root = cache().join(format!("{name}-{version}"));
     let program = root.join("bin").join(&package);
     if !program.exists() && !install_from_conda_forge(&format!("{package}={version}"), &root) {
-        println!("building {package} into {}; this takes a few minutes, once", root.display());
+        println!("building {package} into {}; this can take a quarter of an hour, once", root.display());
         // An optimised build would take longer than it saves.
         Cmd::cargo(&["install", "--quiet", "--locked", "--debug", &package, "--version", version])
             .args(build_args)
