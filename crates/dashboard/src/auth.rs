@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue};
 use squall_daemon::certs::Peer;
 use squall_daemon::http::{Hold, Holds};
+use squall_types::cluster::Role;
 
 use crate::backend::{Channel, Credentials, Principal};
 use crate::failure::Failure;
@@ -39,6 +40,21 @@ impl FromRequestParts<Arc<App>> for Viewer {
         let credentials = Credentials { authorization: header.or_else(cookie), peer };
         let principal = app.backend.authenticate(&credentials)?;
         Ok(Self { app: app.clone(), credentials, principal, _hold: parts.extensions.get().map(Holds::hold) })
+    }
+}
+
+/// A viewer with at least the operate role. The master checks the role too, but only after the body has been read.
+pub(crate) struct Operator(pub Viewer);
+
+impl FromRequestParts<Arc<App>> for Operator {
+    type Rejection = Failure;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Failure> {
+        let viewer = Viewer::from_request_parts(parts, app).await?;
+        if viewer.principal.role < Role::Operate {
+            return Err(Failure::needs_operator());
+        }
+        Ok(Self(viewer))
     }
 }
 

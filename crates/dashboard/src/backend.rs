@@ -13,6 +13,7 @@ use squall_daemon::certs::Peer;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::live_client::LiveClient;
+use squall_proto::v1::pipelines_client::PipelinesClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::cluster::Role;
 use tonic::Status;
@@ -132,6 +133,10 @@ impl tower::Service<Request<Body>> for Channel {
 impl Channel {
     pub fn topologies(&self) -> TopologiesClient<Self> {
         TopologiesClient::new(self.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
+    }
+
+    pub fn pipelines(&self) -> PipelinesClient<Self> {
+        PipelinesClient::new(self.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES)
     }
 
     pub fn cluster(&self) -> ClusterClient<Self> {

@@ -8,6 +8,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use squall_types::{Code, Retry, codes};
 
+use crate::pipeline::PipelineProblem;
+
 /// A request names an unknown host, or comes from another site.
 const FOREIGN_REQUEST: Code = Code::new(7101);
 /// The API cannot serve a request as it is.
@@ -26,12 +28,22 @@ pub(crate) struct Failure {
     pub next_step: String,
     /// The same request may succeed later.
     pub retry: bool,
+    /// The errors in a pipeline's text, if they are the cause.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<PipelineProblem>,
 }
 
 impl Failure {
     fn new(status: StatusCode, code: Code, cause: String, next_step: &str) -> Self {
         let retry = matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS);
-        Self { status: status.as_u16(), code: code.to_string(), cause, next_step: next_step.to_owned(), retry }
+        Self {
+            status: status.as_u16(),
+            code: code.to_string(),
+            cause,
+            next_step: next_step.to_owned(),
+            retry,
+            problems: Vec::new(),
+        }
     }
 
     pub fn foreign(cause: String, next_step: &str) -> Self {
@@ -47,8 +59,13 @@ impl Failure {
         Self::new(StatusCode::CONFLICT, INVALID_REQUEST, cause, "preview the action again")
     }
 
+    pub fn needs_operator() -> Self {
+        let cause = "this request needs the operate role".to_owned();
+        Self::new(StatusCode::FORBIDDEN, codes::ROLE_TOO_WEAK, cause, "use a token with the operate or admin role")
+    }
+
     pub fn needs_cluster() -> Self {
-        let cause = "a local run has no events, logs, versions or actions".to_owned();
+        let cause = "a local run has no events, logs, versions, actions or stored pipelines".to_owned();
         Self::new(StatusCode::NOT_FOUND, INVALID_REQUEST, cause, "start a cluster with `squall up` and submit to it")
     }
 

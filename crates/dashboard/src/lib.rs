@@ -15,6 +15,7 @@ pub mod editor;
 mod failure;
 mod guard;
 mod openapi;
+mod pipeline;
 mod routes;
 mod sse;
 mod state;

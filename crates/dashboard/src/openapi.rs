@@ -8,6 +8,7 @@ use squall_api::model::{Event, Versions};
 
 use crate::definition::Definition;
 use crate::failure::Failure;
+use crate::pipeline::{Pipeline, PipelineChange, PipelineCheck, PipelineRequest};
 use crate::types::{
     Action, ActionRequest, CheckpointHistory, Cluster, Done, History, LogBatch, Preview, Session, SignIn, TapBatch,
     TopologyDetail, ViewUpdate,
@@ -29,6 +30,7 @@ pub fn openapi() -> Value {
     let mut api =
         Builder { paths: json!({}), requests: requests.into_generator(), responses: responses.into_generator() };
     api.calls();
+    api.pipelines();
     api.streams();
     let mut schemas = api.requests.take_definitions(true);
     schemas.extend(api.responses.take_definitions(true));
@@ -61,10 +63,26 @@ impl Builder {
         let history = self.call::<History>("get", "/topologies/{name}/history", "Returns an hour of metrics.");
         query(history, "component", "string", "Selects a component instead of the whole topology.");
         self.call::<Versions>("get", "/topologies/{name}/versions", "Lists a topology's versions.");
+        self.call::<ViewUpdate>("get", "/topologies/{name}/views/{view}", "Returns the current content of a view.");
         let alerts = self.call::<Alerts>("get", "/alerts", "Lists the alerts that are firing.");
         query(alerts, "topology", "string", "Selects one topology instead of all.");
         self.post::<Action, Preview>("/actions/preview", "Predicts the effect of an action, and changes nothing.");
         self.post::<ActionRequest, Done>("/actions", "Applies an action. Requires the operate role.");
+    }
+
+    fn pipelines(&mut self) {
+        let summary = "Lists the errors in a pipeline. Requires the operate role.";
+        self.post::<PipelineRequest, PipelineCheck>("/pipelines/check", summary);
+
+        let summary = "Predicts the effect of applying a pipeline, and changes nothing. Requires the operate role.";
+        self.post::<PipelineRequest, PipelineChange>("/pipelines/plan", summary);
+
+        let summary = "Creates or updates a pipeline, unless it is unchanged. Requires the operate role.";
+        self.post::<PipelineRequest, PipelineChange>("/pipelines/apply", summary);
+
+        let summary = "Returns a pipeline's text, with literal secrets masked. Requires the operate role.";
+        let pipeline = self.call::<Pipeline>("get", "/topologies/{name}/pipeline", summary);
+        query(pipeline, "version", "integer", "Selects a retained version instead of the current one.");
     }
 
     fn streams(&mut self) {
@@ -114,8 +132,9 @@ impl Builder {
     fn add(&mut self, method: &str, path: &str, summary: &str, status: &str, response: Value) -> &mut Value {
         let failure = json!({ "description": "An error.", "content": json_content(&self.schema::<Failure>()) });
         let responses = Map::from_iter([(status.to_owned(), response), ("default".to_owned(), failure)]);
-        let name = json!({ "name": "name", "in": "path", "required": true, "schema": { "type": "string" } });
-        let parameters = Vec::from_iter(path.contains("{name}").then_some(name));
+        let parameter = |name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } });
+        let names = path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'));
+        let parameters: Vec<_> = names.map(parameter).collect();
         let operation = &mut self.paths[format!("/api/v1{path}")][method];
         *operation = json!({ "summary": summary, "parameters": parameters, "responses": responses });
         operation

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use squall_api::model::{
     Concern, Executor, Guarantee, Master, Move, Slot, SlotStatus, Status, TopologyMetrics, TopologySummary, Upgrade,
-    Worker,
+    Usage, Worker,
 };
 use squall_api::scaling::Scaling;
 
@@ -67,6 +67,12 @@ pub(crate) struct TopologyOverview {
     pub emitted_per_s: Option<f64>,
     /// Roots that fail or time out.
     pub failed_per_s: Option<f64>,
+    /// Bad records that its components reject or skip.
+    pub rejected_per_s: Option<f64>,
+    /// Bad records that were rejected or skipped since its processes started.
+    pub rejected: Option<u64>,
+    /// Input that is unread or uncommitted, in its sources' units. Null if no component reports lag.
+    pub lag: Option<i64>,
     pub complete_p99_ns: Option<f64>,
     /// Up to 60 values of `emitted_per_s`, 5 s apart, oldest first.
     pub sparkline: Vec<Option<f32>>,
@@ -82,6 +88,8 @@ pub(crate) struct Assignment {
     pub state: &'static str,
     pub executors: usize,
     pub components: Vec<String>,
+    /// Null until the worker has measured the process.
+    pub usage: Option<Usage>,
 }
 
 /// A topology's graph, metrics and placement.
@@ -116,6 +124,8 @@ pub(crate) struct TopologyDetail {
     /// Null if the topology takes no checkpoints.
     pub checkpoints: Option<Checkpoints>,
     pub views: Vec<ViewSpec>,
+    /// The level that the `log-level` action set. Empty for the default.
+    pub log_level: String,
     /// The masters have no quorum, so the data may be out of date.
     pub stale: bool,
 }
@@ -202,6 +212,8 @@ pub(crate) struct Checkpoints {
     pub rollbacks: u64,
     /// A sentence that says which checkpoint is late, and why.
     pub late_task: Option<String>,
+    /// Periodic checkpoints are skipped, because nothing has changed since this one.
+    pub idle: bool,
 }
 
 /// The checkpoints and failures that this master has observed, oldest first.
@@ -333,7 +345,7 @@ pub(crate) struct TapBatch {
 
 /// A change to the cluster. Each has the effect of the CLI command of the same name.
 #[derive(Deserialize, JsonSchema)]
-#[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
+#[serde(tag = "action", rename_all = "kebab-case", deny_unknown_fields)]
 pub(crate) enum Action {
     Activate {
         topology: String,
@@ -356,12 +368,44 @@ pub(crate) enum Action {
         topology: String,
         wait_ms: Option<u64>,
     },
+    Restart {
+        topology: String,
+    },
+    LogLevel {
+        topology: String,
+        level: LogLevel,
+    },
     Drain {
         worker: String,
     },
     Undrain {
         worker: String,
     },
+}
+
+/// The level of a topology's logs.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LogLevel {
+    Default,
+    Error,
+    Warn,
+    Info,
+    Debug,
+    Trace,
+}
+
+impl LogLevel {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Error => "error",
+            Self::Warn => "warn",
+            Self::Info => "info",
+            Self::Debug => "debug",
+            Self::Trace => "trace",
+        }
+    }
 }
 
 /// The predicted effect of an action.
@@ -398,4 +442,6 @@ pub(crate) struct Done {
     pub revision: u64,
     /// An earlier request with the same ID had already applied it.
     pub repeated: bool,
+    /// Effects that the caller may not expect, such as discarded keyed state.
+    pub warnings: Vec<String>,
 }

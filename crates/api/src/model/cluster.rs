@@ -148,6 +148,48 @@ impl From<&v1::Resources> for Resources {
     }
 }
 
+/// Measured use of a machine.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct Usage {
+    /// Hundredths of a core, over the last few seconds.
+    pub cpu_percent: u32,
+    /// Resident memory. Pages that processes share are divided among them.
+    pub memory_bytes: u64,
+    /// The size of state files and logs.
+    pub disk_bytes: u64,
+}
+
+impl From<&v1::Usage> for Usage {
+    fn from(it: &v1::Usage) -> Self {
+        Self { cpu_percent: it.cpu_percent, memory_bytes: it.memory_bytes, disk_bytes: it.disk_bytes }
+    }
+}
+
+/// The measured use of a worker, and the room that its machine has left.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct WorkerUsage {
+    /// The use of the daemon and all its slots.
+    #[serde(flatten)]
+    pub total: Usage,
+    /// The memory that is available to new processes.
+    pub memory_available_bytes: u64,
+    /// The free space of the file system that holds the data directory.
+    pub disk_available_bytes: u64,
+    /// The size of that file system.
+    pub disk_size_bytes: u64,
+}
+
+impl From<&v1::WorkerUsage> for WorkerUsage {
+    fn from(it: &v1::WorkerUsage) -> Self {
+        Self {
+            total: (&it.total.unwrap_or_default()).into(),
+            memory_available_bytes: it.memory_available_bytes,
+            disk_available_bytes: it.disk_available_bytes,
+            disk_size_bytes: it.disk_size_bytes,
+        }
+    }
+}
+
 /// A worker daemon.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Worker {
@@ -169,8 +211,12 @@ pub struct Worker {
     pub slots_used: u32,
     /// The resources that the worker offers.
     pub capacity: Resources,
-    /// The resources that its executors request.
+    /// The resources that its executors reserve.
     pub used: Resources,
+    /// The measured use. Null if the worker is not connected, or cannot measure it.
+    pub usage: Option<WorkerUsage>,
+    /// The daemon's release. Empty if it is not connected, or older than 0.4.
+    pub release: String,
     /// The number of executors.
     pub executors: u32,
     /// Increases with each restart of the daemon.
@@ -198,6 +244,8 @@ impl From<&v1::Worker> for Worker {
             slots_used: it.slots_used,
             capacity: (&it.capacity.unwrap_or_default()).into(),
             used: (&it.used.unwrap_or_default()).into(),
+            usage: it.usage.as_ref().map(WorkerUsage::from),
+            release: it.release.clone(),
             executors: it.executors,
             incarnation: it.incarnation,
             platform: it.platform.clone(),

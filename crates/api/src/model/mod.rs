@@ -4,7 +4,7 @@ mod cluster;
 mod metrics;
 mod topology;
 
-pub use cluster::{Concern, Event, Health, Master, Resources, Status, Worker};
+pub use cluster::{Concern, Event, Health, Master, Resources, Status, Usage, Worker, WorkerUsage};
 pub use metrics::{ComponentIssue, ComponentMetrics, EdgeMetrics, Percentiles, Queue, TaskProblem, TopologyMetrics};
 pub use topology::{Executor, Guarantee, Move, Slot, SlotStatus, TopologySummary, Upgrade, Version, Versions};
 

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use squall_proto::v1;
 
-use super::{Concern, Health, all};
+use super::{Concern, Health, Usage, all};
 use crate::names::{optional_utc, slot_state, topology_state, utc};
 
 /// A topology's state and size.
@@ -34,6 +34,14 @@ pub struct TopologySummary {
     pub submitted_at: String,
     /// The submitting user, or empty.
     pub submitted_by: String,
+    /// The release of Squall that runs a pipeline. Empty for other programs.
+    pub release: String,
+    /// The label that a pipeline was applied with, or empty.
+    pub group: String,
+    /// The measured use of its slots. Null until they report.
+    pub usage: Option<Usage>,
+    /// The cluster has the pipeline's text, so it can be edited.
+    pub has_text: bool,
 }
 
 impl From<&v1::TopologySummary> for TopologySummary {
@@ -51,6 +59,10 @@ impl From<&v1::TopologySummary> for TopologySummary {
             workers: it.workers,
             submitted_at: utc(it.submitted_at_ms),
             submitted_by: it.submitted_by.clone(),
+            release: it.release.clone(),
+            group: it.group.clone(),
+            usage: it.usage.as_ref().map(Usage::from),
+            has_text: it.has_text,
         }
     }
 }
@@ -133,6 +145,8 @@ pub struct SlotStatus {
     pub assignment_version: u64,
     /// Details, such as the reason that it is not running.
     pub text: String,
+    /// The measured use. Null until the worker has measured the process.
+    pub usage: Option<Usage>,
 }
 
 impl From<&v1::SlotStatus> for SlotStatus {
@@ -146,6 +160,7 @@ impl From<&v1::SlotStatus> for SlotStatus {
             failures: it.failures,
             assignment_version: it.assignment_version,
             text: it.text.clone(),
+            usage: it.usage.as_ref().map(Usage::from),
         }
     }
 }
@@ -189,6 +204,8 @@ pub struct Version {
     pub current: bool,
     /// The SHA-256 of its package.
     pub package: String,
+    /// The release of Squall that runs a pipeline. Empty for other programs.
+    pub release: String,
     /// The revision that created it.
     pub revision: u64,
     /// The time of submission, in RFC 3339.
@@ -203,6 +220,7 @@ impl From<&v1::TopologyVersion> for Version {
             version: it.version,
             current: it.current,
             package: it.package.clone(),
+            release: it.release.clone(),
             revision: it.revision,
             submitted_at: utc(it.submitted_at_ms),
             submitted_by: it.submitted_by.clone(),

@@ -15,7 +15,7 @@ use super::extract::Body;
 use crate::auth::Viewer;
 use crate::backend::Channel;
 use crate::failure::Failure;
-use crate::types::{Action, ActionRequest, Done, Preview};
+use crate::types::{Action, ActionRequest, Done, LogLevel, Preview};
 
 /// A preview's request ID is accepted for this long. The masters remember IDs for two minutes.
 const PREVIEW_LIFETIME: Duration = Duration::from_secs(100);
@@ -27,6 +27,8 @@ enum Call {
     Rebalance(v1::RebalanceRequest),
     Rollback(v1::RollbackRequest),
     Kill(v1::KillRequest),
+    Restart(v1::RestartRequest),
+    SetLogLevel(v1::SetLogLevelRequest),
     Drain(v1::DrainRequest),
     Undrain(v1::UndrainRequest),
 }
@@ -40,7 +42,7 @@ pub(super) async fn preview(viewer: Viewer, Body(action): Body<Action>) -> Resul
         Call::Rollback(request) => Some(What::Rollback(request)),
         Call::Kill(request) => Some(What::Kill(request.name)),
         Call::Drain(request) => Some(What::Drain(request.worker)),
-        Call::Activate(_) | Call::Deactivate(_) | Call::Undrain(_) => None,
+        Call::Activate(_) | Call::Deactivate(_) | Call::Restart(_) | Call::SetLogLevel(_) | Call::Undrain(_) => None,
     };
     let plan = match what {
         Some(_) => channel.topologies().plan(v1::PlanRequest { what }).await?.into_inner(),
@@ -49,7 +51,7 @@ pub(super) async fn preview(viewer: Viewer, Body(action): Body<Action>) -> Resul
     Ok(Json(Preview {
         summary: action.summary(),
         command: action.command(),
-        effects: plan.costs.iter().cloned().chain(state_effects(&plan.states)).collect(),
+        effects: effects(&plan),
         moves: all(&plan.moves),
         unplaced: all(&plan.unplaced),
         concerns: all(&plan.concerns),
@@ -66,23 +68,36 @@ pub(super) async fn apply(viewer: Viewer, Body(request): Body<ActionRequest>) ->
     }
     let channel = viewer.channel()?;
     let (mut topologies, mut cluster) = (channel.topologies(), channel.cluster());
+    let mut warnings = Vec::new();
+    let mut submitted = |response: v1::SubmitResponse| {
+        warnings = response.warnings;
+        response.applied.unwrap_or_default()
+    };
+
     let (state, applied) = match action.call(Some(v1::Mutation { request_id, expected_revision }))? {
         Call::Activate(it) => ("active", topologies.activate(it).await?.into_inner()),
         Call::Deactivate(it) => ("inactive", topologies.deactivate(it).await?.into_inner()),
         Call::Rebalance(it) => ("rebalancing", topologies.rebalance(it).await?.get_ref().applied.unwrap_or_default()),
-        Call::Rollback(it) => ("rolling back", topologies.rollback(it).await?.get_ref().applied.unwrap_or_default()),
+        Call::Rollback(it) => ("rolling back", submitted(topologies.rollback(it).await?.into_inner())),
         Call::Kill(it) => ("killed", topologies.kill(it).await?.into_inner()),
+        Call::Restart(it) => ("restarting", submitted(topologies.restart(it).await?.into_inner())),
+        Call::SetLogLevel(it) => ("logging at the new level", topologies.set_log_level(it).await?.into_inner()),
         Call::Drain(it) => ("draining", cluster.drain(it).await?.into_inner()),
         Call::Undrain(it) => ("schedulable again", cluster.undrain(it).await?.into_inner()),
     };
     viewer.app.sampler.invalidate();
     let done = format!("{} is {state}", action.target());
-    Ok(Json(Done { done, revision: applied.revision, repeated: applied.repeated }))
+    Ok(Json(Done { done, revision: applied.revision, repeated: applied.repeated, warnings }))
 }
 
 fn new_request_id() -> String {
     let random: &dyn Random = &Machine;
     RequestId::new(Machine.now(), u128::from_le_bytes(random.bytes())).to_string()
+}
+
+/// Returns a plan's effects on running topologies and keyed state.
+pub(super) fn effects(plan: &v1::PlanResponse) -> Vec<String> {
+    plan.costs.iter().cloned().chain(state_effects(&plan.states)).collect()
 }
 
 /// Returns one sentence for each distinct effect on keyed state.
@@ -104,6 +119,8 @@ impl Action {
             | Self::Deactivate { topology }
             | Self::Rebalance { topology, .. }
             | Self::Rollback { topology, .. }
+            | Self::Restart { topology }
+            | Self::LogLevel { topology, .. }
             | Self::Kill { topology, .. } => topology,
             Self::Drain { worker } | Self::Undrain { worker } => worker,
         }
@@ -138,6 +155,11 @@ impl Action {
                 Call::Rollback(v1::RollbackRequest { mutation, name, version, ..Default::default() })
             }
             Self::Kill { wait_ms, .. } => Call::Kill(v1::KillRequest { mutation, name, wait_ms: *wait_ms }),
+            Self::Restart { .. } => Call::Restart(v1::RestartRequest { mutation, name }),
+            Self::LogLevel { level, .. } => {
+                let level = if *level == LogLevel::Default { "" } else { level.name() };
+                Call::SetLogLevel(v1::SetLogLevelRequest { mutation, name, level: level.to_owned() })
+            }
             Self::Drain { .. } => Call::Drain(v1::DrainRequest { mutation, worker: name }),
             Self::Undrain { .. } => Call::Undrain(v1::UndrainRequest { mutation, worker: name }),
         })
@@ -155,6 +177,10 @@ impl Action {
             Self::Rollback { version: Some(version @ 1..), .. } => format!("Roll {name} back to version {version}."),
             Self::Rollback { .. } => format!("Roll {name} back to its previous version."),
             Self::Kill { .. } => format!("Stop {name} and remove it from the cluster. This cannot be undone."),
+            Self::Restart { .. } => format!("Replace the processes of {name}, and keep its state."),
+            Self::LogLevel { level, .. } => {
+                format!("Make {name} log at the {} level, without a restart.", level.name())
+            }
             Self::Drain { .. } => format!("Move all executors off {name}, and stop scheduling on it."),
             Self::Undrain { .. } => format!("Resume scheduling on {name}. Executors do not move back by themselves."),
         }
@@ -173,6 +199,8 @@ impl Action {
                 ("rollback", version.filter(|it| *it > 0).map(|it| format!("@{it}")).unwrap_or_default())
             }
             Self::Kill { wait_ms, .. } => ("kill", wait_ms.map(|ms| format!(" --after {ms}ms")).unwrap_or_default()),
+            Self::Restart { .. } => ("restart", String::new()),
+            Self::LogLevel { level, .. } => ("log-level", format!(" {}", level.name())),
             Self::Drain { .. } => ("drain", String::new()),
             Self::Undrain { .. } => ("undrain", String::new()),
         };

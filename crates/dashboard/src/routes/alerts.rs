@@ -27,7 +27,7 @@ pub(super) async fn list(viewer: Viewer, Params(params): Params<AlertParams>) ->
         snapshot_with(&viewer, &name).await?;
         vec![name]
     } else {
-        viewer.app.sampler.current(&viewer.credentials).await?.topologies.keys().cloned().collect()
+        viewer.app.sampler.current(&viewer.credentials).await?.alerting.clone()
     };
     let mut alerts = Alerts::default();
     for chunk in names.chunks(CONCURRENCY) {

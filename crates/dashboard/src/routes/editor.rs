@@ -63,7 +63,7 @@ pub(crate) fn router(app: Arc<App>, queries: Arc<dyn QueryEditor>, token: &str) 
 fn failure(status: StatusCode, code: impl ToString, cause: &str, next_step: &str) -> Failure {
     let (cause, next_step) = (cause.to_owned(), next_step.to_owned());
     let retry = status == StatusCode::TOO_MANY_REQUESTS;
-    Failure { status: status.as_u16(), code: code.to_string(), cause, next_step, retry }
+    Failure { status: status.as_u16(), code: code.to_string(), cause, next_step, retry, problems: Vec::new() }
 }
 
 /// The token is not accepted from a cookie, which a browser would also send to other local ports.

@@ -10,17 +10,16 @@ use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
 
-/// The time that a client has to send a request body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// A JSON body. Its content type is required, because an HTML form on another site cannot set it.
-pub(super) struct Body<T>(pub T);
+///
+/// The client has `SECONDS` to send it.
+pub(super) struct Body<T, const SECONDS: u64 = 10>(pub T);
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
+impl<S: Send + Sync, T: DeserializeOwned, const SECONDS: u64> FromRequest<S> for Body<T, SECONDS> {
     type Rejection = Failure;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Failure> {
-        let read = tokio::time::timeout(BODY_TIMEOUT, Json::<T>::from_request(request, state)).await;
+        let read = tokio::time::timeout(Duration::from_secs(SECONDS), Json::<T>::from_request(request, state)).await;
         let read = read.map_err(|_| Failure::invalid(StatusCode::REQUEST_TIMEOUT, "the body is incomplete".into()))?;
         read.map(|Json(body)| Self(body)).map_err(|error| Failure::invalid(error.status(), error.body_text()))
     }
@@ -38,10 +37,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     }
 }
 
-/// The topology's name in the path.
-pub(super) struct Name(pub String);
+/// The topology's name in the path, or a tuple of all names in the path.
+pub(super) struct Name<T = String>(pub T);
 
-impl<S: Send + Sync> FromRequestParts<S> for Name {
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Name<T> {
     type Rejection = Failure;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {

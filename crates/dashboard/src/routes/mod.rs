@@ -5,6 +5,7 @@ mod alerts;
 mod definition;
 pub(crate) mod editor;
 mod extract;
+mod pipelines;
 mod reads;
 mod session;
 mod streams;
@@ -26,6 +27,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     let wrong_method = async |method: Method| {
         Failure::invalid(StatusCode::METHOD_NOT_ALLOWED, format!("method {method} is not allowed"))
     };
+    let large_body = DefaultBodyLimit::max(pipelines::MAX_BODY_BYTES);
     Router::new()
         .route("/api/v1/openapi.json", get(async || Json(crate::openapi())))
         .route("/api/v1/session", get(session::show).post(session::sign_in).delete(session::sign_out))
@@ -35,6 +37,11 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/api/v1/topologies/{name}/checkpoints", get(reads::checkpoints))
         .route("/api/v1/topologies/{name}/history", get(reads::history))
         .route("/api/v1/topologies/{name}/versions", get(reads::versions))
+        .route("/api/v1/topologies/{name}/views/{view}", get(streams::view))
+        .route("/api/v1/topologies/{name}/pipeline", get(pipelines::show))
+        .route("/api/v1/pipelines/check", post(pipelines::check).layer(large_body))
+        .route("/api/v1/pipelines/plan", post(pipelines::plan).layer(large_body))
+        .route("/api/v1/pipelines/apply", post(pipelines::apply).layer(large_body))
         .route("/api/v1/alerts", get(alerts::list))
         .route("/api/v1/actions", post(actions::apply))
         .route("/api/v1/actions/preview", post(actions::preview))

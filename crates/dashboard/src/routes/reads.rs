@@ -19,11 +19,15 @@ pub(super) async fn cluster(viewer: Viewer) -> Result<Response, Failure> {
     Ok(Json(&viewer.app.sampler.current(&viewer.credentials).await?.cluster).into_response())
 }
 
-/// Returns a recent snapshot that has the topology. One that was just submitted needs a new sample.
+/// Returns a recent snapshot with current details of the topology. A new or unwatched one needs another sample.
 pub(super) async fn snapshot_with(viewer: &Viewer, name: &str) -> Result<Arc<Snapshot>, Failure> {
     let sampler = &viewer.app.sampler;
     let mut snapshot = sampler.current(&viewer.credentials).await?;
-    if !snapshot.topologies.contains_key(name) {
+    if snapshot.topologies.contains_key(name) {
+        sampler.watch(name);
+    }
+
+    if !snapshot.refreshed.contains(name) {
         sampler.invalidate();
         snapshot = sampler.current(&viewer.credentials).await?;
     }

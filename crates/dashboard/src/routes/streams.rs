@@ -1,9 +1,12 @@
-//! Streams state, events, logs, views and taps as server-sent events.
+//! Streams state, events, logs, views and taps as server-sent events, and reads single views.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use axum::Json;
 use axum::response::Response;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
 use squall_api::model::{Event, Slot};
@@ -22,6 +25,8 @@ const PAST_EVENTS: usize = 500;
 /// The default and the highest number of past lines per log file.
 const LOG_TAIL: u32 = 200;
 const MAX_LOG_TAIL: u32 = 5_000;
+/// The time that a slot has to send the content of a view.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Admitted = Result<Viewer, Failure>;
 
@@ -37,7 +42,9 @@ pub(super) async fn state(viewer: Admitted, params: Result<Params<StateParams>, 
         loop {
             events.send("cluster", &snapshot.cluster).await?;
             if let Some(name) = &topology {
-                if !snapshot.topologies.contains_key(name) {
+                if snapshot.refreshed.contains(name) {
+                    viewer.app.sampler.watch(name);
+                } else {
                     snapshot = snapshot_with(&viewer, name).await?;
                 }
                 events.send("topology", &snapshot.topologies[name]).await?;
@@ -103,16 +110,44 @@ pub(super) async fn views(viewer: Admitted, Name(name): Name) -> Response {
     respond(viewer, |viewer, events| async move {
         let mut updates = viewer.app.backend.views(&viewer.credentials, name.clone()).await?;
         while let Some(update) = updates.try_next().await? {
-            let v1::ViewUpdate { view, columns, rows, received, updated_ms, partial } = update;
-            if view.starts_with(ALERT_LIST_PREFIX) {
-                continue;
+            if !update.view.starts_with(ALERT_LIST_PREFIX) {
+                events.send("view", &view_update(update)).await?;
             }
-            let (rows, updated_ms) =
-                (rows.iter().map(|row| values(row)).collect(), Some(updated_ms).filter(|at| *at > 0));
-            events.send("view", &ViewUpdate { view, columns, rows, received, updated_ms, partial }).await?;
         }
         Err(viewer.app.backend.ended(&name))
     })
+}
+
+/// Returns the first update of one view, which holds its complete content.
+pub(super) async fn view(
+    viewer: Viewer,
+    Name((name, view)): Name<(String, String)>,
+) -> Result<Json<ViewUpdate>, Failure> {
+    let snapshot = snapshot_with(&viewer, &name).await?;
+    let declared: Vec<_> = snapshot.topologies[&name].views.iter().map(|it| it.name.as_str()).collect();
+    if !declared.contains(&view.as_str()) {
+        let cause = format!("topology {name} has no view {view:?}; its views are {declared:?}");
+        return Err(Failure::invalid(StatusCode::NOT_FOUND, cause));
+    }
+
+    let mut updates = viewer.app.backend.views(&viewer.credentials, name.clone()).await?;
+    let first = async {
+        while let Some(update) = updates.try_next().await? {
+            if update.view == view {
+                return Ok(Json(view_update(update)));
+            }
+        }
+        Err(viewer.app.backend.ended(&name))
+    };
+    let result = tokio::time::timeout(VIEW_TIMEOUT, first).await;
+    result.map_err(|_| Failure::unavailable("the view's task is not running, or cannot be reached"))?
+}
+
+fn view_update(update: v1::ViewUpdate) -> ViewUpdate {
+    let v1::ViewUpdate { view, columns, rows, received, updated_ms, partial } = update;
+    let rows = rows.iter().map(|row| values(row)).collect();
+    let updated_ms = Some(updated_ms).filter(|at| *at > 0);
+    ViewUpdate { view, columns, rows, received, updated_ms, partial }
 }
 
 #[derive(Deserialize)]

@@ -28,11 +28,16 @@ struct TopologyErrors {
 #[derive(Default)]
 pub(super) struct ErrorLog(BTreeMap<String, TopologyErrors>);
 
+/// Returns the number of records that a component has rejected or skipped.
+pub(super) fn bad_records(component: &v1::ComponentStats) -> u64 {
+    ["rejected", "skipped"].iter().filter_map(|name| component.counters.get(*name)).sum()
+}
+
 impl ErrorLog {
     /// Credits each counter's increase to the group of its latest message, and drops removed topologies.
     pub fn observe(&mut self, slots: &[v1::SlotStats], at_ms: u64, exists: impl Fn(&str) -> bool) {
         for (slot, component) in slots.iter().flat_map(|slot| slot.components.iter().map(move |it| (slot, it))) {
-            let rejected = ["rejected", "skipped"].iter().filter_map(|name| component.counters.get(*name)).sum();
+            let rejected = bad_records(component);
             let reports = [
                 (ErrorKind::Error, component.errors + component.panics, Some(&component.last_error)),
                 (ErrorKind::Rejected, rejected, component.texts.get(REJECTION_METRIC)),

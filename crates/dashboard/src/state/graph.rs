@@ -1,7 +1,7 @@
 //! Extracts the graph and the views from a topology's description. Other settings are never copied.
 
 use serde::Deserialize;
-use squall_proto::live::VIEW_SETTING;
+use squall_proto::live::{ALERT_SETTING, VIEW_SETTING};
 use squall_proto::v1;
 use squall_types::topology::{Component, Fields, Grouping, Kind, Topology};
 
@@ -13,6 +13,8 @@ pub(super) struct Declared {
     pub delivery: String,
     pub graph: Graph,
     pub views: Vec<ViewSpec>,
+    /// The topology is known to have no `alert` bolt.
+    pub lacks_alerts: bool,
 }
 
 /// The part of a view's definition that decides how it is drawn.
@@ -45,6 +47,7 @@ impl Declared {
             delivery: serde_json::json!(described.delivery).as_str().unwrap_or_default().to_owned(),
             graph: Graph { nodes, edges: edges.collect() },
             views: described.components.iter().filter_map(view).collect(),
+            lacks_alerts: !described.components.iter().any(|it| it.config.contains_key(ALERT_SETTING)),
         }
     }
 }

@@ -15,7 +15,7 @@ pub(super) const STEP: Duration = Duration::from_secs(5);
 const POINTS: usize = 720;
 /// The points of a sparkline.
 const SPARKLINE: usize = 60;
-/// The most topologies, and the most components, that have a history. A series takes 26 KB.
+/// The most topologies, and the most components, that have a history. A series takes up to 26 KB.
 const MAX_SERIES: usize = 1_000;
 
 /// A value that may be missing, in four bytes.
@@ -92,8 +92,65 @@ impl Point {
     }
 }
 
+/// An hour of one metric. The latest run of equal values is only counted, so an idle metric takes no memory.
+#[derive(Default)]
+struct Column {
+    earlier: VecDeque<Reading>,
+    latest: Reading,
+    repeats: usize,
+}
+
+impl Column {
+    fn push(&mut self, reading: Reading) {
+        if self.len() == POINTS && self.earlier.pop_front().is_none() {
+            self.repeats -= 1;
+        }
+
+        if reading.get() != self.latest.get() {
+            self.earlier.extend(std::iter::repeat_n(self.latest, self.repeats));
+            self.latest = reading;
+            self.repeats = 0;
+        }
+        self.repeats += 1;
+        self.earlier.shrink_to(if self.earlier.is_empty() { 0 } else { POINTS });
+    }
+
+    fn len(&self) -> usize {
+        self.earlier.len() + self.repeats
+    }
+
+    fn values(&self) -> impl Iterator<Item = Option<f32>> {
+        self.earlier.iter().copied().chain(std::iter::repeat_n(self.latest, self.repeats)).map(Reading::get)
+    }
+}
+
 /// Points from a series' first report up to the latest step.
-type Series = VecDeque<Point>;
+#[derive(Default)]
+struct Series {
+    emitted: Column,
+    executed: Column,
+    failed: Column,
+    p50_ns: Column,
+    p99_ns: Column,
+    busy: Column,
+    blocked: Column,
+    lag: Column,
+    executors: Column,
+}
+
+impl Series {
+    fn push(&mut self, point: Point) {
+        self.emitted.push(point.emitted);
+        self.executed.push(point.executed);
+        self.failed.push(point.failed);
+        self.p50_ns.push(point.p50_ns);
+        self.p99_ns.push(point.p99_ns);
+        self.busy.push(point.busy);
+        self.blocked.push(point.blocked);
+        self.lag.push(point.lag);
+        self.executors.push(point.executors);
+    }
+}
 
 /// The history of all topologies.
 #[derive(Default)]
@@ -138,7 +195,7 @@ impl Recorder {
 
     pub fn sparkline(&self, topology: &str) -> Vec<Option<f32>> {
         let Some(series) = self.topologies.get(topology) else { return Vec::new() };
-        series.iter().skip(series.len().saturating_sub(SPARKLINE)).map(|point| point.emitted.get()).collect()
+        series.emitted.values().skip(series.emitted.len().saturating_sub(SPARKLINE)).collect()
     }
 
     pub fn history(&self, topology: &str, component: Option<&str>) -> History {
@@ -146,19 +203,24 @@ impl Recorder {
             Some(component) => self.components.get(&(topology.to_owned(), component.to_owned())),
             None => self.topologies.get(topology),
         };
-        let column = |of: fn(&Point) -> Reading| series.into_iter().flatten().map(|point| of(point).get()).collect();
+        let column = |of: fn(&Series) -> &Column| series.into_iter().flat_map(|it| of(it).values()).collect();
         History {
             step_ms: STEP.as_secs() * 1_000,
-            at_ms: self.times.iter().skip(self.times.len() - series.map_or(0, Series::len)).copied().collect(),
-            emitted_per_s: column(|it| it.emitted),
-            executed_per_s: column(|it| it.executed),
-            failed_per_s: column(|it| it.failed),
-            p50_ns: column(|it| it.p50_ns),
-            p99_ns: column(|it| it.p99_ns),
-            busy: column(|it| it.busy),
-            blocked: column(|it| it.blocked),
-            lag: column(|it| it.lag),
-            executors: column(|it| it.executors),
+            at_ms: self
+                .times
+                .iter()
+                .skip(self.times.len() - series.map_or(0, |it| it.emitted.len()))
+                .copied()
+                .collect(),
+            emitted_per_s: column(|it| &it.emitted),
+            executed_per_s: column(|it| &it.executed),
+            failed_per_s: column(|it| &it.failed),
+            p50_ns: column(|it| &it.p50_ns),
+            p99_ns: column(|it| &it.p99_ns),
+            busy: column(|it| &it.busy),
+            blocked: column(|it| &it.blocked),
+            lag: column(|it| &it.lag),
+            executors: column(|it| &it.executors),
         }
     }
 }
@@ -166,11 +228,11 @@ impl Recorder {
 fn append<K: Ord>(all: &mut BTreeMap<K, Series>, points: impl Iterator<Item = (K, Point)>) {
     let mut points: BTreeMap<K, Point> = points.collect();
     all.retain(|key, series| {
-        push(series, points.remove(key).unwrap_or_default());
-        series.iter().rev().any(|point| point.emitted.get().is_some())
+        series.push(points.remove(key).unwrap_or_default());
+        series.emitted.values().any(|value| value.is_some())
     });
     for (key, point) in points.into_iter().take(MAX_SERIES - all.len()) {
-        all.entry(key).or_insert_with(|| Series::with_capacity(POINTS)).push_back(point);
+        all.entry(key).or_default().push(point);
     }
 }
 
@@ -205,6 +267,16 @@ mod tests {
         assert_eq!(recorder.sparkline("t"), [Some(5.0), None, Some(7.0)]);
         recorder.retain(|name| name != "t");
         assert!(recorder.history("t", None).at_ms.is_empty() && recorder.components.is_empty());
+    }
+
+    #[test]
+    fn an_idle_metric_frees_its_memory_and_keeps_its_values() {
+        let mut column = Column::default();
+        (0..2_000).for_each(|step| column.push(Reading::of(f64::from(step.min(1_000)))));
+        assert_eq!(column.earlier.capacity(), 0);
+
+        column.push(Reading::default());
+        assert!(column.values().eq(std::iter::repeat_n(Some(1_000.0), POINTS - 1).chain([None])));
     }
 
     #[test]

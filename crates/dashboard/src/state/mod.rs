@@ -1,8 +1,9 @@
 //! Samples the backend once for all viewers, and keeps history and grouped errors.
 //!
-//! While anyone is watching, the whole state is sampled every second. Otherwise only the metrics are, for the history.
+//! While anyone is watching, the state is sampled every second. Otherwise only the metrics are, for the history.
 
 mod checkpoints;
+mod details;
 mod errors;
 mod graph;
 mod history;
@@ -10,6 +11,7 @@ mod sample;
 mod smooth;
 mod snapshot;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::checkpoints::CheckpointLog;
+use self::details::Details;
 use self::errors::ErrorLog;
 use self::history::Recorder;
 use self::sample::Sample;
@@ -62,6 +65,8 @@ struct Demand {
     viewer: Option<(Instant, Credentials)>,
     /// Samples that started before this are out of date.
     changed: Option<Instant>,
+    /// The topologies whose details were requested, with the time of the latest request.
+    watched: BTreeMap<String, Instant>,
 }
 
 /// The state that only the sampling task uses.
@@ -97,6 +102,11 @@ impl Sampler {
         }
     }
 
+    /// Makes the next few samples read a topology's details, even if it seems unchanged.
+    pub fn watch(&self, topology: &str) {
+        lock(&self.demand).watched.insert(topology.to_owned(), Instant::now());
+    }
+
     /// Marks all samples so far as out of date, and starts another.
     pub fn invalidate(&self) {
         lock(&self.demand).changed = Some(Instant::now());
@@ -128,19 +138,26 @@ impl Sampler {
     /// Samples until the future is dropped.
     pub async fn run(&self, backend: &Backend) {
         let mut trackers = Trackers::default();
+        let mut details = Details::default();
         let mut next_step = Instant::now();
         loop {
             let started = Instant::now();
             let viewer = {
                 let mut demand = lock(&self.demand);
                 demand.viewer.take_if(|(asked, _)| asked.elapsed() > LINGER);
+                details.watched = demand.watched.keys().cloned().collect();
+                demand.watched.retain(|_, asked| asked.elapsed() <= LINGER);
                 demand.viewer.as_ref().map(|(_, credentials)| credentials.clone())
             };
+            if viewer.is_none() {
+                details = Details::default();
+            }
+
             let is_step = started >= next_step;
             while next_step <= started {
                 next_step += history::STEP;
             }
-            let sample = Sample::take(backend, viewer.as_ref()).await;
+            let sample = Sample::take(backend, viewer.as_ref(), &mut details).await;
             let at_ms = Machine.now().get();
             self.track(&mut trackers, sample.as_ref().ok(), at_ms, is_step);
             if viewer.is_some() {

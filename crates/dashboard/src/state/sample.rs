@@ -1,5 +1,7 @@
 //! Reads the backend's state once.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -8,6 +10,7 @@ use squall_proto::v1;
 use squall_types::topology::{Checked, Topology};
 use tonic::{Request, Response};
 
+use super::details::Details;
 use crate::backend::{Backend, Channel, Credentials, LocalRun};
 use crate::failure::Failure;
 
@@ -24,19 +27,22 @@ pub(super) struct Sample {
     pub status: v1::StatusResponse,
     pub workers: Vec<v1::Worker>,
     pub masters: Vec<v1::Master>,
-    pub topologies: Vec<v1::Topology>,
+    pub topologies: Vec<Arc<v1::Topology>>,
+    /// The topologies that this sample has read. The others come from the cache.
+    pub refreshed: BTreeSet<String>,
 }
 
 impl Sample {
     /// Takes a sample. It is complete if there is a `viewer`.
-    pub async fn take(backend: &Backend, viewer: Option<&Credentials>) -> Result<Self, Failure> {
+    pub async fn take(backend: &Backend, viewer: Option<&Credentials>, details: &mut Details) -> Result<Self, Failure> {
         let gateway = match backend {
             Backend::Cluster(gateway) => gateway,
             Backend::Local(run) => return Ok(Self::local(&**run)),
         };
         let credentials = gateway.own_credentials().or_else(|| viewer.cloned());
         let channel = backend.channel(&credentials.ok_or_else(|| Failure::unavailable("the master is not ready"))?)?;
-        let sample = if viewer.is_some() { Self::complete(&channel).await } else { Self::metrics(&channel).await };
+        let sample =
+            if viewer.is_some() { Self::complete(&channel, details).await } else { Self::metrics(&channel).await };
         // All viewers share the result, so one viewer's revoked token must not sign the others out.
         sample.map_err(|it| if matches!(it.status, 401 | 403) { Failure::unavailable(&it.cause) } else { it })
     }
@@ -55,18 +61,35 @@ impl Sample {
         Ok(Self { summaries, slots, ..Self::default() })
     }
 
-    async fn complete(channel: &Channel) -> Result<Self, Failure> {
-        let (slots, topologies, status, workers, masters) = tokio::join!(
+    async fn complete(channel: &Channel, details: &mut Details) -> Result<Self, Failure> {
+        let (slots, listed, status, workers, masters) = tokio::join!(
             stats(channel),
-            topologies(channel),
+            async { channel.topologies().list(v1::ListTopologiesRequest {}).await.map(Response::into_inner) },
             async { channel.cluster().status(v1::StatusRequest {}).await.map(Response::into_inner) },
             async { channel.cluster().workers(v1::WorkersRequest {}).await.map(Response::into_inner) },
             async { channel.cluster().masters(v1::MastersRequest {}).await.map(Response::into_inner) },
         );
-        let (mut topologies, mut status) = (topologies?, status?);
-        topologies.iter_mut().filter_map(|it| it.scaling.as_mut()).chain(&mut status.scaling).for_each(hide_keys);
+        let mut listed = listed?.topologies;
+        let mut status = status?;
+
+        let due = details.due(&listed, &slots);
+        let mut read = topologies(channel, due.clone()).await?;
+        // A topology can be removed between the two calls.
+        listed.retain(|it| !due.contains(&it.name) || read.contains_key(&it.name));
+        read.values_mut().filter_map(|it| it.scaling.as_mut()).chain(&mut status.scaling).for_each(hide_keys);
+
+        let refreshed = read.keys().cloned().collect();
+        let topologies = details.update(&listed, &slots, read);
         let summaries = topologies.iter().filter_map(|it| it.summary.clone()).collect();
-        Ok(Self { summaries, slots, status, workers: workers?.workers, masters: masters?.masters, topologies })
+        Ok(Self {
+            summaries,
+            slots,
+            status,
+            workers: workers?.workers,
+            masters: masters?.masters,
+            topologies,
+            refreshed,
+        })
     }
 
     fn local(run: &dyn LocalRun) -> Self {
@@ -92,7 +115,15 @@ impl Sample {
             ..v1::StatusResponse::default()
         };
         topology.summary = Some(summary.clone());
-        Self { summaries: vec![summary], slots, status, topologies: vec![topology], ..Self::default() }
+        let refreshed = [summary.name.clone()].into();
+        Self {
+            summaries: vec![summary],
+            slots,
+            status,
+            topologies: vec![topology.into()],
+            refreshed,
+            ..Self::default()
+        }
     }
 }
 
@@ -113,14 +144,13 @@ async fn stats(channel: &Channel) -> Vec<v1::SlotStats> {
     channel.topologies().stats(request).await.map(|it| it.into_inner().slots).unwrap_or_default()
 }
 
-async fn topologies(channel: &Channel) -> Result<Vec<v1::Topology>, Failure> {
-    let listed = channel.topologies().list(v1::ListTopologiesRequest {}).await?.into_inner().topologies;
-    let get = |summary: v1::TopologySummary| {
+/// Reads the topologies that still exist.
+async fn topologies(channel: &Channel, names: BTreeSet<String>) -> Result<BTreeMap<String, v1::Topology>, Failure> {
+    let get = |name: String| {
         let mut client = channel.topologies();
-        async move { client.get(v1::GetTopologyRequest { name: summary.name }).await.map(Response::into_inner) }
+        async move { client.get(v1::GetTopologyRequest { name: name.clone() }).await.map(|it| (name, it.into_inner())) }
     };
-    let results: Vec<_> = stream::iter(listed).map(get).buffered(CONCURRENCY).collect().await;
-    // A topology can be removed between the two calls.
+    let results: Vec<_> = stream::iter(names).map(get).buffered(CONCURRENCY).collect().await;
     let found = results.into_iter().filter(|it| !it.as_ref().is_err_and(|error| error.code() == tonic::Code::NotFound));
     Ok(found.collect::<Result<_, _>>()?)
 }
@@ -176,7 +206,7 @@ mod tests {
         let executors = vec![v1::Executor { slot: slot(0), ..Default::default() }];
         let topology =
             v1::Topology { beside: Some(v1::Beside { executors, ..Default::default() }), ..Default::default() };
-        let sample = Sample { slots: vec![stats(0), stats(1)], topologies: vec![topology], ..Sample::default() };
+        let sample = Sample { slots: vec![stats(0), stats(1)], topologies: vec![topology.into()], ..Sample::default() };
         assert_eq!(sample.current_slots(), [stats(1)]);
     }
 

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use squall_api::rates::Topology;
 use squall_proto::v1;
 
+use super::errors::bad_records;
 use crate::types::TaskRows;
 
 /// Rates cover about this many seconds, or the time between two bursts if that is longer.
@@ -79,6 +80,7 @@ enum Counter {
     Emitted,
     Acked,
     Failed,
+    Rejected,
     /// The rows from one component and stream.
     Input(String, String),
     /// The rows of one task.
@@ -91,6 +93,7 @@ fn counters(it: &v1::ComponentStats) -> impl Iterator<Item = (Counter, u64)> {
         (Counter::Emitted, it.emitted),
         (Counter::Acked, it.acked),
         (Counter::Failed, it.failed + it.timed_out + it.lost),
+        (Counter::Rejected, bad_records(it)),
     ];
     let inputs = it.inputs.iter().map(|input| (Counter::Input(input.from.clone(), input.stream.clone()), input.taken));
     own.into_iter().chain(inputs).chain(it.task_loads.iter().map(|load| (Counter::Task(load.task), load.rows)))
@@ -124,6 +127,15 @@ impl Smoother {
     fn rate(&self, topology: &str, component: &str, counter: Counter) -> Option<f64> {
         let meters = self.0.get(&(topology.to_owned(), component.to_owned(), counter))?;
         meters.values().filter_map(Meter::rate).reduce(|a, b| a + b)
+    }
+
+    /// Returns the number of records that a topology has rejected or skipped, and their rate.
+    pub fn rejected(&self, topology: &Topology) -> (u64, f64) {
+        let keys = topology.components.iter().map(|it| (topology.name.clone(), it.id.clone(), Counter::Rejected));
+        let meters = keys.filter_map(|key| self.0.get(&key)).flat_map(BTreeMap::values);
+        meters.fold((0, 0.0), |(total, rate), meter| {
+            (total + meter.latest.map_or(0, |it| it.total), rate + meter.rate().unwrap_or(0.0))
+        })
     }
 
     /// Returns the rows of each task of a topology, by component and task.

@@ -1,9 +1,9 @@
 //! Builds the API's responses from a sample.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use squall_api::bottleneck::bottleneck;
-use squall_api::model::{TopologyMetrics, Upgrade, all};
+use squall_api::model::{TopologyMetrics, Upgrade, Usage, all};
 use squall_api::names::{optional_utc, slot_state};
 use squall_api::rates;
 use squall_proto::v1;
@@ -19,6 +19,10 @@ use crate::types::{Assignment, Checkpoints, Cluster, TopologyDetail, TopologyOve
 pub(crate) struct Snapshot {
     pub cluster: Cluster,
     pub topologies: BTreeMap<String, TopologyDetail>,
+    /// The topologies whose details are current. The others have current summaries and metrics.
+    pub refreshed: BTreeSet<String>,
+    /// The topologies that may have an `alert` bolt.
+    pub alerting: Vec<String>,
 }
 
 impl Snapshot {
@@ -32,14 +36,24 @@ impl Snapshot {
         let mut measured = rates::topologies(live);
         measured.iter_mut().for_each(|topology| smoother.apply(topology));
         let (mut overviews, mut topologies) = (Vec::new(), BTreeMap::new());
+        let mut alerting = Vec::new();
         for (topology, summary) in sample.topologies.iter().filter_map(|it| Some((it, it.summary.as_ref()?))) {
             let rates = measured.iter().find(|it| it.name == summary.name);
-            let Declared { delivery, graph, views } = Declared::of(topology);
+            let Declared { delivery, graph, views, lacks_alerts } = Declared::of(topology);
+            if !lacks_alerts {
+                alerting.push(summary.name.clone());
+            }
+
+            let (rejected, rejected_per_s) = rates.map(|it| smoother.rejected(it)).unzip();
+            let lags = rates.iter().flat_map(|it| &it.components).filter_map(rates::Component::lag);
             let total = rates.map(Point::of_topology).unwrap_or_default();
             overviews.push(TopologyOverview {
                 summary: summary.into(),
                 emitted_per_s: total.emitted.get().map(f64::from),
                 failed_per_s: total.failed.get().map(f64::from),
+                rejected_per_s,
+                rejected,
+                lag: lags.reduce(i64::saturating_add),
                 complete_p99_ns: total.p99_ns.get().map(f64::from),
                 sparkline: recorder.sparkline(&summary.name),
                 views: views.clone(),
@@ -65,6 +79,7 @@ impl Snapshot {
                 stops_at: optional_utc(topology.stops_at_ms),
                 checkpoints: checkpoints(&sample.slots, &summary.name),
                 views,
+                log_level: topology.log_level.clone(),
                 stale: topology.stale,
             };
             topologies.insert(summary.name.clone(), detail);
@@ -74,10 +89,10 @@ impl Snapshot {
             status: (&sample.status).into(),
             topologies: overviews,
             workers: all(&sample.workers),
-            assignments: sample.topologies.iter().flat_map(assignments).collect(),
+            assignments: sample.topologies.iter().flat_map(|it| assignments(it, &sample.workers)).collect(),
             masters: all(&sample.masters),
         };
-        Self { cluster, topologies }
+        Self { cluster, topologies, refreshed: sample.refreshed.clone(), alerting }
     }
 }
 
@@ -90,12 +105,13 @@ fn checkpoints(slots: &[v1::SlotStats], topology: &str) -> Option<Checkpoints> {
         pause_ms: it.pause_ms,
         generation: it.generation,
         rollbacks: it.rollbacks,
+        idle: it.idle,
         late_task: Some(it.late.clone()).filter(|late| !late.is_empty()),
     })
 }
 
 /// Returns the slots of a topology, including those of a standby version.
-fn assignments(topology: &v1::Topology) -> Vec<Assignment> {
+fn assignments(topology: &v1::Topology, workers: &[v1::Worker]) -> Vec<Assignment> {
     let name = topology.summary.as_ref().map(|it| it.name.clone()).unwrap_or_default();
     let standby = topology.beside.iter().map(|it| (&it.executors, &it.slots));
     let mut found = BTreeMap::new();
@@ -104,7 +120,11 @@ fn assignments(topology: &v1::Topology) -> Vec<Assignment> {
             let assignment = found.entry((&slot.worker, slot.number)).or_insert_with(|| {
                 let status = statuses.iter().find(|it| it.slot.as_ref() == Some(slot)).cloned().unwrap_or_default();
                 let (topology, state) = (name.clone(), slot_state(&status));
-                Assignment { slot: slot.into(), topology, state, executors: 0, components: Vec::new() }
+                // The status may come from the cache, but the workers are always current.
+                let worker = workers.iter().find(|it| it.name == slot.worker);
+                let measured = worker.and_then(|it| it.usage.as_ref()?.slots.get(&slot.number));
+                let usage = measured.or(status.usage.as_ref()).map(Usage::from);
+                Assignment { slot: slot.into(), topology, state, executors: 0, components: Vec::new(), usage }
             });
             assignment.executors += 1;
             if !assignment.components.contains(&executor.component) {

@@ -1,6 +1,6 @@
 // Text for numbers, times and tuple values. Nothing here uses `Intl`, which takes tens of milliseconds to initialise.
 
-import type { Executor, Json, Slot } from "./api/types";
+import type { Executor, Json, Slot, Usage } from "./api/types";
 
 /** Stands for a value that is not known. */
 export const NONE = "–";
@@ -61,6 +61,13 @@ export const bytes = scaled([
   ["GiB", 1024],
   ["TiB", 1024],
 ]);
+
+/** Formats hundredths of a core. */
+export const cores = known((share) => plural(share / 100, "core"));
+
+export function usageText({ cpu_percent, memory_bytes, disk_bytes }: Usage): string {
+  return `${cores(cpu_percent)} · ${bytes(memory_bytes)} memory · ${bytes(disk_bytes)} disk`;
+}
 
 // Times are local.
 const padded = (parts: number[], separator: string) => parts.map((it) => String(it).padStart(2, "0")).join(separator);

@@ -32,6 +32,13 @@ fn first_of(columns: &[Column], data_type: DataType) -> Option<&str> {
     columns.iter().find(|column| column.data_type.base() == data_type).map(|column| column.name.as_str())
 }
 
+/// Returns a heading such as `Average price per hour, by shop`.
+fn line_title(measure: Option<&str>, unit: &str, series: Option<&str>) -> String {
+    let subject = measure.map_or_else(|| "Records".to_owned(), |name| format!("Average {name}"));
+    let series = series.map(|name| format!(", by {name}")).unwrap_or_default();
+    format!("{subject} per {unit}{series}")
+}
+
 impl Profile {
     /// Measures the files at `path` with a query. Returns `None` if they cannot be read.
     pub fn measure(path: &str, columns: &[Column]) -> Option<Self> {
@@ -73,7 +80,7 @@ impl Profile {
         let is_scalar = |it: &&Column| matches!(it.data_type, DataType::Text | DataType::Bool | DataType::Int);
         let label = self.label().map(|it| it.0).or_else(|| columns.iter().find(is_scalar).map(|it| it.name.as_str()));
         let (mut keys, mut filter) = (Vec::new(), String::new());
-        let view = match (first_of(columns, DataType::Timestamp).filter(|_| self.seconds > 0), label) {
+        let (title, view) = match (first_of(columns, DataType::Timestamp).filter(|_| self.seconds > 0), label) {
             (Some(time), _) => {
                 let series = self.label().filter(|(_, count)| *count <= MAX_SERIES && *count < self.rows);
                 // A point should stand for several rows, unless there are few.
@@ -84,18 +91,38 @@ impl Profile {
                 keys.push(format!("date_trunc('{unit}', {}) AS {x}", identifier(time)));
                 keys.extend(series.map(|(name, _)| identifier(name)));
                 filter = format!("\nWHERE {} IS NOT NULL", identifier(time));
+                let title = line_title(measure, unit, series.map(|(name, _)| name));
                 let series = series.map(|(name, _)| format!("series = {}\n", string(name))).unwrap_or_default();
-                format!("type = \"line\"\nx = {}\ny = {}\n{series}", string(&x), string(y))
+                (title, format!("type = \"line\"\nx = {}\ny = {}\n{series}", string(&x), string(y)))
             }
             (None, Some(label)) => {
                 keys.push(identifier(label));
-                format!("type = \"bar\"\nx = {}\ny = {}\n", string(label), string(&count))
+                let title = format!("Records by {label}");
+                (title, format!("type = \"bar\"\nx = {}\ny = {}\n", string(label), string(&count)))
             }
-            (None, None) => format!("type = \"number\"\ny = {}\n", string(&count)),
+            (None, None) => ("Records".to_owned(), format!("type = \"number\"\ny = {}\n", string(&count))),
         };
+        let title = string(&title);
         let grouping = if keys.is_empty() { "" } else { "\nGROUP BY ALL" };
         keys.extend(values.iter().map(|(name, call)| format!("{call} AS {name}")));
         let sql = multiline(&format!("SELECT {}\nFROM events{filter}{grouping}\n", keys.join(", ")));
-        format!("\n[bolt.summary]\nsql = {sql}\n\n[view.chart]\ninput = \"summary\"\n{view}")
+        format!("\n[bolt.summary]\nsql = {sql}\n\n[view.chart]\ninput = \"summary\"\n{view}title = {title}\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_title_describes_the_chart() {
+        let folder = tempfile::tempdir().unwrap();
+        let sample = folder.path().join("sample.csv");
+        for (rows, title) in [
+            ("at,price\n2024-01-01T00:00:00Z,1.5\n2024-01-03T00:00:00Z,2.5\n", "Average price per day"),
+            ("shop,items\nnorth,1\nsouth,2\n", "Records by shop"),
+        ] {
+            std::fs::write(&sample, rows).unwrap();
+            let file = crate::scaffold("new", &sample).unwrap();
+            assert!(file.contains(&format!("title = \"{title}\"\n")), "{file}");
+        }
     }
 }

@@ -16,6 +16,8 @@ export const VERBS: Record<Action["action"], string> = {
   rebalance: "Rebalance",
   rollback: "Roll back",
   kill: "Kill",
+  restart: "Restart",
+  "log-level": "Set log level",
   drain: "Drain",
   undrain: "Undrain",
 };
@@ -26,13 +28,10 @@ export interface Proposal {
   nodes: GraphNode[];
 }
 
-function PreviewDetails({ preview, action }: { preview: Preview; action: Action }) {
-  const { summary, effects, concerns, unplaced, moves, command } = preview;
+/** The costs and problems that a plan predicts. */
+export function Effects({ effects, concerns, unplaced }: Pick<Preview, "effects" | "concerns" | "unplaced">) {
   return (
     <>
-      <p class="strong">
-        <Message text={summary} />
-      </p>
       {effects.length > 0 && (
         <ul class="effects">
           {effects.map((effect) => (
@@ -48,6 +47,18 @@ function PreviewDetails({ preview, action }: { preview: Preview; action: Action 
           <Message text={sentence(unplaced[0]?.reason?.cause ?? "")} />
         </Notice>
       )}
+    </>
+  );
+}
+
+function PreviewDetails({ preview, action }: { preview: Preview; action: Action }) {
+  const { summary, moves, command } = preview;
+  return (
+    <>
+      <p class="strong">
+        <Message text={summary} />
+      </p>
+      <Effects {...preview} />
       {moves.length === 0 && ["rebalance", "drain"].includes(action.action) && (
         <p class="muted">No executor would move.</p>
       )}
@@ -75,7 +86,7 @@ function usePreview(action: Action): [Result<Preview> | undefined, boolean] {
 
 interface ActionDialogProps {
   proposal: Proposal;
-  onDone: (message: string) => void;
+  onDone: (done: Done) => void;
   onClose: () => void;
 }
 
@@ -85,7 +96,7 @@ export function ActionDialog({ proposal, onDone, onClose }: ActionDialogProps) {
   const [sending, setSending] = useState(false);
   const [refusal, setRefusal] = useState<Failure | null>(null);
   const verb = VERBS[action.action];
-  const title = `${verb} ${"worker" in action ? action.worker : action.topology}`;
+  const title = `${verb}${action.action === "log-level" ? " of" : ""} ${"worker" in action ? action.worker : action.topology}`;
   const failure = refusal ?? preview?.failure;
 
   const change = (next: Action) => {
@@ -101,7 +112,7 @@ export function ActionDialog({ proposal, onDone, onClose }: ActionDialogProps) {
     const result = await request<Done>("POST", apiUrl(["actions"]), body);
     setSending(false);
     if (result.failure) setRefusal(result.failure);
-    else onDone(result.value.done);
+    else onDone(result.value);
   };
 
   return (

@@ -1,7 +1,10 @@
 // The inputs of the actions that have options.
 
-import type { Action, GraphNode } from "../api/types";
-import { plural } from "../format";
+import type { Action, GraphNode, LogLevel } from "../api/types";
+import { Select } from "../components/controls";
+import { plural, sentence } from "../format";
+
+const LOG_LEVELS: LogLevel[] = ["default", "error", "warn", "info", "debug", "trace"];
 
 interface OptionsProps<A> {
   action: A;
@@ -67,7 +70,19 @@ function KillOptions({ action, onChange }: OptionsProps<Extract<Action, { action
   );
 }
 
+function LogLevelOptions({ action, onChange }: OptionsProps<Extract<Action, { action: "log-level" }>>) {
+  return (
+    <Select
+      label="Log level"
+      value={action.level}
+      options={LOG_LEVELS.map((level) => [level, sentence(level)])}
+      onChange={(level) => onChange({ ...action, level: level as LogLevel })}
+    />
+  );
+}
+
 export function ActionOptions({ action, ...rest }: OptionsProps<Action>) {
   if (action.action === "rebalance") return <RebalanceOptions action={action} {...rest} />;
+  if (action.action === "log-level") return <LogLevelOptions action={action} {...rest} />;
   return action.action === "kill" ? <KillOptions action={action} {...rest} /> : null;
 }

@@ -2,9 +2,9 @@
 
 import { type ComponentChildren, createContext } from "preact";
 import { useContext, useEffect, useState } from "preact/hooks";
-import type { Action, GraphNode } from "../api/types";
+import type { Action, Done, GraphNode } from "../api/types";
 import { Icon, type IconName } from "../components/icon";
-import { Message, Notice } from "../components/notice";
+import { Message, Notice, Warnings } from "../components/notice";
 import { useCanOperate } from "../shell/session";
 import { ActionDialog, type Proposal, VERBS } from "./dialog";
 
@@ -14,22 +14,23 @@ const Propose = createContext<(proposal: Proposal) => void>(() => {});
 
 export function ActionProvider({ children }: { children: ComponentChildren }) {
   const [proposal, setProposal] = useState<Proposal | null>(null);
-  const [toast, setToast] = useState<{ text: string } | null>(null);
+  const [toast, setToast] = useState<Done | null>(null);
   useEffect(() => {
     if (!toast) return;
     const timer = setTimeout(() => setToast(null), TOAST_MS);
     return () => clearTimeout(timer);
   }, [toast]);
-  const onDone = (text: string) => {
+  const onDone = (done: Done) => {
     setProposal(null);
-    setToast({ text });
+    setToast(done);
   };
   return (
     <Propose.Provider value={setProposal}>
       {children}
       {proposal && <ActionDialog proposal={proposal} onDone={onDone} onClose={() => setProposal(null)} />}
       <div class="toast" role="status">
-        {toast && <Notice tone="green" title={<Message text={toast.text} />} />}
+        {toast && <Notice tone="green" title={<Message text={toast.done} />} />}
+        {toast && <Warnings warnings={toast.warnings} />}
       </div>
     </Propose.Provider>
   );

@@ -60,11 +60,26 @@ export function requestInit(method: string, body?: unknown, token?: string): Req
   return { method, headers, body: JSON.stringify(body) };
 }
 
-/** Sends a request, with the session's cookie or with `token`. Never rejects. */
-export async function request<T>(method: string, url: string, body?: unknown, token?: string): Promise<Result<T>> {
+interface RequestOptions {
+  /** Replaces the session's cookie. */
+  token?: string;
+  timeoutMs?: number;
+  /** Leaves bidirectional controls as they are, for text that is sent back to the server. */
+  verbatim?: boolean;
+}
+
+/** Sends a request. Never rejects. */
+export async function request<T>(
+  method: string,
+  url: string,
+  body?: unknown,
+  options: RequestOptions = {},
+): Promise<Result<T>> {
+  const { token, timeoutMs = TIMEOUT_MS, verbatim } = options;
+  const parse = verbatim ? JSON.parse : parseJson<T>;
   try {
-    const response = await fetch(url, { ...requestInit(method, body, token), signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (response.ok) return { value: parseJson<T>(response.status === 204 ? "null" : await response.text()) };
+    const response = await fetch(url, { ...requestInit(method, body, token), signal: AbortSignal.timeout(timeoutMs) });
+    if (response.ok) return { value: parse(response.status === 204 ? "null" : await response.text()) };
     const failure = await failureOf(response);
     if (!token) reportSignOut(failure);
     return { failure };

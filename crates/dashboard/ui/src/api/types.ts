@@ -10,6 +10,8 @@ export type Action =
   | { action: "rebalance"; evenly?: boolean; parallelism?: { [key: string]: number }; topology: string }
   | { action: "rollback"; topology: string; version?: number | null }
   | { action: "kill"; topology: string; wait_ms?: number | null }
+  | { action: "restart"; topology: string }
+  | { action: "log-level"; level: LogLevel; topology: string }
   | { action: "drain"; worker: string }
   | { action: "undrain"; worker: string };
 
@@ -60,6 +62,8 @@ export interface Assignment {
   /** The state of the slot's process, as in `SlotStatus`. */
   state: string;
   topology: string;
+  /** Null until the worker has measured the process. */
+  usage: Usage | null;
 }
 
 /** A failure that made the topology restore a checkpoint. */
@@ -86,6 +90,8 @@ export interface Checkpoints {
   bytes: number;
   duration_ms: number;
   generation: number;
+  /** Periodic checkpoints are skipped, because nothing has changed since this one. */
+  idle: boolean;
   /** A sentence that says which checkpoint is late, and why. */
   late_task: string | null;
   number: number;
@@ -225,6 +231,8 @@ export interface Done {
   /** An earlier request with the same ID had already applied it. */
   repeated: boolean;
   revision: number;
+  /** Effects that the caller may not expect, such as discarded keyed state. */
+  warnings: string[];
 }
 
 /** The metrics of a subscription. */
@@ -298,6 +306,8 @@ export interface Failure {
   /** A stable code, such as `SQ5001`. */
   code: string;
   next_step: string;
+  /** The errors in a pipeline's text, if they are the cause. */
+  problems?: PipelineProblem[];
   /** The same request may succeed later. */
   retry: boolean;
   /** The HTTP status, also inside a stream. */
@@ -386,6 +396,15 @@ export interface LogBatch {
   source: string;
 }
 
+/** The level of a topology's logs. */
+export type LogLevel =
+  | "default"
+  | "error"
+  | "warn"
+  | "info"
+  | "debug"
+  | "trace";
+
 /** A master daemon. */
 export interface Master {
   /** The gRPC address. */
@@ -443,6 +462,95 @@ export interface Percentiles {
   p99: number | null;
   /** The 99.9th percentile. */
   p999: number | null;
+}
+
+/** A stored version of a pipeline. */
+export interface Pipeline {
+  base_folder: string;
+  /** The pipeline's files, each with its blob ID. */
+  blobs: { [key: string]: string };
+  group: string;
+  name: string;
+  params: { [key: string]: string };
+  release: string;
+  /** The revision of the topology's last change. */
+  revision: number;
+  targets: string[];
+  /** Here and in `params`, each literal secret is replaced by a mask such as `<hidden 1>`. */
+  text: string;
+  version: number;
+}
+
+/** The effect of applying a pipeline. */
+export interface PipelineChange {
+  /** `create`, `update`, `none` or `unknown`. */
+  action: string;
+  concerns: Concern[];
+  /** A unified diff of the text, with literal secrets masked. Other changes follow, in lines that start with `~`. */
+  diff: string;
+  /** The class of an update: `same-results` or `from-now-on`. */
+  edit: string | null;
+  /** Effects on running topologies and keyed state. Only a plan has these, `unplaced` and `concerns`. */
+  effects: string[];
+  name: string;
+  /** The release that runs the pipeline after the change. */
+  release: string;
+  /** The pipeline's revision before the change, or 0 if it is new. */
+  revision: number;
+  /** The tables, topics and paths that the pipeline writes. */
+  targets: string[];
+  unplaced: Executor[];
+  /** The version after applying. In a plan, the current version. */
+  version: number;
+  warnings: string[];
+}
+
+/** The result of checking a pipeline. */
+export interface PipelineCheck {
+  /** Empty if there are problems. */
+  name: string;
+  problems: PipelineProblem[];
+}
+
+/** An error in a pipeline's text. */
+export interface PipelineProblem {
+  cause: string;
+  code: string;
+  /** Starts at 1, and counts characters. */
+  column: number | null;
+  /** Starts at 1. Null if the problem has no place in the text. */
+  line: number | null;
+  /** May be empty. */
+  next_step: string;
+}
+
+/** A pipeline to check, plan or apply. */
+export interface PipelineRequest {
+  /** An absolute path on the workers, against which relative paths of sources and sinks are resolved. */
+  base_folder?: string;
+  /** The version that was edited. It supplies masked secrets, and the parts that this request leaves out. */
+  based_on?: PipelineVersion | null;
+  /** Like `files`, for contents that were stored with the gRPC call `Blobs.Put`. The values are blob IDs. */
+  blobs?: { [key: string]: string };
+  /** The `revision` of a plan. The request is refused if the pipeline has changed since. */
+  expected_revision?: number | null;
+  /** The contents of the text files that the pipeline names, by relative path. */
+  files?: { [key: string]: string };
+  /** A label for `squall apply --prune`. If empty, the pipeline keeps its label. */
+  group?: string;
+  /** Values that override those in `[params]`. */
+  params?: { [key: string]: string };
+  /** The pipeline file, in TOML. At most 256 KiB. */
+  text?: string;
+  /** Moves an existing pipeline to the leader's release. */
+  upgrade?: boolean;
+}
+
+/** Identifies a version of a pipeline. */
+export interface PipelineVersion {
+  name: string;
+  /** Defaults to the current version. */
+  version?: number;
 }
 
 /** The predicted effect of an action. */
@@ -619,6 +727,8 @@ export interface SlotStatus {
   state: string;
   /** Details, such as the reason that it is not running. */
   text: string;
+  /** The measured use. Null until the worker has measured the process. */
+  usage: Usage | null;
 }
 
 /** The cluster's health and size. */
@@ -718,6 +828,8 @@ export interface TopologyDetail {
   graph: Graph;
   /** The guarantee of each sink. Only pipeline files state them. */
   guarantees: Guarantee[];
+  /** The level that the `log-level` action set. Empty for the default. */
+  log_level: string;
   /** Null if no slot reports. */
   metrics: TopologyMetrics | null;
   /** Executors are migrating. */
@@ -759,6 +871,12 @@ export interface TopologyOverview {
   emitted_per_s: number | null;
   /** Roots that fail or time out. */
   failed_per_s: number | null;
+  /** Input that is unread or uncommitted, in its sources' units. Null if no component reports lag. */
+  lag: number | null;
+  /** Bad records that were rejected or skipped since its processes started. */
+  rejected: number | null;
+  /** Bad records that its components reject or skip. */
+  rejected_per_s: number | null;
   /** Up to 60 values of `emitted_per_s`, 5 s apart, oldest first. */
   sparkline: (number | null)[];
   summary: TopologySummary;
@@ -771,12 +889,18 @@ export interface TopologySummary {
   components: number;
   /** The number of executors. */
   executors: number;
+  /** The label that a pipeline was applied with, or empty. */
+  group: string;
+  /** The cluster has the pipeline's text, so it can be edited. */
+  has_text: boolean;
   /** The topology's health. */
   health: Health;
   /** The topology's name. */
   name: string;
   /** The number of executors that have a slot. */
   placed: number;
+  /** The release of Squall that runs a pipeline. Empty for other programs. */
+  release: string;
   /** The revision of the last change. */
   revision: number;
   /** `active`, `inactive`, `finished`, `killed` or `unknown`. */
@@ -787,6 +911,8 @@ export interface TopologySummary {
   submitted_by: string;
   /** The number of tasks. */
   tasks: number;
+  /** The measured use of its slots. Null until they report. */
+  usage: Usage | null;
   /** The current version. */
   version: number;
   /** The number of workers that run it. */
@@ -809,12 +935,24 @@ export interface Upgrade {
   version: number;
 }
 
+/** Measured use of a machine. */
+export interface Usage {
+  /** Hundredths of a core, over the last few seconds. */
+  cpu_percent: number;
+  /** The size of state files and logs. */
+  disk_bytes: number;
+  /** Resident memory. Pages that processes share are divided among them. */
+  memory_bytes: number;
+}
+
 /** A version of a topology. */
 export interface Version {
   /** This version is running. */
   current: boolean;
   /** The SHA-256 of its package. */
   package: string;
+  /** The release of Squall that runs a pipeline. Empty for other programs. */
+  release: string;
   /** The revision that created it. */
   revision: number;
   /** The time of submission, in RFC 3339. */
@@ -887,6 +1025,8 @@ export interface Worker {
   platform: string;
   /** The end of a quarantine, in RFC 3339. */
   quarantined_until: string | null;
+  /** The daemon's release. Empty if it is not connected, or older than 0.4. */
+  release: string;
   /** The revision of the last change. */
   revision: number;
   /** The age of the last heartbeat. */
@@ -899,8 +1039,26 @@ export interface Worker {
   state: string;
   /** Tags that components can require. */
   tags: string[];
-  /** The resources that its executors request. */
+  /** The measured use. Null if the worker is not connected, or cannot measure it. */
+  usage: WorkerUsage | null;
+  /** The resources that its executors reserve. */
   used: Resources;
   /** The availability zone. */
   zone: string;
+}
+
+/** The measured use of a worker, and the room that its machine has left. */
+export interface WorkerUsage {
+  /** Hundredths of a core, over the last few seconds. */
+  cpu_percent: number;
+  /** The free space of the file system that holds the data directory. */
+  disk_available_bytes: number;
+  /** The size of state files and logs. */
+  disk_bytes: number;
+  /** The size of that file system. */
+  disk_size_bytes: number;
+  /** The memory that is available to new processes. */
+  memory_available_bytes: number;
+  /** Resident memory. Pages that processes share are divided among them. */
+  memory_bytes: number;
 }

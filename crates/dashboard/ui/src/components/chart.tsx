@@ -11,6 +11,11 @@ import { type Range, useZoom, ZoomButtons } from "./zoom";
 export const SERIES_COLORS = 10;
 
 const DAY_MS = 86_400_000;
+/** The least distance between ticks, and the room for one character of a label, in pixels. */
+const TICK_SPACE = 72;
+const CHARACTER_WIDTH = 8;
+/** A date with two digits in every part. */
+const WIDE_DATE = new Date(2000, 10, 28, 20);
 /** A shorter drag, in pixels, is a click. */
 const MIN_SELECTION = 5;
 
@@ -59,17 +64,27 @@ function assignColors(assigned: Map<string, number>, series: Series[]): string[]
   });
 }
 
-function timeTicks(_: uPlot, ticks: number[], _axis: number, _space: number, step: number): string[] {
-  const span = (ticks.at(-1) ?? 0) - (ticks[0] ?? 0);
+function timeFormat(span: number, step: number): Intl.DateTimeFormat {
   const time = { hour: "2-digit", minute: "2-digit", hourCycle: "h23" } as const;
-  const format = new Intl.DateTimeFormat(undefined, {
+  return new Intl.DateTimeFormat(undefined, {
     ...(span > 300 * DAY_MS && { year: "numeric" }),
     ...(span >= DAY_MS && { month: "short", day: "numeric" }),
     ...(step < DAY_MS && time),
     ...(step < 60_000 && { second: "2-digit" }),
     ...(step < 1000 && { fractionalSecondDigits: 1 }),
   });
+}
+
+function timeTicks(_: uPlot, ticks: number[], _axis: number, _space: number, step: number): string[] {
+  const format = timeFormat((ticks.at(-1) ?? 0) - (ticks[0] ?? 0), step);
   return ticks.map((tick) => format.format(tick));
+}
+
+/** Returns the distance between ticks that keeps their labels apart. Their length depends on the range and locale. */
+function timeSpace(_: uPlot, _axis: number, low: number, high: number, width: number): number {
+  const shortestStep = ((high - low) * TICK_SPACE) / width;
+  const label = timeFormat(high - low, shortestStep).format(WIDE_DATE);
+  return Math.max(TICK_SPACE, label.length * CHARACTER_WIDTH);
 }
 
 /** Returns the indices of a series' values that no line reaches. */
@@ -116,7 +131,7 @@ function optionsOf(
     width: 0,
     height: 0,
     ms: 1,
-    padding: [10, 28, 0, 0],
+    padding: [10, 40, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: !!zoomable, y: false, setScale: false } },
     scales: {
@@ -124,7 +139,13 @@ function optionsOf(
       y: { range },
     },
     axes: [
-      { ...axis, grid: { show: false }, size: 28, space: 72, values: time ? timeTicks : otherTicks },
+      {
+        ...axis,
+        grid: { show: false },
+        size: 28,
+        space: time ? timeSpace : TICK_SPACE,
+        values: time ? timeTicks : otherTicks,
+      },
       {
         ...axis,
         grid: { stroke: resolveColor("--border"), width: 1 },

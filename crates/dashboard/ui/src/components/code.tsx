@@ -15,7 +15,7 @@ const PATTERNS = {
   toml: /^(?<keyword>\[.*\])$|(?<string>'''[\s\S]*?'''|"(?:[^"\\\n]|\\.)*")/gm,
 };
 
-export function coloured(text: string, language: keyof typeof PATTERNS): ComponentChildren[] {
+function coloured(text: string, language: keyof typeof PATTERNS): ComponentChildren[] {
   const parts: ComponentChildren[] = [];
   let end = 0;
   for (const match of text.matchAll(PATTERNS[language])) {
@@ -28,4 +28,47 @@ export function coloured(text: string, language: keyof typeof PATTERNS): Compone
 
 export function Code({ text, language }: { text: string; language: keyof typeof PATTERNS }) {
   return <pre class="source">{coloured(text.trim(), language)}</pre>;
+}
+
+/** A range of text in UTF-16 code units. It is null for an error that has no place. */
+export interface Span {
+  start: number | null;
+  end: number | null;
+}
+
+function Underlines({ text, errors }: { text: string; errors: Span[] }) {
+  const placed = errors.flatMap(({ start, end }) => (start === null ? [] : [{ start, end: end ?? start }]));
+  let done = 0;
+  const parts = placed
+    .toSorted((a, b) => a.start - b.start)
+    .flatMap(({ start, end }) => {
+      const [plain, from] = [text.slice(done, start), Math.max(start, done)];
+      done = Math.max(end, from + 1);
+      return [plain, <mark key={from}>{text.slice(from, done) || " "}</mark>];
+    });
+  return (
+    <pre class="underlines" aria-hidden="true">
+      {parts}
+    </pre>
+  );
+}
+
+/** The colours and underlines behind an editor's text area. */
+export function EditorLayers({
+  text,
+  language,
+  errors,
+}: {
+  text: string;
+  language: keyof typeof PATTERNS;
+  errors: Span[];
+}) {
+  return (
+    <>
+      <Underlines text={text} errors={errors} />
+      <pre class="source" aria-hidden="true">
+        {coloured(text, language)}{" "}
+      </pre>
+    </>
+  );
 }

@@ -58,6 +58,16 @@ export function FailureNotice({ failure }: { failure: Failure | null | undefined
   );
 }
 
+export function Warnings({ warnings }: { warnings: string[] }) {
+  return (
+    <>
+      {warnings.map((warning) => (
+        <Notice key={warning} tone="amber" title={<Message text={sentence(warning)} />} />
+      ))}
+    </>
+  );
+}
+
 /** A problem and the problems that follow from it. */
 interface Group {
   concern: Concern;

@@ -1,6 +1,6 @@
 // A small chart without axes.
 
-const [WIDTH, HEIGHT] = [160, 28];
+const [WIDTH, HEIGHT] = [96, 28];
 
 /** Draws values from zero up, with a gap for each null. */
 export function Sparkline({ values, label }: { values: (number | null)[]; label: string }) {

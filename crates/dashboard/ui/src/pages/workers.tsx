@@ -1,18 +1,21 @@
 // The workers, and the work in each of their slots.
 
+import { useState } from "preact/hooks";
 import { ActionButton } from "../actions/provider";
 import type { Assignment, Cluster, Worker } from "../api/types";
 import { SearchBox, Snippet } from "../components/controls";
 import { Card, Empty, Facts, PageHeader } from "../components/layout";
 import { Concerns } from "../components/notice";
 import { Badge, Meter, StateBadge } from "../components/status";
-import { bytes, millis, number, plural } from "../format";
+import { bytes, cores, millis, NONE, number, plural, usageText } from "../format";
 import { setQuery, topologyHref } from "../router";
 
 const MIB = 1024 * 1024;
+/** The number of slots that a worker lists until it is expanded. */
+const SLOTS_SHOWN = 6;
 
 function SlotRow({ assignment }: { assignment: Assignment }) {
-  const { slot, topology, state, executors, components } = assignment;
+  const { slot, topology, state, executors, components, usage } = assignment;
   return (
     <li>
       <div class="row">
@@ -24,12 +27,40 @@ function SlotRow({ assignment }: { assignment: Assignment }) {
       <div class="muted small truncate" title={components.join(", ")}>
         Slot {slot.number} · {plural(executors, "executor")} · {components.join(", ")}
       </div>
+      {usage && <div class="muted small">{usageText(usage)}</div>}
     </li>
   );
 }
 
+/** Lists a worker's slots, starting with those that are not running. */
+function Slots({ worker, assignments }: { worker: string; assignments: Assignment[] }) {
+  const [all, setAll] = useState(false);
+  const sorted = assignments.toSorted((a, b) => Number(a.state === "running") - Number(b.state === "running"));
+  return (
+    <>
+      <ul class="slots" aria-label={`Slots of ${worker}`}>
+        {sorted.slice(0, all ? undefined : SLOTS_SHOWN).map((it) => (
+          <SlotRow key={`${it.slot.number}/${it.topology}/${it.executors}`} assignment={it} />
+        ))}
+        {sorted.length === 0 && <li class="vacant muted">No work is assigned</li>}
+      </ul>
+      {sorted.length > SLOTS_SHOWN && (
+        <footer>
+          <button type="button" class="button" onClick={() => setAll(!all)}>
+            {all ? "Show fewer" : `Show all ${sorted.length} slots`}
+          </button>
+        </footer>
+      )}
+    </>
+  );
+}
+
+function Space({ used, free }: { used: number; free: number }) {
+  return <Meter share={used / (used + free)} text={`${bytes(used)}, ${bytes(free)} free`} />;
+}
+
 function WorkerCard({ worker, assignments }: { worker: Worker; assignments: Assignment[] }) {
-  const { name, state, draining, used, capacity } = worker;
+  const { name, state, draining, used, capacity, usage } = worker;
   const cpu = `${number(used.cpu_percent / 100)} of ${plural(capacity.cpu_percent / 100, "core")}`;
   const memory = `${bytes(used.memory_mib * MIB)} of ${bytes(capacity.memory_mib * MIB)}`;
   const badges = (
@@ -46,10 +77,17 @@ function WorkerCard({ worker, assignments }: { worker: Worker; assignments: Assi
         facts={[
           ["Last heartbeat", `${millis(worker.silent_ms)} ago`],
           ["Address", worker.address],
+          ["Release", worker.release || NONE],
           [
             "Slots",
             <Meter share={worker.slots_used / worker.slots} text={`${worker.slots_used} of ${worker.slots}`} />,
           ],
+          [
+            "CPU used",
+            usage ? <Meter share={usage.cpu_percent / capacity.cpu_percent} text={cores(usage.cpu_percent)} /> : NONE,
+          ],
+          ["Memory used", usage ? <Space used={usage.memory_bytes} free={usage.memory_available_bytes} /> : NONE],
+          ["Disk used", usage ? <Space used={usage.disk_bytes} free={usage.disk_available_bytes} /> : NONE],
           ["CPU reserved", <Meter share={used.cpu_percent / capacity.cpu_percent} text={cpu} />],
           ["Memory reserved", <Meter share={used.memory_mib / capacity.memory_mib} text={memory} />],
         ]}
@@ -62,12 +100,7 @@ function WorkerCard({ worker, assignments }: { worker: Worker; assignments: Assi
           ))}
         </div>
       )}
-      <ul class="slots" aria-label={`Slots of ${name}`}>
-        {assignments.map((it) => (
-          <SlotRow key={`${it.slot.number}/${it.topology}/${it.executors}`} assignment={it} />
-        ))}
-        {assignments.length === 0 && <li class="vacant muted">No work is assigned</li>}
-      </ul>
+      <Slots worker={name} assignments={assignments} />
     </Card>
   );
 }

@@ -12,6 +12,7 @@ import { Alerts } from "../pages/alerts";
 import { Events } from "../pages/events";
 import { Masters } from "../pages/masters";
 import { Overview } from "../pages/overview";
+import { PipelineEditor } from "../pages/pipeline";
 import { Query } from "../pages/query";
 import { Topology } from "../pages/topology";
 import { Workers } from "../pages/workers";
@@ -88,7 +89,8 @@ function Page({ route, live }: { route: Route; live: Live }) {
   }
   if (local && (section === "query" || (section === "" && cluster && !only))) return <Query token={editorToken()} />;
   if (!cluster || only) return <Loading />;
-  if (section === "") return <Overview cluster={cluster} />;
+  if (section === "") return <Overview cluster={cluster} query={route.query} />;
+  if (section === "editor" && !local) return <PipelineEditor name={name} />;
   if (section === "alerts") return <Alerts />;
   if (section === "workers" && !local) return <Workers cluster={cluster} query={route.query} />;
   if (section === "masters" && !local) return <Masters cluster={cluster} />;

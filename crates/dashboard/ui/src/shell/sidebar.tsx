@@ -5,7 +5,7 @@ import { apiUrl, request, SIGNED_OUT } from "../api/http";
 import type { Cluster, Failure, Session, TopologyDetail } from "../api/types";
 import { Dialog, IconButton } from "../components/controls";
 import { Icon } from "../components/icon";
-import { FailureNotice } from "../components/notice";
+import { FailureNotice, worstFirst } from "../components/notice";
 import { HEALTH_LABELS } from "../components/status";
 import { editorToken, href, type Route, topologyHref } from "../router";
 import { toggleTheme, useTheme } from "../theme";
@@ -19,6 +19,7 @@ const SECTIONS = [
   { title: "Events", path: "events", icon: "events" },
 ] as const;
 const QUERY = { title: "Query", path: "query", icon: "code" } as const;
+const TOPOLOGIES_SHOWN = 10;
 
 interface SidebarProps {
   session: Session;
@@ -101,6 +102,13 @@ function SignOut() {
   );
 }
 
+/** Returns the topologies to list: all of a few, or else the least healthy ones and the open one. */
+function shortlist(topologies: Cluster["topologies"], open: string | undefined): Cluster["topologies"] {
+  if (topologies.length <= TOPOLOGIES_SHOWN) return topologies;
+  const sorted = topologies.toSorted((a, b) => worstFirst(a.summary, b.summary));
+  return sorted.filter(({ summary }, index) => index < TOPOLOGIES_SHOWN || summary.name === open);
+}
+
 export function Sidebar(props: SidebarProps) {
   const { session, route, cluster, connected, onSkip } = props;
   const [section = "", name] = route.path;
@@ -125,7 +133,7 @@ export function Sidebar(props: SidebarProps) {
           </a>
         ))}
         {topologies.length > 0 && <p>Topologies</p>}
-        {topologies.map(({ summary }) => (
+        {shortlist(topologies, name).map(({ summary }) => (
           <a
             key={summary.name}
             href={topologyHref(summary.name)}
@@ -135,6 +143,7 @@ export function Sidebar(props: SidebarProps) {
             <span class={`dot tone-${summary.health}`} role="img" aria-label={HEALTH_LABELS[summary.health]} />
           </a>
         ))}
+        {topologies.length > TOPOLOGIES_SHOWN && <a href={href([])}>All {topologies.length} topologies</a>}
       </nav>
       <div class="account">
         <div class="small">

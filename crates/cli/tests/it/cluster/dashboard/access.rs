@@ -44,8 +44,8 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
     let description = site.api.get("/openapi.json").json(200);
     for (path, operations) in description["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys().filter(|method| *method != "delete") {
-            let response =
-                site.api.request(&method.to_uppercase(), &path.replace("{name}", "trending"), r#"{"token":"x"}"#);
+            let path = path.replace("{name}", "trending").replace("{view}", "top");
+            let response = site.api.request(&method.to_uppercase(), &path, r#"{"token":"x"}"#);
             let failure = if response.status == 200 { response.failure() } else { response.json(401) };
             assert_eq!(failure["status"], 401, "{method} {path}: {failure}");
         }
@@ -66,6 +66,13 @@ fn every_route_needs_a_token_and_the_read_role_only_reads() {
     let kill = json!({ "action": "kill", "topology": "trending" });
     assert_eq!(reader.post("/actions/preview", &kill).json(200)["command"], "squall kill trending");
     reader.post("/actions", &json!({ "action": kill })).json(403);
+    reader.post("/actions", &json!({ "action": { "action": "restart", "topology": "trending" } })).json(403);
+    let log_level = json!({ "action": "log-level", "topology": "trending", "level": "debug" });
+    reader.post("/actions", &json!({ "action": log_level })).json(403);
+    reader.get("/topologies/trending/pipeline").json(403);
+    for path in ["/pipelines/check", "/pipelines/plan", "/pipelines/apply"] {
+        assert_eq!(reader.post(path, &json!({ "text": "" })).json(403)["code"], "SQ6203");
+    }
     assert_eq!(reader.get("/topologies/trending/tap?component=posts").failure()["status"], 403);
 
     let mut stream = reader.get("/stream");

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the deadline of the pipeline routes.
+const READ_TIMEOUT: Duration = Duration::from_secs(130);
 
 /// A server's address, and the headers to send to it.
 #[derive(Clone)]
@@ -39,7 +41,7 @@ impl Api {
 
     pub fn request(&self, method: &str, path: &str, body: &str) -> Response {
         let mut stream = TcpStream::connect(&self.address).unwrap();
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
         let headers: String = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         let request = format!("{method} {path} HTTP/1.0\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
         stream.write_all(request.as_bytes()).unwrap();

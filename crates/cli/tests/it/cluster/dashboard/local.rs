@@ -60,6 +60,7 @@ fn a_local_run_shows_its_rows_and_stays_open_after_its_input_ends() {
     let api = Api::new(&first["dashboard: ".len()..]);
     assert_eq!(api.get("/session").json(200)["mode"], "local");
     api.post("/actions", &json!({ "action": { "action": "kill", "topology": "sales" } })).json(404);
+    api.post("/pipelines/apply", &json!({ "text": FILE })).json(404);
     api.with("host", "other.example").get("/cluster").json(403);
 
     api.watch("/topologies/sales/views", "view", |it| it["view"] == "last" && it["updated_ms"].is_null());
@@ -76,6 +77,8 @@ fn a_local_run_shows_its_rows_and_stays_open_after_its_input_ends() {
     let view = |name: &str| api.watch("/topologies/sales/views", "view", |it| it["view"] == name)["rows"].clone();
     assert_eq!(view("best"), json!([["jam", 2], ["tea", 1]]));
     assert_eq!(view("last"), json!([["9223372036854775807"]]));
+    assert_eq!(api.get("/topologies/sales/views/best").json(200)["rows"], view("best"));
+    api.get("/topologies/sales/views/worst").json(404);
     kill_process(Pid::from_child(&run.0), Signal::INT).unwrap();
     assert_eq!(run.0.wait().unwrap().code(), Some(0));
 }

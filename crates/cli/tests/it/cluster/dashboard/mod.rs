@@ -6,3 +6,4 @@ mod editor;
 mod http;
 mod live;
 mod local;
+mod pipelines;

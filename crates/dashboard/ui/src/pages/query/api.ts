@@ -50,7 +50,7 @@ export interface Rows {
 export function useCatalog(token: string): Result<Catalog> | null {
   const [result, setResult] = useState<Result<Catalog> | null>(null);
   useEffect(() => {
-    request<Catalog>("GET", apiUrl(["query", "catalog"]), undefined, token).then(setResult);
+    request<Catalog>("GET", apiUrl(["query", "catalog"]), undefined, { token }).then(setResult);
   }, [token]);
   return result;
 }
@@ -62,7 +62,7 @@ export function useCheck(sql: string, attempt: number, token: string): (Result<C
   useEffect(() => {
     if (sql.trim() === "") return setChecked(null);
     let wanted = true;
-    request<Checked>("POST", apiUrl(["query", "check"]), { sql }, token).then((result) => {
+    request<Checked>("POST", apiUrl(["query", "check"]), { sql }, { token }).then((result) => {
       if (wanted) setChecked({ ...result, sql });
     });
     return () => {

@@ -2,7 +2,7 @@
 
 import type { RefObject } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { coloured } from "../../components/code";
+import { EditorLayers } from "../../components/code";
 import type { Catalog, QueryError, QueryTable } from "./api";
 import { type Completion, complete } from "./complete";
 
@@ -20,23 +20,6 @@ interface EditorProps {
 export function insert(area: HTMLTextAreaElement | null, text: string): void {
   area?.focus();
   document.execCommand("insertText", false, text);
-}
-
-function Underlines({ sql, errors }: { sql: string; errors: QueryError[] }) {
-  const placed = errors.flatMap(({ start, end }) => (start === null ? [] : [{ start, end: end ?? start }]));
-  let done = 0;
-  const parts = placed
-    .toSorted((a, b) => a.start - b.start)
-    .flatMap(({ start, end }) => {
-      const [plain, from] = [sql.slice(done, start), Math.max(start, done)];
-      done = Math.max(end, from + 1);
-      return [plain, <mark key={from}>{sql.slice(from, done) || " "}</mark>];
-    });
-  return (
-    <pre class="underlines" aria-hidden="true">
-      {parts}
-    </pre>
-  );
 }
 
 function Suggestions(props: {
@@ -117,10 +100,7 @@ export function Editor({ area, sql, catalog, inputs, errors, onChange, onRun }: 
 
   return (
     <div class="editor">
-      <Underlines sql={sql} errors={errors} />
-      <pre class="source" aria-hidden="true">
-        {coloured(sql, "sql")}{" "}
-      </pre>
+      <EditorLayers text={sql} language="sql" errors={errors} />
       <textarea
         ref={area}
         value={sql}

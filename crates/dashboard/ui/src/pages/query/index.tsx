@@ -4,7 +4,7 @@ import { useRef, useState } from "preact/hooks";
 import { IconButton, useDebounced } from "../../components/controls";
 import { Icon } from "../../components/icon";
 import { Card, Empty, Loading, PageHeader } from "../../components/layout";
-import { FailureNotice, Message, Notice } from "../../components/notice";
+import { FailureNotice, Message, Notice, Warnings } from "../../components/notice";
 import { Badge } from "../../components/status";
 import { Table } from "../../components/table";
 import { saveCsv } from "../../csv";
@@ -56,9 +56,7 @@ function Result({ preview, sql }: { preview: ReturnType<typeof usePreview>; sql:
     <Card title="Preview" note={status} tools={save}>
       <div class="card-body">
         <FailureNotice failure={failure} />
-        {result?.warnings.map((warning) => (
-          <Notice key={warning} tone="amber" title={<Message text={sentence(warning)} />} />
-        ))}
+        {result && <Warnings warnings={result.warnings} />}
       </div>
       {!result &&
         !failure &&

@@ -12,7 +12,7 @@ import { diff, type Line } from "./diff";
 
 const TAGS = { same: "span", gap: "span", removed: "del", added: "ins" } as const;
 
-function Lines({ lines }: { lines: Line[] }) {
+export function Lines({ lines }: { lines: Line[] }) {
   return (
     <pre class="source diff">
       {lines.map(({ kind, text }, index) => {

@@ -19,17 +19,23 @@ import { bytes, dateTime, millis, NONE, number, sentence } from "../../format";
 const POLL_MS = 2000;
 
 export function CheckpointsCard({ checkpoints }: { checkpoints: Checkpoints }) {
-  const { late_task } = checkpoints;
+  const { late_task, idle } = checkpoints;
   const latest = checkpoints.number > 0 ? checkpoints : undefined;
   return (
     <Card
       title="Checkpoints"
       note={
-        late_task && (
+        late_task ? (
           <>
             <Badge tone="amber">Late</Badge>
             {sentence(late_task)}
           </>
+        ) : (
+          idle && (
+            <>
+              <Badge>Idle</Badge>Nothing has changed since the latest checkpoint
+            </>
+          )
         )
       }
     >

@@ -4,12 +4,13 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
 import { ActionButton } from "../../actions/provider";
 import type { TopologyDetail, Upgrade } from "../../api/types";
+import { Icon } from "../../components/icon";
 import { Empty, PageHeader } from "../../components/layout";
 import { Concerns, Notice } from "../../components/notice";
 import { Ago, HealthBadge, StateBadge } from "../../components/status";
 import { clock, plural } from "../../format";
-import { topologyHref } from "../../router";
-import { useIsLocal } from "../../shell/session";
+import { href, topologyHref } from "../../router";
+import { useCanOperate, useIsLocal } from "../../shell/session";
 import { CheckpointsTab } from "./checkpoints";
 import { Definition } from "./definition";
 import { Errors } from "./errors";
@@ -71,6 +72,7 @@ function Actions({ detail }: { detail: TopologyDetail }) {
         icon="balance"
         nodes={detail.graph.nodes}
       />
+      <ActionButton action={{ action: "restart", topology }} icon="undo" />
       <ActionButton action={{ action: "kill", topology }} icon="stop" />
     </>
   );
@@ -109,8 +111,9 @@ function deliveryText({ guarantees, checkpoints, delivery }: TopologyDetail): st
 
 export function Topology(props: TopologyProps) {
   const { detail, tab } = props;
-  const { name, health, state, version, submitted_at, submitted_by } = detail.summary;
+  const { name, health, state, version, submitted_at, submitted_by, release, group, has_text } = detail.summary;
   const local = useIsLocal();
+  const editable = useCanOperate() && has_text && state !== "killed";
   const tabs = tabsOf(props, local);
   // On a narrow screen, the current tab may be outside the visible part of the row.
   const row = useRef<HTMLElement>(null);
@@ -130,11 +133,19 @@ export function Topology(props: TopologyProps) {
       {plural(detail.summary.executors, "executor")} · {local ? "started" : "submitted"}{" "}
       <Ago at={submitted_at} now={detail.at_ms} />
       {!local && submitted_by && ` by ${submitted_by}`}
+      {release && ` · Squall ${release}`}
+      {group && ` · group ${group}`}
     </>
   );
   return (
     <>
       <PageHeader title={name} badges={badges} note={note}>
+        {editable && (
+          <a class="button" href={href(["editor", name])}>
+            <Icon name="code" />
+            Edit
+          </a>
+        )}
         {!local && <Actions detail={detail} />}
       </PageHeader>
       <nav ref={row} class="tabs" aria-label="Topology">

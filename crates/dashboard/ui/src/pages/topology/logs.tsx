@@ -1,6 +1,7 @@
 // The live output of a topology's slots. The workers apply the search, so it covers their whole log files.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { ActionButton } from "../../actions/provider";
 import { useStream } from "../../api/hooks";
 import { apiUrl } from "../../api/http";
 import type { TopologyDetail } from "../../api/types";
@@ -103,12 +104,21 @@ export function Logs({ detail, query }: { detail: TopologyDetail; query: URLSear
     <>
       <SearchBox label="Search (regular expression)" value={typed} onChange={search} />
       <ComponentSelect detail={detail} value={component} />
+      <ActionButton
+        action={{ action: "log-level", topology: detail.summary.name, level: detail.log_level ? "default" : "debug" }}
+      />
       <PauseButton paused={paused} onChange={setPaused} />
+    </>
+  );
+  const note = (
+    <>
+      <LiveBadge connection={connection} paused={paused} />
+      Level: {detail.log_level || "default"}
     </>
   );
   const waiting = lines.length === 0 && !connection.failure;
   return (
-    <Card title="Logs" note={<LiveBadge connection={connection} paused={paused} />} tools={tools}>
+    <Card title="Logs" note={note} tools={tools}>
       <div class="card-body">
         <FailureNotice failure={connection.failure} />
         <SlotNotices notices={notices} />

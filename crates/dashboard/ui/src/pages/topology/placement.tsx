@@ -5,7 +5,7 @@ import { Card, Empty } from "../../components/layout";
 import { Message } from "../../components/notice";
 import { StateBadge } from "../../components/status";
 import { type Column, numberColumn, Table } from "../../components/table";
-import { executorName, NONE, plural, sentence, slotName } from "../../format";
+import { bytes, cores, executorName, NONE, plural, sentence, slotName } from "../../format";
 import { href } from "../../router";
 
 const UNPLACED_COLUMNS: Column<Executor>[] = [
@@ -42,6 +42,9 @@ function Slots({ title, slots, executors }: { title: string; slots: SlotStatus[]
         </>
       ),
     },
+    numberColumn("CPU", (it) => it.usage?.cpu_percent, cores),
+    numberColumn("Memory", (it) => it.usage?.memory_bytes, bytes, "Resident memory, with shared pages divided"),
+    numberColumn("Disk", (it) => it.usage?.disk_bytes, bytes, "State files and logs"),
     { title: "Address", cell: (it) => it.address || NONE },
     { title: "PID", kind: "number", cell: (it) => it.pid || NONE },
     numberColumn("Failures", (it) => it.failures),

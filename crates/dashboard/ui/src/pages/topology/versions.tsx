@@ -40,6 +40,7 @@ export function Versions({ detail, query }: { detail: TopologyDetail; query: URL
     },
     { title: "Submitted", cell: (it) => dateTime(Date.parse(it.submitted_at)) },
     { title: "By", cell: (it) => it.submitted_by || NONE },
+    { title: "Release", cell: (it) => it.release || NONE },
     {
       title: "Program",
       hint: "All pipeline files that one release submits have the same program",

@@ -1,0 +1,88 @@
+// Creating, editing and restarting a pipeline.
+
+import { expect } from "@playwright/test";
+import { card, expectAccessible, test } from "./support/fixtures";
+import { MARKUP, ticks } from "./support/topologies";
+
+const COMMENT = `# ${MARKUP}\u202e`;
+
+test("a pipeline is created, edited and restarted", async ({ page, context, cluster }) => {
+  test.slow();
+  const editor = page.getByRole("textbox", { name: "Pipeline file" });
+  const dialog = page.getByRole("dialog");
+  const review = page.getByRole("button", { name: "Review", exact: true });
+  const apply = dialog.getByRole("button", { name: "Apply" });
+  const text = (factor: number) => COMMENT + ticks("typed", factor);
+  await cluster.signIn(context, "operate");
+  await page.goto(cluster.url);
+  await page.getByRole("link", { name: "New pipeline" }).click();
+  await expect(card(page, "Editor").getByText("Valid", { exact: true })).toBeVisible();
+
+  await test.step("errors appear in place", async () => {
+    await editor.fill(text(2).replace("rate =", "raet ="));
+    await expect(page.locator(".editor mark")).toHaveText("raet");
+    await expect(review).toBeDisabled();
+    await page.getByRole("button", { name: "Line 7, column 1" }).click();
+    await expect(editor).toBeFocused();
+    await expectAccessible(page);
+  });
+
+  await test.step("create", async () => {
+    await editor.fill(text(2));
+    await review.click();
+    await expect(dialog).toContainText("Create typed");
+    await expect(page.locator("main img")).toHaveCount(0);
+    await apply.click();
+    await expect(page).toHaveURL(/topologies\/typed$/, { timeout: 130_000 });
+    await page.getByRole("link", { name: "Views" }).click();
+    await expect(card(page, "factor").getByText("2", { exact: true })).toBeVisible();
+  });
+
+  await test.step("unchanged text cannot be applied", async () => {
+    await page.getByRole("link", { name: "Edit", exact: true }).click();
+    await expect(editor).toHaveValue(text(2));
+    await review.click();
+    await expect(dialog).toContainText("typed is unchanged");
+    await expect(apply).toBeDisabled();
+    await dialog.getByRole("button", { name: "Cancel" }).click();
+  });
+
+  await test.step("an edit applies only to the planned revision", async () => {
+    await editor.fill(text(3));
+    await review.click();
+    await expect(dialog.getByRole("deletion")).toContainText("n * 2");
+    await expect(dialog.getByRole("insertion")).toContainText("n * 3");
+    await expect(dialog).toContainText("from now on");
+    await expectAccessible(page);
+
+    await cluster.squall("deactivate", "typed");
+    await cluster.squall("activate", "typed");
+    await apply.click();
+    await expect(dialog.getByRole("alert")).toContainText("SQ5004");
+    await dialog.getByRole("button", { name: "Preview again" }).click();
+    await apply.click();
+    await page.getByRole("link", { name: "Views" }).click();
+    await expect(card(page, "factor").getByText("3", { exact: true })).toBeVisible();
+  });
+
+  await test.step("log level and restart", async () => {
+    await page.getByRole("link", { name: "Logs" }).click();
+    await page.getByRole("button", { name: "Set log level" }).click();
+    await dialog.getByRole("combobox").selectOption("warn");
+    await dialog.getByRole("button", { name: "Set log level" }).click();
+    await expect(card(page, "Logs")).toContainText("Level: warn");
+
+    await page.getByRole("button", { name: "Restart" }).click();
+    await dialog.getByRole("button", { name: "Restart" }).click();
+    await expect(page.getByText("typed is restarting")).toBeVisible();
+  });
+
+  await cluster.squall("kill", "typed", "--after", "0s");
+  await expect(page.getByText("This topology does not exist")).toBeVisible();
+});
+
+test("the read role gets no editor", async ({ page, context, cluster }) => {
+  await cluster.signIn(context, "read");
+  await page.goto(`${cluster.url}/#/editor`);
+  await expect(page.getByText("The pipeline editor needs the operate role")).toBeVisible();
+});
