@@ -41,8 +41,11 @@ pub(crate) async fn reconnect(
         } else {
             health.problem(&failure.message);
         }
+
+        let delay = backoff.delay().max(failure.wait);
+        tracing::debug!(?delay, lasted = ?began.elapsed(), cause = failure.message, "reconnecting a source");
         tokio::select! {
-            () = sleep(backoff.delay().max(failure.wait)) => {}
+            () = sleep(delay) => {}
             () = stopped() => return,
         }
     }

@@ -19,6 +19,8 @@ pub mod harness;
 mod health;
 #[cfg(unix)]
 pub mod host;
+#[cfg(target_os = "linux")]
+mod huge_pages;
 pub mod inbox;
 mod lane;
 pub mod live;

@@ -132,6 +132,7 @@ impl<S: Session> Source for BrokerSource<S> {
     fn assign(&mut self, split: SplitHandle, _: &str, from: Position) -> Result {
         let open = self.open.as_mut().ok_or("the source is not open")?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        open.shared.health.begin_opening();
         open.shared.task.set_cursor(&from.cursor);
         let reader = Reader::<S> {
             options: self.options.clone(),

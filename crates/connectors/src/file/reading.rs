@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 use squall::{HealthReporter, RecordBatch, SplitHandle};
 
 use super::feed::{Event, Sender};
@@ -13,6 +13,9 @@ use super::tail::{Outcome, Shared, Tail};
 const MAX_OPEN_FILES: usize = 128;
 const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
+/// After this long without a record, the thread relies on the watcher, and checks its files only at [`QUIET_POLL`].
+const QUIET_AFTER: Duration = Duration::from_secs(5);
+const QUIET_POLL: Duration = Duration::from_secs(1);
 
 pub(super) enum Command {
     /// Splits that were assigned together.
@@ -55,7 +58,15 @@ impl Reading {
     fn serve(&mut self) -> Result<std::convert::Infallible, Stop> {
         let mut splits = Vec::new();
         let (mut reported, mut wait, mut recheck) = (None, Duration::ZERO, Instant::now());
+        let mut busy_at = Instant::now();
         loop {
+            if busy_at.elapsed() >= QUIET_AFTER {
+                if self.await_change() {
+                    busy_at = Instant::now();
+                }
+                // Wait at least briefly, because only a wait notices that the task has closed.
+                wait = recheck.saturating_duration_since(Instant::now()).max(Duration::from_nanos(1));
+            }
             self.receive(&mut splits, wait)?;
             // Checking many files takes time, so they are checked less often.
             let slack = Duration::from_micros(200) * splits.len() as u32;
@@ -73,6 +84,9 @@ impl Reading {
                 }
             }
             splits.retain(|split| !split.finished);
+            if busy {
+                busy_at = Instant::now();
+            }
             if checks_idle {
                 recheck = Instant::now() + POLL + slack;
             }
@@ -86,6 +100,18 @@ impl Reading {
                 reported = problem.cloned();
             }
         }
+    }
+
+    /// Waits for a command or a change of a followed path. Returns `false` if none comes within [`QUIET_POLL`].
+    fn await_change(&self) -> bool {
+        let mut select = Select::new();
+        select.recv(&self.commands);
+        if let Some(watcher) = &self.watcher {
+            select.recv(&watcher.changes);
+        }
+
+        let is_ready = select.ready_timeout(QUIET_POLL).is_ok();
+        self.watcher.as_ref().is_some_and(|watcher| watcher.changes.try_recv().is_ok()) || is_ready
     }
 
     fn send(&self, event: Event<Position>) -> Result<(), Stop> {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
 use super::identity::{Inode, inode};
 
@@ -30,6 +30,8 @@ struct State {
     last: Option<Inode>,
     /// The greatest length that `last` was seen to have.
     longest: u64,
+    /// The length of `last` at the latest check.
+    length: u64,
     waiting: VecDeque<Waiting>,
 }
 
@@ -65,10 +67,12 @@ impl Backlog {
         self.lock().waiting.iter().filter(|it| it.file.is_some()).count()
     }
 
-    /// Queues the file at `path` if it is new. Returns `true` if the file was opened.
-    fn check(&self, path: &str, may_open: bool) -> bool {
+    /// Queues the file at `path` if it is new. Returns `true` if the file was opened. Sets `has_changed` if the file
+    /// is new or has another length.
+    fn check(&self, path: &str, may_open: bool, has_changed: &mut bool) -> bool {
         let Some(found) = fs::metadata(path).ok().filter(fs::Metadata::is_file) else { return false };
         let (found, length, mut state) = (inode(&found), found.len(), self.lock());
+        *has_changed |= std::mem::replace(&mut state.length, length) != length || state.last != Some(found);
         if state.last == Some(found) {
             state.longest = state.longest.max(length);
             return false;
@@ -85,38 +89,51 @@ impl Backlog {
 }
 
 /// Owns the thread that fills the backlogs. Dropping it stops the thread.
-pub(super) struct Watcher(Sender<(String, Arc<Backlog>)>);
+pub(super) struct Watcher {
+    paths: Sender<(String, Arc<Backlog>)>,
+    thread: thread::Thread,
+    /// Has a message after a watched path has changed.
+    pub changes: Receiver<()>,
+}
 
 impl Watcher {
     pub fn start() -> io::Result<Self> {
         // There is one message for each split.
         let (sender, paths) = crossbeam_channel::unbounded();
-        thread::Builder::new().name("squall-rotation".to_owned()).spawn(move || run(&paths))?;
-        Ok(Self(sender))
+        let (changed, changes) = crossbeam_channel::bounded(1);
+        let handle = thread::Builder::new().name("squall-rotation".to_owned()).spawn(move || run(&paths, &changed))?;
+        Ok(Self { paths: sender, thread: handle.thread().clone(), changes })
     }
 
     pub fn watch(&self, path: &str) -> Arc<Backlog> {
         let backlog = Arc::new(Backlog::default());
         // The thread runs until the sender is dropped.
-        let _ = self.0.send((path.to_owned(), backlog.clone()));
+        let _ = self.paths.send((path.to_owned(), backlog.clone()));
+        self.thread.unpark();
         backlog
     }
 }
 
-fn run(added: &Receiver<(String, Arc<Backlog>)>) {
+fn run(added: &Receiver<(String, Arc<Backlog>)>, changed: &Sender<()>) {
     let mut paths: Vec<(String, Arc<Backlog>)> = Vec::new();
     loop {
-        // Checking many paths takes time, so they are checked less often.
-        match added.recv_timeout(POLL + Duration::from_micros(200) * paths.len() as u32) {
+        // Checking many paths takes time, so they are checked less often. A wait on the channel would spin first.
+        thread::park_timeout(POLL + Duration::from_micros(200) * paths.len() as u32);
+        match added.try_recv() {
             Ok(path) => paths.extend([path].into_iter().chain(added.try_iter())),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
+            Err(TryRecvError::Empty) => {}
+            Err(TryRecvError::Disconnected) => return,
         }
         // The reading thread drops the backlog of a path that it has released.
         paths.retain(|(_, backlog)| Arc::strong_count(backlog) > 1);
         let mut open: usize = paths.iter().map(|(_, backlog)| backlog.open_files()).sum();
+        let mut has_changed = false;
         for (path, backlog) in &paths {
-            open += usize::from(backlog.check(path, open < MAX_OPEN_FILES));
+            open += usize::from(backlog.check(path, open < MAX_OPEN_FILES, &mut has_changed));
+        }
+        if has_changed {
+            // One pending message is enough.
+            let _ = changed.try_send(());
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use squall::{CommitId, SinkError};
 
@@ -74,6 +74,11 @@ impl Segments {
         patch.is_last = self.is_filled_by(&patch) || since.elapsed() >= self.settings.roll_interval;
         self.is_pending = true;
         Ok(Some(patch))
+    }
+
+    /// Returns the time until the unfinished file must be rolled, if there is one.
+    pub fn roll_due_in(&self) -> Option<Duration> {
+        self.current.as_ref().map(|(.., since)| self.settings.roll_interval.saturating_sub(since.elapsed()))
     }
 
     /// Returns `true` if a patch fills its file.

@@ -253,6 +253,13 @@ impl Sink for FileSink {
         Ok(())
     }
 
+    fn commit_due_in(&self) -> Option<Duration> {
+        match &self.target {
+            Some(Target::Segments(segments)) => segments.roll_due_in(),
+            _ => None,
+        }
+    }
+
     async fn open(&mut self) -> Result<(), SinkError> {
         // An earlier target would still hold its lock.
         self.target = None;

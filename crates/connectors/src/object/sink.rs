@@ -267,6 +267,10 @@ impl<T: Target> Sink for ObjectSink<T> {
         Ok(())
     }
 
+    fn commit_due_in(&self) -> Option<Duration> {
+        self.segment.as_ref().map(|segment| self.roll.interval.saturating_sub(segment.since.elapsed()))
+    }
+
     async fn open(&mut self) -> Result<(), SinkError> {
         self.output.check(self.output.target.names(journal::FOLDER).await).map(drop)
     }

@@ -189,6 +189,7 @@ impl PostgresSink {
     /// Connects, and checks that the table can take the input.
     async fn connect(&self) -> Result<Session, Fault> {
         let PostgresSinkOptions { url, password, table, key, .. } = &self.options;
+        tracing::debug!(table, "connecting a sink to PostgreSQL");
         let connection = Connection::open(url, password.as_ref()).await?;
         let client = &connection.client;
         let fault = |error: Error| match error.code() {
@@ -415,6 +416,10 @@ impl Sink for PostgresSink {
         let uses_markers = self.options.exactly_once && context.has_checkpoints();
         self.markers = uses_markers.then(|| Markers::beside(&self.options.table));
         Ok(())
+    }
+
+    fn commit_due_in(&self) -> Option<Duration> {
+        None
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {

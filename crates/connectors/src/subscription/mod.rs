@@ -133,6 +133,7 @@ impl<P: Protocol> Source for Subscription<P> {
 
     fn assign(&mut self, split: SplitHandle, _: &str, from: P::Position) -> squall::Result {
         let Unassigned { sender, reports, .. } = self.unassigned.take().ok_or("cannot start the reading thread")?;
+        reports.health.begin_opening();
         let reader = Reader::new(self.protocol.clone(), split, from, sender, reports);
         self.thread = Some(IoThread::spawn("squall-subscribe", |stop| async move {
             tokio::select! {

@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 /// pauses under 5% of the time. The shorter of the last two pauses is used, so that a single stall does not delay the
 /// next checkpoint.
 const PAUSE_FACTOR: u64 = 20;
+/// The number of periodic checkpoints that follow a change. The first saves the change. The second records in the store
+/// that the output of the first is committed, which a savepoint requires.
+const CHECKPOINTS_PER_CHANGE: u8 = 2;
 
 /// A report from a participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +28,8 @@ pub enum Event {
     Committed(u64),
     /// The participant needs another checkpoint as soon as possible.
     Request,
+    /// The participant has something new to save or commit.
+    Changed,
     /// All sources of the participant have sent their final watermark.
     Finished,
     /// The participant's transactional sinks are closed.
@@ -79,6 +84,9 @@ enum Phase {
 pub struct Coordinator {
     participants: usize,
     interval_ns: u64,
+    idle_interval_ns: u64,
+    /// The number of checkpoints that must begin before the topology is idle.
+    until_idle: u8,
     phase: Phase,
     /// The checkpoint in progress, or else the latest.
     checkpoint: u64,
@@ -100,6 +108,8 @@ impl Coordinator {
         Self {
             participants,
             interval_ns,
+            idle_interval_ns: interval_ns,
+            until_idle: CHECKPOINTS_PER_CHANGE,
             phase: Phase::Restoring,
             checkpoint: latest,
             awaited: (0..participants).collect(),
@@ -111,6 +121,12 @@ impl Coordinator {
             stopping: false,
             ending: None,
         }
+    }
+
+    /// Sets the interval that applies while no participant reports [`Event::Changed`], if it is the longer one.
+    #[must_use]
+    pub fn with_idle_interval(self, idle_interval_ns: u64) -> Self {
+        Self { idle_interval_ns, ..self }
     }
 
     /// Records a report. Returns `false` and ignores it if it is a duplicate or belongs to another phase.
@@ -125,6 +141,9 @@ impl Coordinator {
                 self.awaited.remove(&participant)
             }
             (Event::Request, _) => !std::mem::replace(&mut self.requested, true),
+            (Event::Changed, _) => {
+                std::mem::replace(&mut self.until_idle, CHECKPOINTS_PER_CHANGE) < CHECKPOINTS_PER_CHANGE
+            }
             (Event::Finished, _) => participant < self.participants && self.finished.insert(participant),
             _ => false,
         }
@@ -183,7 +202,14 @@ impl Coordinator {
 
     /// Returns the start time of the next periodic checkpoint, or `None` while one is in progress.
     pub fn deadline_ns(&self) -> Option<u64> {
-        (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(self.effective_interval_ns()))
+        let idle_ns = if self.is_idle() { self.idle_interval_ns } else { 0 };
+        let interval_ns = self.effective_interval_ns().max(idle_ns);
+        (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
+    }
+
+    /// Returns `true` if no reported change needs a further checkpoint.
+    pub fn is_idle(&self) -> bool {
+        self.until_idle == 0
     }
 
     /// Returns the interval, including any extension for long pauses.
@@ -209,6 +235,7 @@ impl Coordinator {
         }
         self.ending = last.then_some(if finished { Ended::Finished } else { Ended::Stopped });
         self.previous_pause_ns = self.pause_ns;
+        self.until_idle = self.until_idle.saturating_sub(1);
         (self.checkpoint, self.began_ns, self.pause_ns, self.requested) = (self.checkpoint + 1, now_ns, 0, false);
         self.await_all(Phase::Saving);
         Some(Action::Barrier { checkpoint: self.checkpoint, last })

@@ -99,3 +99,43 @@ fn a_sender_is_blocked_after_its_barrier_until_all_barriers_have_arrived() {
     open_ended.release();
     assert!(!open_ended.holds((0, 0)));
 }
+
+/// Returns a coordinator that has been idle since checkpoint 6 began at time 200. Its idle interval is 10,000.
+fn idle() -> Coordinator {
+    let mut coordinator = started().with_idle_interval(10_000);
+    for (now, checkpoint) in [(100, 5), (200, 6)] {
+        assert_eq!(coordinator.poll(now), barrier(checkpoint, false));
+        complete(&mut coordinator, checkpoint, 0);
+    }
+    assert_eq!(coordinator.poll(5_000), None);
+    coordinator
+}
+
+#[test]
+fn a_change_in_any_participant_restores_the_interval_for_two_checkpoints() {
+    let mut coordinator = idle();
+    assert_eq!(coordinator.poll(10_200), barrier(7, false));
+
+    // The checkpoint in progress may not cover this change.
+    coordinator.report(1, Event::Changed);
+    complete(&mut coordinator, 7, 0);
+    for (now, checkpoint) in [(10_300, 8), (10_400, 9)] {
+        assert_eq!((coordinator.poll(now - 1), coordinator.poll(now)), (None, barrier(checkpoint, false)));
+        complete(&mut coordinator, checkpoint, 0);
+    }
+    assert_eq!((coordinator.poll(10_500), coordinator.deadline_ns()), (None, Some(20_400)));
+}
+
+#[test]
+fn an_idle_coordinator_delays_no_change_request_or_end() {
+    for (event, last) in [(Event::Changed, false), (Event::Request, false), (Event::Finished, true)] {
+        let mut coordinator = idle();
+        coordinator.report(0, event);
+        coordinator.report(1, event);
+        assert_eq!(coordinator.poll(5_000), barrier(7, last));
+    }
+
+    let mut coordinator = idle();
+    coordinator.stop();
+    assert_eq!(coordinator.poll(5_000), barrier(7, true));
+}

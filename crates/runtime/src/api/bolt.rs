@@ -55,6 +55,12 @@ pub trait Bolt: Send + 'static {
         Ok(())
     }
 
+    /// Returns `true`, the default, if a tick can change something that a checkpoint must save. With `false`, a tick that
+    /// emits no row lets an idle topology skip its checkpoints.
+    fn ticks_change_state(&self) -> bool {
+        true
+    }
+
     /// Called when the watermark across all inputs advances: no row with an earlier event time will follow.
     ///
     /// [`Timestamp::MAX`] marks the end of input. Rows emitted here are sent before the watermark is forwarded.

@@ -1,7 +1,7 @@
 //! Health reports from components: problems that they retry, fatal errors, and issues such as dropped rows.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -67,6 +67,8 @@ type ReporterId = (u16, TaskId, u64);
 struct State {
     /// The live reporters and their reports.
     reports: BTreeMap<ReporterId, Option<Report>>,
+    /// The reporters whose first attempt to open has not succeeded yet.
+    opening: BTreeSet<ReporterId>,
     serial: u64,
     first_fatal: Option<String>,
     /// The raised issues by lane, task and code, each with the time at which it was last raised.
@@ -117,6 +119,7 @@ impl HealthRegistry {
     pub fn retire(&self, lane: u16, task: TaskId) {
         let mut state = self.lock();
         state.reports.retain(|id, _| (id.0, id.1) != (lane, task));
+        state.opening.retain(|id| (id.0, id.1) != (lane, task));
         state.issues.retain(|id, _| (id.0, id.1) != (lane, task));
     }
 
@@ -140,6 +143,12 @@ impl HealthRegistry {
             next_step: "fix the cause; the component was still retrying".to_owned(),
         });
         problem.into_iter().chain(state.issues(|_| true)).collect()
+    }
+
+    /// Returns `true` if a task has neither opened nor reported why it cannot.
+    pub fn is_opening(&self) -> bool {
+        let state = self.lock();
+        state.opening.iter().any(|(_, task, _)| state.reports.values().flatten().all(|report| report.task != *task))
     }
 
     /// Returns the first current fatal error, or else the first current problem.
@@ -170,6 +179,7 @@ struct Handle {
 impl Drop for Handle {
     fn drop(&mut self) {
         let mut state = self.registry.lock();
+        state.opening.remove(&self.id);
         if state.is_closing {
             return;
         }
@@ -187,6 +197,17 @@ impl Drop for Handle {
 pub struct HealthReporter(Arc<Handle>);
 
 impl HealthReporter {
+    /// Reports that the task is making its first connection in the background. A deployment waits until the task reports
+    /// a problem, or calls [`end_opening`](Self::end_opening) or [`clear`](Self::clear).
+    pub fn begin_opening(&self) {
+        self.0.registry.lock().opening.insert(self.0.id);
+    }
+
+    /// Withdraws the report of [`begin_opening`](Self::begin_opening).
+    pub fn end_opening(&self) {
+        self.0.registry.lock().opening.remove(&self.0.id);
+    }
+
     /// Reports a problem that the task is retrying, such as an unreachable server. The cluster's status turns amber.
     pub fn problem(&self, cause: &str) {
         self.report(cause, false);
@@ -229,6 +250,7 @@ impl HealthReporter {
     pub fn clear(&self) {
         let Handle { registry, component, id } = &*self.0;
         let mut state = registry.lock();
+        state.opening.remove(id);
         let own = state.reports.get_mut(id).and_then(Option::take);
         let inherited = state.reports.remove(&(id.0, id.1, 0));
         drop(state);
@@ -338,5 +360,24 @@ mod tests {
         registry.close();
         drop(reporter);
         assert_eq!(causes(registry.open_issues()), ["down"]);
+    }
+
+    #[test]
+    fn a_task_is_opening_until_it_succeeds_fails_or_leaves() {
+        let ends: [fn(&Arc<HealthRegistry>, &HealthReporter); 4] = [
+            |_, reporter| reporter.clear(),
+            |_, reporter| reporter.problem("down"),
+            |registry, _| registry.reporter("c".into(), 0, TASK).fatal("no such table"),
+            |registry, _| registry.retire(0, TASK),
+        ];
+        for end in ends {
+            let registry = Arc::new(HealthRegistry::default());
+            let reporter = registry.reporter("c".into(), 0, TASK);
+            reporter.begin_opening();
+            assert!(registry.is_opening());
+
+            end(&registry, &reporter);
+            assert!(!registry.is_opening());
+        }
     }
 }

@@ -14,6 +14,7 @@ use squall_types::topology::{Checked, Checkpoints};
 use squall_types::{Timestamp, codes};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
+use tracing::Instrument as _;
 
 use super::format::{CheckpointId, Manifest, TaskEntry};
 use super::splits::Unassigned;
@@ -31,6 +32,12 @@ const LATE_AFTER: Duration = Duration::from_secs(10);
 const DELETE_WHILE_FULL: Duration = Duration::from_secs(2);
 /// The time that an ending generation spends on deleting old files.
 const LAST_DELETION: Duration = Duration::from_secs(2);
+/// The interval between the checkpoints of an idle topology. They advance replication slots and renew Kafka's markers.
+const IDLE_INTERVAL: Duration = Duration::from_secs(180);
+/// Checkpoints up to this size share one deletion of old files, which costs two requests.
+const SMALL_BYTES: u64 = 64 << 10;
+/// The number of small checkpoints that share a deletion.
+const SMALL_PER_DELETION: u64 = 8;
 
 impl From<ClaimError> for CheckpointError {
     fn from(error: ClaimError) -> Self {
@@ -46,7 +53,10 @@ impl From<ClaimError> for CheckpointError {
 /// # Errors
 /// Fails if the current coordinator has a higher `token`, or the latest checkpoint is damaged or does not fit.
 pub async fn claim(storage: &Storage, topology: &Checked, token: u128) -> Result<Claim, CheckpointError> {
-    Ok(retry!(storage.claim(topology, token))?)
+    let claim = retry!(storage.claim(topology, token))?;
+    let checkpoint = claim.latest().map(|latest| latest.id.number);
+    tracing::debug!(generation = claim.generation(), checkpoint, at_rest = claim.is_at_rest(), "claimed a generation");
+    Ok(claim)
 }
 
 /// The checkpoint in progress.
@@ -175,7 +185,8 @@ impl Coordinator {
         let is_committed = (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty();
         let late_after = LATE_AFTER.max(interval.saturating_mul(3));
         Self {
-            protocol: protocol::Coordinator::new(commands.len(), latest, nanos(interval)),
+            protocol: protocol::Coordinator::new(commands.len(), latest, nanos(interval))
+                .with_idle_interval(nanos(IDLE_INTERVAL)),
             unassigned: Unassigned::of(claim.restored().into_iter().flat_map(Manifest::tasks)),
             handle: CoordinatorHandle(Arc::new(Shared {
                 status: Mutex::new((stats, None)),
@@ -232,6 +243,7 @@ impl Coordinator {
                 let code = codes::CHECKPOINT_DAMAGED;
                 tracing::warn!(%code, "the checkpoint store has lost a file, so all state is uploaded again");
                 self.broadcast(Command::Reupload(reuses_from)).await?;
+                self.protocol.report(0, Event::Changed);
             }
             // Pause the sources while checkpoints cannot be written, or a failure would have ever more input to repeat.
             if self.is_paused == self.full.is_empty() {
@@ -239,13 +251,16 @@ impl Coordinator {
                 self.broadcast(Command::Pause(self.is_paused)).await?;
             }
             if let Some(action) = self.protocol.poll(self.clock.now_ns()) {
-                if let Some(ended) = self.perform(action).await? {
+                self.set_idle(false);
+                let span = tracing::debug_span!("coordinator", generation = self.claim.generation());
+                if let Some(ended) = self.perform(action).instrument(span).await? {
                     return Ok(ended);
                 }
                 continue;
             }
             let deadline = self.protocol.deadline_ns().map(|ns| sleep_until(self.clock.instant(ns)));
             if deadline.is_some() {
+                self.set_idle(self.protocol.is_idle());
                 self.handle.status().1 = None;
             }
             tokio::select! {
@@ -262,6 +277,13 @@ impl Coordinator {
                     self.deletion.push(Box::pin(self.claim.delete_old_files()));
                 }
             }
+        }
+    }
+
+    fn set_idle(&self, is_idle: bool) {
+        let was_idle = std::mem::replace(&mut self.handle.status().0.idle, is_idle);
+        if is_idle && !was_idle {
+            tracing::debug!("skipping checkpoints while the topology is idle");
         }
     }
 
@@ -299,6 +321,7 @@ impl Coordinator {
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
             Report::Request => Event::Request,
+            Report::Changed => Event::Changed,
             Report::Finished => Event::Finished,
             Report::Closed => Event::Closed,
         };
@@ -310,6 +333,7 @@ impl Coordinator {
 
     /// Performs one step. Returns the reason if the generation has ended.
     async fn perform(&mut self, action: Action) -> Result<Option<Ended>, CheckpointError> {
+        tracing::debug!(?action, "starting a checkpoint step");
         let command = match action {
             Action::Start => Command::Start,
             Action::Barrier { checkpoint, last } => {
@@ -364,7 +388,11 @@ impl Coordinator {
         stats.extended = extended;
         tracing::debug!(checkpoint = number, bytes = stats.bytes, duration = ?stats.duration, pause = ?stats.pause, "committed a checkpoint");
         self.protocol.published();
-        if self.deletion.is_empty() {
+
+        // A deletion also detects lost runs, so it is not postponed if there are any, or if no checkpoint follows soon.
+        let is_small = stats.bytes <= SMALL_BYTES && manifest.run_files().is_empty();
+        let can_wait = is_small && !self.protocol.is_idle() && !number.is_multiple_of(SMALL_PER_DELETION);
+        if self.deletion.is_empty() && !can_wait {
             self.deletion.push(Box::pin(self.claim.delete_old_files()));
         }
         Ok(())

@@ -83,6 +83,8 @@ impl Retries {
     pub async fn wait(&mut self, error: &(dyn std::fmt::Display + Sync)) {
         if self.failures == 0 {
             tracing::warn!(%error, "the checkpoint store is unavailable; retrying");
+        } else {
+            tracing::debug!(%error, failures = self.failures, "the checkpoint store is still unavailable");
         }
         let delay = BACKOFF.delay_after(self.failures);
         self.failures = self.failures.saturating_add(1);

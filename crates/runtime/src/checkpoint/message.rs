@@ -98,6 +98,8 @@ pub enum Report {
     Committed(u64),
     /// The slot needs another checkpoint as soon as possible.
     Request,
+    /// The slot has something new to save or commit, so periodic checkpoints must not be skipped.
+    Changed,
     /// The slot's sources have reached the end of their input.
     Finished,
     /// The slot's transactional sinks are closed.

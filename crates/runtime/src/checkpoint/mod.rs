@@ -15,6 +15,8 @@ mod serve;
 mod splits;
 mod stats;
 pub mod storage;
+#[cfg(test)]
+mod tests;
 
 pub use coordinator::{Coordinator, CoordinatorHandle, claim};
 pub use error::CheckpointError;

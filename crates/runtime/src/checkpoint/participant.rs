@@ -66,6 +66,7 @@ pub(crate) enum LaneReport {
     /// A lane's sources have sent their final watermark.
     Finished,
     Request,
+    Changed,
     /// A bolt needs a checkpoint that begins at this time.
     RequestAt(Instant),
     /// The state store is waiting for room on the local disk, for the given reason. `None` means that it has room
@@ -110,6 +111,8 @@ struct Shared {
     failure: OnceLock<(Option<ComponentId>, String)>,
     members: Mutex<Members>,
     downloads: Downloads,
+    /// Whether a change was reported since a lane last reached a barrier.
+    has_changed: AtomicBool,
 }
 
 /// One slot's part in one generation. Attach it with [`Program::with_participant`](crate::Program::with_participant),
@@ -123,7 +126,16 @@ impl Participant {
         let (reports, receiver) = mpsc::unbounded_channel();
         let members = Mutex::new(Members { reports: Some(receiver), ..Members::default() });
         let (progress, failure, downloads) = Default::default();
-        Self(Arc::new(Shared { store, generation, progress, reports, failure, members, downloads }))
+        Self(Arc::new(Shared {
+            store,
+            generation,
+            progress,
+            reports,
+            failure,
+            members,
+            downloads,
+            has_changed: false.into(),
+        }))
     }
 
     /// Ends the generation because a row or a state change may be lost. The slot saves no further checkpoint.
@@ -194,6 +206,21 @@ impl Participant {
     /// Sends a report. It is dropped if the generation has ended.
     pub(crate) fn report(&self, report: LaneReport) {
         let _ = self.0.reports.send(report);
+    }
+
+    /// Reports that a task has something new to save or commit. Repeated calls between two barriers only read a flag.
+    #[inline]
+    pub(crate) fn mark_changed(&self) {
+        let has_changed = &self.0.has_changed;
+        if !has_changed.load(Ordering::Acquire) && !has_changed.swap(true, Ordering::AcqRel) {
+            self.report(LaneReport::Changed);
+        }
+    }
+
+    /// Makes the next change cause a new report. Each lane calls this at a barrier, because a barrier from another slot
+    /// can arrive before the coordinator's command.
+    pub(crate) fn reset_changed(&self) {
+        self.0.has_changed.store(false, Ordering::Release);
     }
 
     /// Asks for an additional checkpoint after `delay`.

@@ -166,6 +166,11 @@ async fn upload(
             writer.reuses_from = participant.progress().reuses_from;
             let runs = writer.write(sealed, allowance).await?;
             uploaded.add(writer.uploaded as u64);
+            if writer.uploaded > 0 {
+                tracing::debug!(checkpoint = id.number, task = task.get(), bytes = writer.uploaded, "uploaded state");
+                // A large merged run is uploaded over several checkpoints.
+                participant.mark_changed();
+            }
             Ok(Some(TaskEntry { runs, ..entry }))
         }
     }
@@ -209,6 +214,7 @@ impl Server {
             LaneReport::Committed(task) | LaneReport::Closed(task) => _ = self.sinks.insert(task),
             LaneReport::Finished => self.finished_lanes += 1,
             LaneReport::Request => return Some(Report::Request),
+            LaneReport::Changed => return Some(Report::Changed),
             LaneReport::RequestAt(at) => _ = self.requests.insert(at),
             LaneReport::FullDisk(cause) => self.full_disk = cause,
             LaneReport::Failed => {
@@ -266,6 +272,7 @@ impl Server {
                 (sink.map_or_else(|| "a task has failed".to_owned(), describe), false)
             }
         };
+        tracing::debug!(command = ?self.pending, cause, "a checkpoint is waiting");
         Report::Waiting { cause, indirect }
     }
 }

@@ -20,7 +20,7 @@ use super::orders::Orders;
 use super::port::Port;
 use super::service::Attached;
 use super::store::{Call, Relay};
-use super::{Build, ControllerChange, Ended, HostError, LiveSlot, Setup, stats};
+use super::{Build, ControllerChange, Ended, HostError, LiveSlot, SetLogLevel, Setup, stats};
 use crate::clock::Clock;
 use crate::transport::grpc::{Credential, Known, Security, fingerprint};
 use crate::{Membership, Monitor, Options, Slot, Traffic};
@@ -46,6 +46,7 @@ const STRANDED: Duration = Duration::from_secs(5);
 /// The state of the process's main thread.
 pub(super) struct Control<'a> {
     build: &'a Build<'a>,
+    set_log_level: &'a SetLogLevel<'a>,
     attached: mpsc::Receiver<Attached>,
     daemon: Option<Attached>,
     /// The last time at which a daemon was attached.
@@ -95,6 +96,7 @@ impl<'a> Control<'a> {
     pub(super) fn new(
         folder: &Path,
         build: &'a Build<'a>,
+        set_log_level: &'a SetLogLevel<'a>,
         attached: mpsc::Receiver<Attached>,
         live: LiveSlot,
     ) -> io::Result<Self> {
@@ -102,6 +104,7 @@ impl<'a> Control<'a> {
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Ok(Self {
             build,
+            set_log_level,
             attached,
             daemon: None,
             attached_at: Instant::now(),
@@ -163,6 +166,7 @@ impl<'a> Control<'a> {
     async fn take(&mut self, event: Event) -> Result<Option<Ended>, HostError> {
         match event {
             Event::Attached(attached) => {
+                tracing::debug!("the worker has connected");
                 self.daemon = Some(attached);
                 self.greeted = false;
                 self.relay.disconnect();
@@ -179,6 +183,7 @@ impl<'a> Control<'a> {
             // The daemon is gone, or sent a message that this build does not know. It reconnects and sends its orders
             // again.
             Event::Received(None) => {
+                tracing::debug!("the worker has disconnected");
                 (self.daemon, self.attached_at) = (None, Instant::now());
                 self.relay.disconnect();
             }
@@ -206,6 +211,8 @@ impl<'a> Control<'a> {
                 self.logs.maintain(u64::try_from(now / 1_000).unwrap_or(0));
                 self.beaten = self.beaten.wrapping_add(1);
                 if self.beaten.is_multiple_of(STATS) {
+                    #[cfg(target_os = "linux")]
+                    crate::huge_pages::enable_if_grown();
                     self.send_stats();
                 }
                 if self.controller.waits() && self.began.elapsed() > ORDERS_TIMEOUT {
@@ -296,6 +303,9 @@ impl<'a> Control<'a> {
     async fn apply_orders(&mut self, orders: internal::Orders) -> Result<(), HostError> {
         let orders = Orders::try_from(orders).map_err(HostError::Misfit)?;
         (self.logs.bytes, self.logs.files) = (orders.log_bytes, orders.log_files);
+        if orders.log_level != self.orders.as_ref().and_then(|earlier| earlier.log_level) {
+            (self.set_log_level)(orders.log_level);
+        }
         self.known.are(orders.certificates.clone());
         // With checkpoints, start even during an upgrade, because the state is in the store and not in the process.
         let restores = orders.topology.checkpoints.is_some() && self.controller.waits();
@@ -384,13 +394,18 @@ impl<'a> Control<'a> {
     }
 
     fn send_stats(&mut self) {
-        if let Some(stats) = self.controller.generation_stats() {
-            self.send_up(Up::Stats(stats));
-        } else if let Some(monitor) = self.monitor.as_ref().filter(|_| self.greeted) {
+        let stats = self.controller.generation_stats().or_else(|| {
+            let monitor = self.monitor.as_ref().filter(|_| self.greeted)?;
             let traffic = self.controller.slot().map_or_else(Traffic::default, Slot::traffic);
-            let stats = stats::of(&monitor.totals(), &monitor.statuses(), traffic);
-            self.send_up(Up::Stats(stats));
+            Some(stats::of(&monitor.totals(), &monitor.statuses(), traffic))
+        });
+        let Some(mut stats) = stats else { return };
+
+        // The sources of an inactive topology are not polled, so they make no attempt to open.
+        if self.orders.as_ref().is_some_and(|orders| !orders.wanted.active) {
+            stats.components.iter_mut().filter(|it| it.is_spout).for_each(|it| it.opening = false);
         }
+        self.send_up(Up::Stats(stats));
     }
 
     /// Waits briefly for the final messages to arrive.

@@ -42,11 +42,17 @@ use control::Control;
 /// been changed.
 pub type Build<'a> = dyn Fn(Topology) -> Result<Program, Misfit> + 'a;
 
+/// Changes the level of the process's logs. `None` restores the default.
+pub type SetLogLevel<'a> = dyn Fn(Option<tracing::Level>) + 'a;
+
 /// Runs this process as a slot until it is asked to stop.
 ///
 /// # Errors
 /// Fails if the folder cannot be used or the topology cannot start.
-pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
+pub fn run(folder: &Path, build: &Build<'_>, set_log_level: &SetLogLevel<'_>) -> Result<Ended, HostError> {
+    #[cfg(target_os = "linux")]
+    crate::huge_pages::defer();
+
     let unusable = |what| move |source| HostError::Folder { folder: folder.to_owned(), what, source };
     let _lock = Lock::take(folder)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -54,7 +60,7 @@ pub fn run(folder: &Path, build: &Build<'_>) -> Result<Ended, HostError> {
     let ended = runtime.block_on(async {
         let live = LiveSlot::default();
         let attached = service::listen(&folder.join(slot::SOCKET), live.clone()).map_err(unusable("socket"))?;
-        Control::new(folder, build, attached, live).map_err(unusable("signal handlers"))?.run().await
+        Control::new(folder, build, set_log_level, attached, live).map_err(unusable("signal handlers"))?.run().await
     });
     runtime.shutdown_background();
     ended

@@ -23,6 +23,8 @@ pub(super) struct Orders {
     pub advertised_host: String,
     pub log_bytes: u64,
     pub log_files: u32,
+    /// `None` selects the default level. An unknown name does so too.
+    pub log_level: Option<tracing::Level>,
     /// The slot's certificate and key, if it uses TLS.
     pub credential: Option<internal::Credential>,
     /// The certificate fingerprints of the topology's slots.
@@ -87,6 +89,7 @@ impl TryFrom<internal::Orders> for Orders {
             advertised_host: orders.advertised_host,
             log_bytes: orders.log_bytes,
             log_files: orders.log_files,
+            log_level: orders.log_level.parse().ok(),
             credential: orders.credential,
             certificates,
         })

@@ -94,6 +94,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         texts: texts.clone().into_iter().filter(|(name, _)| name != FATAL_METRIC && name != ISSUES_METRIC).collect(),
         event_time: status.mark.map(Into::into),
         task_times: task_times.collect(),
+        opening: status.is_opening,
         problem,
         issues: issues.collect(),
         task_loads: status.task_loads.iter().map(task_load).collect(),

@@ -23,6 +23,9 @@ impl Node {
         };
         let before = chained_rows(&self.outputs);
         self.call_all(run, acks, Bolt::tick);
+        if self.tasks.iter().any(|cell| cell.bolt.ticks_change_state()) {
+            self.mark_changed();
+        }
         self.tick_emitted = chained_rows(&self.outputs) > before;
     }
 
@@ -94,6 +97,7 @@ impl Node {
     pub fn fire_timers(&mut self, domain: TimeDomain, until: Timestamp, run: &mut Run, acks: &mut AckOut) {
         let began_ns = run.clock.now_ns();
         self.metrics.run_begins(began_ns);
+        self.mark_changed();
         let mut budget = TIMERS_PER_STEP;
         // Tasks take turns at going first, so that one with endless timers does not starve the others.
         self.timer_turn = (self.timer_turn + 1) % self.tasks.len().max(1);

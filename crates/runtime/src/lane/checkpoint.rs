@@ -11,6 +11,7 @@ use squall_engine::state::{StateStore, TimeDomain};
 use squall_state::{StoredError, TaskState};
 use squall_types::topology::{Checked, Keying, key_groups_of_task};
 use squall_types::{Code, Mark, TaskId, Timestamp, Value};
+use tracing::Instrument as _;
 
 use super::StartError;
 use super::chain::Chain;
@@ -94,8 +95,11 @@ impl<H: Head> Lane<H> {
                 self.restore_node(&checkpoints, node).await?;
                 self.rekey_node(&checkpoints, node).await?;
             }
-            H::restore(self, &checkpoints)
+            H::restore(self, &checkpoints).inspect(|()| tracing::debug!("restored a lane"))
         };
+        let (component, task) = &checkpoints.status.head;
+        let checkpoint = checkpoints.participant.generation().manifest.as_ref().map(|manifest| manifest.id.number);
+        let restored = restored.instrument(tracing::debug_span!("restore", checkpoint, %component, task = task.get()));
         tokio::select! {
             biased;
             () = control.stopping() => Err(StartError::LaneEnded),
@@ -195,6 +199,8 @@ impl<H: Head> Lane<H> {
     /// If the slot stops or a task fails first, the lane does not report, so the checkpoint never commits.
     pub(super) async fn pass_barrier(&mut self, checkpoints: &LaneCheckpoints, number: u64) {
         checkpoints.status.saving.store(true, Ordering::Relaxed);
+        checkpoints.participant.reset_changed();
+        tracing::trace!("reached the barrier");
         self.chain.refresh_routes();
         let Some(HeadEntries { mut entries, all_assigned }) = H::save(self, checkpoints, number).await else { return };
         if !self.settle(checkpoints).await {
@@ -223,6 +229,7 @@ impl<H: Head> Lane<H> {
         let has_state = is_stored || entries.iter().any(TaskEntry::has_state);
         let pause_ns = if has_state { self.chain.wake() - began_ns } else { 0 };
         if !self.is_stopping() {
+            tracing::debug!(pause_us = pause_ns / 1_000, "saved a lane");
             checkpoints.status.saved.store(number, Ordering::Release);
             checkpoints.status.saving.store(false, Ordering::Relaxed);
             checkpoints.participant.report(LaneReport::Saved { entries, pause_ns, all_assigned });

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use squall_engine::state::TimeDomain;
 use squall_types::{Mark, TaskId, Timestamp};
 use tokio::time::sleep_until;
+use tracing::Instrument as _;
 
 use super::StartError;
 use super::chain::{Chain, Step};
@@ -484,7 +485,9 @@ impl<H: Head> Lane<H> {
         match (mark, &self.checkpoints) {
             (Mark::Barrier(number), Some(checkpoints)) => {
                 let checkpoints = checkpoints.clone();
-                Box::pin(self.pass_barrier(&checkpoints, number)).await;
+                let (component, task) = &checkpoints.status.head;
+                let span = tracing::debug_span!("checkpoint", number, %component, task = task.get());
+                Box::pin(self.pass_barrier(&checkpoints, number).instrument(span)).await;
             }
             (Mark::Barrier(_), None) => {
                 self.chain.run.is_at_barrier = true;

@@ -327,6 +327,12 @@ impl Node {
         self.participant.iter().for_each(|it| it.fail_task(&self.component, self.outputs.task_ids[task], cause));
     }
 
+    /// Keeps the next periodic checkpoints from being skipped.
+    #[inline]
+    pub(super) fn mark_changed(&self) {
+        self.participant.iter().for_each(Participant::mark_changed);
+    }
+
     /// Rejects the row before the cursor. Returns `false` if the policy is to fail it.
     fn reject(&mut self, (task, head, kept): (usize, u32, bool), reason: &str, rows: &Rows<'_>, run: &mut Run) -> bool {
         let (schema, width) = (rows.schema, rows.schema.fields().len());
@@ -447,6 +453,10 @@ impl Node {
 
     /// Routes the rows of the streams without chained bolts, or of all streams if `chained_too` is set.
     pub fn route(&mut self, now_ns: u64, acks: &mut AckOut, chained_too: bool) {
+        if self.outputs.appended > 0 {
+            self.mark_changed();
+        }
+
         let tasks = &mut self.tasks;
         if tasks.is_empty() {
             // A spout's or an asynchronous bolt's tasks are not cells of this node.

@@ -164,6 +164,10 @@ impl Head for SpoutHead {
     async fn work(lane: &mut Lane<Self>) -> bool {
         let was_active = lane.head.active;
         lane.head.follow_phase(&lane.control);
+        if !lane.head.active {
+            // The savepoint of an inactive topology waits for new checkpoints, as proof that it covers all input.
+            lane.chain.nodes[0].mark_changed();
+        }
         if lane.head.active && !was_active {
             lane.chain.nodes[0].metrics.event_times.activate(lane.head.cells.len(), lane.chain.now_ns());
         }

@@ -76,6 +76,7 @@ pub(crate) struct ComponentStatus {
     pub mark: Option<Mark>,
     pub task_times: Vec<(TaskId, TaskTime)>,
     pub task_loads: Vec<super::TaskLoad>,
+    pub is_opening: bool,
     pub report: Option<Report>,
     pub issues: Vec<ComponentIssue>,
 }

@@ -175,6 +175,11 @@ impl UserMetrics {
         self.health.fatal_errors(self.lane)
     }
 
+    /// Returns `true` if a task has not finished its first attempt to open.
+    pub(crate) fn is_opening(&self) -> bool {
+        self.health.is_opening()
+    }
+
     /// Returns the most severe current health report.
     pub(crate) fn report(&self) -> Option<Report> {
         self.health.worst()

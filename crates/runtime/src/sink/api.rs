@@ -38,6 +38,14 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns the time after which a transactional sink needs another `stage` and `commit` even if no row arrives, for
+    /// example to roll a file. Returns `None` if it needs none. Called after the commit of each checkpoint.
+    ///
+    /// The default is zero, which keeps an idle topology from skipping checkpoints.
+    fn commit_due_in(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+
     /// Reads the task's settings. It runs on a shared core, so it must not do I/O.
     ///
     /// # Errors

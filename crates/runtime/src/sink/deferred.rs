@@ -1,5 +1,7 @@
 //! Holds back the rows of a sink without transactions until their checkpoint is durable.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use squall_types::topology::Fields;
 use squall_types::{ComponentId, Schema, StreamId, Value};
@@ -90,6 +92,10 @@ impl<S: Sink> Sink for Deferred<S> {
 
     fn is_transactional(&self) -> bool {
         true
+    }
+
+    fn commit_due_in(&self) -> Option<Duration> {
+        None
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {

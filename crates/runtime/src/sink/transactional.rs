@@ -3,8 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use squall_engine::state::decode_value;
 use squall_types::{KeyGroup, Schema};
+use tokio::time::{Instant, sleep_until};
+use tracing::Instrument as _;
 
 use super::parts::{self, PartWriter};
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
@@ -68,6 +71,16 @@ impl SinkCheckpoints {
     }
 }
 
+fn commit_span(id: &CommitId, repeated: bool) -> tracing::Span {
+    tracing::debug_span!(
+        "commit",
+        checkpoint = id.checkpoint(),
+        component = id.component(),
+        index = id.task_index(),
+        repeated
+    )
+}
+
 fn unsaved(cause: String) -> Stopped {
     Stopped::new(format!("cannot save the staged output: {cause}"))
 }
@@ -115,7 +128,10 @@ impl Driver {
                 }
             };
             let id = checkpoints.commit_id(entry.index.into(), number);
-            self.commit(sink, checkpoints, id, (&staged, Open::default()), &mut Open::default()).await?;
+            let span = commit_span(&id, true);
+            self.commit(sink, checkpoints, id, (&staged, Open::default()), &mut Open::default())
+                .instrument(span)
+                .await?;
         }
         Ok(())
     }
@@ -133,16 +149,23 @@ impl Driver {
         let (mut arrived, mut parts) = (0, None::<PartWriter>);
         // The size of the rows since the next barrier was announced, or since the last part.
         let mut late_bytes = 0;
+        // The time at which the sink needs a commit without new rows.
+        let mut due_at = None;
         loop {
             let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
             let message = tokio::select! {
                 biased;
                 () = participant.until(|progress| progress.committed >= awaited || progress.closed.is_some()) => None,
                 message = self.receive() => Some(message),
+                Some(()) = OptionFuture::from(due_at.map(sleep_until)) => {
+                    due_at = None;
+                    participant.mark_changed();
+                    continue;
+                }
             };
             match message {
                 Some(Some(Message::Rows(chunk))) => {
-                    let (began, announced) = (tokio::time::Instant::now(), participant.progress().barrier);
+                    let (began, announced) = (Instant::now(), participant.progress().barrier);
                     late_bytes = if announced > arrived { late_bytes + chunk.bytes } else { 0 };
                     self.write(sink, chunk, &mut open).await?;
                     self.publish(&mut open, began.elapsed());
@@ -167,12 +190,14 @@ impl Driver {
                 None => {
                     let Some((checkpoint, staged, rows)) = waiting.take() else { return Ok(true) };
                     let id = checkpoints.commit_id(info.index, checkpoint);
+                    let span = commit_span(&id, false);
                     // Only a further checkpoint can commit the rejected rows, even if this one was the last.
-                    if self.commit(sink, checkpoints, id, (&staged, rows), &mut open).await?
+                    if self.commit(sink, checkpoints, id, (&staged, rows), &mut open).instrument(span).await?
                         && participant.progress().last
                     {
                         participant.report(LaneReport::Request);
                     }
+                    due_at = sink.commit_due_in().and_then(|delay| Instant::now().checked_add(delay));
                     participant.report(LaneReport::Committed(info.task));
                 }
             }
@@ -189,7 +214,7 @@ impl Driver {
         (staged, mut rows): (&Output<S::Staged>, Open),
         open: &mut Open,
     ) -> Result<bool, Stopped> {
-        let (began, mut rejects) = (tokio::time::Instant::now(), Rejects::default());
+        let (began, mut rejects) = (Instant::now(), Rejects::default());
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
         match staged {
             Output::Whole(staged) => {
@@ -209,6 +234,7 @@ impl Driver {
         self.link.committing.set(0);
         self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
         self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);
+        tracing::debug!(rows = rows.rows, rejected = rows.refused, duration = ?began.elapsed(), "committed output");
         let has_rejected = !rows.rejected.is_empty();
         self.publish(&mut rows, began.elapsed());
         Ok(has_rejected)

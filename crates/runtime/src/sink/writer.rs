@@ -150,6 +150,8 @@ pub(crate) struct Writer {
 impl Writer {
     /// Creates a writer that queues chunks until it is started.
     pub fn new(sink: Box<dyn DynSink>, link: Arc<Link>) -> Self {
+        link.health.begin_opening();
+
         let (chunks, queue) = mpsc::unbounded_channel();
         let (end, ended) = oneshot::channel();
         let (closing, cancel) = (CancellationToken::new(), CancellationToken::new());
@@ -309,6 +311,7 @@ impl Driver {
 
     async fn open<S: Sink>(&mut self, sink: &mut S) -> Result<(), Stopped> {
         retry_call!(self, sink.open());
+        self.link.health.end_opening();
         Ok(())
     }
 
@@ -347,6 +350,7 @@ impl Driver {
         self.apply_rejects(&schema, &rejects, &mut open)?;
         self.link.written.add(open.rows.saturating_sub(open.refused) as u64);
         let busy = began.elapsed().saturating_sub(open.waited);
+        tracing::trace!(task = self.link.rejecter.task().get(), rows = open.rows, duration = ?busy, "committed a batch");
         self.publish(&mut open, busy);
         Ok(())
     }
@@ -406,6 +410,8 @@ impl Driver {
                 self.link.health.problem(&error.to_string());
                 let delay = BACKOFF.with_jitter(u64::from(self.link.rejecter.task().get())).delay_after(self.failures);
                 self.failures = self.failures.saturating_add(1);
+                let task = self.link.rejecter.task().get();
+                tracing::debug!(task, failures = self.failures, ?delay, "retrying a call of a sink");
                 sleep(delay).await;
                 Ok(None)
             }

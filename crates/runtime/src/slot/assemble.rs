@@ -90,7 +90,11 @@ impl Assembler {
         Self {
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
-            sources: Arc::new(SourceRegistry::new(program.store.clone(), control.failed.subscribe())),
+            sources: Arc::new(SourceRegistry::new(
+                program.store.clone(),
+                control.failed.subscribe(),
+                program.participant.clone(),
+            )),
             user_metrics: topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect(),
             program: program.clone(),
             options: options.clone(),

@@ -100,6 +100,10 @@ impl Bolt for Faulty {
         self.inner.flush(out)
     }
 
+    fn ticks_change_state(&self) -> bool {
+        self.inner.ticks_change_state()
+    }
+
     fn watermark_delay(&self) -> Duration {
         self.inner.watermark_delay()
     }

@@ -271,6 +271,8 @@ impl Registry {
     /// Returns each component's event time, load and health, in declaration order.
     pub(crate) fn statuses(&self) -> Vec<ComponentStatus> {
         let status = |user: &UserMetrics| ComponentStatus {
+            // Read this first, so that a failed attempt never appears without its report.
+            is_opening: user.is_opening(),
             report: user.report(),
             issues: user.recent_issues(),
             ..ComponentStatus::default()

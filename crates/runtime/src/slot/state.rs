@@ -19,8 +19,7 @@ use crate::lane::StartError;
 /// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
 pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
 const INVALID_MEMORY: Code = Code::new(2317);
-/// Transparent huge pages are turned off if the budget is below this size. The allocator has a heap for each thread,
-/// and each heap would round its memory up to several pages of 2 MiB.
+/// Transparent huge pages are turned off if the budget is below this size.
 #[cfg(target_os = "linux")]
 const HUGE_PAGES_FROM_BYTES: u64 = 256 << 20;
 
@@ -46,8 +45,7 @@ pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>)
     };
     #[cfg(target_os = "linux")]
     if memory < HUGE_PAGES_FROM_BYTES {
-        // If a sandbox refuses the call, the process only takes more memory.
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
+        crate::huge_pages::disable();
     }
     let folder = program.store.as_ref().and_then(|store| store.state_folder());
     let generation = program.participant.as_ref().map(Participant::generation);

@@ -157,7 +157,8 @@ struct Watcher {
 
 impl Watcher {
     fn start(registry: Arc<Registry>, stuck_after: Duration) -> Result<Self, StartError> {
-        const POLL_INTERVAL: Duration = Duration::from_millis(100);
+        // Lanes record their slow calls, so a call that ends between two checks is not missed.
+        const POLL_INTERVAL: Duration = Duration::from_secs(1);
         let (alive, ended) = std_mpsc::channel::<()>();
         let longer_than = u64::try_from(stuck_after.as_nanos()).unwrap_or(u64::MAX);
         let watch = move || {

@@ -22,6 +22,8 @@ pub struct RecordBatch {
     arrivals: Vec<(usize, Timestamp)>,
     /// Whether the batch ends with a commit, if its records belong to transactions.
     pub(super) commits: Option<bool>,
+    /// Whether the position can wait to be saved, if the batch has no records.
+    pub(super) is_heartbeat: bool,
 }
 
 /// A record that did not become a row.
@@ -103,6 +105,13 @@ impl RecordBatch {
     #[must_use]
     pub fn transactional(self, commits: bool) -> Self {
         Self { commits: Some(commits), ..self }
+    }
+
+    /// Declares that the position after a batch without records need not be saved soon. An idle topology then stays idle,
+    /// and saves the position within a few minutes. Has no effect on a batch with records.
+    #[must_use]
+    pub fn heartbeat(self) -> Self {
+        Self { is_heartbeat: true, ..self }
     }
 
     /// Returns the arrival time of a record, if the source has set one.

@@ -75,7 +75,10 @@ impl Task {
             && (self.settings.replay || self.window.is_empty())
         {
             // After a restart, a row of an idle split must not reopen a window that this watermark closes.
-            self.tracker.overtaken().for_each(|split| self.splits.record(split, None, watermark + time.max_delay));
+            for split in self.tracker.overtaken() {
+                self.splits.record(split, None, watermark + time.max_delay);
+                self.shared.positions.mark_changed();
+            }
         }
         let reached = (watermark > Timestamp::MIN).then_some(watermark);
         self.outbox.push_back(if idle { Mark::Idle(reached) } else { Mark::Watermark(watermark) });

@@ -11,12 +11,13 @@
 //! position, which repeats rows but loses none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use squall_types::ComponentId;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Split;
 use crate::api::HealthReporter;
@@ -24,6 +25,8 @@ use crate::store::{Store, StoreError, Swap};
 
 const FORMAT: u32 = 1;
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// The interval between saves while positions move only with heartbeats.
+const SAVE_IDLE_EVERY: Duration = Duration::from_secs(180);
 /// The time allowed for one update of the cell.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for which a closing task tries to save.
@@ -56,13 +59,21 @@ pub(super) struct Positions {
     key: String,
     /// Acked positions that the store does not have yet.
     unsaved: Mutex<Progress>,
+    /// Whether `unsaved` has progress other than heartbeats.
+    has_changed: AtomicBool,
     /// Serializes this slot's updates, so that they conflict only with other slots.
     updating: tokio::sync::Mutex<()>,
 }
 
 impl Positions {
     pub fn new(store: Arc<dyn Store>, component: &ComponentId) -> Self {
-        Self { store, key: format!("positions/{component}"), unsaved: Mutex::default(), updating: Default::default() }
+        Self {
+            store,
+            key: format!("positions/{component}"),
+            unsaved: Mutex::default(),
+            has_changed: false.into(),
+            updating: Default::default(),
+        }
     }
 
     fn unsaved(&self) -> MutexGuard<'_, Progress> {
@@ -72,6 +83,11 @@ impl Positions {
     /// Records an acked position for the next save.
     pub fn record(&self, split: &str, saved: Saved) {
         self.unsaved().insert(split.to_owned(), saved);
+    }
+
+    /// Keeps the next periodic save from being skipped.
+    pub fn mark_changed(&self) {
+        self.has_changed.store(true, Ordering::Release);
     }
 
     /// Returns the positions of all listed splits, after saving the start positions of new ones. Retries until the
@@ -88,10 +104,20 @@ impl Positions {
 
     /// Saves changed positions periodically. Never returns.
     pub async fn save_periodically(&self, health: &HealthReporter) {
+        let mut due_at = Instant::now() + SAVE_IDLE_EVERY;
         loop {
             sleep(SAVE_EVERY).await;
+            if !self.has_changed.swap(false, Ordering::AcqRel) && Instant::now() < due_at {
+                continue;
+            }
+
+            // A failed save stays due.
+            due_at = Instant::now();
             match self.save().await {
-                Ok(()) => health.clear(),
+                Ok(()) => {
+                    due_at += SAVE_IDLE_EVERY;
+                    health.clear();
+                }
                 Err(error) => report(health, "cannot save the source's positions", &error),
             }
         }

@@ -15,6 +15,7 @@ use super::positions::Positions;
 use super::rate::RateLimiter;
 use super::throttle::Backlog;
 use crate::api::SpoutWaker;
+use crate::checkpoint::Participant;
 use crate::store::{MemoryStore, Store};
 
 /// The shared state of one source.
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     /// Whether a task that cannot replay has crashed with unacked rows. If so, its replacement must not read any more
     /// input.
     pub(super) restarted_with_unacked_rows: AtomicBool,
+    participant: Option<Participant>,
     limiter: Mutex<RateLimiter>,
     alignment: Mutex<Alignment>,
     backlogs: Mutex<Vec<Arc<Backlog>>>,
@@ -68,6 +70,14 @@ impl Drop for Followers {
 }
 
 impl Shared {
+    /// Records progress that the next periodic checkpoint, or the next save of the positions, must not skip.
+    pub(super) fn mark_changed(&self) {
+        match &self.participant {
+            Some(participant) => participant.mark_changed(),
+            None => self.positions.mark_changed(),
+        }
+    }
+
     /// Returns the backlogs of the sink lanes that limit the source's rate.
     pub(crate) fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
         self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
@@ -105,15 +115,20 @@ pub(crate) struct SourceRegistry {
     store: Arc<dyn Store>,
     durable: bool,
     slot_failed: watch::Receiver<bool>,
+    participant: Option<Participant>,
     sources: Mutex<BTreeMap<ComponentId, Arc<Shared>>>,
 }
 
 impl SourceRegistry {
     /// Creates a registry. Without a store, positions survive only the restart of a task.
-    pub fn new(store: Option<Arc<dyn Store>>, slot_failed: watch::Receiver<bool>) -> Self {
+    pub fn new(
+        store: Option<Arc<dyn Store>>,
+        slot_failed: watch::Receiver<bool>,
+        participant: Option<Participant>,
+    ) -> Self {
         let durable = store.is_some();
         let store = store.unwrap_or_else(|| Arc::new(MemoryStore::default()));
-        Self { store, durable, slot_failed, sources: Mutex::default() }
+        Self { store, durable, slot_failed, participant, sources: Mutex::default() }
     }
 
     /// Returns the slot's store.
@@ -151,6 +166,7 @@ impl SourceRegistry {
             unacked_bytes: AtomicUsize::new(0),
             slot_failed: self.slot_failed.clone(),
             restarted_with_unacked_rows: AtomicBool::new(false),
+            participant: self.participant.clone(),
             limiter: Mutex::default(),
             alignment: Mutex::default(),
             backlogs: Mutex::default(),

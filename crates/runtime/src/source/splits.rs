@@ -141,6 +141,7 @@ impl Splits {
             let jumps = self.restored_jumps.remove(id).unwrap_or_default().into_iter().map(Timestamp::from_micros);
             assigned(SplitClock::new(saved.event_time.map_or(Timestamp::MIN, Timestamp::from_micros), jumps));
             self.progress.push(saved.clone());
+            self.shared.mark_changed();
             self.skips.push(skip);
             self.ids.extend(self.unassigned.pop_front().map(|(id, _)| id));
         }

@@ -29,6 +29,10 @@ use crate::metrics::Gauge;
 
 /// The interval at which watermarks and gauges are updated.
 pub(super) const UPDATE_NS: u64 = 100_000_000;
+/// A task that has no watermark to advance is quiet after this long without a batch.
+const QUIET_AFTER_NS: u64 = 5_000_000_000;
+/// A quiet task postpones each update by this long, unless it is woken.
+const QUIET_DELAY_NS: u64 = 900_000_000;
 /// A task reads no further batch while the source's tasks in the slot hold this many unacked bytes.
 const MAX_UNACKED_BYTES: usize = 32 << 20;
 /// The unacked bytes that a task may hold regardless of the shared limit, so that other tasks cannot starve it.
@@ -54,6 +58,8 @@ pub(super) struct BatchEnd {
     bytes: usize,
     /// Whether the batch ends a transaction.
     commits: bool,
+    /// Whether the position can wait to be saved.
+    is_heartbeat: bool,
 }
 
 /// Adapts a source to the [`Spout`] trait.
@@ -173,6 +179,10 @@ pub(super) struct Task {
     replay_ns: u64,
     failures: u32,
     update_ns: u64,
+    /// The time of the last batch, or at which the task opened.
+    batch_ns: u64,
+    /// Reports the task as opening, until its first splits are assigned and polled.
+    opening: Option<HealthReporter>,
     /// The last watermark sent, and whether the task was idle. The next mark may be sent at `mark_ns`.
     pub mark: (Timestamp, bool),
     pub mark_ns: u64,
@@ -205,6 +215,8 @@ impl Task {
             return Err(format!("rate must be a positive number of records per second, not {rate}").into());
         }
         let intake = Intake::new(settings.fields(source.fields()), settings, context)?;
+        let opening = context.health();
+        opening.begin_opening();
         source.open(context)?;
         let (positions, health) = (shared.positions.clone(), context.health());
         let saver = tokio::spawn(async move { positions.save_periodically(&health).await });
@@ -233,6 +245,8 @@ impl Task {
             replay_ns: 0,
             failures: 0,
             update_ns: 0,
+            batch_ns: context.clock().now_ns(),
+            opening: Some(opening),
             mark: (Timestamp::MIN, false),
             mark_ns: 0,
             floor: None,
@@ -280,13 +294,20 @@ impl Task {
         if !self.outbox.is_empty() {
             return Next::More;
         }
-        let wait_ns = wake_ns.min(self.update_ns).saturating_sub(now_ns);
+        let update_ns = self.update_ns + if self.is_quiet(now_ns) { QUIET_DELAY_NS } else { 0 };
+        let wait_ns = wake_ns.min(update_ns).saturating_sub(now_ns);
         self.waiting = wait_ns > 0;
         match wait_ns {
             _ if done => Next::Done,
             0 => Next::More,
             _ => Next::WaitFor(Duration::from_nanos(wait_ns)),
         }
+    }
+
+    /// Returns `true` if the task only waits for its source.
+    fn is_quiet(&self, now_ns: u64) -> bool {
+        let has_watermark = self.settings.event_time.is_some() && !self.splits.ids.is_empty();
+        !has_watermark && now_ns >= self.batch_ns + QUIET_AFTER_NS && self.may_poll()
     }
 
     fn has_input(&self) -> bool {
@@ -374,6 +395,7 @@ impl Task {
             }
         };
         self.polled = true;
+        self.opening.take_if(|_| self.splits.is_settled());
         if self.retry_ns.take().is_some() {
             self.source_health.clear();
         }
@@ -486,6 +508,8 @@ impl Task {
                 if self.settings.arrival_field.is_some() {
                     batch.append_arrival_times(self.clock.timestamp(now_ns));
                 }
+                self.batch_ns = now_ns;
+                let is_heartbeat = batch.is_heartbeat && batch.records() == 0;
                 let commits = batch.commits;
                 self.barrier.iter_mut().for_each(|barrier| barrier.in_transaction.extend(commits.map(|_| split)));
                 let (mut cursor, skip) = (Cursor::new(batch), &mut self.splits.skips[split.0]);
@@ -494,7 +518,8 @@ impl Task {
                     return self.halt(&format!("{:?} has new records, but {ENDED}", self.splits.ids[split.0]));
                 }
                 let (bytes, commits) = (cursor.bytes() + BATCH_OVERHEAD, commits == Some(true));
-                self.current = Some((cursor, BatchEnd { split, position, high: Timestamp::MIN, bytes, commits }));
+                self.current =
+                    Some((cursor, BatchEnd { split, position, high: Timestamp::MIN, bytes, commits, is_heartbeat }));
             }
             SourceEvent::CaughtUp => self.tracker.set_status(split.0, Status::CaughtUp),
             SourceEvent::Behind => self.tracker.set_status(split.0, Status::Behind),
@@ -531,12 +556,15 @@ impl Task {
 
     /// Commits the position up to which all rows are acked.
     fn commit_acked(&mut self) {
-        while let Some(BatchEnd { split, position, high, bytes, .. }) = self.window.pop_acked() {
+        while let Some(BatchEnd { split, position, high, bytes, is_heartbeat, .. }) = self.window.pop_acked() {
             self.unacked_bytes -= bytes;
             self.shared.unacked_bytes.fetch_sub(bytes, Relaxed);
             match position.encode() {
                 Ok(position) => self.splits.record(split.0, Some(position), high),
                 Err(cause) => self.halt(&cause),
+            }
+            if !is_heartbeat {
+                self.shared.mark_changed();
             }
             match &mut self.barrier {
                 Some(barrier) => _ = barrier.unsaved.insert(split, position),

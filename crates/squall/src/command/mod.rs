@@ -111,12 +111,15 @@ fn filter(level: Level) -> LevelFilter {
     }
 }
 
-fn log(level: LevelFilter) {
+fn subscriber(level: LevelFilter) -> impl tracing::Subscriber + Send + Sync {
     let format = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).with_max_level(level);
     // The subscriber reports its own errors on stderr too, which panics if stderr is not writable.
-    let format = format.log_internal_errors(false);
+    format.log_internal_errors(false).finish()
+}
+
+fn log(level: LevelFilter) {
     // Keep any subscriber that the program has already installed.
-    let _ = tracing::subscriber::set_global_default(format.finish());
+    let _ = tracing::subscriber::set_global_default(subscriber(level));
 }
 
 /// Prints the errors and the run summary, and returns the exit code.

@@ -6,7 +6,10 @@ use std::process::ExitCode;
 
 use squall_runtime::host::{self, Build, Ended, Misfit};
 use squall_types::topology::Config;
-use tracing_subscriber::filter::LevelFilter;
+use tracing::{Level, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::reload;
 
 use super::diagnostics::{report, write_stderr};
 use crate::TopologyBuilder;
@@ -40,13 +43,53 @@ pub fn run(topology: TopologyBuilder, folder: &Path) -> ExitCode {
 }
 
 fn serve(folder: &Path, build: &Build<'_>) -> ExitCode {
-    super::log(LevelFilter::INFO);
-    match host::run(folder, build) {
+    let (subscriber, set_level) = reloadable_subscriber();
+    // Keep any subscriber that the program has already installed.
+    let _ = tracing::subscriber::set_global_default(subscriber);
+
+    match host::run(folder, build, &set_level) {
         Ok(Ended::Whole) => ExitCode::SUCCESS,
         Ok(Ended::Hung) => super::leave(),
         Err(error) => {
             write_stderr(&report(error.code(), &error, error.next_step()));
             ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns the subscriber for a slot's logs, and a function that changes its level.
+fn reloadable_subscriber() -> (impl Subscriber + Send + Sync, impl Fn(Option<Level>)) {
+    let (filter, handle) = reload::Layer::new(targets(None));
+    // Reloading fails only if the subscriber was not installed.
+    (super::subscriber(Level::TRACE.into()).with(filter), move |level| drop(handle.reload(targets(level))))
+}
+
+/// Returns the filter for a level. Other crates log at `info` at most, because their debug logs can contain secrets.
+fn targets(level: Option<Level>) -> Targets {
+    let level = level.unwrap_or(Level::INFO);
+    Targets::new().with_default(level.min(Level::INFO)).with_target("squall", level)
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::enabled;
+
+    use super::*;
+
+    #[test]
+    fn the_level_changes_at_run_time_and_never_enables_debug_logs_of_other_crates() {
+        let (subscriber, set_level) = reloadable_subscriber();
+        let _guard = tracing::subscriber::set_default(subscriber);
+        for (level, own_debug, other_info) in [
+            (None, false, true),
+            (Some(Level::TRACE), true, true),
+            (Some(Level::WARN), false, false),
+            (None, false, true),
+        ] {
+            set_level(level);
+            assert_eq!(enabled!(target: "squall_runtime::lane", Level::DEBUG), own_debug);
+            assert_eq!(enabled!(target: "h2", Level::INFO), other_info);
+            assert!(!enabled!(target: "h2", Level::DEBUG));
         }
     }
 }

@@ -40,10 +40,17 @@ impl Shared {
     fn attempt(&self) -> Result {
         let mut unwritten = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(inputs) = unwritten.as_ref() else { return Ok(()) };
+        let _span = tracing::debug_span!("merge", runs = inputs.runs.len(), input_bytes = self.input_bytes).entered();
+        let began = Instant::now();
+
         let written = catch_unwind(AssertUnwindSafe(|| inputs.write(&self.cancelled)));
         match written.unwrap_or_else(|_| Err(StoredError::io("merging state files panicked"))) {
             Err(error) if error.code() == DISK_FULL => Err(error),
             written => {
+                match &written {
+                    Ok(run) => tracing::debug!(bytes = run.bytes(), duration = ?began.elapsed(), "wrote a run"),
+                    Err(error) => tracing::debug!(code = %error.code(), "a merge failed or was cancelled"),
+                }
                 *unwritten = None;
                 let _ = self.result.set(written);
                 self.pool.disk.job_ended();

@@ -379,6 +379,11 @@ impl Bolt for ShellBolt {
         self.task()?.poll(out)
     }
 
+    /// A checkpoint does not save the child's state.
+    fn ticks_change_state(&self) -> bool {
+        false
+    }
+
     fn watermark(&mut self, watermark: Timestamp, out: &mut Collector<'_>) -> Result {
         let task = self.task()?;
         // The child's output must precede the watermark, also if it emits on ticks or acks late.

@@ -110,6 +110,9 @@ impl KafkaSink {
     ) -> Result<Refused, CommitError> {
         // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
         let last = self.transactor.take().filter(|(writer, _)| *writer == marker.writer).map(|(_, it)| it);
+        if last.is_none() {
+            tracing::debug!(checkpoint = marker.checkpoint, "connecting a transactional producer to Kafka");
+        }
         let new_watchdog = || Arc::new(Watchdog::new(&self.options.client.brokers));
         let watchdog = last.as_ref().map_or_else(new_watchdog, Transactor::watchdog);
         let (options, watched) = (self.options.clone(), watchdog.clone());
@@ -261,6 +264,11 @@ impl Sink for KafkaSink {
         self.health = Some(context.health());
         self.uses_transactions = self.options.exactly_once && context.has_checkpoints();
         Ok(())
+    }
+
+    fn commit_due_in(&self) -> Option<Duration> {
+        // The checkpoints of an idle topology are frequent enough to renew the marker.
+        None
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {

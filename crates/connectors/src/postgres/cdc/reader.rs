@@ -62,6 +62,8 @@ pub(super) struct Link {
     pub confirmed: AtomicU64,
     /// The position of the last batch, or 0.
     pub read: AtomicU64,
+    /// Whether the server has asked for a status. A server that shuts down does so until all its log is confirmed.
+    pub is_awaited: AtomicBool,
     pub waker: SpoutWaker,
     pub health: HealthReporter,
     pub logger: Logger,
@@ -205,7 +207,10 @@ impl Reader {
             } else {
                 self.link.health.problem(&fault.message);
             }
-            sleep(self.backoff.delay()).await;
+
+            let delay = self.backoff.delay();
+            tracing::debug!(?delay, cause = fault.message, "reconnecting to PostgreSQL");
+            sleep(delay).await;
         }
     }
 
@@ -374,6 +379,8 @@ impl Reader {
             literal(&quote(&setup.publication))
         );
         client.start_copy(&command, b'W').await.map_err(lost)?;
+        tracing::debug!(slot = setup.slot, from = format_lsn(start), "streaming changes");
+        self.link.health.end_opening();
         (self.streams_from, self.is_verified) = (Some(setup.confirmed), false);
         let (mut ticks, mut received_at) = (interval(STATUS_EVERY), Instant::now());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -385,6 +392,11 @@ impl Reader {
                     b'c' | b'C' => return Err(Fault::outage("the server has ended the stream".to_owned())),
                     _ => continue,
                 };
+                // The last byte of a keepalive asks for a reply.
+                if matches!(message, Message::Keepalive(_)) && body.last() == Some(&1) {
+                    self.link.is_awaited.store(true, Ordering::Relaxed);
+                    self.link.waker.wake();
+                }
                 // Until the stream has reached the decoder, the cause of the last failure may come again.
                 let has_passed = matches!(message, Message::Keepalive(lsn) | Message::Commit(lsn) if lsn >= decoded);
                 if let Message::Begin(commit, id) = message {

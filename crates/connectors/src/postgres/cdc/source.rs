@@ -15,6 +15,16 @@ use crate::io_thread::IoThread;
 
 /// The batches that may wait for the task.
 const QUEUE: usize = 8;
+/// The amount of log without rows at which an idle topology takes a checkpoint, so that the server can remove that log.
+const MAX_IDLE_BYTES: u64 = 64 << 20;
+
+/// Returns `true` if a move without rows from `saved` to `position` needs no checkpoint yet.
+fn is_heartbeat(saved: &Position, position: &Position) -> bool {
+    let is_same_stream =
+        saved.system == position.system && saved.slot == position.slot && saved.tables == position.tables;
+    let is_near = position.lsn.checked_sub(saved.lsn).is_some_and(|bytes| bytes < MAX_IDLE_BYTES);
+    !position.slot.is_empty() && is_same_stream && is_near
+}
 
 pub(super) struct CdcSource {
     plan: Arc<Plan>,
@@ -23,6 +33,10 @@ pub(super) struct CdcSource {
     link: Option<Arc<Link>>,
     /// The log position from which the source was started.
     restored: u64,
+    /// The position of the last batch that was not a heartbeat.
+    saved: Position,
+    /// The position of the last batch, if that was a heartbeat.
+    heartbeat: Option<Position>,
     /// The thread comes first, so that it stops before its channel closes.
     reader: Option<(IoThread, SplitHandle, mpsc::Receiver<Chunk>)>,
 }
@@ -35,7 +49,7 @@ impl CdcSource {
             fields = (1..=plan.columns()).map(|it| format!("column{it}")).chain(["squall.spout".to_owned()]).collect();
         }
         fields.push(CHANGE.to_owned());
-        Self { plan, fields, link: None, restored: 0, reader: None }
+        Self { plan, fields, link: None, restored: 0, saved: Position::default(), heartbeat: None, reader: None }
     }
 }
 
@@ -52,6 +66,7 @@ impl Source for CdcSource {
             is_in_checkpoint: AtomicBool::new(false),
             confirmed: AtomicU64::new(0),
             read: AtomicU64::new(0),
+            is_awaited: AtomicBool::new(false),
             waker: context.waker(),
             health: context.health(),
             logger: context.logger(),
@@ -75,6 +90,7 @@ impl Source for CdcSource {
         let link = self.link.clone().ok_or("the source is not open")?;
         // A temporary slot has ended with its connection.
         let mut from = if link.is_durable { from } else { Position::default() };
+        link.health.begin_opening();
         link.announce(&from.slot);
         link.note_saved(&from);
         self.restored = from.lsn;
@@ -95,9 +111,24 @@ impl Source for CdcSource {
             match chunks.try_recv() {
                 Ok(Chunk { batch, position, progress }) => {
                     out.progress(*split, progress.0, progress.1);
-                    out.batch(*split, position, batch);
+                    if batch.records() == 0 && is_heartbeat(&self.saved, &position) {
+                        self.heartbeat = Some(position.clone());
+                        out.batch(*split, position, batch.heartbeat());
+                    } else {
+                        self.heartbeat = None;
+                        self.saved.clone_from(&position);
+                        out.batch(*split, position, batch);
+                    }
                 }
-                Err(TryRecvError::Empty) => return Ok(Next::Wait),
+                Err(TryRecvError::Empty) => {
+                    // Repeat the position as an ordinary batch, or the server's shutdown would wait for minutes.
+                    let is_awaited =
+                        self.link.as_ref().is_some_and(|link| link.is_awaited.swap(false, Ordering::Relaxed));
+                    if let Some(position) = self.heartbeat.take_if(|_| is_awaited) {
+                        out.batch(*split, position, RecordBatch::new(self.fields.len()));
+                    }
+                    return Ok(Next::Wait);
+                }
                 Err(TryRecvError::Disconnected) => return Err("the thread that reads from PostgreSQL has ended".into()),
             }
         }
@@ -119,5 +150,20 @@ impl Source for CdcSource {
 
     fn close(&mut self) {
         self.reader = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_short_move_in_the_same_stream_is_a_heartbeat() {
+        let at = |slot: &str, lsn| Position { slot: slot.to_owned(), lsn, ..Position::default() };
+        assert!(is_heartbeat(&at("a", 1), &at("a", MAX_IDLE_BYTES)));
+        assert!(!is_heartbeat(&at("a", 1), &at("a", MAX_IDLE_BYTES + 1)));
+        assert!(!is_heartbeat(&at("a", 1), &at("b", 2)));
+        assert!(!is_heartbeat(&Position::default(), &at("a", 2)), "the end of a snapshot or transaction");
+        assert!(!is_heartbeat(&Position::default(), &Position::default()), "inside a transaction");
     }
 }

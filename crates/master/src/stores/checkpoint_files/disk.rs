@@ -23,6 +23,7 @@ use squall_types::codes;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::journal::{Journal, MAX_CONTENT_BYTES};
 use crate::api::fault::{Answer, Fault};
 
 /// Checkpoints leave this many bytes of the disk free for the Raft log, or a twentieth of the disk if that is less.
@@ -46,6 +47,8 @@ pub(crate) struct Disk(Arc<Folder>);
 struct Folder {
     path: PathBuf,
     quota: u64,
+    /// Recovered when the index is loaded.
+    journal: Journal,
     /// Loaded on first use.
     index: Mutex<Option<Index>>,
     /// A counter that makes the names of temporary files unique, because a retry may overlap the write that it repeats.
@@ -58,7 +61,8 @@ impl Disk {
     /// Creates the store of a master. Each topology may store `quota` bytes. It touches the disk only when it is used.
     pub(crate) fn new(data_dir: &Path, quota: u64) -> Self {
         let (path, next_write) = (data_dir.join("checkpoints"), Instant::now().into());
-        Self(Arc::new(Folder { path, quota, index: Mutex::default(), writes: AtomicU64::new(0), next_write }))
+        let journal = Journal::new(path.clone());
+        Self(Arc::new(Folder { path, quota, journal, index: Mutex::default(), writes: AtomicU64::new(0), next_write }))
     }
 
     /// Performs an operation on this disk. A damaged file is reported as missing.
@@ -135,7 +139,7 @@ impl Disk {
 
 impl Folder {
     fn of(&self, topology: &TopologyName) -> PathBuf {
-        self.path.join(format!("{topology}.{:016x}", xxh3_64(topology.as_str().as_bytes())))
+        self.path.join(folder_name(topology))
     }
 
     fn with_index<T>(&self, work: impl FnOnce(&mut Index) -> T) -> io::Result<T> {
@@ -148,6 +152,8 @@ impl Folder {
 
     /// Builds the index, and deletes the temporary files that a crash left behind.
     fn scan(&self) -> io::Result<Index> {
+        self.journal.recover()?;
+
         let mut index = Index::new();
         if !self.path.try_exists()? {
             return Ok(index);
@@ -195,11 +201,18 @@ impl Folder {
                 format!("a master's disk has only {} MiB left", free >> 20),
             ));
         }
+
+        let checksum = xxh3_64(data).to_le_bytes();
+        let path = format!("{}/{name}", folder_name(topology));
+        if data.len() <= MAX_CONTENT_BYTES && self.journal.put(path, [data, &checksum[..]].concat()) {
+            return self.with_index(|index| _ = index.entry(topology.clone()).or_default().insert(name, size));
+        }
+
         let temporary = folder.join(format!("{}.tmp", self.writes.fetch_add(1, Ordering::Relaxed)));
         let write = || {
             let mut file = File::create(&temporary)?;
             file.write_all(data)?;
-            file.write_all(&xxh3_64(data).to_le_bytes())?;
+            file.write_all(&checksum)?;
             file.sync_all()?;
             fs::rename(&temporary, folder.join(&name))
         };
@@ -235,15 +248,23 @@ impl Folder {
     }
 
     fn delete(&self, topology: &TopologyName, names: &[String]) -> io::Result<()> {
+        // Recover first, or the journal would restore these files.
+        self.with_index(|_| ())?;
+
         for name in names {
             match fs::remove_file(self.of(topology).join(name)) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 Ok(()) | Err(_) => {}
             }
             self.with_index(|index| index.get_mut(topology).map(|files| files.remove(name)))?;
+            self.journal.forget(&format!("{}/{name}", folder_name(topology)));
         }
         Ok(())
     }
+}
+
+fn folder_name(topology: &TopologyName) -> String {
+    format!("{topology}.{:016x}", xxh3_64(topology.as_str().as_bytes()))
 }
 
 /// Refuses an operation with an unsafe name or too much data.
@@ -307,11 +328,13 @@ mod tests {
     async fn a_restart_keeps_files_and_a_damaged_one_is_never_served() {
         let dir = tempfile::tempdir().unwrap();
         let disk = Disk::new(dir.path(), 1 << 20);
-        for (name, size) in [("damaged", 100), ("empty", 0), ("intact", 100)] {
+        for (name, size) in [("damaged", MAX_CONTENT_BYTES + 1), ("empty", 0), ("intact", 100)] {
             put(&disk, name, size).await.unwrap();
         }
         let folder = disk.0.of(&topology());
         fs::write(folder.join("damaged"), [7; 108]).unwrap();
+        // A power cut can truncate a small file, because only the journal was synced.
+        fs::write(folder.join("intact"), "").unwrap();
         fs::write(folder.join("3.tmp"), "unfinished").unwrap();
         let disk = Disk::new(dir.path(), 1 << 20);
         for (name, size) in [("damaged", None), ("empty", Some(0)), ("intact", Some(100)), ("missing", None)] {

@@ -10,37 +10,68 @@ use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas;
 use crate::api::fault::Answer;
 use crate::core::Core;
 
 const ROUND: Duration = Duration::from_secs(3);
+/// After this many rounds without a change, a topology's files are compared only every [`IDLE_ROUNDS`] rounds.
+const ACTIVE_ROUNDS: u64 = 3;
+const IDLE_ROUNDS: u64 = 10;
+
+/// The state of one topology in the previous round.
+#[derive(Default)]
+struct Observed {
+    /// The hash of the head, and this master's files.
+    content: (Option<u64>, Vec<String>),
+    /// The files that this master lacked.
+    missing: BTreeSet<String>,
+    unchanged_rounds: u64,
+}
+
+impl Observed {
+    /// Records a round. Returns `true` if the files must be compared with those of the other masters.
+    fn advance(&mut self, content: (Option<u64>, Vec<String>)) -> bool {
+        let is_unchanged = self.content == content && self.missing.is_empty();
+        self.unchanged_rounds = if is_unchanged { self.unchanged_rounds + 1 } else { 0 };
+        self.content = content;
+        self.unchanged_rounds < ACTIVE_ROUNDS || self.unchanged_rounds.is_multiple_of(IDLE_ROUNDS)
+    }
+}
 
 /// Runs on every master until it stops.
 pub(crate) async fn maintain(core: Arc<Core>) {
-    let (mut missing, mut unverified) = (BTreeMap::new(), Vec::new());
+    let (mut observed, mut unverified) = (BTreeMap::new(), Vec::new());
     loop {
         tokio::time::sleep(ROUND).await;
         // Checkpoints can share a file for months, and only a restore on another machine would read it.
         let scrubbed = core.checkpoint_files.scrub(&mut unverified).await;
-        if let Err(fault) = round(&core, &mut missing).await.and(scrubbed) {
+        if let Err(fault) = round(&core, &mut observed).await.and(scrubbed) {
             tracing::warn!(code = %fault.code(), "cannot maintain checkpoint files: {}", fault.failure().cause);
         }
     }
 }
 
-/// Runs one pass of maintenance. `missing` holds the files that this master lacked in the previous pass.
-async fn round(core: &Core, missing: &mut BTreeMap<TopologyName, BTreeSet<String>>) -> Answer<()> {
+/// Runs one pass of maintenance.
+async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> Answer<()> {
     let mut own = core.checkpoint_files.inventory().await?;
-    let (before, mut result) = (std::mem::take(missing), Ok(()));
+    let mut before = std::mem::take(observed);
+    let mut result = Ok(());
     for topology in with_checkpoints(core) {
+        let seen = observed.entry(topology.clone()).or_insert(before.remove(&topology).unwrap_or_default());
+        let head = core.read().topology_cell(&topology, HEAD_KEY).map(|cell| xxh3_64(cell.value.as_ref()));
+        if !seen.advance((head, own.remove(&topology).unwrap_or_default())) {
+            continue;
+        }
+
         let mut lacking = listed(core, &topology).await;
-        own.remove(&topology).iter().flatten().for_each(|name| _ = lacking.remove(name));
+        seen.content.1.iter().for_each(|name| _ = lacking.remove(name));
         // Most files are deleted within seconds, so copy only those that were already missing in the previous round.
-        let lasting: Vec<_> = before.get(&topology).into_iter().flat_map(|names| names & &lacking).collect();
+        let lasting: Vec<_> = seen.missing.intersection(&lacking).cloned().collect();
         result = result.and(copy(core, &topology, lasting).await);
-        missing.insert(topology, lacking);
+        seen.missing = lacking;
     }
     // A topology writes its head before any file. These files were listed before the read barrier, so they are unused
     // if no head exists after it.
@@ -76,4 +107,17 @@ async fn copy(core: &Core, topology: &TopologyName, names: Vec<String>) -> Answe
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unchanged_topology_is_compared_rarely_until_a_file_is_lost() {
+        let mut observed = Observed::default();
+        let compared: Vec<_> = (0..25).filter(|_| observed.advance((Some(1), vec!["a".to_owned()]))).collect();
+        assert_eq!(compared, [0, 1, 2, 10, 20]);
+        assert!(observed.advance((Some(1), Vec::new())));
+    }
 }

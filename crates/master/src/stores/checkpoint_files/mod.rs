@@ -5,6 +5,7 @@
 //! deletes those of topologies that no longer exist. Masters do not interpret the content; slots decide what to delete.
 
 mod disk;
+mod journal;
 mod maintenance;
 mod replicas;
 mod service;

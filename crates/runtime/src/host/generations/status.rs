@@ -124,7 +124,7 @@ impl Status {
     pub(super) fn end(&mut self, failure: Option<Failure>) {
         self.failures = self.failures();
         if let Some(handle) = self.running.take() {
-            self.earlier = Some(CheckpointStats { late: None, ..handle.stats() });
+            self.earlier = Some(CheckpointStats { late: None, idle: false, ..handle.stats() });
             self.rollbacks += u64::from(failure.is_some());
         }
         if let Some(failure) = failure {
@@ -166,6 +166,7 @@ impl Status {
             (stats.number, stats.generation, stats.bytes) = (latest.checkpoint, latest.generation, latest.bytes);
             (stats.duration_ms, stats.pause_ms) = (millis(latest.duration), millis(latest.pause));
             stats.age_ms = latest.committed_at.map_or(0, |at| millis(at.elapsed()));
+            stats.idle = latest.idle;
             stats.late = latest.late.unwrap_or_default();
         }
         if let Failures { count, last: Some(last), .. } = self.failures() {

@@ -35,6 +35,7 @@ pub(super) async fn dial(address: &str, security: &Security, reach: Duration) ->
             Ok(Err(error)) => failed = error,
             Err(_) => failed = io::ErrorKind::TimedOut.into(),
         }
+        tracing::debug!(address, error = %failed, "cannot connect to a slot; retrying");
         sleep(backoff.delay().min(until.saturating_duration_since(Instant::now()))).await;
     }
 }
