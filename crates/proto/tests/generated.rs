@@ -11,11 +11,14 @@ use std::path::Path;
 use prost::Message as _;
 
 /// What masters answer.
-const MASTERS: [&str; 12] = [
+const MASTERS: [&str; 16] = [
     "squall/v1/common.proto",
     "squall/v1/scaling.proto",
     "squall/v1/stats.proto",
     "squall/v1/topologies.proto",
+    "squall/v1/pipelines.proto",
+    "squall/v1/secrets.proto",
+    "squall/v1/nodes.proto",
     "squall/v1/cluster.proto",
     "squall/v1/live.proto",
     "squall/v1/blobs.proto",
@@ -24,6 +27,7 @@ const MASTERS: [&str; 12] = [
     "squall/internal/v1/raft.proto",
     "squall/internal/v1/packages.proto",
     "squall/internal/v1/store.proto",
+    "squall/internal/v1/secrets.proto",
 ];
 
 /// What workers and their slots answer.

@@ -22,7 +22,7 @@ pub use attachments::{AttachmentError, Attachments};
 pub use blob::{BlobId, NotABlobId};
 pub use fingerprint::Fingerprint;
 pub use moment::Utc;
-pub use names::{IllegalName, MasterName, TopologyName, UserName, WorkerName};
+pub use names::{IllegalName, MasterName, SecretName, TopologyName, UserName, WorkerName};
 pub use numbers::{
     AssignmentVersion, ClusterId, Epoch, FeatureLevel, NotAClusterId, RaftId, Revision, SlotIncarnation, Term,
     TopologyVersion, UnixMillis, WorkerIncarnation,

@@ -102,6 +102,10 @@ name! {
     /// Names the holder of a token: a person or a tool.
     UserName, "user name"
 }
+name! {
+    /// Names a secret that the cluster stores.
+    SecretName, "secret name"
+}
 
 impl TopologyName {
     /// Returns the internal name under which plans place a topology's second version during an upgrade. It is not a

@@ -25,6 +25,11 @@ impl SecretPolicy {
         format!("SQUALL_SLOT_SECRET_{name}")
     }
 
+    /// Returns the name of the variable in which a worker passes the stored secret `name` to a slot.
+    pub fn stored_variable(name: &str) -> String {
+        format!("SQUALL_SLOT_STORED_{name}")
+    }
+
     /// Returns `true` if topologies may read the variable `name`.
     pub fn allows_variable(&self, name: &str) -> bool {
         let matches = |pattern: &String| pattern.strip_suffix('*').map_or(name == pattern, |it| name.starts_with(it));
