@@ -248,7 +248,9 @@ impl State {
         let (slot_history, rest) = STATES.optional(rest)?;
         let (cells, rest) = STATES.optional(rest)?;
         let (scalings, rest) = STATES.optional(rest)?;
+        let (registry, rest) = STATES.optional(rest)?;
         let needs = match (&upgrades, &cells) {
+            _ if registry.is_some() => Supported::REGISTRY,
             _ if scalings.is_some() => Supported::AUTOSCALING,
             (_, Some(_)) => Supported::CELLS,
             (Some(_), None) => Supported::UPGRADES,
@@ -256,7 +258,7 @@ impl State {
         };
         if rest.is_empty()
             && state.level() >= needs
-            && state.add_trailing_sections(changes, upgrades, slot_history, cells, scalings)
+            && state.add_trailing_sections(changes, upgrades, slot_history, cells, scalings, registry)
         {
             Ok(state)
         } else {

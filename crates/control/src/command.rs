@@ -15,6 +15,7 @@ use squall_types::cluster::{
 };
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
+use crate::registry::RegistryCommand;
 use crate::scaling::{Decision, Range};
 use crate::{Assignment, Line, SecretHash, TokenId};
 
@@ -169,6 +170,14 @@ pub enum Command {
     Autoscale(Autoscale),
     /// Applies an autoscaling decision. Proposed by the leader.
     Scale(Box<Scale>),
+    /// Changes secrets, runtimes, nodes, or the settings of a topology's processes.
+    Registry(Box<RegistryCommand>),
+}
+
+impl From<RegistryCommand> for Command {
+    fn from(command: RegistryCommand) -> Self {
+        Self::Registry(Box::new(command))
+    }
 }
 
 /// A change to a topology's autoscaling settings.

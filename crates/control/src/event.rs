@@ -8,6 +8,7 @@ use squall_types::cluster::{
     TopologyVersion, UnixMillis, UserName, WorkerIncarnation, WorkerName,
 };
 
+use crate::registry::RegistryEvent;
 use crate::scaling::Decision;
 use crate::{Advance, Audit, Autoscale, Line, LivenessChange, RecoveryKind, RollbackReason, TokenId, UpgradeStep};
 
@@ -213,6 +214,8 @@ pub enum EventKind {
         /// The change and its reason.
         decision: Box<Decision>,
     },
+    /// The registry has changed.
+    Registry(Box<RegistryEvent>),
 }
 
 /// The object that an event, health issue or revision refers to. Displayed as, for example, `topology word-count`.
@@ -271,6 +274,7 @@ impl EventKind {
             Self::TopologyActivated(_) => "topology-activated",
             Self::TopologyDeactivated(_) => "topology-deactivated",
             Self::TopologyRebalanced { .. } => "topology-rebalanced",
+            Self::Registry(event) => event.kind(),
             Self::AutoscalingChanged(_) => "autoscaling-changed",
             Self::TopologyScaled { .. } => "topology-scaled",
             Self::TopologyKilled { .. } => "topology-killed",
@@ -321,6 +325,7 @@ impl EventKind {
     /// Returns the object that the event refers to.
     pub fn subject(&self) -> Subject {
         match self {
+            Self::Registry(event) => event.topology().cloned().map_or(Subject::Cluster, Subject::Topology),
             Self::AutoscalingChanged(change) => Subject::Topology(change.name.clone()),
             Self::TopologySubmitted { name, .. }
             | Self::TopologyScaled { name, .. }
@@ -366,6 +371,7 @@ impl fmt::Display for EventKind {
             Self::TopologyDeactivated(name) => write!(f, "{name} was deactivated"),
             Self::TopologyRebalanced { name, evenly: false } => write!(f, "{name} was rebalanced"),
             Self::TopologyRebalanced { name, evenly: true } => write!(f, "{name} was rebalanced evenly"),
+            Self::Registry(event) => event.fmt(f),
             Self::AutoscalingChanged(change) => fmt_autoscale(f, change),
             Self::TopologyScaled { name, decision } => write!(f, "{name} was scaled: {decision}"),
             Self::TopologyKilled { name, stops_at } => write!(f, "{name} was killed; it stops at {}", stops_at.utc()),

@@ -15,7 +15,10 @@ impl Supported {
     /// The lowest feature level.
     pub const OLDEST: FeatureLevel = FeatureLevel::new(1);
     /// The highest feature level that this build supports.
-    pub const NEWEST: FeatureLevel = FeatureLevel::new(8);
+    pub const NEWEST: FeatureLevel = FeatureLevel::new(9);
+
+    /// The first level with the [registry](crate::registry), and with pipelines that the masters compile.
+    pub const REGISTRY: FeatureLevel = FeatureLevel::new(9);
 
     /// The first level at which an assignment without executors marks a topology as finished.
     pub const FINISHED: FeatureLevel = FeatureLevel::new(8);
@@ -105,6 +108,7 @@ impl Command {
             Self::RewindClock(_) => Supported::CLOCK_REWIND,
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordIncarnations { .. } => Supported::UPGRADES,
             Self::Autoscale(_) | Self::Scale(_) => Supported::AUTOSCALING,
+            Self::Registry(_) => Supported::REGISTRY,
             Self::SwapCell(_) => Supported::CELLS,
         }
     }

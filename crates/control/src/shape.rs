@@ -9,7 +9,7 @@ use squall_types::ComponentId;
 use squall_types::cluster::{Attachments, ExecutorId, Platform, TopologyName};
 use squall_types::topology::{Checked, Topology};
 
-use crate::Refusal;
+use crate::{Origin, Refusal};
 
 /// A component's executor and task counts, as set by a rebalance.
 ///
@@ -44,6 +44,7 @@ pub struct Shape {
     executors: BTreeMap<ExecutorId, usize>,
     attachments: Attachments,
     platform: Option<Platform>,
+    origin: Option<Origin>,
     cached_description: CachedDescription,
 }
 
@@ -94,6 +95,7 @@ impl Shape {
             checked,
             attachments,
             platform,
+            origin: Origin::of(description),
             cached_description: CachedDescription::default(),
         })
     }
@@ -111,6 +113,11 @@ impl Shape {
     /// Returns the platform that the topology's program is built for, if the description names one.
     pub fn platform(&self) -> Option<&Platform> {
         self.platform.as_ref()
+    }
+
+    /// Returns the facts about the pipeline that the topology was compiled from.
+    pub fn origin(&self) -> Option<&Origin> {
+        self.origin.as_ref()
     }
 
     /// Returns `topology` as JSON, with this shape's attachments.

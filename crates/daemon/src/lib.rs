@@ -19,6 +19,7 @@ mod peers;
 mod pending;
 mod probe;
 pub mod redact;
+mod sealing;
 
 pub use connector::Connector;
 pub use digest::Sha256;
@@ -26,6 +27,7 @@ pub use handshake::{ClientConnection, accept_connections};
 pub use machine::{BoxFuture, Bytes, Clock, Connection, Incoming, Lookup, Machine, Network, Random};
 pub use peers::Peers;
 pub use probe::Prober;
+pub use sealing::SealingKey;
 
 /// Formats an error and all its sources as one line.
 pub fn chain(error: &dyn std::error::Error) -> String {

@@ -9,6 +9,7 @@ use squall_types::cluster::{
 
 use super::fencing::Fences;
 use super::reports::{SlotReport, SlotReports};
+use crate::registry::Controls;
 use crate::{Assignment, Deployed, Lifecycle, Migration, Shape, Stage, StandbyVersion, State};
 
 /// All slots that a worker must run.
@@ -39,6 +40,10 @@ pub struct DesiredSlot {
     pub shape: Arc<Shape>,
     /// The ID that gives access to the topology's cells.
     pub store_id: u64,
+    /// The last restart and the log level.
+    pub controls: Controls,
+    /// Whether the topology gets stored secrets.
+    pub has_secrets: bool,
     /// Whether spouts may emit.
     pub active: bool,
     /// The version's assignment.
@@ -132,6 +137,8 @@ impl Source<'_> {
             package: topology.current().package,
             shape: topology.shape().clone(),
             store_id: self.state.topology(name)?.store_id(),
+            controls: self.state.controls(name),
+            has_secrets: self.state.secrets_of(name).next().is_some(),
             active: topology.lifecycle() == Lifecycle::Active,
             assignment,
             runs_executors: incoming.is_none(),

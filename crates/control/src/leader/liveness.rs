@@ -154,7 +154,7 @@ impl Liveness {
             let (status, silent) = (self.detector.status(name)?, self.detector.silent(cx.now, name)?);
             let (lost, leaving) = (self.detector.lost(name), self.leaving.contains(name));
             let kept = self.kept.get(name).cloned().unwrap_or_default();
-            Some((name.clone(), WorkerView { status, silent, lost, kept, leaving }))
+            Some((name.clone(), WorkerView { status, silent, lost, kept, leaving, usage: BTreeMap::new() }))
         };
         let mut workers = self.detector.workers().filter_map(view).collect();
         stranded::mark_lost(cx.state, &mut workers);

@@ -1,5 +1,6 @@
 //! The state machine that connects the leader's parts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use super::protocol::{Action, Context, Event, Job, Settings};
 use super::reports::{SlotReport, SlotReports};
 use super::rounds::{Observed, Rounds};
 use super::workers::Workers;
-use crate::State;
 use crate::scaling::Report;
+use crate::{Capacity, State};
 
 /// The unreplicated state of one leadership term.
 pub struct Leader {
@@ -23,6 +24,8 @@ pub struct Leader {
     notifier: Notifier,
     planner: Planner,
     rounds: Rounds,
+    /// A dead worker's entry stays, so that its work is placed by its last known use.
+    usage: BTreeMap<WorkerName, BTreeMap<u16, Capacity>>,
     #[cfg(feature = "planted")]
     treats_unreachable_as_dead: bool,
 }
@@ -36,6 +39,7 @@ impl Leader {
             notifier: Notifier::new(state),
             planner: Planner::default(),
             rounds: Rounds::new(settings.supported),
+            usage: BTreeMap::new(),
             #[cfg(feature = "planted")]
             treats_unreachable_as_dead: false,
         }
@@ -77,7 +81,7 @@ impl Leader {
 
     /// Returns the status of all workers, including drains and quarantines.
     pub fn workers(&self, cx: Context<'_>) -> Workers {
-        self.liveness.effective(cx)
+        self.with_usage(self.liveness.effective(cx))
     }
 
     /// Returns the status of all workers as the failure detector sees it.
@@ -120,6 +124,7 @@ impl Leader {
                 self.liveness.heartbeat(cx.now, &worker, &slots, witnessed);
                 self.liveness.set_leaving(&worker, leaving);
             }
+            Event::Usage(worker, slots) => _ = self.usage.insert(worker, slots),
             Event::Left(worker) => self.liveness.left(cx.now, worker),
             Event::Disconnected(worker) => {
                 self.notifier.forget(&worker);
@@ -129,6 +134,7 @@ impl Leader {
                 for worker in self.liveness.tick(cx) {
                     self.notifier.forget(&worker);
                     self.reports.forget(&worker);
+                    self.usage.remove(&worker);
                     actions.push(Action::Forget(worker));
                 }
             }
@@ -146,6 +152,13 @@ impl Leader {
         }
     }
 
+    fn with_usage(&self, mut workers: Workers) -> Workers {
+        for (name, view) in &mut workers {
+            view.usage = self.usage.get(name).cloned().unwrap_or_default();
+        }
+        workers
+    }
+
     /// Handles a report of all of a worker's slots.
     fn on_reports(&mut self, cx: Context<'_>, worker: &WorkerName, slots: &[SlotReport], actions: &mut Vec<Action>) {
         let restarted = self.reports.restarted(cx.state, worker, slots);
@@ -161,7 +174,7 @@ impl Leader {
     }
 
     fn workers_for_planning(&self, cx: Context<'_>) -> Workers {
-        let workers = self.liveness.detected(cx);
+        let workers = self.with_usage(self.liveness.detected(cx));
         #[cfg(feature = "planted")]
         if self.treats_unreachable_as_dead {
             use crate::plan::WorkerStatus::{Dead, Unreachable};

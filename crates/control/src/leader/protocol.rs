@@ -1,5 +1,6 @@
 //! The inputs and outputs of the leader's state machine.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use squall_types::cluster::{Fingerprint, TopologyName, UnixMillis, WorkerIncarnation, WorkerName};
@@ -10,7 +11,7 @@ use super::planning::request::{CheckedPlan, PlanOutcome, PlanRequest, PlannerSta
 use super::reports::SlotReport;
 use crate::detector::{ProbeId, Prober};
 use crate::scaling::Samples;
-use crate::{Command, Deployed, State, Supported};
+use crate::{Capacity, Command, Deployed, State, Supported};
 
 /// The interval between [`Event::Tick`] events.
 pub const TICK: Duration = Duration::from_millis(100);
@@ -60,6 +61,8 @@ pub enum Event {
         /// The worker's observations of other workers.
         witnessed: Vec<Witnessed>,
     },
+    /// A worker reported the measured use of its slots. This starts no plan, and guides the next one.
+    Usage(WorkerName, BTreeMap<u16, Capacity>),
     /// A connected worker sent a heartbeat.
     Heartbeat {
         /// The worker.

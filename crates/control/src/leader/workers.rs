@@ -6,7 +6,7 @@ use std::time::Duration;
 use squall_types::cluster::{SlotId, UnixMillis, WorkerName};
 
 use crate::plan::WorkerStatus;
-use crate::{Admin, Worker};
+use crate::{Admin, Capacity, Worker};
 
 /// A worker as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub struct WorkerView {
     pub kept: BTreeSet<u16>,
     /// Whether the worker is shutting down.
     pub leaving: bool,
+    /// The last measured use of each slot.
+    pub usage: BTreeMap<u16, Capacity>,
 }
 
 /// All monitored workers.

@@ -61,9 +61,7 @@ impl WorkerCapacity<'_> {
 
     /// Returns the worker's load with `needs` added, in thousandths of its CPU or memory, whichever is higher.
     pub fn load_with(&self, needs: Resources) -> u64 {
-        let share = |used: u64, capacity: u64| used.saturating_mul(1_000) / capacity.max(1);
-        let cpu = share(self.cpu + u64::from(needs.cpu_percent), self.worker.cpu_percent);
-        cpu.max(share(self.memory + u64::from(needs.memory_mib), self.worker.memory_mib))
+        self.worker.load(self.cpu + u64::from(needs.cpu_percent), self.memory + u64::from(needs.memory_mib))
     }
 
     fn put(&mut self, number: u16, topology: usize, needs: Resources, options: &Options) {

@@ -39,6 +39,12 @@ pub struct Worker {
 }
 
 impl Worker {
+    /// Returns the thousandths of the worker's CPU or memory that these amounts take, whichever is higher.
+    pub fn load(&self, cpu_percent: u64, memory_mib: u64) -> u64 {
+        let share = |used: u64, capacity: u64| used.saturating_mul(1_000) / capacity.max(1);
+        share(cpu_percent, self.cpu_percent).max(share(memory_mib, self.memory_mib))
+    }
+
     /// Returns `true` if the slot exists and can run a topology's process.
     pub fn can_run(&self, slot: u16) -> bool {
         slot < self.slots && !self.lost.contains(&slot) && !self.kept.contains(&slot)
@@ -155,6 +161,8 @@ pub struct Options {
     pub hard_cpu: bool,
     /// Whether memory requests are a hard limit for placement.
     pub hard_memory: bool,
+    /// Whether an even spread releases all executors, so that a topology of one slot moves to the best worker.
+    pub relocates: bool,
 }
 
 impl Topology {

@@ -22,6 +22,7 @@ impl Refusal {
             Self::NameTaken(_) => codes::NAME_TAKEN,
             Self::KeyGroupsChanged { .. } => codes::KEY_GROUPS_CHANGED,
             Self::Unreadable { .. } | Self::InvalidAttachments(_) => codes::UNREADABLE_TOPOLOGY,
+            Self::Registry(refusal) => refusal.code(),
             Self::Invalid { .. } => codes::INVALID_TOPOLOGY,
             Self::UnknownBlob(_) => codes::UNKNOWN_BLOB,
             Self::BlobInUse { .. } => codes::BLOB_IN_USE,
@@ -93,6 +94,7 @@ impl Refusal {
             }
             Self::ClusterChanged { .. } => "retry the request",
             Self::InvalidAttachments(_) => "remove `attachments` from the description, and submit with --attach",
+            Self::Registry(refusal) => refusal.next_step(),
             Self::CellChanged(_) => "read the cell again, then retry",
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::KeyingChanged { .. } => {
@@ -146,6 +148,7 @@ impl Refusal {
             | Self::LimitExceeded { .. }
             | Self::InvalidAttachments(_)
             | Self::CellChanged(_)
+            | Self::Registry(_)
             | Self::NotNewer { .. } => Retry::No,
         }
     }

@@ -10,6 +10,7 @@ use squall_types::cluster::{
 use squall_types::topology::StateFormat;
 use squall_types::{Code, ComponentId};
 
+use crate::registry::RegistryRefusal;
 use crate::{Phase, Step, Subject, TokenId};
 
 /// The reason a command was rejected without taking effect.
@@ -327,6 +328,9 @@ pub enum Refusal {
         /// The topology.
         name: TopologyName,
     },
+    /// The registry refused a change.
+    #[error(transparent)]
+    Registry(#[from] RegistryRefusal),
 }
 
 /// The reason an assignment is invalid.
@@ -461,6 +465,12 @@ pub enum Limit {
     /// Bytes of all cells.
     #[error("bytes in the cells of all topologies")]
     AllCellBytes,
+    /// Stored secrets.
+    #[error("secrets")]
+    Secrets,
+    /// Bytes of the secrets that one topology gets.
+    #[error("bytes in the secrets of one topology")]
+    TopologySecretBytes,
 }
 
 /// Displays a "did you mean" suffix, if there is a suggestion.

@@ -89,7 +89,7 @@ impl Cores {
             for (executor, slot) in version.assignment().into_iter().flat_map(|it| &it.places) {
                 let component = version.shape().checked().component_of(executor.first);
                 let Some((free, component)) = free.get_mut(&slot.worker).zip(component) else { continue };
-                let used = version.shape().checked().component(component).resources;
+                let used = version.needs(component);
                 free.cpu_percent = free.cpu_percent.saturating_sub(used.cpu_percent);
                 free.memory_mib = free.memory_mib.saturating_sub(used.memory_mib.into());
             }
@@ -116,11 +116,9 @@ impl Cores {
         let open = self.0.len() as f64;
         let registrations = || self.0.keys().filter_map(|name| state.worker(name)).map(|it| &it.registration);
         let running = || state.topologies().values().filter(|it| !it.is_finished());
-        let components = || running().flat_map(|it| it.shape().checked().components());
-        let (cpu, memory) = components().fold((0.0, 0.0), |(cpu, memory), it| {
-            let (executors, needs) = (f64::from(it.parallelism), it.resources);
-            (cpu + executors * f64::from(needs.cpu_percent) / 100.0, memory + executors * f64::from(needs.memory_mib))
-        });
+        let reserved = || running().flat_map(|it| it.shape().executors().values().map(|index| it.needs(*index)));
+        let cpu = reserved().map(|it| f64::from(it.cpu_percent)).sum::<f64>() / 100.0;
+        let memory = reserved().map(|it| f64::from(it.memory_mib)).sum();
         let needs = [
             (cores / TARGET, self.total()),
             (cpu, self.total()),

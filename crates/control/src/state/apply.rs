@@ -5,6 +5,7 @@ use squall_types::cluster::{Epoch, RequestId, Revision, TopologyVersion, UnixMil
 
 use super::{CommandResult, State};
 use crate::command::{Command, Envelope};
+use crate::registry::RegistryCommand;
 use crate::requests::{RequestStatus, WINDOW};
 use crate::{Event, EventKind, Refusal, Subject, Supported};
 
@@ -120,6 +121,7 @@ impl State {
             Command::StoreBlob { id, size, held_by } => self.store_blob(*id, *size, held_by),
             Command::CollectBlobs(ids) => self.collect_blobs(ids),
             Command::LoseBlobs { master, ids } => self.lose_blobs(*master, ids),
+            Command::Registry(command) => self.change_registry(command),
             Command::SwapCell(swap) => self.swap_cell(swap),
             Command::RewindClock(to) => self.rewind_clock(*to),
             Command::CreateToken(token) => self.create_token(token),
@@ -164,6 +166,12 @@ impl Command {
             | Self::Undrain(name)
             | Self::ForgetWorker(name)
             | Self::Quarantine { worker: name, .. } => Some(Subject::Worker(name.clone())),
+            Self::Registry(command) => match &**command {
+                RegistryCommand::Restart(name) | RegistryCommand::SetLogLevel(name, _) => {
+                    Some(Subject::Topology(name.clone()))
+                }
+                _ => None,
+            },
             Self::CreateToken(token) => Some(Subject::Token(token.id)),
             Self::RevokeToken(id) => Some(Subject::Token(*id)),
             Self::StoreBlob { id, .. } => Some(Subject::Blob(*id)),

@@ -80,6 +80,7 @@ impl State {
         for id in ids {
             self.blobs.remove(id);
         }
+        self.registry.runtimes.retain(|runtime| !ids.contains(&runtime.package));
         Ok((Reply::Done, ids.iter().copied().map(EventKind::BlobCollected).collect()))
     }
 
@@ -127,7 +128,7 @@ impl State {
         for id in self.blobs_of(version) {
             if let Some(blob) = self.blobs.get_mut(&id) {
                 blob.used_by.remove(&(name.clone(), version.version));
-                blob.unused_since = blob.used_by.is_empty().then_some(self.now);
+                blob.unused_since = (blob.used_by.is_empty() && !self.registry.pins(id)).then_some(self.now);
             }
         }
     }

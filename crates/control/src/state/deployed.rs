@@ -9,6 +9,7 @@ use squall_types::ComponentId;
 use squall_types::cluster::{
     AssignmentVersion, BlobId, Revision, SlotId, TopologyName, TopologyVersion, UnixMillis, UserName,
 };
+use squall_types::topology::Resources;
 
 use crate::{Assignment, Lifecycle, Options, Refusal, Shape, Spread};
 
@@ -172,6 +173,30 @@ impl Deployed {
     /// Returns `true` if this version takes checkpoints.
     pub fn has_checkpoints(&self) -> bool {
         self.shape.checked().topology().checkpoints.is_some()
+    }
+
+    /// Returns `true` for a pipeline that [leaves its placement to the cluster](crate::Origin::is_compact).
+    pub fn is_compact(&self) -> bool {
+        self.shape.origin().is_some_and(|origin| origin.is_compact)
+    }
+
+    /// Returns the resources that each executor of a component reserves. A compact pipeline reserves only an idle
+    /// process, through its first component.
+    pub fn needs(&self, component: usize) -> Resources {
+        let checked = self.shape.checked();
+        match self.is_compact() {
+            false => checked.component(component).resources,
+            true if checked.topological_order().first() == Some(&component) => {
+                Resources { cpu_percent: 1, memory_mib: 32 }
+            }
+            true => Resources { cpu_percent: 0, memory_mib: 0 },
+        }
+    }
+
+    /// Returns the most slots that the planner may give this version.
+    pub fn slot_limit(&self) -> Option<u32> {
+        let highest_parallelism = self.shape.checked().components().iter().map(|it| it.parallelism).max();
+        self.options.max_slots.or(highest_parallelism.filter(|_| self.is_compact()))
     }
 
     /// Returns the current assignment, or `None` if the topology has never been assigned.

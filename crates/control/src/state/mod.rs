@@ -10,9 +10,12 @@ mod deployed;
 mod fencing;
 mod members;
 mod migrations;
+mod nodes;
 mod read;
 mod recovery;
+mod registry;
 mod scaling;
+mod secrets;
 mod tokens;
 mod topologies;
 mod upgrades;
@@ -20,6 +23,7 @@ mod workers;
 
 use std::collections::BTreeMap;
 
+use serde::ser::SerializeTuple as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ClusterId, Epoch, FeatureLevel, RaftId, Revision, SlotId, TopologyName, UnixMillis,
@@ -42,6 +46,7 @@ pub use members::{Member, RaftMember};
 pub use migrations::Migration;
 pub use read::Counts;
 pub use recovery::NewEpoch;
+pub(crate) use registry::Registry;
 pub(crate) use scaling::Scalings;
 pub use scaling::{Decided, Scaling};
 pub(crate) use upgrades::Upgrades;
@@ -96,6 +101,9 @@ pub struct State {
     /// The autoscaling records. Written after the cells unless there are none, as is always so before level 8.
     #[serde(skip)]
     scalings: Scalings,
+    /// Written after the autoscaling records unless it is empty, as it always is before level 9.
+    #[serde(skip)]
+    registry: Registry,
     /// The owner of each slot, derived from the assignments.
     #[serde(skip)]
     slots: BTreeMap<SlotId, TopologyName>,
@@ -144,6 +152,7 @@ impl<'de> Deserialize<'de> for State {
             slot_history: SlotHistory::default(),
             cells: Cells::new(),
             scalings: Scalings::new(),
+            registry: Registry::default(),
         })
     }
 }
@@ -172,14 +181,16 @@ impl State {
             slot_history: SlotHistory::default(),
             cells: Cells::new(),
             scalings: Scalings::new(),
+            registry: Registry::default(),
             slots: BTreeMap::new(),
         }
     }
 
     /// Returns the trailing sections to encode, up to the last non-empty one.
     pub(crate) fn trailing_sections(&self) -> Option<TrailingSections<'_>> {
-        let Self { changes, upgrades, slot_history, cells, scalings, .. } = self;
-        let scalings = (!scalings.is_empty()).then_some(scalings);
+        let Self { changes, upgrades, slot_history, cells, scalings, registry, .. } = self;
+        let registry = (!registry.is_empty()).then_some(registry);
+        let scalings = (!scalings.is_empty() || registry.is_some()).then_some(scalings);
         let cells = (!cells.is_empty() || scalings.is_some()).then_some(cells);
         let slot_history = (!slot_history.is_empty() || cells.is_some()).then_some(slot_history);
         let upgrades = (!upgrades.is_empty() || slot_history.is_some()).then_some(upgrades);
@@ -189,6 +200,7 @@ impl State {
             slot_history,
             cells,
             scalings,
+            registry,
         })
     }
 
@@ -200,6 +212,7 @@ impl State {
         slot_history: Option<SlotHistory>,
         cells: Option<Cells>,
         scalings: Option<Scalings>,
+        registry: Option<Registry>,
     ) -> bool {
         // The last section that was written is never empty.
         let is_canonical = match (&cells, &slot_history, &upgrades) {
@@ -209,6 +222,9 @@ impl State {
             (None, None, None) => !changes.is_empty(),
         };
         let is_canonical = scalings.as_ref().map_or(is_canonical, |scalings| !scalings.is_empty());
+        let is_canonical = registry.as_ref().map_or(is_canonical, |registry| !registry.is_empty());
+
+        self.registry = registry.unwrap_or_default();
         (self.cells, self.scalings) = (cells.unwrap_or_default(), scalings.unwrap_or_default());
         (self.changes, self.upgrades, self.slot_history) =
             (changes, upgrades.unwrap_or_default(), slot_history.unwrap_or_default());
@@ -255,19 +271,20 @@ pub(crate) struct TrailingSections<'s> {
     slot_history: Option<&'s SlotHistory>,
     cells: Option<&'s Cells>,
     scalings: Option<&'s Scalings>,
+    registry: Option<&'s Registry>,
 }
 
 impl Serialize for TrailingSections<'_> {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match (self.upgrades, self.slot_history, self.cells) {
-            (None, _, _) => self.changes.serialize(serializer),
-            (Some(upgrades), None, _) => (self.changes, upgrades).serialize(serializer),
-            (Some(upgrades), Some(slot_history), None) => (self.changes, upgrades, slot_history).serialize(serializer),
-            (Some(upgrades), Some(slot_history), Some(cells)) => match self.scalings {
-                None => (self.changes, upgrades, slot_history, cells).serialize(serializer),
-                Some(scalings) => (self.changes, upgrades, slot_history, cells, scalings).serialize(serializer),
-            },
-        }
+        // Postcard writes the elements of a tuple one after another, without their number.
+        let mut sections = serializer.serialize_tuple(6)?;
+        sections.serialize_element(self.changes)?;
+        self.upgrades.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.slot_history.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.cells.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.scalings.iter().try_for_each(|it| sections.serialize_element(it))?;
+        self.registry.iter().try_for_each(|it| sections.serialize_element(it))?;
+        sections.end()
     }
 }
 

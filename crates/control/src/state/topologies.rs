@@ -228,6 +228,7 @@ impl State {
         self.slot_history.forget(name);
         self.cells.remove(name);
         self.scalings.remove(name);
+        self.registry.controls.remove(name);
         self.forget_upgrades(name);
         self.release_slots(name);
         for version in gone.versions() {

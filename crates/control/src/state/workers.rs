@@ -7,6 +7,7 @@ use squall_types::nearest;
 use super::topologies::{MAX_SUGGESTION_CANDIDATES, check_limit};
 use super::{CommandResult, Reply, State};
 use crate::command::{Registration, WorkerRecord};
+use crate::registry::Daemons;
 use crate::{EventKind, Limit, Refusal};
 
 /// The maximum number of workers in a cluster.
@@ -100,7 +101,10 @@ impl State {
             return Err(Refusal::WorkerInUse { name: name.clone(), topology: topology.clone() });
         }
         self.workers.remove(name);
-        Ok((Reply::Done, vec![EventKind::WorkerForgotten(name.clone())]))
+
+        let mut events = vec![EventKind::WorkerForgotten(name.clone())];
+        events.extend(self.revoke_keys(name, Daemons::Worker).map(|event| EventKind::Registry(Box::new(event))));
+        Ok((Reply::Done, events))
     }
 
     /// Emits events for all records atomically. Skips records that are not for the worker's registered incarnation.

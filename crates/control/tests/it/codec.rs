@@ -56,12 +56,13 @@ fn golden(file: &str, now: &str) -> String {
 
 #[test]
 fn there_is_a_sample_of_each_kind_of_command() {
-    let kinds: BTreeSet<_> = [samples::all(), samples::level_6(), samples::level_7(), samples::level_8()]
-        .iter()
-        .flatten()
-        .map(samples::kind)
-        .collect();
-    assert_eq!(kinds.len(), 32);
+    let kinds: BTreeSet<_> =
+        [samples::all(), samples::level_6(), samples::level_7(), samples::level_8(), crate::registry::samples()]
+            .iter()
+            .flatten()
+            .map(samples::kind)
+            .collect();
+    assert_eq!(kinds.len(), 33);
 }
 
 #[test]
@@ -73,6 +74,15 @@ fn commands_of_earlier_releases_keep_their_encoding() {
 fn commands_of_level_6_keep_their_encoding() {
     let mut log = Log::new();
     matches_golden("commands-6.txt", samples::level_6().into_iter().map(|command| log.envelope(command)).collect());
+}
+
+#[test]
+fn commands_of_level_9_keep_their_encoding() {
+    let mut log = Log::new();
+    matches_golden(
+        "commands-9.txt",
+        crate::registry::samples().into_iter().map(|command| log.envelope(command)).collect(),
+    );
 }
 
 #[test]

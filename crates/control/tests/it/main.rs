@@ -19,6 +19,7 @@ mod migrations;
 mod planned;
 mod recovery;
 mod refusals;
+mod registry;
 mod requests;
 mod scenarios;
 mod script;

@@ -37,6 +37,7 @@ fn input(state: &State, dead: &BTreeSet<WorkerName>) -> Input {
 fn topology(deployed: &Deployed) -> Topology {
     let asked = deployed.options();
     let options = Options {
+        relocates: false,
         max_slots: asked.max_slots.unwrap_or(0),
         anti_affinity: asked.anti_affinity.clone(),
         hard_cpu: asked.hard_cpu,

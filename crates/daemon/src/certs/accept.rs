@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
 use rustls::time_provider::TimeProvider;
-use squall_types::cluster::UnixMillis;
+use squall_types::cluster::{Fingerprint, UnixMillis};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
@@ -19,6 +19,7 @@ use super::expiry::not_after;
 use super::fault::{End, TlsFault};
 use super::identity::{Identity, PeerIdentity};
 use super::material::Material;
+use super::nodes::NodeCertificate;
 use super::prefixed::Prefixed;
 
 /// How long a client may take to complete its handshake.
@@ -46,6 +47,8 @@ pub struct Peer {
     pub identity: PeerIdentity,
     /// The time at which the client's certificate expires. The connection can stay open after that.
     pub expires_at: Option<UnixMillis>,
+    /// The hash of the certificate's public key, if the nodes' authority has issued it.
+    pub node_key: Option<Fingerprint>,
 }
 
 /// An acceptor for either plain-text or TLS connections.
@@ -112,7 +115,7 @@ impl Server {
                 Err(TlsFault::TlsClient)
             }
             (None, Some(_)) => {
-                let peer = Peer { address, identity: Ok(None), expires_at: None };
+                let peer = Peer { address, identity: Ok(None), expires_at: None, node_key: None };
                 Ok(Accepted { stream: Stream::Plain(stream), peer })
             }
             (Some(acceptor), Some(HANDSHAKE)) => accept_tls(&acceptor, stream, address).await,
@@ -136,7 +139,8 @@ where
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let identity = certificate.map(|certificate| Identity::of(certificate)).transpose();
     let expires_at = certificate.and_then(|certificate| not_after(certificate));
-    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity, expires_at } })
+    let node_key = certificate.and_then(NodeCertificate::from_der).map(|it| it.key);
+    Ok(Accepted { stream: Stream::Tls(Box::new(stream)), peer: Peer { address, identity, expires_at, node_key } })
 }
 
 /// Sends a rejection, then drains some input. Closing with unread data would reset the connection and discard the

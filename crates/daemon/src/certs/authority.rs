@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    PublicKeyData, SanType, SubjectPublicKeyInfo,
 };
 use rustls::pki_types::pem;
 use squall_types::cluster::UnixMillis;
@@ -140,6 +141,19 @@ impl Authority {
     /// # Errors
     /// Fails if the CA has expired, a host is invalid, or the validity period is too long.
     pub fn issue(&self, request: &Request) -> Result<Issued, CertError> {
+        let key = KeyPair::generate().map_err(CertError::SigningFailed)?;
+        Ok(Issued { cert: self.sign(request, &key)?, key: key.serialize_pem() })
+    }
+
+    /// Issues a certificate in PEM for a public key, given as a DER `SubjectPublicKeyInfo`.
+    ///
+    /// # Errors
+    /// Fails like [`issue`](Self::issue), or if the key is invalid.
+    pub fn certify(&self, request: &Request, public_key: &[u8]) -> Result<String, CertError> {
+        self.sign(request, &SubjectPublicKeyInfo::from_der(public_key).map_err(CertError::SigningFailed)?)
+    }
+
+    fn sign(&self, request: &Request, key: &impl PublicKeyData) -> Result<String, CertError> {
         if self.expires_at() < request.now {
             return Err(CertError::CaExpired(self.expires_at()));
         }
@@ -156,9 +170,7 @@ impl Authority {
         for host in &request.hosts {
             params.subject_alt_names.push(san(host)?);
         }
-        let key = KeyPair::generate().map_err(CertError::SigningFailed)?;
-        let cert = self.signer.issue(params, &key).map_err(CertError::SigningFailed)?;
-        Ok(Issued { cert, key: key.serialize_pem() })
+        self.signer.issue(params, key).map_err(CertError::SigningFailed)
     }
 }
 

@@ -56,6 +56,17 @@ impl Client {
         Ok(Self::of(builder(super::material::roots(ca)?, time, Expected::Master).with_no_client_auth()))
     }
 
+    /// Creates a client that trusts any server. Use it only to fetch public data whose hash is known.
+    pub fn unverified() -> Self {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .expect("ring's ciphers are of TLS 1.2 and 1.3")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(SlotVerifier { pinned: None, provider }));
+        Self::of(config.with_no_client_auth())
+    }
+
     fn of(mut config: ClientConfig) -> Self {
         config.alpn_protocols = vec![b"h2".to_vec()];
         Self(Some(Arc::new(RwLock::new(TlsConnector::from(Arc::new(config))))))
@@ -78,7 +89,7 @@ impl Client {
         let Some(connector) = self.connector() else { return Self::plain() };
         let mut config = ClientConfig::clone(connector.config());
         let provider = config.crypto_provider().clone();
-        config.dangerous().set_certificate_verifier(Arc::new(SlotVerifier { pinned, provider }));
+        config.dangerous().set_certificate_verifier(Arc::new(SlotVerifier { pinned: Some(pinned), provider }));
         Self::of(config)
     }
 

@@ -7,6 +7,15 @@ use squall_types::cluster::{MasterName, Role, UserName, WorkerName};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+/// The start of the name of a CA whose key the masters hold. Such a CA is accepted only for nodes.
+pub const NODE_AUTHORITY: &str = "Squall node authority";
+
+/// Returns `true` if the nodes' authority is the issuer. The name can be trusted, because a certificate is valid only
+/// if it names its CA, and that CA allows no intermediate one.
+pub(super) fn is_from_node_authority(certificate: &X509Certificate<'_>) -> bool {
+    certificate.issuer().iter_common_name().any(|name| name.as_str().is_ok_and(|it| it.starts_with(NODE_AUTHORITY)))
+}
+
 /// A certificate's holder, encoded as a URI: `squall:master:NAME`, `squall:worker:NAME` or `squall:user:ROLE:NAME`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
@@ -41,7 +50,10 @@ impl Identity {
             _ => None,
         });
         match ours.collect::<Vec<_>>().as_slice() {
-            [one] => one.parse(),
+            [one] => match one.parse()? {
+                Self::User { .. } if is_from_node_authority(&certificate) => Err(NotAnIdentity::OnlyNodes),
+                identity => Ok(identity),
+            },
             [] => Err(NotAnIdentity::MissingUri),
             _ => Err(NotAnIdentity::Ambiguous),
         }
@@ -91,6 +103,9 @@ pub enum NotAnIdentity {
     /// The URI is not a valid identity.
     #[error("invalid identity {0:?}; expected squall:master:NAME, squall:worker:NAME or squall:user:ROLE:NAME")]
     Malformed(String),
+    /// The nodes' authority has signed a user's certificate.
+    #[error("the certificate names a user, but its CA is accepted only for nodes")]
+    OnlyNodes,
 }
 
 impl FromStr for Identity {

@@ -4,7 +4,7 @@
 //! key is loaded with rustls, and the issuer's name is copied byte for byte into the certificate that rcgen builds.
 
 use base64::Engine as _;
-use rcgen::{CertificateParams, DnType, Issuer, KeyIdMethod, KeyPair, PublicKeyData, SignatureAlgorithm, SigningKey};
+use rcgen::{CertificateParams, DnType, Issuer, KeyIdMethod, PublicKeyData, SignatureAlgorithm, SigningKey};
 use rustls::SignatureScheme;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -67,7 +67,11 @@ impl Signer {
     }
 
     /// Signs a certificate for `key`, and returns it in PEM.
-    pub(super) fn issue(&self, mut params: CertificateParams, key: &KeyPair) -> Result<String, rcgen::Error> {
+    pub(super) fn issue(
+        &self,
+        mut params: CertificateParams,
+        key: &impl rcgen::PublicKeyData,
+    ) -> Result<String, rcgen::Error> {
         let mut placeholder = CertificateParams::default();
         placeholder.distinguished_name.push(DnType::CommonName, "placeholder for the name of the CA");
         placeholder.key_identifier_method = KeyIdMethod::PreSpecified(self.key_id.clone().unwrap_or_default());

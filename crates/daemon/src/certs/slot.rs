@@ -62,7 +62,8 @@ struct FingerprintMismatch;
 /// A verifier that accepts only the pinned certificate.
 #[derive(Debug)]
 pub(super) struct SlotVerifier {
-    pub pinned: Fingerprint,
+    /// `None` accepts any certificate.
+    pub pinned: Option<Fingerprint>,
     pub provider: Arc<CryptoProvider>,
 }
 
@@ -75,7 +76,7 @@ impl ServerCertVerifier for SlotVerifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        if Fingerprint::from_bytes(Sha256::of(end_entity)) == self.pinned {
+        if self.pinned.is_none_or(|pinned| pinned == Fingerprint::from_bytes(Sha256::of(end_entity))) {
             return Ok(ServerCertVerified::assertion());
         }
         Err(CertificateError::Other(rustls::OtherError(Arc::new(FingerprintMismatch))).into())

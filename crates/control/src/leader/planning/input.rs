@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use squall_types::cluster::{Step, TopologyName, UnixMillis};
 
+use super::usage;
 use crate::leader::platforms;
 use crate::leader::workers::{WorkerView, Workers, effective_status};
 use crate::plan::{self, Input};
@@ -11,13 +12,15 @@ use crate::{Assignment, Deployed, State, Worker};
 
 /// Returns the planner's input at the cluster time `now`.
 pub fn input(state: &State, workers: &Workers, now: UnixMillis) -> Input {
-    let workers = state.workers().iter().map(|(name, it)| (name.clone(), planned_worker(it, workers.get(name), now)));
+    let planned = state.workers().iter().map(|(name, it)| (name.clone(), planned_worker(it, workers.get(name), now)));
     let topologies = state.topologies().iter().map(|(name, it)| (name.clone(), planned_current_version(state, it)));
-    let mut input = Input { workers: workers.collect(), topologies: topologies.collect() };
+    let mut input = Input { workers: planned.collect(), topologies: topologies.collect() };
     for (name, standby) in state.upgrades() {
         add_standby(&mut input, name, standby.other());
     }
     platforms::tag_workers(&mut input);
+    usage::add_measured(&mut input, state, workers);
+    usage::mark_relocations(&mut input, state);
     input
 }
 
@@ -68,12 +71,16 @@ fn planned_current_version(state: &State, topology: &Deployed) -> plan::Topology
 pub(in crate::leader) fn planned_topology(version: &Deployed) -> plan::Topology {
     let options = version.options();
     let options = plan::Options {
-        max_slots: options.max_slots.unwrap_or(0),
+        max_slots: version.slot_limit().unwrap_or(0),
+        relocates: false,
         anti_affinity: options.anti_affinity.clone(),
         hard_cpu: options.hard_cpu,
         hard_memory: options.hard_memory,
     };
     let mut planned = plan::Topology::new(version.shape().checked(), version.current().version, options);
+    for (component, index) in planned.components.iter_mut().zip(version.shape().checked().topological_order()) {
+        component.needs = version.needs(*index);
+    }
     planned.current = version.assignment().map(|it| (**it).clone());
     if let Some(platform) = version.shape().platform() {
         planned.components.iter_mut().for_each(|component| _ = component.tags.insert(platform.tag()));

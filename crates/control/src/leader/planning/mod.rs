@@ -13,6 +13,7 @@ pub(super) mod request;
 mod rules;
 mod split;
 mod standby;
+mod usage;
 
 pub use decisions::Blocked;
 pub use input::input;

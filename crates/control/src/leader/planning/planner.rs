@@ -197,6 +197,7 @@ const fn affects_plans(what: &EventKind) -> bool {
         | EventKind::MasterVote { .. }
         | EventKind::MasterLeft { .. }
         | EventKind::MasterReported { .. }
+        | EventKind::Registry(_)
         | EventKind::BlobStored { .. }
         | EventKind::BlobCollected(_)
         | EventKind::BlobLost { .. }

@@ -47,7 +47,14 @@ pub(crate) fn running(number: u16, topology: &str) -> SlotReport {
 
 /// Returns workers with these statuses.
 pub(crate) fn statuses(statuses: &[(&str, WorkerStatus)]) -> Workers {
-    let view = |status| WorkerView { status, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
+    let view = |status| WorkerView {
+        status,
+        silent: Duration::ZERO,
+        lost: [].into(),
+        kept: [].into(),
+        leaving: false,
+        usage: [].into(),
+    };
     statuses.iter().map(|(name, status)| (worker(name), view(*status))).collect()
 }
 

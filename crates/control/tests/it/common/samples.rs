@@ -50,6 +50,7 @@ pub fn kind(command: &Command) -> &'static str {
         Command::RecordIncarnations { .. } => "record-lives",
         Command::SwapCell(_) => "swap-cell",
         Command::RewindClock(_) => "rewind-clock",
+        Command::Registry(_) => "registry",
         Command::Autoscale(_) => "autoscale",
         Command::Scale(_) => "scale",
     }
