@@ -27,5 +27,5 @@ pub use fields::{Field, FieldType, Fields, TimeUnit};
 pub use infer::{Disorder, Sample, infer, infer_stream};
 pub use options::{DecodeOptions, EncodeOptions, Format, SourceOptions};
 pub use read::{Chunk, Cursor, Reader, Step, read_all};
-pub use schema::{IMPORTS_SUFFIX, RegistryError, SchemaEncoder, SchemaRegistryOptions, pack_imports};
+pub use schema::{IMPORT_ROOT, IMPORTS_SUFFIX, RegistryError, SchemaEncoder, SchemaRegistryOptions, pack_imports};
 pub use size::Size;

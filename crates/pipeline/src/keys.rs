@@ -1,5 +1,7 @@
 //! The keys that the pipeline crate handles itself. Their doc comments are the reference in `docs/pipelines.md`.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -22,9 +24,52 @@ pub(crate) struct Period(
 pub(crate) struct TopKeys {
     /// The topology's name on a cluster.
     pub name: String,
-    /// The default `parallelism` of all components. Defaults to the number of cores.
+    /// The default `parallelism` of all components. Defaults to the number of cores, or to 1 if `apply` starts the
+    /// pipeline in one slot.
     #[schemars(range(min = 1, max = MAX_TASKS))]
     pub parallelism: Option<u32>,
+    /// The most slots that the pipeline takes on a cluster.
+    #[schemars(range(min = 1, max = MAX_TASKS))]
+    pub slots: Option<u32>,
+}
+
+/// The way in which a cluster places and updates the pipeline.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DeployKeys {
+    /// Pauses the sources.
+    #[serde(default)]
+    pub inactive: bool,
+    /// Topologies with which the pipeline never shares a worker.
+    #[serde(default)]
+    pub anti_affinity: Vec<String>,
+    /// Places the pipeline only where its reserved memory fits.
+    #[serde(default)]
+    pub hard_memory: bool,
+    /// Places the pipeline only where its reserved CPU fits.
+    #[serde(default)]
+    pub hard_cpu: bool,
+    /// Stops the old version before the new one starts. Without checkpoints, this loses the state.
+    #[serde(default)]
+    pub in_place: bool,
+    /// The time for which the old version stays on standby after an update. Defaults to `"1m"`.
+    keep_old: Option<Period>,
+    /// Keeps a new version even if more of its rows fail than the old version's.
+    #[serde(default)]
+    pub ignore_failures: bool,
+    /// Further files to ship, such as `{ "words.txt" = "data/words.txt" }`.
+    #[serde(default)]
+    pub attach: BTreeMap<String, PathBuf>,
+    /// Topology settings, as for `squall submit --set`.
+    #[serde(default)]
+    pub set: BTreeMap<String, String>,
+}
+
+impl DeployKeys {
+    /// Returns the standby period, if the file sets one.
+    pub fn keep_old(&self) -> Option<Duration> {
+        self.keep_old.map(|period| period.0)
+    }
 }
 
 /// Checkpoints, from which the topology recovers after a failure.

@@ -12,13 +12,18 @@ use crate::changes::Reading;
 use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
 use crate::document::params::Params;
+use crate::files::Readable;
 use crate::fixtures::Fixture;
-use crate::keys::{CheckpointKeys, CommonKeys, EventTimeKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::keys::{CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
 use crate::problem::{Quotable, Span};
 
 /// A pipeline file that has passed all checks that need no data or server.
 pub struct Pipeline {
     pub(crate) top: TopKeys,
+    /// The section `[deploy]`.
+    pub(crate) deploy: DeployKeys,
+    /// The files that the check was allowed to read.
+    pub(crate) readable: Readable,
     /// The section `[checkpoints]`.
     pub(crate) checkpoints: Option<CheckpointKeys>,
     /// The key `memory` of the section `[state]`.
@@ -33,7 +38,7 @@ pub struct Pipeline {
     /// The document, with parameters substituted.
     pub(crate) root: Node,
     pub(crate) params: Params,
-    /// The places of literal values of secret options.
+    /// The places of the values of secret options that are literals or name a stored secret.
     pub(crate) secrets: Vec<Span>,
     /// The places of parameters that an option reads as text although they have another type.
     pub(crate) coerced: Vec<Span>,

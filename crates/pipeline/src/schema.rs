@@ -8,8 +8,8 @@ use squall_subprocess::PythonFunctionOptions;
 use crate::check::scaling::ScalingKeys;
 use crate::connectors::{ConnectorType, Registry};
 use crate::keys::{
-    CheckpointKeys, CommonKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, StateKeys, TableKeys, TopKeys,
-    ViewKeys,
+    CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, StateKeys,
+    TableKeys, TopKeys, ViewKeys,
 };
 use crate::operators::OPERATORS;
 use crate::options::schema_of;
@@ -59,6 +59,7 @@ pub fn schema() -> Value {
     for (section, schema) in [
         ("checkpoints", schema_of::<CheckpointKeys>()),
         ("state", schema_of::<StateKeys>()),
+        ("deploy", schema_of::<DeployKeys>()),
         ("scaling", schema_of::<ScalingKeys>()),
     ] {
         properties[section] = schema;
@@ -89,6 +90,7 @@ pub fn option_schemas() -> BTreeMap<String, Value> {
         ("keys top", schema_of::<TopKeys>()),
         ("keys checkpoints", schema_of::<CheckpointKeys>()),
         ("keys state", schema_of::<StateKeys>()),
+        ("keys deploy", schema_of::<DeployKeys>()),
         ("keys scaling", schema_of::<ScalingKeys>()),
         ("keys common", schema_of::<CommonKeys>()),
         ("keys spout", schema_of::<SpoutKeys>()),

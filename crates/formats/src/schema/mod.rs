@@ -38,7 +38,7 @@ pub(crate) use self::disabled::Schemas;
 #[cfg(not(feature = "schemas"))]
 use self::disabled::Writer;
 use self::options::Location;
-pub use self::options::{IMPORTS_SUFFIX, RegistryError, SchemaRegistryOptions};
+pub use self::options::{IMPORT_ROOT, IMPORTS_SUFFIX, RegistryError, SchemaRegistryOptions};
 #[cfg(feature = "schemas")]
 use self::writer::Writer;
 use crate::{DecodeOptions, EncodeError, Format, FormatError};

@@ -36,6 +36,9 @@ impl SchemaRegistryOptions {
     }
 }
 
+/// The name of a file that marks its folder as the highest one in which the imports of a `.proto` file are searched.
+pub const IMPORT_ROOT: &str = ".squall-import-root";
+
 /// Follows the path of a `.proto` file in the path of its [packed imports](crate::pack_imports).
 pub const IMPORTS_SUFFIX: &str = ".imports.json";
 

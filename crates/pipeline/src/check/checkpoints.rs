@@ -36,7 +36,7 @@ impl Checker<'_> {
         for key in ["secret_access_key", "session_token"] {
             if let Some(literal) = node.get("s3").and_then(|s3| s3.get(key)).filter(|it| it.as_text().is_some()) {
                 let problem = problems.at(&literal.span, format!("`{key}` cannot be a literal"));
-                problem.help("write { env = \"NAME\" } or { file = \"PATH\" }");
+                problem.help("write { secret = \"NAME\" }, { env = \"NAME\" } or { file = \"PATH\" }");
             }
         }
         Some(keys)

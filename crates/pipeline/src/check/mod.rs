@@ -23,6 +23,7 @@ use self::graph::{Declared, Section};
 use crate::connectors::Registry;
 use crate::document::params::Params;
 use crate::document::{self, Entry, Item, Node};
+use crate::files::Readable;
 use crate::fixtures;
 use crate::keys::TopKeys;
 use crate::model::{Component, Pipeline, Table};
@@ -37,12 +38,25 @@ const MAX_COMPONENTS: usize = 256;
 const MAX_NAME: usize = 64;
 
 /// The top-level keys that are tables.
-const SECTIONS: [&str; 11] =
-    ["params", "checkpoints", "state", "scaling", "spout", "bolt", "sink", "view", "table", "function", "test"];
+const SECTIONS: [&str; 12] = [
+    "params",
+    "checkpoints",
+    "state",
+    "scaling",
+    "deploy",
+    "spout",
+    "bolt",
+    "sink",
+    "view",
+    "table",
+    "function",
+    "test",
+];
 
 /// The state of one check.
 struct Checker<'a> {
     text: &'a str,
+    readable: &'a Readable,
     registry: Registry,
     reader: Reader,
     /// The streams and tables whose columns are known so far.
@@ -59,6 +73,16 @@ impl Pipeline {
     /// # Errors
     /// Returns every problem found.
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
+        Self::parse_within(file, contents, params, Readable::Any)
+    }
+
+    /// Like [`parse`](Self::parse), but reads only the `readable` files.
+    pub(crate) fn parse_within(
+        file: &str,
+        contents: &[u8],
+        params: &[(String, String)],
+        readable: Readable,
+    ) -> Result<Self, InvalidFile> {
         let mut problems = Problems::default();
         let text = decode(file, contents)?;
         let mut quotable = Quotable::new(file, text);
@@ -68,13 +92,23 @@ impl Pipeline {
         };
         let params = Params::new(&root, params, &mut problems);
         params.substitute(&mut root, &mut problems);
+
+        let known = problems.len();
+        readable.check(&root, &mut problems);
+        if problems.len() > known {
+            return Err(problems.into_error(&quotable));
+        }
+
         let mut catalog = Catalog::default();
         catalog.env.params = params.sql_values();
         let reader = Reader { problems, ..Reader::default() };
         let (need_arrival, bolts) = Default::default();
-        let mut checker = Checker { text, registry: Registry::new(), reader, catalog, need_arrival, bolts };
+        let mut checker =
+            Checker { text, readable: &readable, registry: Registry::new(), reader, catalog, need_arrival, bolts };
         let top = checker.top_level(&root);
         let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
+        let deploy = root.get("deploy").filter(|node| matches!(node.item, Item::Table(_)));
+        let deploy = deploy.and_then(|node| checker.reader.read(node, &[])).unwrap_or_default();
         let functions = checker.functions(&root);
         let (components, tables, declared) = checker.components(&root);
         scaling::check(&root, &components, declared.iter().map(String::as_str), &mut checker.reader);
@@ -94,6 +128,8 @@ impl Pipeline {
                 let streams = catalog.streams;
                 let pipeline = Self {
                     top,
+                    deploy,
+                    readable,
                     checkpoints,
                     state_memory,
                     components,
@@ -158,8 +194,11 @@ impl Checker<'_> {
         for Entry { key, span, node } in root.entries() {
             if SECTIONS.contains(&key.as_str()) && !matches!(node.item, Item::Table(_)) {
                 let problem = problems.at(span, format!("`{key}` must be a table, not {}", node.item.kind()));
-                let name =
-                    if matches!(key.as_str(), "params" | "checkpoints" | "state" | "scaling") { "" } else { ".NAME" };
+                let name = if matches!(key.as_str(), "params" | "checkpoints" | "state" | "scaling" | "deploy") {
+                    ""
+                } else {
+                    ".NAME"
+                };
                 problem.help(format!("write [{key}{name}]"));
             }
         }
@@ -200,7 +239,7 @@ impl Checker<'_> {
                 _ => components.extend(self.component(it)),
             }
         }
-        paths::refuse_overlaps(&components, &tables, root, &mut self.reader.problems);
+        paths::refuse_overlaps(&components, &tables, root, self.readable, &mut self.reader.problems);
         changes::check(&components, &tables, root, &mut self.reader.problems);
         upserts::check(&components, root, &mut self.reader.problems);
         event_time::check(&components, root, &mut self.reader.problems);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use glob::{MatchOptions, Pattern};
 
 use crate::document::Node;
+use crate::files::Readable;
 use crate::model::{Component, Kind, Table};
 use crate::problem::Problems;
 
@@ -15,11 +16,17 @@ use crate::problem::Problems;
 const MAX_LINKS: usize = 8;
 
 /// Refuses each sink whose path is also read, or is written by another sink.
-pub(super) fn refuse_overlaps(components: &[Component], tables: &[Table], root: &Node, problems: &mut Problems) {
-    let with_path = components.iter().filter_map(|it| Some((it, it.local_path()?.0)));
+pub(super) fn refuse_overlaps(
+    components: &[Component],
+    tables: &[Table],
+    root: &Node,
+    readable: &Readable,
+    problems: &mut Problems,
+) {
+    let with_path = components.iter().filter_map(|it| Some((it, readable.data_path(it.local_path()?.0))));
     let (sinks, spouts): (Vec<_>, Vec<_>) = with_path.partition(|(it, _)| matches!(it.kind, Kind::Sink { .. }));
-    let tables = tables.iter().filter_map(|it| Some((&it.id, it.connector.local_path()?)));
-    let readers: Vec<_> = spouts.iter().map(|(it, path)| (&it.id, *path)).chain(tables).collect();
+    let tables = tables.iter().filter_map(|it| Some((&it.id, readable.data_path(it.connector.local_path()?))));
+    let readers: Vec<_> = spouts.iter().map(|(it, path)| (&it.id, path.clone())).chain(tables).collect();
     for (index, (sink, path)) in sinks.iter().enumerate() {
         // Any number of sinks can write to a device such as /dev/null.
         if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {

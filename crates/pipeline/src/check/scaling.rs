@@ -14,7 +14,7 @@ use crate::model::{Component, Kind, Pipeline, owner};
 use crate::options::Reader;
 
 /// The component setting from which the masters read a range.
-const RANGE: &str = "squall.autoscale";
+pub(crate) const RANGE: &str = "squall.autoscale";
 
 /// Autoscaling on a cluster.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]

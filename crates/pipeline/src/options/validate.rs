@@ -9,7 +9,7 @@ use crate::problem::{Problems, Span};
 /// Collects the problems of one section.
 pub(super) struct Validator<'a> {
     pub problems: Problems,
-    /// The places of strings given for secret options.
+    /// The places of strings and stored secrets given for secret options.
     pub secrets: Vec<Span>,
     /// The places of parameters that were converted to text.
     pub coerced: Vec<Span>,
@@ -108,10 +108,11 @@ impl<'a> Validator<'a> {
             self.problems.at(&node.span, message);
             return;
         }
+        let is_literal_or_stored = node.as_text().is_some() || node.get("secret").is_some();
+        if is_literal_or_stored && all.iter().any(|it| it["properties"].get("env").is_some()) {
+            self.secrets.push(node.span.clone());
+        }
         if let Item::Text(text) = &node.item {
-            if all.iter().any(|it| it["properties"].get("env").is_some()) {
-                self.secrets.push(node.span.clone());
-            }
             let known: Vec<_> = fitting.iter().flat_map(|it| choices(it)).collect();
             if !known.is_empty()
                 && fitting.iter().all(|it| !choices(it).is_empty() || misses_pattern(it, text))

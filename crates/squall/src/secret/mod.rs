@@ -10,13 +10,14 @@ use std::path::PathBuf;
 use serde::ser::SerializeMap as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
+use squall_types::cluster::SecretName;
 
 pub use resolve::SecretError;
 
 /// A password or key, or a reference to one.
 ///
-/// In configuration, a secret is a string, `{ env = "NAME" }` or `{ file = "PATH" }`. A string is stored in the
-/// topology's description, so use a reference on a cluster. `Debug` never shows the value.
+/// In configuration, a secret is a string, `{ secret = "NAME" }`, `{ env = "NAME" }` or `{ file = "PATH" }`. A string
+/// is stored in the topology's description, so use a reference on a cluster. `Debug` never shows the value.
 ///
 /// ```
 /// let secret: squall::Secret = serde_json::from_str(r#"{ "env": "SQUALL_SECRET_DB" }"#)?;
@@ -31,6 +32,7 @@ enum Source {
     Literal(String),
     Env(String),
     File(PathBuf),
+    Stored(String),
 }
 
 impl Secret {
@@ -47,6 +49,12 @@ impl Secret {
     /// Creates a reference to a UTF-8 file of at most 1 MiB. One final line ending is not part of the value.
     pub fn file(path: impl Into<PathBuf>) -> Self {
         Self(Source::File(path.into()))
+    }
+
+    /// Creates a reference to a secret that `squall secrets set` has stored in the cluster. A local run reads the
+    /// variable `SQUALL_SECRET_NAME` instead, with the name in capitals and `_` for `-` and `.`.
+    pub fn stored(name: impl Into<String>) -> Self {
+        Self(Source::Stored(name.into()))
     }
 
     /// Returns `true` if the secret holds its value rather than a reference.
@@ -71,6 +79,7 @@ impl fmt::Debug for Secret {
         match &self.0 {
             Source::Literal(_) => f.write_str("Secret(<hidden>)"),
             Source::Env(name) => write!(f, "Secret(env {name:?})"),
+            Source::Stored(name) => write!(f, "Secret(stored {name:?})"),
             Source::File(path) => write!(f, "Secret(file {path:?})"),
         }
     }
@@ -86,6 +95,7 @@ impl Serialize for Secret {
         match &self.0 {
             Source::Literal(value) => serializer.serialize_str(value),
             Source::Env(name) => entry(serializer, "env", name),
+            Source::Stored(name) => entry(serializer, "secret", name),
             Source::File(path) => entry(serializer, "file", path),
         }
     }
@@ -98,11 +108,14 @@ impl<'de> Deserialize<'de> for Secret {
             Ok(Value::String(value)) => Some(Self::literal(value)),
             Ok(Value::Object(map)) if map.len() == 1 => {
                 let text = |key| map.get(key).and_then(Value::as_str).filter(|text| !text.is_empty());
-                text("env").map(Self::env).or_else(|| text("file").map(Self::file))
+                let stored = text("secret").filter(|name| SecretName::new(name).is_ok()).map(Self::stored);
+                stored.or_else(|| text("env").map(Self::env)).or_else(|| text("file").map(Self::file))
             }
             Ok(_) | Err(_) => None,
         };
-        secret.ok_or_else(|| serde::de::Error::custom(r#"expected a string, { env = "NAME" } or { file = "PATH" }"#))
+        secret.ok_or_else(|| {
+            serde::de::Error::custom(r#"expected a string, { secret = "NAME" }, { env = "NAME" } or { file = "PATH" }"#)
+        })
     }
 }
 
@@ -123,9 +136,10 @@ impl schemars::JsonSchema for Secret {
         };
         let env = reference("env", "Name of the environment variable that holds the value.");
         let file = reference("file", "Path of the file that holds the value.");
+        let stored = reference("secret", "Name of a secret that the cluster stores.");
         schemars::json_schema!({
-            "description": "A string, or a reference to an environment variable or a file.",
-            "anyOf": [{ "type": "string" }, env, file],
+            "description": "A string, or a reference to a stored secret, an environment variable or a file.",
+            "anyOf": [{ "type": "string" }, env, file, stored],
         })
     }
 }

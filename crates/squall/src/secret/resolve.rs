@@ -39,6 +39,13 @@ enum Kind {
     Relative(PathBuf),
     #[error("this worker does not support secrets; upgrade it, and set `secrets.environment` or `secrets.folders`")]
     NoPolicy,
+    #[error(
+        "the secret {0:?} is not set for this topology, or the worker is older than release 0.4; run `squall secrets \
+         set {0} --for TOPOLOGY`"
+    )]
+    NotStored(String),
+    #[error("only a cluster stores the secret {0:?}; for a local run, set the environment variable {1}")]
+    NotLocal(String, String),
 }
 
 /// Looks up a variable in the process's environment.
@@ -49,10 +56,21 @@ pub(super) fn resolve(source: &Source, in_slot: bool, lookup: Lookup<'_>) -> Res
         Source::Literal(value) => Ok(value.clone()),
         Source::Env(name) if in_slot => policy(lookup).and_then(|policy| worker_variable(name, &policy, lookup)),
         Source::Env(name) => lookup(name).ok_or_else(|| Kind::Unset(name.clone())).and_then(|it| text(name, it)),
+        Source::Stored(name) => stored(name, in_slot, lookup),
         Source::File(path) if in_slot => policy(lookup).and_then(|policy| worker_file(path, &policy)),
         Source::File(path) => read(path).map_err(|error| Kind::Unreadable(path.clone(), error)),
     };
     value.map_err(SecretError)
+}
+
+fn stored(name: &str, in_slot: bool, lookup: Lookup<'_>) -> Result<String, Kind> {
+    let value = if in_slot {
+        lookup(&SecretPolicy::stored_variable(name)).ok_or_else(|| Kind::NotStored(name.to_owned()))
+    } else {
+        let variable = format!("SQUALL_SECRET_{}", name.to_ascii_uppercase().replace(['-', '.'], "_"));
+        lookup(&variable).ok_or_else(|| Kind::NotLocal(name.to_owned(), variable))
+    };
+    text(name, value?)
 }
 
 fn policy(lookup: Lookup<'_>) -> Result<SecretPolicy, Kind> {

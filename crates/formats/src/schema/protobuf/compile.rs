@@ -7,6 +7,7 @@ use protox::prost_reflect::FileDescriptor;
 use protox::{Compiler, Error};
 
 use crate::schema::codec::Definition;
+use crate::schema::options::IMPORT_ROOT;
 
 /// The files besides `google/protobuf` that schemas in a registry import without a reference.
 const BUILT_IN: [(&str, &str); 4] = [
@@ -58,13 +59,24 @@ impl FileResolver for Resolver {
     }
 }
 
-/// Returns the folder of a file, and the folders above it.
+/// Returns the folder of a file, and the folders above it up to the import root.
 fn import_folders(path: &Path) -> Vec<PathBuf> {
     let absolute = std::path::absolute(path).ok();
-    absolute.iter().flat_map(|path| path.ancestors().skip(1)).map(Path::to_owned).collect()
+    let mut folders = Vec::new();
+    for folder in absolute.iter().flat_map(|path| path.ancestors().skip(1)) {
+        folders.push(folder.to_owned());
+        if folder.join(IMPORT_ROOT).exists() {
+            break;
+        }
+    }
+    folders
 }
 
 fn find(folders: &[PathBuf], name: &str) -> Option<PathBuf> {
+    // Protobuf allows no import that starts at the root or leaves its folder.
+    if name.starts_with('/') || name.split('/').any(|part| part == "..") {
+        return None;
+    }
     folders.iter().map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
