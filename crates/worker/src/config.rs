@@ -50,8 +50,8 @@ pub struct WorkerConfig {
 /// The settings of a worker's slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Slots {
-    /// The maximum number of slots.
-    pub count: u32,
+    /// The maximum number of slots. By default it follows the worker's memory.
+    pub count: Option<u32>,
     /// The environment variables that slots inherit from the worker.
     pub environment: Vec<String>,
     /// The user to run slots as. Defaults to the worker's user.
@@ -119,7 +119,7 @@ impl WorkerConfig {
             tags: Vec::new(),
             insecure: false,
             slots: Slots {
-                count: 4,
+                count: None,
                 environment: Vec::new(),
                 run_as: None,
                 cpu_percent: None,
@@ -179,8 +179,8 @@ impl Configured for WorkerConfig {
         if self.masters.is_empty() {
             broken.push(Violation::NoMasters);
         }
-        if self.slots.count > MAX_SLOTS {
-            broken.push(Violation::TooManySlots { count: self.slots.count, most: MAX_SLOTS });
+        if let Some(count) = self.slots.count.filter(|count| *count > MAX_SLOTS) {
+            broken.push(Violation::TooManySlots { count, most: MAX_SLOTS });
         }
         broken
     }
@@ -188,6 +188,13 @@ impl Configured for WorkerConfig {
     fn warnings(&self) -> Vec<Warning> {
         let open = self.insecure && self.tls_files().is_none() && !self.listen.ip().is_loopback();
         if open { vec![Warning::PlainSlots(self.listen.ip())] } else { Vec::new() }
+    }
+}
+
+impl Slots {
+    /// Returns the number of slots of a worker with this much memory.
+    pub fn count_for(&self, memory_mib: u64) -> u32 {
+        self.count.unwrap_or((memory_mib / 64).clamp(4, 256) as u32)
     }
 }
 
@@ -219,8 +226,9 @@ squall_daemon::settings! {
     "token_file", token_file, Some("\"/etc/squall/worker.token\""),
         "File containing a token with the `read` role, for masters that require tokens without TLS. With TLS, the \
          worker authenticates with its certificate.";
-    "slots.count", slots.count, None,
-        "Maximum number of slots. Each slot is a process that belongs to one topology.";
+    "slots.count", slots.count, Some("16"),
+        "Maximum number of slots. Each slot is a process that belongs to one topology. Defaults to one for each \
+         64 MiB of `capacity.memory`, from 4 to 256.";
     "slots.environment", slots.environment, None,
         "Environment variables that slots inherit from the worker, such as `[\"PATH\", \"TZ\"]`. No others are \
          inherited.";

@@ -18,7 +18,8 @@ use tokio_util::sync::CancellationToken;
 use crate::cells::{Cells, Scope};
 use crate::config::WorkerConfig;
 use crate::core::{
-    Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, Orders, PersistedState, StartError, State, Timeouts,
+    Beat, Core, DesiredSlot, Effect, Event, HealthIssue, Neighbours, Orders, PersistedState, StartError, State,
+    Timeouts,
 };
 use crate::error::WorkerError;
 use crate::keys::Keys;
@@ -106,6 +107,8 @@ pub(crate) struct Daemon {
     core: Core,
     started_at: Instant,
     slots: BTreeMap<u16, Handle>,
+    /// The last heartbeat of each slot.
+    beats: BTreeMap<u16, Beat>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     tasks: JoinSet<()>,
     /// The error, if the last attempt to persist the state failed.
@@ -132,6 +135,7 @@ impl Daemon {
             core,
             started_at: Instant::now(),
             slots: BTreeMap::new(),
+            beats: BTreeMap::new(),
             events: mpsc::channel(EVENT_QUEUE_CAPACITY),
             tasks: JoinSet::new(),
             persist_error: None,
@@ -235,6 +239,10 @@ impl Daemon {
             self.slots.remove(number);
         }
         let may_change_neighbours = matches!(event, Event::Desired(_) | Event::Leave);
+        let is_repeated = match &event {
+            Event::Beat { number, beat, .. } => self.beats.insert(*number, beat.clone()).as_ref() == Some(beat),
+            _ => false,
+        };
         let failed_before = self.core.failed_exits();
         let effects = self.core.handle(self.started_at.elapsed(), self.parts.random.number(), event);
         self.parts.metrics.failures.inc_by(self.core.failed_exits() - failed_before);
@@ -243,7 +251,11 @@ impl Daemon {
         for effect in effects {
             self.perform(effect).await;
         }
-        self.publish();
+
+        // Publishing takes time for each slot, and the next tick does it anyway.
+        if !is_repeated {
+            self.publish();
+        }
         if may_change_neighbours {
             self.publish_neighbours();
         }
@@ -378,7 +390,7 @@ impl Daemon {
             zone: config.zone.clone(),
             tags: config.tags.clone(),
             address: address.clone(),
-            slots: config.slots.count,
+            slots: config.slots.count_for(capacity.memory_mib),
             capacity: Some(*capacity),
             epoch: persisted.age.epoch.get(),
             revision: persisted.age.revision.get(),
@@ -444,7 +456,9 @@ async fn launch(packages: &Packages, package: BlobId, wanted: Option<&DesiredSlo
     for (name, id) in listed {
         attachments.push((name, packages.program(id).await.map_err(lost)?));
     }
-    Ok(Launch { topology: wanted.program.topology.clone(), program, attachments })
+
+    let secrets = wanted.has_secrets.then(|| (scope(wanted), wanted.program.shape));
+    Ok(Launch { topology: wanted.program.topology.clone(), program, attachments, secrets })
 }
 
 fn scope(wanted: &DesiredSlot) -> Scope {

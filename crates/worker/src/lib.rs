@@ -23,6 +23,7 @@ mod node;
 mod packages;
 mod slots;
 mod store;
+mod usage;
 mod user;
 #[cfg(not(feature = "planted"))]
 mod wire;
@@ -31,3 +32,4 @@ pub mod wire;
 
 pub use error::WorkerError;
 pub use node::{Node, Secured};
+pub use store::known_masters;

@@ -26,7 +26,7 @@ use crate::wire;
 /// How long a master may take to send its welcome message.
 const WELCOME_TIMEOUT: Duration = Duration::from_millis(500);
 /// The capacity of the queue to the master.
-const SEND_QUEUE_CAPACITY: usize = 64;
+const SEND_QUEUE_CAPACITY: usize = 512;
 /// The maximum number of distinct connection errors logged per outage.
 const MAX_LOGGED_ERRORS: usize = 32;
 /// The maximum number of concurrent probes. Further requests are left to other workers.
@@ -70,6 +70,8 @@ pub(crate) struct Link {
     pub status: watch::Receiver<Arc<WorkerStatus>>,
     /// The time at which each neighbour was last seen.
     pub last_seen: watch::Receiver<Arc<LastSeen>>,
+    /// The latest measurement of the worker and its slots.
+    pub usage: watch::Receiver<Option<v1::WorkerUsage>>,
     /// Slot metrics to forward to the leader.
     pub stats: mpsc::Receiver<v1::SlotStats>,
     pub link_events: mpsc::Sender<LinkEvent>,
@@ -270,7 +272,16 @@ impl Stream<'_> {
                 }
                 self.link.link_events.send(LinkEvent::Beat).await.is_err().then_some(Disconnect::DaemonExited)
             }
-            Down::Welcome(_) => None,
+            // The leader repeats its welcome when the masters change.
+            Down::Welcome(v1::Welcome { masters, .. }) => {
+                self.link.masters.set_discovered(&masters);
+                self.link
+                    .link_events
+                    .send(LinkEvent::Welcome { masters })
+                    .await
+                    .is_err()
+                    .then_some(Disconnect::DaemonExited)
+            }
         }
     }
 
@@ -286,6 +297,8 @@ impl Stream<'_> {
             witnessed: self.link.last_seen.borrow().if_silent(Instant::now()),
             leaving: self.link.retire.is_cancelled(),
             now_ms: Machine.now().get(),
+            usage: self.link.usage.borrow().clone(),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
         }))
     }
 

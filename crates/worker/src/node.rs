@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use squall_daemon::certs::{Client, DaemonCertificate, Identity, MaterialError, Peer, Server};
 use squall_daemon::config::TlsFiles;
 use squall_daemon::http::{self, Denied, Monitoring, Readiness};
@@ -31,6 +32,7 @@ use crate::metrics::{Kind, Metrics};
 use crate::neighbours::monitor_neighbours;
 use crate::packages::Packages;
 use crate::store::Store;
+use crate::usage::{Meter, proc_bytes};
 use crate::user::SlotUser;
 use crate::wire::Reach;
 
@@ -137,6 +139,7 @@ impl Node {
         let advertised = config.advertised(address);
         let masters = Masters::new(config.masters.iter().map(ToString::to_string).collect(), store.read()?.masters);
         let ticket = Ticket::default();
+        let meter = Meter::new(store.clone(), status.subscribe(), metrics.clone());
         let link = Link {
             descriptions: Default::default(),
             name: name.clone(),
@@ -144,6 +147,7 @@ impl Node {
             peers: peers.clone(),
             prober: prober.clone(),
             status: status_receiver,
+            usage: meter.subscribe(),
             last_seen: last_seen_receiver,
             stats: stats_receiver,
             link_events,
@@ -183,13 +187,9 @@ impl Node {
         tasks.spawn(serve_grpc(secured.server.clone(), incoming, services, metrics, stop.clone()));
         let monitored = monitoring.as_ref().and_then(|(listener, _)| listener.local_addr().ok());
         if let Some((listener, monitoring)) = monitoring {
-            let stop = stop.clone().cancelled_owned();
-            tasks.spawn(async move {
-                http::serve(listener, secured.server, monitoring, stop).await;
-                Ok(())
-            });
+            tasks.spawn(http::serve(listener, secured.server, monitoring, stop.clone().cancelled_owned()).map(Ok));
         }
-        tasks.spawn(work(parts, link, monitor_neighbours(prober, neighbours_receiver, last_seen), stop.clone()));
+        tasks.spawn(work(parts, link, meter, monitor_neighbours(prober, neighbours_receiver, last_seen), stop.clone()));
         let supervisor = tokio::spawn(supervise(tasks, stop.clone(), readiness));
         Ok(Self { address, monitoring: monitored, name, readiness: is_ready, leave, retire, settled, stop, supervisor })
     }
@@ -281,10 +281,11 @@ async fn watch_certificate(
     Ok(())
 }
 
-/// Runs the event loop, the link and the neighbour probes until the worker shuts down.
+/// Runs the event loop, the link, the measurements and the neighbour probes until the worker shuts down.
 async fn work(
     parts: Parts,
     link: Link,
+    meter: Meter,
     probes: impl Future<Output = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> Result<(), WorkerError> {
@@ -294,6 +295,7 @@ async fn work(
     };
     let mut link = JoinSet::from_iter([link.run()]);
     let _probes = JoinSet::from_iter([probes]);
+    let _meter = JoinSet::from_iter([meter.run()]);
     let done = daemon.run().await;
     // Let the link deliver its goodbye message.
     link.join_next().await;
@@ -441,9 +443,6 @@ fn capacity(config: &WorkerConfig) -> v1::Resources {
 /// Returns the machine's memory, capped by the cgroup limit. Uses a guess if the machine's memory is unknown.
 fn memory_mib() -> u64 {
     const GUESS: u64 = 4_096;
-    let info = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = total.and_then(|rest| rest.trim().trim_end_matches("kB").trim().parse::<u64>().ok());
-    let machine = kib.map_or(GUESS, |kib| kib >> 10);
+    let machine = proc_bytes("/proc/meminfo".as_ref(), "MemTotal:").map_or(GUESS, |bytes| bytes >> 20);
     memory_limit().map_or(machine, |bytes| machine.min(bytes >> 20))
 }

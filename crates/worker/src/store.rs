@@ -13,6 +13,7 @@ use crate::error::WorkerError;
 
 /// The header of the state file. A new format must change the number.
 const MAGIC: &str = "squall-worker 1";
+const STATE_FILE: &str = "memory";
 /// The longest Unix socket path that all supported systems accept.
 const MAX_SOCKET_PATH: usize = 100;
 
@@ -100,7 +101,7 @@ impl Store {
     }
 
     fn file(&self) -> PathBuf {
-        self.folder.join("memory")
+        self.folder.join(STATE_FILE)
     }
 
     /// Reads the persisted state, or returns the default if there is none.
@@ -130,6 +131,12 @@ impl Store {
 /// Restricts a folder to its owner, because topology settings may contain secrets.
 pub(crate) fn make_private(folder: &Path) -> io::Result<()> {
     set_mode(folder, 0o700)
+}
+
+/// Returns the masters that the worker with this data directory has learned of, even while it runs.
+pub fn known_masters(data_dir: &Path) -> Vec<String> {
+    let text = std::fs::read_to_string(data_dir.join(STATE_FILE)).unwrap_or_default();
+    decode(&text).map(|state| state.masters).unwrap_or_default()
 }
 
 fn set_mode(folder: &Path, mode: u32) -> io::Result<()> {

@@ -128,6 +128,8 @@ fn desired_slot(own: &SlotId, slot: v1::DesiredSlot, described: Parsed) -> Resul
         isolated: described.isolated,
         attachments: described.attachments,
         store_id: slot.store_id,
+        has_secrets: slot.has_secrets,
+        log_level: slot.log_level,
         description: slot.description,
         placement: Placement {
             version: AssignmentVersion::new(slot.assignment_version),
@@ -298,6 +300,7 @@ pub(crate) fn orders(
         advertised_host: reach.advertised.clone(),
         log_bytes: slots.log_size.get(),
         log_files: slots.log_files,
+        log_level: wanted.log_level.clone(),
         upgrade: wanted.upgrade.as_ref().map(upgrade_part_for_slot),
         certificates: if credential.is_some() { certificates.iter().map(certificate).collect() } else { Vec::new() },
         credential: credential.map(|it| internal::Credential {

@@ -31,8 +31,8 @@ workers:
     scaleDownAfterSeconds: 600
   # Number or percentage of workers that may be evicted at once.
   maxUnavailable: 1
-  # Maximum number of slots per worker.
-  slots: 4
+  # Maximum number of slots per worker. By default it follows the container's memory limit.
+  slots: null
   # User that slots run as, so that they cannot read the worker's key. Requires workers to run as root with a few
   # capabilities. Under the Pod Security level `restricted`, leave this empty to run slots as the worker's user.
   slotsRunAs: squall-slots

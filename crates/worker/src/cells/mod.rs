@@ -2,8 +2,9 @@
 //! cells.
 
 mod copies;
+mod secrets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -44,6 +45,7 @@ pub(crate) struct Cells {
     /// Addresses in the order in which to try them.
     masters: Mutex<Vec<String>>,
     copies: Arc<Mutex<Copies>>,
+    secrets: Mutex<BTreeMap<Scope, secrets::Fetched>>,
     /// The last time that a master turned out to have no store. A successful operation clears it.
     unsupported_at: Mutex<Option<Instant>>,
 }
@@ -76,7 +78,14 @@ impl Cells {
     /// Creates a client that keeps its copies in `folder`.
     pub(crate) fn new(worker: WorkerName, peers: Peers, folder: PathBuf) -> Self {
         let copies = Arc::new(Mutex::new(Copies::new(folder)));
-        Self { worker, peers, masters: Mutex::default(), copies, unsupported_at: Mutex::default() }
+        Self {
+            worker,
+            peers,
+            masters: Mutex::default(),
+            copies,
+            secrets: Mutex::default(),
+            unsupported_at: Mutex::default(),
+        }
     }
 
     /// Returns an issue if slots need the store, but the masters are too old to have one. The worker must report this,
@@ -104,7 +113,7 @@ impl Cells {
             store_id: scope.store_id,
             operation: Some(operation.clone()),
         };
-        let call = |mut client: StoreClient<Channel>, request| async move { client.access(request).await };
+        let call = |channel, request| async move { StoreClient::new(channel).access(request).await };
         let answer = self.ask_masters(request, CELL_TIMEOUT, call).await;
         // Never answer for the head from the local copy. An outdated list of checkpoints could name deleted files, or
         // hide a commit.
@@ -124,7 +133,7 @@ impl Cells {
             store_id: scope.store_id,
             operation: Some(operation),
         };
-        let call = |mut client: StoreClient<Channel>, request| async move { client.access_file(request).await };
+        let call = |channel, request| async move { StoreClient::new(channel).access_file(request).await };
         match self.ask_masters(request, FILE_TIMEOUT, call).await {
             Ok(result) => Outcome::File(result),
             Err(error @ AccessError::Full(_)) => Outcome::FileError(SlotIssue {
@@ -138,6 +147,7 @@ impl Cells {
 
     /// Deletes the copies of all other scopes.
     pub(crate) fn retain(&self, scopes: &BTreeSet<Scope>) {
+        lock(&self.secrets).retain(|scope, _| scopes.contains(scope));
         if let Err(error) = lock(&self.copies).retain(scopes) {
             tracing::warn!(error = chain(&error), "cannot delete unused copies of cells");
         }
@@ -148,14 +158,14 @@ impl Cells {
         &self,
         message: T,
         timeout: Duration,
-        call: impl Fn(StoreClient<Channel>, Request<T>) -> F,
+        call: impl Fn(Channel, Request<T>) -> F,
     ) -> Result<R, AccessError> {
         let (masters, deadline) = (lock(&self.masters).clone(), Instant::now() + 2 * timeout);
         let mut last = AccessError::Unavailable("no master is known".to_owned());
         for master in masters {
             let mut request = Request::new(message.clone());
             request.set_timeout(timeout);
-            let attempt = call(StoreClient::new(self.peers.channel(&master)), request);
+            let attempt = call(self.peers.channel(&master), request);
             let Ok(answer) = tokio::time::timeout_at(deadline, attempt).await else {
                 return Err(AccessError::Unavailable("no master responded".to_owned()));
             };

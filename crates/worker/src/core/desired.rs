@@ -62,6 +62,12 @@ pub struct DesiredSlot {
     /// Distinguishes the topology's cells from those of earlier topologies with the same name.
     #[serde(default)]
     pub store_id: u64,
+    /// Whether a new process needs the topology's stored secrets.
+    #[serde(default)]
+    pub has_secrets: bool,
+    /// The level of the process's logs, or empty for the default.
+    #[serde(default)]
+    pub log_level: String,
 }
 
 /// A slot's role in an upgrade.
@@ -233,6 +239,8 @@ mod tests {
             latest: None,
             attachments: Attachments::default(),
             store_id: 0,
+            has_secrets: false,
+            log_level: String::new(),
         }
     }
 

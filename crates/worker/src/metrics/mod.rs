@@ -1,5 +1,7 @@
 //! Defines the worker's Prometheus metrics.
 
+mod usage;
+
 use std::sync::Arc;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -9,6 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
+use squall_proto::v1;
 
 /// The `kind` label.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -38,6 +41,7 @@ pub(crate) struct Metrics {
     pub refused: Family<Kind, Counter>,
     /// The expiry times of the `certificate` and its `ca`.
     pub certificate_expiry: Family<Kind, Gauge>,
+    usage: usage::UsageMetrics,
 }
 
 impl Metrics {
@@ -54,6 +58,7 @@ impl Metrics {
             package_bytes: Gauge::default(),
             refused: Family::default(),
             certificate_expiry: Family::default(),
+            usage: usage::UsageMetrics::default(),
         };
         metrics.registry = Arc::new(metrics.register(version));
         metrics
@@ -74,7 +79,13 @@ impl Metrics {
         let help = "Size of the packages on this worker's disk";
         worker.register_with_unit("package_size", help, Unit::Bytes, self.package_bytes.clone());
         worker.register("connections_refused", "Connections refused before a request, by port", self.refused.clone());
+        self.usage.register(worker);
         all
+    }
+
+    /// Exports a measurement of the worker and of the slots in `reports`.
+    pub(crate) fn set_usage(&self, usage: &v1::WorkerUsage, reports: &[v1::SlotReport]) {
+        self.usage.set(usage, reports);
     }
 
     /// Encodes all metrics in the OpenMetrics 1.0 text format.

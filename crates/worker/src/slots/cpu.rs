@@ -22,30 +22,67 @@ const READERS: [&str; 9] = [
 ];
 
 /// The CPU time of a process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct CpuTime {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CpuTime {
     /// The time of all threads and children, including those that have ended.
     pub total: Duration,
     /// The time of the running reader and decoding threads.
     pub readers: Duration,
+    /// The running child processes, and theirs.
+    pub children: Vec<u32>,
 }
 
 /// Reads a process's CPU time. The kernel generates these files in memory, so this does not wait for a disk.
-pub(super) fn of(pid: u32) -> CpuTime {
+pub(crate) fn of(pid: u32) -> CpuTime {
     measure(Path::new("/proc"), &pid.to_string(), 0)
+}
+
+/// Reads the CPU time of a process's own threads.
+pub(crate) fn without_children(pid: u32) -> Duration {
+    stat(&Path::new("/proc").join(pid.to_string())).map(|(_, own, _)| own).unwrap_or_default()
+}
+
+/// Measures one process repeatedly. While it is idle, most calls read one file instead of two for each thread.
+#[derive(Default)]
+pub(super) struct Sampler {
+    last: CpuTime,
+    own: Duration,
+    skips_left: u32,
+}
+
+impl Sampler {
+    /// A new child process is noticed after at most this many calls.
+    const MAX_SKIPS: u32 = 10;
+
+    pub(super) fn sample(&mut self, pid: u32) -> &CpuTime {
+        let own = without_children(pid);
+        let used = own.saturating_sub(std::mem::replace(&mut self.own, own));
+
+        if self.skips_left > 0 && used <= TICK && self.last.children.is_empty() {
+            self.skips_left -= 1;
+            self.last.total += used;
+        } else {
+            self.skips_left = Self::MAX_SKIPS;
+            self.last = of(pid);
+        }
+        &self.last
+    }
 }
 
 fn measure(proc: &Path, pid: &str, depth: usize) -> CpuTime {
     let process = proc.join(pid);
     let total = stat(&process).map(|(_, own, reaped)| own + reaped).unwrap_or_default();
-    let mut time = CpuTime { total, readers: Duration::ZERO };
+    let mut time = CpuTime { total, ..CpuTime::default() };
     for thread in fs::read_dir(process.join("task")).into_iter().flatten().flatten().map(|entry| entry.path()) {
         let reader = stat(&thread).filter(|(name, ..)| READERS.iter().any(|start| name.starts_with(start)));
         time.readers += reader.map(|(_, own, _)| own).unwrap_or_default();
         if depth < MAX_DEPTH {
             let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
-            time.total +=
-                children.split_whitespace().map(|child| measure(proc, child, depth + 1).total).sum::<Duration>();
+            for child in children.split_whitespace() {
+                let of_child = measure(proc, child, depth + 1);
+                time.total += of_child.total;
+                time.children.extend(child.parse::<u32>().into_iter().chain(of_child.children));
+            }
         }
     }
     time
@@ -79,7 +116,9 @@ mod tests {
         write("7/task/8", "squall-decode", "60 10 3 4");
         write("9", "python3", "50 0 0 0");
         fs::write(proc.path().join("7/task/7/children"), "9 10 ").unwrap();
-        assert_eq!(measure(proc.path(), "7", 0), CpuTime { total: TICK * 177, readers: TICK * 70 });
+        let time = measure(proc.path(), "7", 0);
+        assert_eq!((time.total, time.readers), (TICK * 177, TICK * 70));
+        assert_eq!(time.children, [9, 10]);
         assert_eq!(measure(proc.path(), "10", 0), CpuTime::default(), "it has exited");
     }
 

@@ -2,7 +2,7 @@
 
 mod attach;
 mod attachments;
-mod cpu;
+pub(crate) mod cpu;
 mod environment;
 mod process;
 mod program;

@@ -24,7 +24,7 @@ pub(super) enum Process {
 }
 
 /// The parameters for starting a slot process.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Start {
     pub program: PathBuf,
     pub folder: PathBuf,

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::attach::{AttachError, Attached, SEND_QUEUE_CAPACITY, attach, attach_with_retry};
 use super::process::{self, Adopted, Process, Start};
-use super::{attachments, strays};
+use super::{attachments, cpu, strays};
 use crate::cells::{Cells, Scope};
 use crate::core::{Event, Exit, Identity, StartError};
 use crate::keys::Keys;
@@ -113,17 +113,29 @@ pub(crate) struct Launch {
     pub program: PathBuf,
     /// Names and cached paths.
     pub attachments: Vec<(String, PathBuf)>,
+    /// The topology's scope and the hash of its description, if it has stored secrets.
+    pub secrets: Option<(Scope, u64)>,
 }
 
 /// Starts a process in a slot and supervises it.
 pub(crate) fn start(
     context: SlotContext,
     incarnation: SlotIncarnation,
-    Launch { topology, program, attachments }: Launch,
+    Launch { topology, program, attachments, secrets }: Launch,
 ) -> (Handle, impl Future<Output = ()>) {
     let (desired, desired_receiver) = watch::channel(DesiredState::default());
     let work = async move {
-        let SlotContext { number, folder, owner, user, environment, events, .. } = context.clone();
+        let SlotContext { number, folder, owner, user, mut environment, events, .. } = context.clone();
+        if let Some((scope, shape)) = secrets {
+            match context.cells.secrets(scope, shape).await {
+                Ok(variables) => environment.extend(variables),
+                Err(cause) => {
+                    let result = Err(StartError::System(cause));
+                    return send_event(&events, Event::Started { number, incarnation, result }).await;
+                }
+            }
+        }
+
         crate::logs::rotate_if_large(&folder, context.logs);
         let stderr = std::fs::metadata(folder.join(slot::STDERR)).map_or(0, |it| it.len());
         let start = Start { program, folder, topology, owner, user, environment };
@@ -149,6 +161,7 @@ pub(crate) fn start(
                 stderr,
                 incompatibility: None,
                 requests: JoinSet::new(),
+                cpu: cpu::Sampler::default(),
             };
             supervisor.run().await;
         }
@@ -194,6 +207,7 @@ pub(crate) fn adopt(context: SlotContext) -> (Handle, impl Future<Output = ()>) 
                 stderr,
                 incompatibility: None,
                 requests: JoinSet::new(),
+                cpu: cpu::Sampler::default(),
             }
             .run()
             .await;
@@ -286,6 +300,7 @@ struct Supervisor {
     incompatibility: Option<String>,
     /// Cell requests in flight.
     requests: JoinSet<CellResponse>,
+    cpu: cpu::Sampler,
 }
 
 #[expect(clippy::large_enum_variant, reason = "only one exists at a time")]
@@ -417,10 +432,10 @@ impl Supervisor {
     }
 
     /// Forwards metrics, or drops them if the queue is full. They are cumulative, so the next report replaces them.
-    fn forward_stats(&self, stats: v1::SlotStats) {
+    fn forward_stats(&mut self, stats: v1::SlotStats) {
         let (number, incarnation) = (self.context.number.into(), self.incarnation.get());
         let slot = Some(v1::Slot { worker: String::new(), number });
-        let cpu = super::cpu::of(self.process.pid());
+        let cpu = self.cpu.sample(self.process.pid());
         let [cpu_ns, reader_cpu_ns] =
             [cpu.total, cpu.readers].map(|it| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
         let _ = self.context.stats.try_send(v1::SlotStats { slot, incarnation, cpu_ns, reader_cpu_ns, ..stats });

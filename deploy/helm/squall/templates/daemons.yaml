@@ -91,8 +91,10 @@ spec:
               value: {{ include "squall.dashboardHosts" $root | quote }}
             {{- end }}
             {{- if eq $role "worker" }}
+            {{- if not (kindIs "invalid" $values.slots) }}
             - name: SQUALL_SLOTS_COUNT
               value: {{ $values.slots | quote }}
+            {{- end }}
             {{- end }}
             {{- if $autoscaled }}
             # A worker would otherwise count the cores of its whole node, which it shares with the pods that are added.

@@ -43,6 +43,8 @@ pub fn desired_slot(number: u8, active: bool) -> DesiredSlot {
         latest: None,
         attachments: squall_types::cluster::Attachments::default(),
         store_id: 0,
+        has_secrets: false,
+        log_level: String::new(),
         program: program(number),
         active,
         description: String::new(),
