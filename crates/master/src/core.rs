@@ -7,16 +7,21 @@ use bytes::Bytes;
 use squall_control::{Command, Envelope, Line, Outcome};
 use squall_proto::internal::IdentifyRequest;
 use squall_raft::{ProposeError, Raft, ReadError};
-use squall_types::cluster::{ClusterId, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName};
-use tokio::sync::{Semaphore, watch};
+use squall_types::cluster::{
+    ClusterId, FeatureLevel, MasterName, RaftId, RequestId, Revision, Role, UnixMillis, UserName,
+};
+use tokio::sync::{Mutex, Semaphore, watch};
 
 use crate::api::denials::Denials;
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
+use crate::config::AuthorityFiles;
 use crate::env::Env;
 use crate::health::certificates::CertificateHealth;
+use crate::key_file::KeyFile;
 use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
+use crate::pipelines::compiler::Compiler;
 use crate::stores::blobs::BlobStore;
 use crate::stores::checkpoint_files;
 use crate::stores::shared::{Shared, StateGuard};
@@ -75,6 +80,13 @@ pub(crate) struct Core {
     pub metrics: Metrics,
     /// Allows one dry run at a time, since each copies the state and occupies a CPU.
     pub dry_run: Semaphore,
+    pub compiler: Compiler,
+    pub secret_key: KeyFile,
+    /// Held while the leader may create the key of the secrets, so that it creates only one.
+    pub choosing_key: Mutex<()>,
+    pub uses_tls: bool,
+    /// Set if this master issues the certificates of nodes.
+    pub authority: Option<AuthorityFiles>,
 }
 
 /// Metadata proposed together with a command.
@@ -158,6 +170,17 @@ impl Core {
             };
             Fault::new(grpc, error.code(), error, error.next_step()).with_retry(error.retry())
         })
+    }
+
+    /// Passes a read barrier, and checks that the cluster has reached a feature level.
+    pub(crate) async fn barrier_at(&self, level: FeatureLevel) -> Answer<()> {
+        self.barrier().await?;
+        Ok(self.read().require_level(level)?)
+    }
+
+    /// Returns the addresses of all members.
+    pub(crate) fn master_addresses(&self) -> Vec<String> {
+        self.read().members().values().map(|member| member.membership.address.to_string()).collect()
     }
 
     /// Returns the leader handle, or an error if this master is not the leader.

@@ -16,10 +16,12 @@ mod error;
 mod health;
 #[cfg(feature = "simulation")]
 mod injected_bugs;
+mod key_file;
 mod leader;
 pub mod metrics;
 mod node;
 pub mod offline;
+mod pipelines;
 mod soft_state;
 mod stores;
 #[cfg(test)]
@@ -32,6 +34,8 @@ pub use env::{BoxFuture, Bytes, Clock, Connection, Disks, Env, Incoming, Network
 pub use error::NodeError;
 #[cfg(feature = "simulation")]
 pub use injected_bugs::InjectedBug;
+pub use key_file::KeyFile;
 pub use node::{Node, Secured, run};
+pub use pipelines::protocol as compile;
 use squall_daemon::{certs, http};
 pub use stores::blobs;

@@ -1,6 +1,7 @@
 //! The error type of gRPC handlers, and its conversion to a status.
 
 use squall_control::leader::planning::PlanError;
+use squall_control::registry::RegistryRefusal;
 use squall_control::{Compacted, Refusal};
 use squall_proto::Failure;
 use squall_types::{Code, Retry, codes};
@@ -107,6 +108,7 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::UnknownWorker { .. }
         | Refusal::UnknownVersion { .. }
         | Refusal::UnknownMaster(_)
+        | Refusal::Registry(RegistryRefusal::UnknownSecret(_) | RegistryRefusal::UnknownNode(_))
         | Refusal::UnknownToken(_) => tonic::Code::NotFound,
         Refusal::NameTaken(_) | Refusal::TokenTaken(_) => tonic::Code::AlreadyExists,
         Refusal::UnknownComponent { .. }
@@ -114,6 +116,7 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::Invalid { .. }
         | Refusal::InvalidAttachments(_)
         | Refusal::RequestFromTheFuture { .. } => tonic::Code::InvalidArgument,
+        Refusal::Registry(RegistryRefusal::InvalidJoinToken) => tonic::Code::Unauthenticated,
         Refusal::NotAssigned { .. } => tonic::Code::PermissionDenied,
         Refusal::LimitExceeded { .. } => tonic::Code::ResourceExhausted,
         Refusal::StaleAssignment { .. } | Refusal::ClusterChanged { .. } | Refusal::NotNewer { .. } => {
@@ -136,6 +139,7 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::Misfit { .. }
         | Refusal::StaleWorker { .. }
         | Refusal::WorkerInUse { .. }
+        | Refusal::Registry(_)
         | Refusal::Level { .. }
         | Refusal::NeedsHigherLevel { .. } => tonic::Code::FailedPrecondition,
     }

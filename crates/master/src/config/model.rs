@@ -35,6 +35,8 @@ pub struct MasterConfig {
     pub dashboard: Dashboard,
     /// The master's certificate.
     pub tls: Tls,
+    /// The private key of the nodes' authority.
+    pub authority_key: Option<PathBuf>,
     /// Authentication of callers.
     pub tokens: Tokens,
     /// Monitoring of workers.
@@ -93,6 +95,15 @@ pub struct Limits {
     pub in_flight: u32,
 }
 
+/// The files with which a master issues the certificates of nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthorityFiles {
+    /// The cluster's CA file, which includes the authority's certificate.
+    pub certificate: PathBuf,
+    /// The authority's private key.
+    pub key: PathBuf,
+}
+
 impl MasterConfig {
     /// Returns the defaults, with this data directory.
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
@@ -107,6 +118,7 @@ impl MasterConfig {
             http: Http { listen: Some(SocketAddr::from(([127, 0, 0, 1], 7401))) },
             dashboard: Dashboard::default(),
             tls: Tls::default(),
+            authority_key: None,
             tokens: Tokens::default(),
             workers: Workers { heartbeat: Duration::from_millis(500), dead_after: Duration::from_secs(3) },
             limits: Limits {
@@ -159,6 +171,11 @@ impl MasterConfig {
     /// Returns the certificate's files, if TLS is configured.
     pub fn tls_files(&self) -> Option<TlsFiles> {
         self.tls.files()
+    }
+
+    /// Returns the files of the nodes' authority, if this master has them.
+    pub fn authority_files(&self) -> Option<AuthorityFiles> {
+        Some(AuthorityFiles { certificate: self.tls_files()?.ca, key: self.authority_key.clone()? })
     }
 
     /// Returns `true` if only this machine can reach the master.

@@ -51,6 +51,9 @@ squall_daemon::settings! {
         "The certificate's private key, in PEM.";
     "tls.ca", tls.ca, Some("\"/etc/squall/ca.crt\""),
         "The cluster's CA certificate, in PEM. Peer certificates that it has not signed are rejected.";
+    "tls.authority_key", authority_key, Some("\"/var/lib/squall/node/authority.key\""),
+        "Private key with which this master admits nodes and renews their certificates. `squall init` and `squall \
+         join` set it.";
     "tls.warn_days", tls.warn_days, None,
         "Days before the certificate or its CA expires from which health is amber.";
     "tokens.required", tokens.required, Some("true"),

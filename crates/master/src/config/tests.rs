@@ -50,7 +50,17 @@ fn the_commented_file_shows_the_defaults() {
         .collect();
     assert_eq!(
         keys,
-        ["name", "advertise", "data_dir", "hold_level", "tls.cert", "tls.key", "tls.ca", "tokens.required"]
+        [
+            "name",
+            "advertise",
+            "data_dir",
+            "hold_level",
+            "tls.cert",
+            "tls.key",
+            "tls.ca",
+            "tls.authority_key",
+            "tokens.required"
+        ]
     );
 }
 

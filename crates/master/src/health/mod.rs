@@ -418,7 +418,10 @@ impl ClusterSnapshot<'_> {
         let registration = &worker.registration;
         let used = self.used(name);
         let tags = || registration.tags.iter().map(squall_control::Line::as_str);
+        let daemon = self.view.and_then(|view| view.daemons.get(name));
         v1::Worker {
+            usage: daemon.and_then(|it| it.usage.clone()),
+            release: daemon.map(|it| it.release.clone()).unwrap_or_default(),
             name: name.to_string(),
             state: seen.map_or(v1::WorkerState::Unspecified, |seen| state(seen.status)).into(),
             admin: match worker.admin {
@@ -453,7 +456,7 @@ impl ClusterSnapshot<'_> {
             let Some(assignment) = topology.assignment() else { continue };
             for executor in assignment.places.iter().filter(|(_, slot)| slot.worker == *name).map(|(id, _)| id) {
                 let Some(index) = topology.shape().executors().get(executor) else { continue };
-                let needs = topology.shape().checked().component(*index).resources;
+                let needs = topology.needs(*index);
                 used.executors += 1;
                 used.cpu_percent = used.cpu_percent.saturating_add(needs.cpu_percent);
                 used.memory_mib += u64::from(needs.memory_mib);

@@ -176,6 +176,25 @@ pub(super) fn stopping(state: &State, view: &View, worker: &WorkerName) -> Vec<S
     names.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
+/// Names the slots whose current process has sent no metrics yet, and the components that are still opening. Until
+/// there are none, a topology's health does not show whether it can work.
+pub(crate) fn opening(topology: &Deployed, view: &View) -> Vec<String> {
+    // The slots of a topology with checkpoints report no component until its first generation starts.
+    let is_active = topology.lifecycle() == squall_control::Lifecycle::Active;
+    let progress = view.progress_of(topology).filter(|it| !is_active || !it.components.is_empty());
+    let has_metrics = |slot| {
+        let incarnation = view.reported.of_version(slot, topology).map(|report| report.incarnation);
+        progress.and_then(|it| it.reporting.get(slot)).is_some_and(|sender| Some(*sender) == incarnation)
+    };
+
+    let slots: std::collections::BTreeSet<_> =
+        topology.slots().filter(|_| topology.current().package.is_some()).collect();
+    let silent = slots.into_iter().filter(|slot| !has_metrics(*slot)).map(|slot| format!("slot {slot}"));
+    let components =
+        progress.into_iter().flat_map(|it| &it.opening).map(|name| format!("component {}", printable(name)));
+    silent.chain(components).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use squall_control::Command;
@@ -306,7 +325,14 @@ mod tests {
     #[test]
     fn a_live_worker_that_stays_behind_is_reported() {
         let issues = |status, behind_for| {
-            let seen = WorkerView { status, silent: Duration::ZERO, lost: [].into(), kept: [].into(), leaving: false };
+            let seen = WorkerView {
+                status,
+                silent: Duration::ZERO,
+                lost: [].into(),
+                kept: [].into(),
+                leaving: false,
+                usage: [].into(),
+            };
             let applied = [(worker("w"), Applied { behind_for, ..Applied::default() })].into();
             workers_behind(&View { workers: [(worker("w"), seen)].into(), applied, ..View::default() }).len()
         };

@@ -29,6 +29,7 @@ fn view(workers: &[(&str, WorkerStatus)]) -> View {
         lost: std::collections::BTreeSet::new(),
         kept: std::collections::BTreeSet::new(),
         leaving: false,
+        usage: [].into(),
     };
     let workers: BTreeMap<_, _> = workers.iter().map(|(name, status)| (worker(name), seen(*status))).collect();
     View { workers, ..View::default() }

@@ -1,5 +1,6 @@
 //! The handle through which services reach the leader's shell.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::fault::{Answer, Fault};
-use crate::soft_state::{SlotMetrics, View};
+use crate::soft_state::{DaemonReport, SlotMetrics, View};
 
 /// The longest time that a caller waits for the planner.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,6 +44,7 @@ pub(crate) enum LinkMessage {
     Heartbeat {
         slots: Vec<SlotReport>,
         issues: Vec<v1::Concern>,
+        daemon: Arc<DaemonReport>,
         witnessed: Vec<Witnessed>,
         applied: Revision,
         leaving: bool,

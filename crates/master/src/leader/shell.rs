@@ -25,7 +25,7 @@ use crate::api::convert::link;
 use crate::core::Core;
 use crate::health::{assessment, dropped};
 use crate::metrics::Kind;
-use crate::soft_state::{AppliedRevisions, SlotMetrics, Stats, View};
+use crate::soft_state::{AppliedRevisions, DaemonReport, SlotMetrics, Stats, View};
 
 /// The capacity of the shell's queues.
 pub(super) const QUEUE: usize = 4_096;
@@ -53,6 +53,7 @@ pub(super) struct Shell {
     stats: Stats,
     applied: AppliedRevisions,
     issues: BTreeMap<WorkerName, Vec<v1::Concern>>,
+    daemons: BTreeMap<WorkerName, Arc<DaemonReport>>,
     /// The time of each rejected daemon's last attempt, and the reason.
     rejected: BTreeMap<WorkerName, (Instant, String)>,
 }
@@ -82,6 +83,7 @@ impl Shell {
             stats: Stats::default(),
             applied: AppliedRevisions::default(),
             issues: BTreeMap::new(),
+            daemons: BTreeMap::new(),
             rejected: BTreeMap::new(),
         };
         let handle = LeaderHandle {
@@ -159,6 +161,7 @@ impl Shell {
     fn disconnect(&mut self, worker: WorkerName) {
         self.streams.remove(&worker);
         self.issues.remove(&worker);
+        self.daemons.remove(&worker);
         self.events.push(Event::Disconnected(worker));
     }
 
@@ -190,9 +193,14 @@ impl Shell {
 
     fn on_link(&mut self, worker: WorkerName, message: LinkMessage) {
         match message {
-            LinkMessage::Heartbeat { slots, issues, witnessed, applied, leaving } => {
+            LinkMessage::Heartbeat { slots, issues, daemon, witnessed, applied, leaving } => {
                 self.applied.reported(Instant::now(), &worker, applied);
                 self.issues.insert(worker.clone(), issues);
+                if self.daemons.get(&worker) != Some(&daemon) {
+                    self.events
+                        .extend(daemon.usage.as_ref().map(|it| Event::Usage(worker.clone(), link::slot_usage(it))));
+                    self.daemons.insert(worker.clone(), daemon);
+                }
                 self.events.push(Event::Heartbeat { worker, slots, witnessed, leaving });
             }
             LinkMessage::Stats(stats) => {
@@ -221,6 +229,7 @@ impl Shell {
             Action::Forget(worker) => {
                 self.streams.remove(&worker);
                 self.issues.remove(&worker);
+                self.daemons.remove(&worker);
                 self.applied.forget(&worker);
                 self.stats.retain_reported(&worker, self.leader.reports());
             }
@@ -272,6 +281,7 @@ impl Shell {
             workers,
             reported: self.leader.reports().clone(),
             concerns: self.issues.clone(),
+            daemons: self.daemons.clone(),
             certificates: crate::health::certificates::all(&self.core),
             rejected: self.rejected.iter().map(|(name, (_, reason))| (name.clone(), reason.clone())).collect(),
             tickets: self.streams.tickets(),

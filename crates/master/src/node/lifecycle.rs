@@ -8,11 +8,15 @@ use squall_control::{Outcome, State, Supported};
 use squall_daemon::{Peers, Prober};
 use squall_proto::internal::file_replicas_server::FileReplicasServer;
 use squall_proto::internal::packages_server::PackagesServer;
+use squall_proto::internal::secret_delivery_server::SecretDeliveryServer;
 use squall_proto::internal::store_server::StoreServer;
 use squall_proto::v1::blobs_server::BlobsServer;
 use squall_proto::v1::checkpoints_server::CheckpointsServer;
 use squall_proto::v1::cluster_server::ClusterServer;
 use squall_proto::v1::live_server::LiveServer;
+use squall_proto::v1::nodes_server::NodesServer;
+use squall_proto::v1::pipelines_server::PipelinesServer;
+use squall_proto::v1::secrets_server::SecretsServer;
 use squall_proto::v1::topologies_server::TopologiesServer;
 use squall_proto::v1::worker_link_server::WorkerLinkServer;
 use squall_raft::{RaftService, Running, StopReason};
@@ -29,22 +33,28 @@ use crate::api::middleware::Middleware;
 use crate::api::services::cluster::ClusterService;
 use crate::api::services::link::{LinkService, MAX_MESSAGE};
 use crate::api::services::live::LiveService;
+use crate::api::services::nodes::NodesService;
+use crate::api::services::pipelines::PipelinesService;
+use crate::api::services::secrets::SecretsService;
 use crate::api::services::store::StoreService;
 use crate::api::services::topologies::TopologiesService;
 use crate::bootstrap::{self, Formation, Found, LocalMaster, Offer, Search};
 use crate::certs::DaemonCertificate;
-use crate::config::MasterConfig;
+use crate::config::{AuthorityFiles, MasterConfig};
 use crate::core::{Core, Leader, MasterIdentity};
 use crate::env::Env;
 use crate::error::NodeError;
 use crate::health::certificates::CertificateHealth;
 use crate::http::Readiness;
+use crate::key_file::KeyFile;
 use crate::leader::leadership::Leadership;
 use crate::metrics::Metrics;
+use crate::pipelines::compiler::Compiler;
 use crate::stores::blobs::{BlobError, BlobStore};
 use crate::stores::checkpoint_files::{self, CheckpointsService, ReplicaService};
 use crate::stores::machine::{Machine, empty};
 use crate::stores::packages::{self, BlobsService, FetchService};
+use crate::stores::secret_key;
 
 /// The resources that a master starts with.
 pub(super) struct Lifecycle {
@@ -57,6 +67,7 @@ pub(super) struct Lifecycle {
     pub blobs: BlobStore,
     pub certificate: Option<DaemonCertificate>,
     pub settings_role: Role,
+    pub authority: Option<AuthorityFiles>,
     pub data_dir: PathBuf,
     pub checkpoint_bytes: u64,
     pub metrics: Metrics,
@@ -117,6 +128,11 @@ impl Lifecycle {
             data_dir: self.data_dir.clone(),
             metrics: self.metrics.clone(),
             dry_run: Semaphore::new(1),
+            compiler: Compiler::new(&self.data_dir),
+            secret_key: KeyFile::new(&self.data_dir),
+            choosing_key: Default::default(),
+            uses_tls: self.certificate.is_some(),
+            authority: self.authority.clone(),
         });
         open(&self.middleware, self.message, &self.formed, &core, service);
         let mut tasks = JoinSet::new();
@@ -125,6 +141,7 @@ impl Lifecycle {
         tasks.spawn(watch_log(ended));
         tasks.spawn(check_cluster(core.clone(), self.local.clone()));
         tasks.spawn(never_ends(packages::sweep(core.clone())));
+        tasks.spawn(never_ends(secret_key::maintain(core.clone())));
         tasks.spawn(never_ends(checkpoint_files::maintain(core.clone())));
         tasks.spawn(never_ends(gauges::publish_readiness(core.clone(), self.readiness, self.health)));
         tasks.spawn(never_ends(gauges::keep(core.clone(), self.metrics)));
@@ -202,6 +219,10 @@ fn open(
     routes
         .add_service(raft.into_server())
         .add_service(TopologiesServer::new(TopologiesService(core.clone())).max_decoding_message_size(limit))
+        .add_service(PipelinesServer::new(PipelinesService(core.clone())).max_decoding_message_size(limit))
+        .add_service(SecretsServer::new(SecretsService(core.clone())).max_decoding_message_size(limit))
+        .add_service(SecretDeliveryServer::new(SecretsService(core.clone())).max_decoding_message_size(limit))
+        .add_service(NodesServer::new(NodesService(core.clone())).max_decoding_message_size(limit))
         .add_service(ClusterServer::new(ClusterService(core.clone())).max_decoding_message_size(limit))
         .add_service(LiveServer::new(LiveService(core.clone())).max_decoding_message_size(limit))
         .add_service(BlobsServer::new(BlobsService(core.clone())).max_decoding_message_size(limit))

@@ -133,6 +133,7 @@ impl Node {
             blobs,
             certificate: secured.certificate,
             settings_role: config.tokens.settings_role(),
+            authority: config.authority_files(),
             data_dir: config.data_dir.clone(),
             checkpoint_bytes: config.limits.checkpoints.get(),
             metrics,

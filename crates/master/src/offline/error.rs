@@ -50,6 +50,14 @@ pub enum OfflineError {
         /// The expected cluster.
         ours: ClusterId,
     },
+    /// The backup has secrets, and their key was not given.
+    #[error(
+        "the backup has {secrets} encrypted secret(s), and the recovery key is missing or belongs to another cluster"
+    )]
+    NeedsRecoveryKey {
+        /// The number of secrets.
+        secrets: usize,
+    },
     /// The data directory cannot be created.
     #[error("cannot create {}", data_dir.display())]
     CreateDir {
@@ -93,6 +101,7 @@ impl OfflineError {
             Self::NotABackup(DecodeError::NewerFormat { .. } | DecodeError::NewerLevel { .. }) => {
                 codes::WRITTEN_BY_NEWER
             }
+            Self::NeedsRecoveryKey { .. } => crate::stores::secret_key::KEY_MISSING,
             Self::NotABackup(_) => codes::NOT_A_BACKUP,
             Self::NotEmpty { .. } => codes::DATA_DIR_NOT_EMPTY,
             Self::NothingToRecover { .. } => codes::NOTHING_TO_RECOVER,
@@ -110,6 +119,10 @@ impl OfflineError {
         match self {
             Self::NotABackup(DecodeError::NewerFormat { .. } | DecodeError::NewerLevel { .. }) => {
                 "restore it with the release that wrote it, or a newer one".to_owned()
+            }
+            Self::NeedsRecoveryKey { .. } => {
+                "pass --recovery-key FILE; if the key is lost, pass --without-secrets and set each secret again"
+                    .to_owned()
             }
             Self::NotABackup(_) => "use a complete file written by `squall masters backup`".to_owned(),
             Self::NotEmpty { .. } => {

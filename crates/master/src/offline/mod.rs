@@ -10,12 +10,14 @@ mod others;
 use std::path::PathBuf;
 
 use squall_control::{Counts, Line, NewEpoch, RaftMember, RecoveryKind, State, Supported};
+use squall_daemon::SealingKey;
 use squall_raft::store::recovery_batch;
 use squall_raft::{Member, Members};
 use squall_types::cluster::{BlobId, ClusterId, Epoch, MasterName, RaftId, Revision, Term, UnixMillis, UserName};
 
 use crate::config::MasterConfig;
 use crate::env::Env;
+use crate::key_file::KeyFile;
 use crate::node::Secured;
 use disk::{OfflineDisk, packages};
 pub use error::OfflineError;
@@ -83,14 +85,35 @@ pub struct Survey {
     pub others: Vec<Other>,
 }
 
+/// The treatment of the secrets in a backup.
+pub enum Secrets {
+    /// Keeps them, with this recovery key or else the one in the data directory.
+    Keep(Option<SealingKey>),
+    /// Drops them, because their key is lost.
+    Discard,
+}
+
 impl Offline<'_> {
     /// Creates a cluster of one from a backup, on a disk without a cluster.
     ///
     /// # Errors
     /// Fails if the backup cannot be read, if the disk has a cluster, is in use or is damaged, or if the cluster has a
     /// leader.
-    pub async fn restore(&self, backup: &[u8]) -> Result<EpochStarted, OfflineError> {
-        let state = State::decode(backup, Supported::newest()).map_err(OfflineError::NotABackup)?;
+    pub async fn restore(&self, backup: &[u8], secrets: Secrets) -> Result<EpochStarted, OfflineError> {
+        let mut state = State::decode(backup, Supported::newest()).map_err(OfflineError::NotABackup)?;
+        let key_file = KeyFile::new(&self.config.data_dir);
+        let key = match secrets {
+            Secrets::Keep(key) => key.or_else(|| key_file.read()),
+            Secrets::Discard => {
+                state.discard_secrets();
+                None
+            }
+        };
+        let key = key.filter(|key| state.secret_key().is_none_or(|id| id.0 == key.id()));
+        if key.is_none() && !state.secrets().is_empty() {
+            return Err(OfflineError::NeedsRecoveryKey { secrets: state.secrets().len() });
+        }
+
         let there = disk::existing(self)?;
         if let Some(there) = &there {
             there.is_empty(self)?;
@@ -99,6 +122,10 @@ impl Offline<'_> {
         let answers = self.ask(others).await;
         others::require_no_leader(state.cluster(), &answers)?;
         let disk = there.map_or_else(|| disk::create(self), Ok)?;
+        if let Some(key) = key {
+            key_file.write(&key).map_err(|source| OfflineError::CreateDir { data_dir: key_file.path(), source })?;
+        }
+
         let voters = state.members().iter().map(|(id, it)| Member {
             id: *id,
             name: it.membership.name.clone(),

@@ -12,6 +12,6 @@ pub(crate) use applied::AppliedRevisions;
 pub(crate) use flows::{Flows, Roots};
 pub(crate) use progress::{ComponentProgress, Count, Outcomes, Trend, VersionProgress};
 pub(crate) use stats::Stats;
-pub(crate) use view::{ComponentReport, SlotMetrics, View};
+pub(crate) use view::{ComponentReport, DaemonReport, SlotMetrics, View};
 #[cfg(test)]
 pub(crate) use {applied::Applied, view::CheckpointReport};

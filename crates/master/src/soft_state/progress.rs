@@ -210,6 +210,8 @@ pub(crate) struct VersionProgress {
     pub reporting: BTreeMap<SlotId, u64>,
     /// The slots that have sent several samples, with the incarnation that sent them.
     pub steady: BTreeMap<SlotId, u64>,
+    /// The components that have not finished their first attempt to open.
+    pub opening: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -341,6 +343,7 @@ impl SlotHistory {
         }
         for component in stats.components.iter().filter(|it| it.tasks > 0) {
             let Some(history) = self.components.get(&component.component) else { continue };
+            to.opening.extend(component.opening.then(|| component.component.clone()));
             let progress = history.progress(now, component);
             match to.components.get_mut(&component.component) {
                 Some(sum) => sum.merge(progress),

@@ -33,6 +33,13 @@ pub(crate) struct CheckpointReport {
     pub stats: v1::CheckpointStats,
 }
 
+/// A worker's latest report about itself.
+#[derive(Debug, PartialEq)]
+pub(crate) struct DaemonReport {
+    pub usage: Option<v1::WorkerUsage>,
+    pub release: String,
+}
+
 /// A snapshot of the leader's unreplicated state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct View {
@@ -41,6 +48,8 @@ pub(crate) struct View {
     pub reported: SlotReports,
     /// The latest health issues reported by each worker.
     pub concerns: BTreeMap<WorkerName, Vec<v1::Concern>>,
+    /// The measurements and releases of the connected workers.
+    pub daemons: BTreeMap<WorkerName, Arc<DaemonReport>>,
     /// The health issues of the masters' certificates.
     pub certificates: Vec<v1::Concern>,
     /// Daemons rejected because a newer one registered their name, with the reason.

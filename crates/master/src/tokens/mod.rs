@@ -78,6 +78,9 @@ pub enum Denied {
     /// The caller's certificate has expired since it connected.
     #[error("the client certificate has expired")]
     CertificateExpired,
+    /// The caller's key belongs to a node that was removed.
+    #[error("this node was removed from the cluster, and its certificate is revoked")]
+    NodeRemoved,
     /// The certificate is from the cluster's authority, but has no Squall identity.
     #[error("the certificate is signed by this cluster's CA but has no valid Squall identity")]
     Nameless(#[source] NotAnIdentity),
@@ -116,6 +119,7 @@ impl Denied {
             Self::NoCredentials => codes::NO_CREDENTIALS,
             Self::Unknown => codes::TOKEN_REFUSED,
             Self::CertificateExpired => codes::CERT_EXPIRED,
+            Self::NodeRemoved => Code::new(6222),
             Self::Nameless(_) => codes::CERT_NAMELESS,
             Self::TooWeak { .. } | Self::NotA { .. } | Self::NotItsPackage { .. } => codes::ROLE_TOO_WEAK,
         }
@@ -126,6 +130,9 @@ impl Denied {
         match self {
             Self::NoCredentials => "pass --token (or set SQUALL_TOKEN), or pass --cert and --key",
             Self::Unknown => "ask an admin for a new token: `squall tokens create USER --role ROLE`",
+            Self::NodeRemoved => {
+                "stop the node; to add it again, run `squall join` with a new token and an empty --dir"
+            }
             Self::CertificateExpired => "renew the certificate with `squall certs issue user`",
             Self::Nameless(_) => {
                 "create a certificate with `squall certs issue`, which adds the identity, or use a token"
@@ -138,7 +145,10 @@ impl Denied {
 
     /// Returns `true` for gRPC's `UNAUTHENTICATED`, and `false` for `PERMISSION_DENIED`.
     pub const fn is_unknown_caller(&self) -> bool {
-        matches!(self, Self::NoCredentials | Self::Unknown | Self::CertificateExpired | Self::Nameless(_))
+        matches!(
+            self,
+            Self::NoCredentials | Self::Unknown | Self::CertificateExpired | Self::NodeRemoved | Self::Nameless(_)
+        )
     }
 }
 

@@ -21,7 +21,7 @@ async fn offline<T>(
 }
 
 async fn restore(config: &MasterConfig, backup: &[u8]) -> Result<EpochStarted, OfflineError> {
-    offline(config, async |offline| offline.restore(backup).await).await
+    offline(config, async |offline| offline.restore(backup, squall_master::offline::Secrets::Keep(None)).await).await
 }
 
 async fn survey(config: &MasterConfig) -> Result<Survey, OfflineError> {

@@ -1,8 +1,10 @@
 //! Converts the messages on a worker's stream to and from the leader's types.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use squall_control::leader::{DesiredSlot, DesiredState, Peer, Probe, SlotReport, SlotState, UpgradePart, UpgradeRole};
-use squall_control::{Assignment, Shape};
+use squall_control::{Assignment, Capacity, Shape};
 use squall_proto::v1;
 use squall_types::cluster::{AssignmentVersion, ExecutorId, Fingerprint, Revision, SlotId, Step, TopologyVersion};
 
@@ -95,12 +97,30 @@ fn desired_slot(slot: &DesiredSlot) -> v1::DesiredSlot {
         active: slot.active,
         executors: if slot.runs_executors { placed_executors(&slot.shape, &slot.assignment) } else { Vec::new() },
         peers: slot.peers.iter().map(peer).collect(),
-        description: slot.shape.description().to_owned(),
+        description: description(slot),
+        has_secrets: slot.has_secrets,
+        log_level: slot.controls.log_level.map(|level| level.to_string()).unwrap_or_default(),
         store_id: slot.store_id,
         parallelism: slot.assignment.parallelism(checked),
         change,
         upgrade: slot.upgrade.as_ref().map(upgrade_part),
     }
+}
+
+/// Returns the description for a slot. Workers of all releases replace a process when its description changes, so a
+/// restart adds its revision as a key that slots ignore.
+fn description(slot: &DesiredSlot) -> String {
+    let description = slot.shape.description();
+    match slot.controls.restarted {
+        Some(revision) => description.replacen('{', &format!("{{\"restarted\":{},", revision.get()), 1),
+        None => description.to_owned(),
+    }
+}
+
+/// Decodes the measured use of a worker's slots.
+pub(crate) fn slot_usage(usage: &v1::WorkerUsage) -> BTreeMap<u16, Capacity> {
+    let amount = |it: &v1::Usage| Capacity { cpu_percent: it.cpu_percent, memory_mib: it.memory_bytes >> 20 };
+    usage.slots.iter().filter_map(|(number, it)| Some((u16::try_from(*number).ok()?, amount(it)))).collect()
 }
 
 fn placed_executors(shape: &Shape, assignment: &Assignment) -> Vec<v1::Executor> {

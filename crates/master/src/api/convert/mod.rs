@@ -2,15 +2,17 @@
 
 pub(crate) mod link;
 mod settings;
+pub(crate) mod usage;
 
 use std::collections::BTreeSet;
 
 use squall_control::leader::{SlotReport, SlotReports, SlotState};
 use squall_control::{
-    Audit, Deployed, Event, EventKind, Lifecycle, Options, Outcome, Reply, Stage, StandbyVersion, State, Unplaced,
-    Version,
+    Audit, Deployed, Event, EventKind, Lifecycle, Options, Origin, Outcome, Reply, Stage, StandbyVersion, State,
+    Unplaced, Version,
 };
 use squall_daemon::redact::Redaction;
+use squall_proto::live::PIPELINE_SETTING;
 use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
 use squall_types::codes;
@@ -105,7 +107,21 @@ pub(crate) fn summary(topology: &Deployed, reported: &SlotReports) -> v1::Topolo
         health: health(topology, reported).into(),
         submitted_at_ms: current.submitted_at.get(),
         submitted_by: current.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
+        release: release(topology),
+        group: shape.origin().map(|origin| origin.group.clone()).unwrap_or_default(),
+        has_text: shape.origin().is_some_and(|origin| origin.has_text),
+        usage: None,
     }
+}
+
+/// Returns the release that runs a pipeline, or an empty string for another program.
+pub(crate) fn release(topology: &Deployed) -> String {
+    release_of(topology.shape().origin(), topology)
+}
+
+fn release_of(origin: Option<&Origin>, topology: &Deployed) -> String {
+    let is_pipeline = topology.shape().checked().topology().config.contains_key(PIPELINE_SETTING);
+    origin.map_or(if is_pipeline { "0.3 or older" } else { "" }, |origin| &origin.release).to_owned()
 }
 
 /// Lowers a topology's health to that of its worst issue.
@@ -160,6 +176,7 @@ fn status(slot: &SlotId, report: Option<&SlotReport>) -> v1::SlotStatus {
         failures: report.failures.max(report.failed_generations),
         assignment_version: report.assignment_version.get(),
         text: report.text.clone(),
+        usage: None,
     }
 }
 
@@ -190,6 +207,8 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         unapplied: Vec::new(),
         guarantees: settings::guarantees(topology),
         scaling: None,
+        log_level: String::new(),
+        opening: Vec::new(),
     }
 }
 
@@ -221,7 +240,7 @@ pub(crate) fn standby(standby: &StandbyVersion, reported: &SlotReports) -> v1::B
     }
 }
 
-fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOptions {
+pub(crate) fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOptions {
     v1::SubmitOptions {
         inactive: lifecycle == Lifecycle::Inactive,
         update: false,
@@ -258,6 +277,7 @@ pub(crate) fn versions(topology: &Deployed, described: u64, redaction: Redaction
         submitted_at_ms: it.submitted_at.get(),
         submitted_by: it.submitted_by.as_ref().map_or_else(String::new, ToString::to_string),
         current: it.version == current,
+        release: release_of(Origin::of(&it.description).as_ref(), topology),
         description: if is_described(it) { settings::description(it, redaction) } else { String::new() },
         config: if is_described(it) { settings::overrides(it, redaction) } else { Default::default() },
     };

@@ -11,6 +11,8 @@ use squall_proto::v1;
 /// Returns a version's description with its settings redacted.
 pub(super) fn description(version: &Version, redaction: Redaction) -> String {
     let mut description = serde_json::from_str::<Value>(&version.description).unwrap_or_default();
+    // Only `Pipelines.Get` returns a pipeline's text, which needs a stronger role.
+    description.as_object_mut().and_then(|object| object.remove(crate::pipelines::source::KEY));
     redaction.description(&mut description);
     description.to_string()
 }

@@ -1,4 +1,4 @@
-//! Ends a call when the token or user certificate that opened it stops being valid.
+//! Ends a call when the token or certificate that opened it stops being valid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyStream, StreamBody};
 use hyper::body::Frame;
 use squall_control::SecretHash;
-use squall_types::cluster::UnixMillis;
+use squall_types::cluster::{Fingerprint, UnixMillis};
 use tonic::Status;
 use tonic::body::Body;
 
@@ -20,21 +20,26 @@ use crate::tokens::{Denied, Secret};
 /// The interval at which expiry is checked. A revocation is noticed as soon as it is applied.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The credential that a user presented.
+/// The credential that a caller presented.
 #[derive(Clone, Copy)]
 pub(super) enum Credential {
     Token(SecretHash),
     Certificate { expires_at: UnixMillis },
+    NodeKey(Fingerprint),
 }
 
 impl Credential {
-    /// Returns the credential of a user's request. Daemons keep their connections when their certificates expire, so
+    /// Returns the credential of a request. Daemons keep their connections when their certificates expire, so
     /// that a missed renewal does not stop the cluster at once.
     pub(super) fn of(request: &Request<Body>) -> Option<Self> {
         if let Some(header) = request.headers().get(http::header::AUTHORIZATION).and_then(|it| it.to_str().ok()) {
             return Secret::from_header(header).map(|secret| Self::Token(secret.hash()));
         }
         let peer = request.extensions().get::<Peer>()?;
+        if let Some(key) = peer.node_key {
+            return Some(Self::NodeKey(key));
+        }
+
         let is_user = matches!(peer.identity, Ok(Some(Identity::User { .. })));
         peer.expires_at.filter(|_| is_user).map(|expires_at| Self::Certificate { expires_at })
     }
@@ -45,7 +50,8 @@ impl Credential {
         match self {
             Self::Token(hash) => core.read().token(&hash, now).map(drop).ok_or(Denied::Unknown),
             Self::Certificate { expires_at } if expires_at < now => Err(Denied::CertificateExpired),
-            Self::Certificate { .. } => Ok(()),
+            Self::NodeKey(key) if core.read().is_revoked(key) => Err(Denied::NodeRemoved),
+            Self::Certificate { .. } | Self::NodeKey(_) => Ok(()),
         }
     }
 

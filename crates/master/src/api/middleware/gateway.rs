@@ -42,8 +42,12 @@ impl Gateway for DashboardGateway {
         let (core, _) = self.0.formed.get()?;
         // With tokens but without certificates, a follower has no credential to present to the leader.
         let is_trusted = self.0.security.tls || !self.requires_token() || *core.leader.borrow() == Leader::Here;
-        let peer =
-            Peer { address: None, expires_at: None, identity: Ok(Some(Identity::Master(core.local.name.clone()))) };
+        let peer = Peer {
+            address: None,
+            expires_at: None,
+            node_key: None,
+            identity: Ok(Some(Identity::Master(core.local.name.clone()))),
+        };
         is_trusted.then(|| Credentials::of_peer(peer))
     }
 

@@ -31,6 +31,7 @@ use crate::certs::{Identity, Peer};
 use crate::core::Core;
 use crate::http::Readiness;
 use crate::metrics::Metrics;
+use crate::tokens::Denied;
 pub(crate) use caller::Security;
 use caller::{AccessRequest, Rejection, admit, origin};
 use credential::Credential;
@@ -43,6 +44,8 @@ use table::{Access, Call, Place, Sends};
 
 /// The deadline of a call that sets none.
 const DEADLINE: Duration = Duration::from_secs(10);
+/// The same for a call that compiles a pipeline. The first one also copies the leader's binary to the other masters.
+const PIPELINE_DEADLINE: Duration = Duration::from_secs(90);
 
 /// Checks and routes every request to a master.
 pub(crate) struct Middleware {
@@ -183,6 +186,9 @@ impl Middleware {
         let address = peer.and_then(|peer| peer.address).map(|address| address.to_string());
         let origin = origin(first.or(address));
         let admitted = match core {
+            Some(core) if peer.and_then(|peer| peer.node_key).is_some_and(|key| core.read().is_revoked(key)) => {
+                Err(Rejection { denied: Denied::NodeRemoved, actor: None })
+            }
             Some(core) => admit(&access_request, Some(&core.read()), core.env.clock.now()),
             None => admit(&access_request, None, UnixMillis::ZERO),
         };
@@ -227,7 +233,8 @@ fn too_many(why: LimitExceeded) -> Fault {
 /// Returns the caller's timeout, from the `grpc-timeout` header.
 fn deadline(request: &Request<Body>) -> Duration {
     let text = request.headers().get("grpc-timeout").and_then(|value| value.to_str().ok());
-    text.and_then(timeout).unwrap_or(DEADLINE)
+    let default = if request.uri().path().starts_with("/squall.v1.Pipelines/") { PIPELINE_DEADLINE } else { DEADLINE };
+    text.and_then(timeout).unwrap_or(default)
 }
 
 /// Parses a `grpc-timeout`: at most eight digits and a unit.

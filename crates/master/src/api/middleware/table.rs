@@ -53,6 +53,10 @@ const fn one(path: &'static str, role: Role, place: Place) -> Call {
     Call { path, access: Access::Role(role), place, sends: Sends::One }
 }
 
+const fn to_leader(path: &'static str, access: Access) -> Call {
+    Call { path, access, place: Place::Leader, sends: Sends::One }
+}
+
 const fn many(path: &'static str, access: Access, place: Place) -> Call {
     Call { path, access, place, sends: Sends::Many }
 }
@@ -74,6 +78,22 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Topologies/Rollback", Role::Operate, Place::Leader),
     one("/squall.v1.Topologies/Logs", Role::Read, Place::Leader),
     one("/squall.v1.Topologies/Stats", Role::Read, Place::Leader),
+    one("/squall.v1.Topologies/Restart", Role::Operate, Place::Leader),
+    one("/squall.v1.Topologies/SetLogLevel", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Check", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Plan", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Apply", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Get", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/RegisterRuntime", Role::Operate, Place::Leader),
+    one("/squall.v1.Pipelines/Runtimes", Role::Operate, Place::Leader),
+    one("/squall.v1.Secrets/Set", Role::Operate, Place::Leader),
+    one("/squall.v1.Secrets/List", Role::Operate, Place::Leader),
+    one("/squall.v1.Secrets/Delete", Role::Operate, Place::Leader),
+    one("/squall.v1.Nodes/CreateJoinToken", Role::Admin, Place::Leader),
+    one("/squall.v1.Nodes/Revoke", Role::Admin, Place::Leader),
+    to_leader("/squall.v1.Nodes/Authority", Access::Open),
+    to_leader("/squall.v1.Nodes/Join", Access::Open),
+    to_leader("/squall.v1.Nodes/Renew", Access::Open),
     one("/squall.v1.Live/Tap", Role::Operate, Place::Leader),
     one("/squall.v1.Live/Views", Role::Read, Place::Leader),
     one("/squall.v1.Cluster/Status", Role::Read, Place::LeaderOrStale),
@@ -99,13 +119,11 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Checkpoints/ReadFile", Role::Operate, Place::Leader),
     one("/squall.v1.Checkpoints/SetHold", Role::Operate, Place::Leader),
     many("/squall.v1.WorkerLink/Link", Access::Worker, Place::Leader),
-    Call { path: "/squall.internal.v1.Store/Access", access: Access::Worker, place: Place::Leader, sends: Sends::One },
-    Call {
-        path: "/squall.internal.v1.Store/AccessFile",
-        access: Access::Worker,
-        place: Place::Leader,
-        sends: Sends::One,
-    },
+    to_leader("/squall.internal.v1.Store/Access", Access::Worker),
+    to_leader("/squall.internal.v1.Store/AccessFile", Access::Worker),
+    to_leader("/squall.internal.v1.SecretDelivery/Values", Access::Worker),
+    many("/squall.internal.v1.SecretDelivery/GetKey", Access::Master, Place::Here),
+    many("/squall.internal.v1.SecretDelivery/FetchKey", Access::Master, Place::Here),
     many("/squall.internal.v1.FileReplicas/Access", Access::Master, Place::Here),
     many("/squall.internal.v1.Raft/Messages", Access::Master, Place::Here),
     many("/squall.internal.v1.Raft/InstallSnapshot", Access::Master, Place::Here),

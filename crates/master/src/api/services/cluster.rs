@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use squall_control::registry::{Daemons, RegistryCommand};
 use squall_control::{Audit, Command, EventKind, NewToken, TokenId};
 use squall_proto::v1::{self, cluster_server::Cluster};
 use squall_types::cluster::{MasterName, RaftId, TopologyName, UnixMillis, WorkerName};
@@ -150,7 +151,14 @@ impl Cluster for ClusterService {
         let request = request.into_inner();
         let meta = read::meta(request.mutation, context)?;
         let name = read::parsed("name", &request.name)?;
-        Ok(Response::new(members::remove(&self.0, &meta, &name).await?))
+        let removed = members::remove(&self.0, &meta, &name).await?;
+
+        // If this step fails, a retry of the request finds the master removed, and repeats only the revocation.
+        let node: WorkerName = read::parsed("name", &request.name)?;
+        if self.0.read().node(&node).is_some_and(|it| it.master_key.is_some()) {
+            self.0.decide(self.0.renewed(meta), RegistryCommand::RevokeNode(node, Daemons::Master).into()).await?;
+        }
+        Ok(Response::new(removed))
     }
 
     async fn replace_master(

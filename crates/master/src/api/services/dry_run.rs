@@ -20,10 +20,20 @@ use crate::soft_state::View;
 
 /// Previews a change.
 pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanResponse> {
+    plan_after(core, None, what).await
+}
+
+/// Previews a change that follows the command `first`.
+pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, what: What) -> Answer<v1::PlanResponse> {
     let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
     let view = core.leading()?.view().await?;
     let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
-    let state = core.read().clone();
+    let mut state = core.read().clone();
+    if let Some(first) = first {
+        // The leader may have taken this step already. If it is still missing, the preview is refused.
+        let _ = apply(&mut state, first, core.own().request, at);
+    }
+
     core.env.run_blocking(move || planned(&state, &view, what, at, requests)).await
 }
 
@@ -144,6 +154,7 @@ fn version_of(state: &State, what: &What) -> Answer<Option<Versioned>> {
             // The package and attachments are not uploaded for a plan, so leave them out.
             let mut description = read::checked(read::topology(&submit.description)?)?.describe();
             Platform::of(&submit.description).into_iter().flatten().for_each(|it| it.add_to(&mut description));
+            squall_control::Origin::of(&submit.description).iter().for_each(|it| it.add_to(&mut description));
             let description = description.to_string().into();
             Ok(Some(Versioned::submitted(Submit { package: None, description, ..submit }, has_program, options)))
         }

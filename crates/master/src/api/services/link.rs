@@ -23,6 +23,7 @@ use crate::api::request_context::RequestContext;
 use crate::core::Core;
 use crate::leader::clocks::MAX_SKEW;
 use crate::leader::handle::{Attached, LeaderHandle, LeaderMessage, Link, LinkMessage};
+use crate::soft_state::DaemonReport;
 use crate::tokens::{Caller, Denied};
 
 /// The time that a worker has to send its hello.
@@ -102,13 +103,13 @@ impl LinkHandler {
         }
         self.register(&worker, &registration).await?;
         let ticket = self.core.env.random.bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        self.welcome(ticket.clone()).await;
+        let welcome = self.welcome(ticket.clone()).await;
         let (incarnation, outbound) = (registration.incarnation, self.outbound.clone());
         let applied = Revision::new(hello.revision);
         let attached = Attached { worker, incarnation, slots: reports, witnessed, applied, outbound, ticket };
         let (link, replaced) = self.leading.attach(attached).await?;
         let ended = tokio::select! {
-            ended = self.listen(&link) => ended,
+            ended = self.listen(&link, welcome) => ended,
             () = replaced.cancelled() => Err(replaced_by_another()),
         };
         // Sending fails only if the leadership term has ended, and then the stream no longer matters.
@@ -170,20 +171,34 @@ impl LinkHandler {
         decided.map(|_| ())
     }
 
-    async fn welcome(&self, ticket: String) {
+    async fn welcome(&self, ticket: String) -> v1::Welcome {
+        let masters = self.core.master_addresses();
         let welcome = {
             let state = self.core.read();
             v1::Welcome {
                 cluster_id: self.core.local.cluster.to_string(),
                 epoch: state.epoch().get(),
                 heartbeat_ms: self.leading.heartbeat_millis(),
-                masters: state.members().values().map(|member| member.membership.address.to_string()).collect(),
+                masters,
                 ticket,
                 next_incarnation: 0,
             }
         };
         // Ignore errors, because `listen` notices if the worker has disconnected.
-        let _ = self.outbound.send(message(v1::master_message::Kind::Welcome(welcome))).await;
+        let _ = self.outbound.send(message(v1::master_message::Kind::Welcome(welcome.clone()))).await;
+        welcome
+    }
+
+    /// Repeats the welcome if the masters have changed. Otherwise a worker that joined a single master would never
+    /// learn of the others before it needs them.
+    fn announce_masters(&self, sent: &mut v1::Welcome) {
+        let masters = self.core.master_addresses();
+        if masters != sent.masters
+            && let Ok(permit) = self.outbound.try_reserve()
+        {
+            sent.masters = masters;
+            permit.send(message(v1::master_message::Kind::Welcome(sent.clone())));
+        }
     }
 
     /// Returns `true` if no more executors will leave the worker.
@@ -192,7 +207,7 @@ impl LinkHandler {
         self.leading.planner.borrow().is_settled(&state, worker)
     }
 
-    async fn listen(&mut self, link: &Link) -> Answer<()> {
+    async fn listen(&mut self, link: &Link, mut welcome: v1::Welcome) -> Answer<()> {
         let on_link = |message| LeaderMessage::Link(link.clone(), message);
         loop {
             let next = tokio::select! {
@@ -211,7 +226,18 @@ impl LinkHandler {
                     let concerns = beat.concerns.into_iter().take(MAX_ISSUES).collect();
                     self.core.shared.clocks.workers.record(&link.worker, beat.now_ms);
                     let (applied, leaving) = (Revision::new(beat.revision), beat.leaving);
-                    on_link(LinkMessage::Heartbeat { slots: reports, issues: concerns, witnessed, applied, leaving })
+                    self.announce_masters(&mut welcome);
+
+                    let usage = beat.usage.filter(|usage| usage.slots.len() <= MAX_SLOTS);
+                    let daemon = Arc::new(DaemonReport { usage, release: Line::lossy(&beat.release).to_string() });
+                    on_link(LinkMessage::Heartbeat {
+                        slots: reports,
+                        issues: concerns,
+                        daemon,
+                        witnessed,
+                        applied,
+                        leaving,
+                    })
                 }
                 Kind::Stats(stats) => on_link(LinkMessage::Stats(Box::new(stats))),
                 Kind::ProbeResult(result) => {

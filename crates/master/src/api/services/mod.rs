@@ -11,11 +11,14 @@ pub(crate) mod link;
 pub(crate) mod live;
 mod logs;
 mod members;
+pub(crate) mod nodes;
 mod overrides;
+pub(crate) mod pipelines;
 pub(crate) mod read;
 mod rebalance;
 mod rollback;
 mod scaling;
+pub(crate) mod secrets;
 mod state_moves;
 pub(crate) mod store;
 #[cfg(test)]

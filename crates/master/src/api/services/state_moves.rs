@@ -10,7 +10,7 @@ use squall_types::topology::{Keying, key_groups_of_task};
 use crate::api::convert::count;
 
 /// Returns the index and name of each keyed component.
-fn keyed(topology: &Deployed) -> impl Iterator<Item = (usize, String)> {
+pub(super) fn keyed(topology: &Deployed) -> impl Iterator<Item = (usize, String)> {
     let checked = topology.shape().checked();
     let components = checked.components().iter().enumerate();
     let keyed = components.filter(|(index, _)| !matches!(checked.keying(*index), Keying::No(_)));

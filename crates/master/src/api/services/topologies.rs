@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use squall_control::leader::Verdict;
+use squall_control::registry::RegistryCommand;
 use squall_control::{
     Autoscale, Command, Deployed, Outcome, RollbackReason, Stage, State, Submit, Target, UpgradeStep,
 };
@@ -15,7 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
 use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, scaling, state_moves, upgrade};
-use crate::api::convert;
+use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
 use crate::health::trial;
@@ -57,7 +58,7 @@ impl TopologiesService {
     }
 
     /// Submits a topology or a new version of it. Returns the outcome, and warnings about lost state.
-    async fn submit_as(
+    pub(super) async fn submit_as(
         &self,
         meta: ProposalMeta,
         submit: Submit,
@@ -195,7 +196,7 @@ impl TopologiesService {
         }))
     }
 
-    async fn submitted(
+    pub(super) async fn submitted(
         &self,
         outcome: &Outcome,
         name: &TopologyName,
@@ -277,7 +278,10 @@ impl Topologies for TopologiesService {
         let now = self.0.cluster_time();
         let state = self.0.read();
         let issues = health::topology_issues(&state, &view, now, None);
-        let summary = |topology: &Deployed| convert::with_issues(convert::summary(topology, &view.reported), &issues);
+        let summary = |topology: &Deployed| v1::TopologySummary {
+            usage: usage::of_topology(&view, topology),
+            ..convert::with_issues(convert::summary(topology, &view.reported), &issues)
+        };
         let topologies = state.topologies().values().map(summary).collect();
         Ok(Response::new(v1::ListTopologiesResponse { topologies, revision: state.revision().get(), stale }))
     }
@@ -295,6 +299,8 @@ impl Topologies for TopologiesService {
                 moving: convert::is_moving(state, name),
                 beside: standby(state, &view, name, now),
                 unapplied: progress::unapplied(topology, &view),
+                opening: progress::opening(topology, &view),
+                log_level: state.controls(name).log_level.map(|level| level.to_string()).unwrap_or_default(),
                 scaling: Some(scaling::describe(state, &view, topology, context.sees_rows())),
                 ..v1::Topology::default()
             };
@@ -303,12 +309,14 @@ impl Topologies for TopologiesService {
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
         let show = move || {
-            let v1::Topology { moving, beside, unapplied, scaling, .. } = progress;
+            let v1::Topology { moving, beside, unapplied, scaling, opening, log_level, .. } = progress;
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
             shown.summary = shown.summary.take().map(|summary| convert::with_issues(summary, &issues));
+            shown.summary.iter_mut().for_each(|summary| summary.usage = usage::of_topology(&view, &topology));
+            usage::add_to_slots(&view, &mut shown.slots);
             shown.concerns = causes::order(None, [shown.concerns, issues].concat());
-            v1::Topology { stale, moving, beside, unapplied, scaling, ..shown }
+            v1::Topology { stale, moving, beside, unapplied, scaling, opening, log_level, ..shown }
         };
         Ok(Response::new(self.0.env.run_blocking(show).await))
     }
@@ -379,6 +387,39 @@ impl Topologies for TopologiesService {
         let meta = read::meta(request.mutation, context)?;
         let outcome = super::kill::kill(&self.0, meta, name, read::wait(request.wait_ms)).await?;
         Ok(Response::new(convert::applied(&outcome)))
+    }
+
+    async fn restart(&self, request: Request<v1::RestartRequest>) -> Result<Response<v1::SubmitResponse>, Status> {
+        let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
+        let name = read::parsed("name", &request.get_ref().name)?;
+        self.0.barrier_at(squall_control::Supported::REGISTRY).await?;
+
+        // The loss of its processes would roll back a version whose predecessor is on standby.
+        if let Some(finish) = upgrade::await_trial(&self.0, &name).await? {
+            upgrade::end_standby(&self.0, &name, finish).await?;
+        }
+
+        let topology = self.latest(name.as_str(), false, |_, it| it.clone()).await?.into_inner();
+        if topology.is_finished() {
+            return Err(Fault::field("name", format!("{name} has finished; kill it and submit it again")).into());
+        }
+
+        let (outcome, warnings) = if topology.has_checkpoints() || state_moves::keyed(&topology).next().is_none() {
+            (self.0.decide(meta, RegistryCommand::Restart(name.clone()).into()).await?, Vec::new())
+        } else {
+            // The state exists only in the processes, so they hand it to a copy of their version.
+            let copy = rebalance::version(&topology, overrides::with_tasks(&topology, &[].into())?, None)?;
+            self.submit_as(meta, copy, rebalance::upgrade_options(false)).await?
+        };
+        Ok(self.submitted(&outcome, &name, warnings).await)
+    }
+
+    async fn set_log_level(&self, request: Request<v1::SetLogLevelRequest>) -> Result<Response<v1::Applied>, Status> {
+        let command = |it: v1::SetLogLevelRequest| {
+            let level = (!it.level.is_empty()).then(|| read::parsed("level", &it.level)).transpose()?;
+            Ok((it.mutation, RegistryCommand::SetLogLevel(read::parsed("name", &it.name)?, level).into()))
+        };
+        self.change(request, command).await
     }
 
     async fn versions(&self, request: Request<v1::VersionsRequest>) -> Result<Response<v1::VersionsResponse>, Status> {

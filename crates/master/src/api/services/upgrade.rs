@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_control::leader::Verdict;
 use squall_control::leader::planning::place_standby;
 use squall_control::leader::platforms::{host_of, runs};
-use squall_control::{Command, Line, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade};
+use squall_control::{
+    Command, Line, Outcome, Stage, StandbyVersion, State, Submit, Supported, Target, Upgrade, UpgradeStep,
+};
 use squall_proto::v1;
 use squall_types::cluster::{Platform, Revision, TopologyName, TopologyVersion};
 use squall_types::codes;
 
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
+use crate::health::trial;
 
 /// The default standby period.
 const DEFAULT_STANDBY: Duration = Duration::from_secs(60);
@@ -20,6 +24,9 @@ const DEFAULT_STANDBY: Duration = Duration::from_secs(60);
 const MAX_STANDBY: Duration = Duration::from_secs(24 * 60 * 60);
 /// The number of attempts to place a new version, if the cluster changes in between.
 const MAX_ATTEMPTS: usize = 5;
+/// The time for which a change waits for the previous update to succeed.
+const TRIAL_WAIT: Duration = Duration::from_secs(6);
+const TRIAL_POLL: Duration = Duration::from_millis(250);
 
 /// Options for deploying a new version.
 #[derive(Clone, Copy, Debug)]
@@ -141,9 +148,49 @@ pub(crate) async fn begin(core: &Arc<Core>, meta: ProposalMeta, mut upgrade: Upg
     }
 }
 
+/// Waits briefly for an update in progress to succeed. Returns the command that ends its standby period, if it has one.
+pub(crate) async fn await_trial(core: &Core, name: &TopologyName) -> Answer<Option<Command>> {
+    let began = tokio::time::Instant::now();
+    while core.read().standby(name).is_some() {
+        let view = core.leading()?.view().await?;
+        let now = core.cluster_time();
+        {
+            let state = core.read();
+            let Some((standby, topology)) = state.standby(name).zip(state.topology(name)) else { break };
+            if standby.stage() == Stage::Wait && trial::judge(&state, &view, name, now) == Verdict::Passed {
+                return Ok(Some(Command::StepUpgrade {
+                    name: name.clone(),
+                    since: standby.since(),
+                    to: UpgradeStep::Finish,
+                }));
+            }
+            if began.elapsed() > TRIAL_WAIT {
+                let one = topology.current().version;
+                let other = standby.other().current().version;
+                return Err(squall_control::Refusal::Upgrading {
+                    name: name.clone(),
+                    from: one.min(other),
+                    to: one.max(other),
+                }
+                .into());
+            }
+        }
+        tokio::time::sleep(TRIAL_POLL).await;
+    }
+    Ok(None)
+}
+
+/// Proposes the command that [`await_trial`] has returned.
+pub(crate) async fn end_standby(core: &Core, name: &TopologyName, finish: Command) -> Answer<()> {
+    let finished = core.decide(core.own(), finish).await;
+
+    // The period may have ended by itself in the meantime.
+    if core.read().standby(name).is_none() { Ok(()) } else { finished.map(drop) }
+}
+
 #[cfg(test)]
 mod tests {
-    use squall_control::{RollbackReason, UpgradeStep};
+    use squall_control::RollbackReason;
 
     use super::*;
     use crate::testing::{History, blob, slot, topology};

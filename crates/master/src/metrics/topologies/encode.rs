@@ -121,6 +121,9 @@ impl Topologies {
             family(out, name, help, committed.map(|(labels, it)| (labels, Sample::Gauge(read(it)))))
         };
         write("checkpoint_age_seconds", "Time since the latest checkpoint.", |it| it.age_ms as f64 / 1e3)?;
+        write("checkpoint_idle", "1 while checkpoints are skipped for lack of changes.", |it| {
+            u8::from(it.idle).into()
+        })?;
         write("checkpoint_size_bytes", "Size of the latest checkpoint.", |it| it.bytes as f64)?;
         write("checkpoint_duration_seconds", "Duration of the latest checkpoint.", |it| it.duration_ms as f64 / 1e3)?;
         write("checkpoint_pause_seconds", "Longest pause in the latest checkpoint.", |it| it.pause_ms as f64 / 1e3)

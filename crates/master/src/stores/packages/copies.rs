@@ -52,7 +52,7 @@ fn has_majority(state: &State, held_by: &BTreeSet<RaftId>) -> bool {
     voters().filter(|(id, _)| held_by.contains(id)).count() > voters().count() / 2
 }
 
-async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> bool {
+pub(super) async fn fetched_here(core: &Core, id: BlobId, size: u64, held_by: &BTreeSet<RaftId>) -> bool {
     for from in held_by.iter().filter(|it| **it != core.local.id).filter_map(|it| core.address_of(*it)) {
         match fetch(core, id, size, &from).await {
             Ok(()) => return true,

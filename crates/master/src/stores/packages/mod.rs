@@ -3,10 +3,12 @@
 //! Invariant: a package enters the index only after a majority of voters has stored it.
 
 mod copies;
+mod local;
 mod parts;
 mod service;
 
 pub(crate) use copies::{repair_copies, sweep};
+pub(crate) use local::{open, store};
 pub(crate) use parts::Parts;
 pub(crate) use service::{BlobsService, FetchService};
 

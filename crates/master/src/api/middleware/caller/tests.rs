@@ -15,6 +15,14 @@ const NOW: UnixMillis = UnixMillis::new(1_000);
 const STRICT: Security = Security { tls: true, tokens: true };
 const OPEN: Security = Security { tls: false, tokens: false };
 
+const SECRET_VALUES: &str = "/squall.internal.v1.SecretDelivery/Values";
+
+/// Returns all methods but those for a node that has no valid certificate yet.
+fn protected() -> impl Iterator<Item = &'static Call> {
+    const FOR_NODES: [&str; 3] = ["/squall.v1.Nodes/Authority", "/squall.v1.Nodes/Join", "/squall.v1.Nodes/Renew"];
+    CALLS.iter().filter(|call| !FOR_NODES.contains(&call.path))
+}
+
 fn secret(role: Role) -> Secret {
     Secret::new([role as u8; 32])
 }
@@ -88,8 +96,8 @@ fn each_role_has_exactly_the_permissions_in_the_table() {
 }
 
 #[test]
-fn without_a_valid_token_only_health_and_reflection_are_served() {
-    for Call { path, .. } in CALLS {
+fn without_a_valid_token_only_health_reflection_and_joining_are_served() {
+    for Call { path, .. } in protected() {
         assert_eq!(refused(ask(path, None, None, STRICT)), "SQ6201", "{path}");
         assert_eq!(refused(ask(path, Some("Bearer nonsense"), None, STRICT)), "SQ6202", "{path}");
     }
@@ -129,7 +137,7 @@ fn daemon_methods_require_a_certificate_of_that_kind_of_daemon() {
     assert!(ask(LINK, None, Some(&master), STRICT).is_ok(), "masters carry workers' streams");
     assert_eq!(refused(ask(LINK, None, Some(&admin), STRICT)), "SQ6203");
     assert!(ask(PACKAGE, None, Some(&worker), STRICT).is_ok(), "which one, the service asks");
-    for call in CALLS.iter().filter(|call| ![LINK, PACKAGE, STORE, STORE_FILE].contains(&call.path)) {
+    for call in protected().filter(|call| ![SECRET_VALUES, LINK, PACKAGE, STORE, STORE_FILE].contains(&call.path)) {
         assert_eq!(refused(ask(call.path, None, Some(&worker), STRICT)), "SQ6203", "{}", call.path);
     }
 }
@@ -177,7 +185,7 @@ fn without_authentication_anyone_is_admitted_but_an_invalid_token_is_rejected() 
 fn a_certificate_without_an_identity_admits_only_open_methods() {
     let no_identity = Err(NotAnIdentity::MissingUri);
     for security in [STRICT, OPEN] {
-        for call in CALLS {
+        for call in protected() {
             let access_request = AccessRequest {
                 call,
                 authorization: None,

@@ -1,0 +1,267 @@
+//! Compiles a request into a submission, and compares it with the version that the cluster has. Stores nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+use serde_json::{Value, json};
+use squall_control::registry::Runtime;
+use squall_control::{Deployed, Lifecycle, Origin};
+use squall_proto::v1;
+use squall_proto::v1::pipeline_change::{Action, Edit};
+use squall_types::cluster::checkpoint_files::savepoint_attachment;
+use squall_types::cluster::{Attachments, BlobId, Platform, TopologyName};
+use squall_types::codes;
+
+use super::input::{self, Input};
+use super::runtimes;
+use crate::api::convert;
+use crate::api::fault::{Answer, Fault};
+use crate::api::services::{overrides, read, rebalance};
+use crate::core::Core;
+use crate::pipelines::compiler::own_binary;
+use crate::pipelines::diff;
+use crate::pipelines::protocol::{Compiled, Problem};
+use crate::pipelines::source::{self, HIDDEN_ATTACHMENT, Hidden, Source};
+
+/// A change that is ready to be planned or applied.
+pub(super) struct Draft {
+    pub name: TopologyName,
+    pub change: v1::PipelineChange,
+    pub header: v1::SubmitHeader,
+    pub origin: Origin,
+    /// The attachments that may not be stored yet.
+    pub contents: BTreeMap<BlobId, Bytes>,
+    /// Whether the edit removes `inactive` from the text.
+    pub activates: bool,
+}
+
+/// The version that a request would replace.
+struct Existing {
+    topology: Deployed,
+    source: Option<Source>,
+    /// `None` if the attachment is lost, as after a restore.
+    hidden: Option<Hidden>,
+}
+
+impl Existing {
+    async fn find(core: &Core, name: &TopologyName) -> Answer<Option<Self>> {
+        let Some(topology) = input::latest(&core.read(), name).cloned() else { return Ok(None) };
+        if convert::release(&topology).is_empty() {
+            let cause = format!("topology {name} exists, and is a program rather than a pipeline");
+            return Err(Fault::new(tonic::Code::AlreadyExists, codes::NAME_TAKEN, cause, "choose another name"));
+        }
+
+        let source = Source::of(&topology.current().description);
+        let hidden = input::hidden(core, topology.current()).await.ok();
+        Ok(Some(Self { topology, source, hidden }))
+    }
+
+    fn group(&self) -> &str {
+        self.topology.shape().origin().map_or("", |origin| &origin.group)
+    }
+
+    /// Describes the differences of the text, the parameters and the files.
+    fn compare(&self, source: &Source, hidden: &Hidden) -> (String, Edit) {
+        let Some(old) = &self.source else {
+            return (
+                "~ the current version came from `submit`, so its text is not stored\n".to_owned(),
+                Edit::FromNowOn,
+            );
+        };
+
+        let mut diff = diff::sources(old, source);
+        if self.hidden.as_ref().is_none_or(|old| old.values != hidden.values) {
+            diff += "~ a hidden value has changed\n";
+        }
+
+        let is_same = old.logic == source.logic && old.files == source.files && old.base_folder == source.base_folder;
+        (diff, if is_same { Edit::SameResults } else { Edit::FromNowOn })
+    }
+}
+
+impl Draft {
+    pub(super) async fn of(core: &Core, request: &v1::PipelineRequest) -> Answer<Self> {
+        if !request.group.is_empty() && TopologyName::new(&request.group).is_err() {
+            return Err(Fault::field("group", "use up to 128 ASCII letters, digits, '_', '-' and '.'"));
+        }
+
+        let input = Input::read(core, request).await?;
+        match &request.based_on {
+            Some(base) if input.request.text.is_empty() && request.upgrade => {
+                Self::without_text(core, &read::parsed("based_on.name", &base.name)?).await
+            }
+            _ => Box::pin(Self::from_text(core, request, input)).await,
+        }
+    }
+
+    async fn from_text(core: &Core, request: &v1::PipelineRequest, mut input: Input) -> Answer<Self> {
+        let workspace = input.stage(core).await?;
+        let mut compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
+        let topology = read::topology(&compiled.description.to_string())?;
+        let name = read::parsed("name", &topology.name)?;
+
+        let own = runtimes::own(core).await?;
+        let existing = Existing::find(core, &name).await?;
+        let (runtime, compiler) = match &existing {
+            Some(it) if !request.upgrade => runtimes::pinned(&core.read(), &own, &it.topology)?,
+            _ => (runtimes::newest(&core.read(), &own, &tags(&topology))?, own.package),
+        };
+
+        // Only the first compilation gives the name, and so the inputs that an existing pipeline fixes.
+        if let Some(existing) = &existing {
+            let salt = existing.hidden.as_ref().filter(|it| !it.values.is_empty()).map(|it| it.salt);
+            input.request.salt = salt.unwrap_or(input.request.salt);
+            input.request.may_compact = existing.source.as_ref().is_some_and(|it| it.may_compact);
+
+            if compiler != own.package {
+                input::copy_blob(core, compiler, &workspace.program(), 0o700).await?;
+                compiled = workspace.compile(&workspace.program(), &input.request).await?.map_err(invalid)?;
+            } else if salt.is_some() || !input.request.may_compact {
+                compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
+            }
+        }
+        drop(workspace);
+
+        let header = v1::SubmitHeader::decode(&compiled.header[..]).map_err(|error| Fault::field("text", error))?;
+        let (mut source, hidden) = Source::split(&input.request, &compiled);
+        source.files = input.files.iter().map(|(name, id)| (name.clone(), id.to_string())).collect();
+        source.is_inactive = header.options.as_ref().is_some_and(|it| it.inactive);
+
+        let old_group = existing.as_ref().map_or("", Existing::group);
+        let origin = Origin {
+            release: runtime.release.to_string(),
+            group: if request.group.is_empty() { old_group } else { &request.group }.to_owned(),
+            has_text: true,
+            is_compact: compiled.is_compact,
+            secrets: compiled.secrets.iter().filter_map(|name| name.parse().ok()).collect(),
+        };
+        let (diff, edit) = match &existing {
+            Some(existing) => existing.compare(&source, &hidden),
+            None => (diff::sources(&Source::default(), &source), Edit::Unspecified),
+        };
+
+        attachments(&mut input, &compiled, &hidden)?.add_to(&mut compiled.description);
+        compiled.description[source::KEY] = json!(source);
+
+        let was_inactive = existing.as_ref().and_then(|it| it.source.as_ref()).is_some_and(|it| it.is_inactive);
+        let activates = was_inactive && !source.is_inactive;
+        let targets = Vec::from_iter(source.targets);
+        let change = v1::PipelineChange { diff, edit: edit.into(), targets, ..Default::default() };
+        let draft = Self { name, change, header, origin, contents: input.contents, activates };
+        Ok(draft.complete(compiled.description, &runtime, existing.as_ref()))
+    }
+
+    /// Moves a pipeline that `submit` has compiled to the leader's release.
+    async fn without_text(core: &Core, name: &TopologyName) -> Answer<Self> {
+        let existing = Existing::find(core, name).await?.ok_or_else(|| core.read().unknown_topology(name))?;
+        let old = &existing.topology;
+        let own = runtimes::own(core).await?;
+        let runtime = runtimes::newest(&core.read(), &own, &tags(old.shape().checked().topology()))?;
+
+        // The update carries the values of rebalances over, so it starts from the submitted ones.
+        let mut submitted = rebalance::version(old, old.current().description.to_string(), None)?;
+        submitted.options = old.current().options.clone();
+        overrides::restore(&mut submitted)?;
+
+        let mut input = Input::default();
+        input.request.description = Some(submitted.description.to_string());
+        input.files = old.shape().attachments().iter().map(|(name, id)| (name.to_owned(), id)).collect();
+        (0..Attachments::MAX_COUNT).for_each(|piece| _ = input.files.remove(&savepoint_attachment(piece)));
+
+        let workspace = input.stage(core).await?;
+        let mut description = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?.description;
+        old.shape().attachments().add_to(&mut description);
+
+        let header = v1::SubmitHeader {
+            options: Some(convert::options(&submitted.options, Lifecycle::Active)),
+            config: submitted.config.into_iter().collect(),
+            ..Default::default()
+        };
+        let origin =
+            Origin { release: runtime.release.to_string(), ..old.shape().origin().cloned().unwrap_or_default() };
+        let change = v1::PipelineChange { edit: Edit::SameResults.into(), ..Default::default() };
+        let draft = Self { name: name.clone(), change, header, origin, contents: BTreeMap::new(), activates: false };
+        Ok(draft.complete(description, &runtime, Some(&existing)))
+    }
+
+    /// Adds the runtime to the submission, and decides on the action.
+    fn complete(mut self, mut description: Value, runtime: &Runtime, existing: Option<&Existing>) -> Self {
+        self.origin.add_to(&mut description);
+        runtime.platform.as_str().parse::<Platform>().iter().for_each(|it| it.add_to(&mut description));
+        self.header.description = description.to_string();
+        self.header.package = runtime.package.to_string();
+        self.header.options.get_or_insert_default().update = existing.is_some();
+
+        let change = &mut self.change;
+        change.name = self.name.to_string();
+        change.release = runtime.release.to_string();
+        change.set_action(Action::Create);
+        let Some(existing) = existing else { return self };
+
+        let old = &existing.topology;
+        change.version = old.current().version.get();
+        change.diff += &diff::value("group", existing.group(), &self.origin.group);
+        if let Some(package) = old.current().package.filter(|package| *package != runtime.package) {
+            let before = format!("{} ({})", convert::release(old), package.short());
+            change.diff +=
+                &diff::value("release", &before, &format!("{} ({})", runtime.release, runtime.package.short()));
+        }
+
+        // An update of a killed pipeline is refused, which tells the caller to wait for its removal.
+        if change.diff.is_empty() && !matches!(old.lifecycle(), Lifecycle::Killed { .. }) {
+            change.set_action(Action::None);
+            change.set_edit(Edit::Unspecified);
+        } else {
+            change.set_action(Action::Update);
+        }
+        self
+    }
+}
+
+fn tags(topology: &squall_types::topology::Topology) -> std::collections::BTreeSet<String> {
+    topology.components.iter().flat_map(|component| component.tags.iter().cloned()).collect()
+}
+
+/// Lists a version's attachments, and adds the generated ones to `input`.
+fn attachments(input: &mut Input, compiled: &Compiled, hidden: &Hidden) -> Answer<Attachments> {
+    let mut listed = Vec::new();
+    for (name, file) in &compiled.attached {
+        let id = input.files.get(file).ok_or_else(|| Fault::field("files", format!("{file:?} is missing")))?;
+        listed.push((name.clone(), *id));
+    }
+    for (name, contents) in &compiled.generated {
+        listed.push((name.clone(), input.add(contents.clone().into())));
+    }
+    if !hidden.values.is_empty() {
+        listed.push((HIDDEN_ATTACHMENT.to_owned(), input.add(json!(hidden).to_string().into())));
+    }
+
+    // A later edit needs every submitted file, and the masters keep only those that are attached.
+    for (number, id) in input.files.values().enumerate() {
+        if listed.iter().all(|(_, attached)| attached != id) {
+            listed.push((format!("pipeline-file-{number}"), *id));
+        }
+    }
+
+    let mut attachments = Attachments::default();
+    for (name, id) in listed {
+        attachments.insert(&name, id).map_err(|error| Fault::field("files", error))?;
+    }
+    Ok(attachments)
+}
+
+/// Returns the error for a text with problems.
+fn invalid(problems: Vec<Problem>) -> Fault {
+    let describe = |it: &Problem| match it.line {
+        0 => it.cause.clone(),
+        line => format!("line {line}, column {}: {}", it.column, it.cause),
+    };
+    let cause = problems.iter().map(describe).collect::<Vec<_>>().join("; ");
+
+    let advice: Vec<_> = problems.iter().map(|it| it.next_step.as_str()).filter(|it| !it.is_empty()).collect();
+    let next_step = if advice.is_empty() { "fix the text".to_owned() } else { advice.join("; ") };
+
+    let code = problems.first().and_then(|it| it.code.parse().ok()).unwrap_or(codes::BAD_REQUEST);
+    Fault::new(tonic::Code::InvalidArgument, code, cause, next_step)
+}

@@ -1,0 +1,205 @@
+//! The `Pipelines` gRPC service: checks, plans, applies and returns pipelines as text.
+
+mod draft;
+mod input;
+mod runtimes;
+
+use std::sync::Arc;
+
+use squall_control::{Command, Deployed, Origin, Refusal, Subject, Supported};
+use squall_proto::v1::pipeline_change::Action;
+use squall_proto::v1::{self, pipelines_server::Pipelines};
+use squall_types::Code;
+use squall_types::cluster::Revision;
+use tonic::{Request, Response, Status};
+
+use self::draft::Draft;
+use self::input::Input;
+use super::topologies::TopologiesService;
+use super::{dry_run, read, upgrade};
+use crate::api::convert;
+use crate::api::fault::{Answer, Fault};
+use crate::core::{Core, ProposalMeta};
+use crate::pipelines::compiler::own_binary;
+use crate::pipelines::room;
+use crate::pipelines::source::Source;
+use crate::stores::packages;
+
+const NO_TEXT: Code = Code::new(5043);
+const SECRET_NOT_SET: Code = Code::new(6211);
+
+/// The `Pipelines` service.
+#[derive(Clone)]
+pub(crate) struct PipelinesService(pub Arc<Core>);
+
+impl PipelinesService {
+    /// Compiles a request, and refuses a change that the cluster cannot take.
+    async fn draft(&self, request: &v1::PipelineRequest) -> Answer<Draft> {
+        self.0.barrier_at(Supported::REGISTRY).await?;
+        let mut draft = Box::pin(Draft::of(&self.0, request)).await?;
+        let view = self.0.leading()?.view().await?;
+
+        let state = self.0.read();
+        let name = &draft.name;
+        draft.change.revision = state.topology(name).map_or(0, |it| it.revision().get());
+
+        for secret in draft.origin.secrets.iter().filter(|secret| state.secrets_of(name).all(|(it, _)| it != *secret)) {
+            let cause = format!("secret {secret} is not set for {name}");
+            let others = state.secrets().get(secret).into_iter().flat_map(|it| &it.topologies);
+            let all: Vec<_> = others.chain([name]).map(ToString::to_string).collect();
+            let next_step = format!("run `squall secrets set {secret} --for {}`", all.join(","));
+
+            // A new pipeline can wait for its secret, but an update would stop one that works.
+            if draft.change.action() == Action::Update {
+                return Err(Fault::new(tonic::Code::FailedPrecondition, SECRET_NOT_SET, cause, next_step));
+            }
+            draft.change.warnings.push(format!("{cause}; {next_step}"));
+        }
+
+        if draft.change.action() == Action::Create {
+            let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
+            let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
+            draft.change.warnings.extend(room::admit(&state, &view, slot_limit)?);
+        }
+        Ok(draft)
+    }
+
+    /// Stores the package and the attachments. For an unchanged pipeline, this replaces those that a restore has lost.
+    async fn store(&self, draft: &Draft) -> Answer<()> {
+        let _alone = self.0.compiler.storing.lock().await;
+        runtimes::store_own(&self.0).await?;
+
+        for (id, contents) in &draft.contents {
+            packages::store(&self.0, *id, contents.len() as u64, &contents[..]).await?;
+        }
+        Ok(())
+    }
+
+    async fn submit(&self, meta: ProposalMeta, draft: Draft) -> Answer<v1::PipelineChange> {
+        let Draft { name, mut change, header, activates, .. } = draft;
+
+        // Ending a standby period cannot be undone, so a change that would be refused must not get that far.
+        let actual = Revision::new(change.revision);
+        if let Some(expected) = meta.expected.filter(|expected| *expected != actual) {
+            return Err(Refusal::RevisionMismatch { subject: Subject::Topology(name), expected, actual }.into());
+        }
+        if let Some(finish) = upgrade::await_trial(&self.0, &name).await? {
+            dry_run::plan_after(&self.0, Some(finish.clone()), v1::plan_request::What::Submit(header.clone())).await?;
+            upgrade::end_standby(&self.0, &name, finish).await?;
+        }
+        let current = self.0.read().topology(&name).map_or(Revision::ZERO, Deployed::revision);
+        let meta = ProposalMeta { expected: meta.expected.map(|_| current), ..meta };
+
+        let options = upgrade::UpgradeOptions::of(header.options.as_ref());
+        let (mut submit, _) = read::submit(header)?;
+        change.warnings.extend(upgrade::prepare(&self.0.read(), &mut submit, options)?);
+
+        let topologies = TopologiesService(self.0.clone());
+        let (outcome, warnings) = topologies.submit_as(meta.clone(), submit, options).await?;
+        if activates {
+            self.0.decide(self.0.renewed(meta), Command::Activate(name.clone())).await?;
+        }
+
+        let submitted = topologies.submitted(&outcome, &name, warnings).await.into_inner();
+        let unplaced = submitted.unplaced.iter().find_map(|executor| executor.reason.as_ref());
+        change.warnings.extend(unplaced.map(|it| format!("{name} is not placed yet: {}; {}", it.cause, it.next_step)));
+        change.warnings.extend(submitted.warnings);
+        Ok(v1::PipelineChange { version: submitted.version, applied: submitted.applied, ..change })
+    }
+}
+
+#[tonic::async_trait]
+impl Pipelines for PipelinesService {
+    async fn check(
+        &self,
+        request: Request<v1::PipelineRequest>,
+    ) -> Result<Response<v1::CheckPipelineResponse>, Status> {
+        self.0.barrier_at(Supported::REGISTRY).await?;
+        let mut input = Input::read(&self.0, request.get_ref()).await?;
+        let workspace = input.stage(&self.0).await?;
+
+        let mut response = v1::CheckPipelineResponse::default();
+        match workspace.compile(&own_binary()?, &input.request).await? {
+            Ok(compiled) => response.name = compiled.description["name"].as_str().unwrap_or_default().to_owned(),
+            Err(problems) => response.problems.extend(problems.into_iter().map(|it| v1::PipelineProblem {
+                code: it.code,
+                cause: it.cause,
+                next_step: it.next_step,
+                line: it.line,
+                column: it.column,
+            })),
+        }
+        Ok(Response::new(response))
+    }
+
+    async fn plan(&self, request: Request<v1::PipelineRequest>) -> Result<Response<v1::PipelineChange>, Status> {
+        let Draft { name, mut change, header, .. } = self.draft(request.get_ref()).await?;
+        if change.action() != Action::None {
+            let finish = upgrade::await_trial(&self.0, &name).await?;
+            change.revision = self.0.read().topology(&name).map_or(0, |it| it.revision().get());
+            change.plan = Some(dry_run::plan_after(&self.0, finish, v1::plan_request::What::Submit(header)).await?);
+        }
+        Ok(Response::new(change))
+    }
+
+    async fn apply(&self, request: Request<v1::PipelineRequest>) -> Result<Response<v1::PipelineChange>, Status> {
+        let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
+        let draft = self.draft(request.get_ref()).await?;
+        self.store(&draft).await?;
+
+        if draft.change.action() == Action::None {
+            return Ok(Response::new(draft.change));
+        }
+        Ok(Response::new(self.submit(meta, draft).await?))
+    }
+
+    async fn get(&self, request: Request<v1::GetPipelineRequest>) -> Result<Response<v1::Pipeline>, Status> {
+        let request = request.into_inner();
+        let name = read::parsed("name", &request.name)?;
+        self.0.barrier_at(Supported::REGISTRY).await?;
+
+        let state = self.0.read();
+        let version = input::version(&state, &request)?;
+        let origin = Origin::of(&version.description).unwrap_or_default();
+        let source = Source::of(&version.description).ok_or_else(|| {
+            let cause = format!("version {} of {name} came from `submit`, so its text is not stored", version.version);
+            Fault::new(tonic::Code::NotFound, NO_TEXT, cause, "deploy its file with `squall apply`")
+        })?;
+
+        Ok(Response::new(v1::Pipeline {
+            name: request.name,
+            version: version.version.get(),
+            revision: state.topology(&name).map_or(0, |it| it.revision().get()),
+            text: source.text,
+            params: source.params.into_iter().collect(),
+            blobs: source.files.into_iter().collect(),
+            base_folder: source.base_folder,
+            group: origin.group,
+            release: origin.release,
+            targets: Vec::from_iter(source.targets),
+        }))
+    }
+
+    async fn register_runtime(
+        &self,
+        request: Request<v1::RegisterRuntimeRequest>,
+    ) -> Result<Response<v1::Applied>, Status> {
+        let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
+        let package = read::parsed("package", &request.get_ref().package)?;
+        self.0.barrier_at(Supported::REGISTRY).await?;
+
+        Ok(Response::new(convert::applied(&runtimes::register(&self.0, meta, package).await?)))
+    }
+
+    async fn runtimes(&self, _: Request<v1::RuntimesRequest>) -> Result<Response<v1::RuntimesResponse>, Status> {
+        self.0.barrier_at(Supported::REGISTRY).await?;
+
+        let state = self.0.read();
+        let runtimes = state.runtimes().iter().map(|it| v1::Runtime {
+            package: it.package.to_string(),
+            release: it.release.to_string(),
+            platform: it.platform.to_string(),
+        });
+        Ok(Response::new(v1::RuntimesResponse { runtimes: runtimes.collect() }))
+    }
+}
