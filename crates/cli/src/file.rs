@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{NamedTempFile, PersistError};
 
+use crate::error::CliError;
+
 /// The size limit of a file of settings.
 const MAX_SETTINGS_BYTES: u64 = 256 << 10;
 
@@ -29,6 +31,32 @@ pub fn read_settings(path: &Path) -> io::Result<String> {
 /// Fails if the file exists or cannot be created.
 pub fn create(path: &Path, secret: bool) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(if secret { 0o600 } else { 0o644 }).open(path)
+}
+
+/// Reads a key, a token or a certificate.
+///
+/// # Errors
+/// Fails like [`read_settings`].
+pub fn read_text(path: &Path) -> Result<String, CliError> {
+    read_settings(path).map_err(|source| CliError::File { what: "read", path: path.to_owned(), source })
+}
+
+/// Creates or replaces a file in one durable step. Only the owner can read a `secret` file.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn replace(path: &Path, text: &str, secret: bool) -> Result<(), CliError> {
+    let write = || {
+        let folder = std::path::absolute(path)?.with_file_name("");
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(if secret { 0o600 } else { 0o644 });
+        let mut file = tempfile::Builder::new().permissions(permissions).tempfile_in(&folder)?;
+
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().map_err(|source| CliError::File { what: "write", path: path.to_owned(), source })
 }
 
 /// A temporary file that is moved to its target path when complete, or deleted on drop.

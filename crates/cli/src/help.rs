@@ -6,12 +6,21 @@ use clap::Command;
 const GROUPS: &[(&str, &[&str])] = &[
     ("Get started", &["demo", "sql", "new", "up"]),
     ("Use pipelines", &["run", "check", "test", "backtest", "schema", "connectors"]),
-    ("Manage topologies", &["submit", "plan", "activate", "deactivate", "rebalance", "autoscale", "rollback", "kill"]),
-    ("Monitor", &["status", "top", "topologies", "describe", "versions", "logs", "tap", "alerts", "events"]),
+    (
+        "Manage topologies",
+        &["apply", "submit", "plan", "restart", "activate", "deactivate", "rebalance", "autoscale", "rollback", "kill"],
+    ),
+    (
+        "Monitor",
+        &["status", "top", "topologies", "describe", "versions", "logs", "log-level", "tap", "alerts", "events"],
+    ),
     ("Manage state", &["checkpoints", "savepoint", "state"]),
-    ("Run daemons", &["master", "worker", "node", "config"]),
-    ("Manage the cluster", &["workers", "drain", "undrain", "forget", "masters", "blobs"]),
-    ("Control access", &["certs", "tokens"]),
+    ("Run daemons", &["init", "join", "master", "worker", "node", "config"]),
+    (
+        "Manage the cluster",
+        &["workers", "drain", "undrain", "forget", "balance", "upgrade", "masters", "runtimes", "blobs"],
+    ),
+    ("Control access", &["certs", "tokens", "secrets"]),
     ("Troubleshoot", &["why", "doctor", "explain", "debug"]),
     ("Other", &["completions", "help"]),
 ];

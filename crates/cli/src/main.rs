@@ -5,11 +5,13 @@
 
 mod client;
 mod commands;
+mod compile;
 mod demo;
 mod error;
 mod file;
 mod help;
 mod output;
+mod prompt;
 mod shutdown;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,10 @@ fn main() -> ExitCode {
             squall_pipeline::rebuild(config).unwrap_or_else(|| squall_demo::slot_topology(config))
         });
     }
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == squall_master::compile::ARGUMENT) {
+        return if compile::run().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+    }
+
     let matches = help::grouped(Cli::command()).get_matches();
     let Cli { settings, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match commands::run(command, &settings) {

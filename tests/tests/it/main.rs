@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod chaos;
+mod fleet;
 mod hosts;
 mod pipelines;
 mod processes;

@@ -19,6 +19,8 @@ pub enum Suite {
     Sql(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
+    /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
+    Fleet(Arguments),
 }
 
 /// The arguments of a script. They are passed on unchanged, including `--help`.
@@ -37,6 +39,7 @@ impl Suite {
             Self::Stdio(arguments) => ("pipeline.stdio", arguments),
             Self::Sql(arguments) => ("pipeline.adhoc", arguments),
             Self::Nexmark(arguments) => ("nexmark", arguments),
+            Self::Fleet(arguments) => ("fleet", arguments),
         };
         tools::python()?;
         let metadata = Metadata::read()?;

@@ -99,6 +99,17 @@ impl Client {
         })
     }
 
+    /// Creates a client for a node's own calls, which use neither the user's settings nor a token.
+    pub fn of_node(addresses: Vec<HostPort>, tls: squall_daemon::certs::Client) -> Self {
+        let connector = Connector::new(Arc::new(Machine), tls);
+        Self { addresses, connector, bearer: Bearer::new(None), timeout: Duration::from_secs(15), at: 0, link: None }
+    }
+
+    /// Gives later calls at least this much time.
+    pub fn allow(&mut self, timeout: Duration) {
+        self.timeout = self.timeout.max(timeout);
+    }
+
     /// Drops the connection, so that the next call connects to the next master.
     pub fn forget(&mut self) {
         self.turn(None);

@@ -9,6 +9,7 @@ mod deadline;
 pub mod follow;
 mod ids;
 pub mod package;
+pub mod pipelines;
 mod session;
 mod settings;
 pub mod submission;
@@ -20,6 +21,6 @@ pub use connect::Link;
 pub use deadline::Deadline;
 pub use ids::now;
 pub use session::{Session, on_runtime, settings};
-pub use settings::{Settings, SettingsFlags};
+pub use settings::{Settings, SettingsFlags, settings_file};
 
 pub use crate::output::Output;

@@ -2,6 +2,9 @@
 
 use std::process::ExitCode;
 
+use squall_proto::v1;
+use squall_proto::v1::topologies_client::TopologiesClient;
+
 use super::call::Client;
 use super::settings::{Settings, SettingsFlags};
 use crate::error::CliError;
@@ -16,6 +19,12 @@ pub struct Session {
 }
 
 impl Session {
+    /// Lists the topologies.
+    pub async fn topologies(&mut self) -> Result<Vec<v1::TopologySummary>, CliError> {
+        let call = |link| async move { TopologiesClient::new(link).list(v1::ListTopologiesRequest {}).await };
+        Ok(self.client.call_or_stale(call).await?.topologies)
+    }
+
     /// Prints a result in the requested format.
     pub fn show(&self, view: &impl View) -> Result<ExitCode, CliError> {
         show(view, self.settings.output)?;
@@ -33,7 +42,7 @@ pub fn settings(flags: &SettingsFlags) -> Result<Settings, CliError> {
 }
 
 /// Runs an async command on a single-threaded runtime.
-pub fn on_runtime(work: impl Future<Output = Result<ExitCode, CliError>>) -> Result<ExitCode, CliError> {
+pub fn on_runtime<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| CliError::System { what: "start the async runtime", source })?;
     runtime.block_on(work)

@@ -146,7 +146,7 @@ fn addresses(text: &str) -> Result<Vec<HostPort>, SettingsError> {
     if addresses.is_empty() { Err(SettingsError::NoAddress) } else { Ok(addresses) }
 }
 
-fn settings_file(lookup: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
+pub fn settings_file(lookup: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
     let named = |name| lookup(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let home = || named("XDG_CONFIG_HOME").or_else(|| Some(named("HOME")?.join(".config")));
     named("SQUALL_CLIENT_CONFIG").or_else(|| Some(home()?.join("squall/client.toml")))

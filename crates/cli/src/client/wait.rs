@@ -32,6 +32,11 @@ pub struct WaitArgs {
 }
 
 impl WaitArgs {
+    /// Returns the flags of a command that always waits.
+    pub const fn of(timeout: Duration) -> Self {
+        Self { wait: true, wait_timeout: Some(timeout) }
+    }
+
     /// Returns the timeout of `--wait` for an operation whose expected duration is `lasting`.
     pub fn patience(&self, lasting: Duration) -> Duration {
         self.wait_timeout.unwrap_or(DEFAULT_TIMEOUT + lasting)
@@ -80,6 +85,34 @@ pub async fn placed(
         not_placed(name, topology.summary.as_ref(), state).or_else(down)
     })
     .await
+}
+
+/// Waits until a topology runs `version`, and its sources and sinks have opened. Fails if it needs an operator.
+pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
+    let began = Instant::now();
+    wait_for_conditions(session, args, name, |topology| {
+        // Until then, the reports may be those of earlier processes.
+        let is_early = began.elapsed() < EARLY || !topology.unapplied.is_empty();
+        let failure = || not_working(name, topology).map(|it| Unmet { achievable: it.achievable || is_early, ..it });
+        not_upgraded(name, topology, version).or_else(failure)
+    })
+    .await
+}
+
+fn not_working(name: &str, topology: &v1::Topology) -> Option<Unmet> {
+    // A red issue of checkpoints, SQ29xx, also needs an operator.
+    let is_fatal = |code: &str| code == codes::COMPONENT_FAILED.to_string() || code.starts_with("SQ29");
+    if let Some(it) = topology.concerns.iter().find(|it| it.health() == v1::Health::Red && is_fatal(&it.code)) {
+        let what = format!("{name} is deployed, but does not work: {}: {}", it.code, it.cause);
+        return Some(Unmet { what, next: it.next_step.clone(), achievable: false });
+    }
+
+    // A program opens its spouts and bolts before its slot runs, but connectors open in the background.
+    let is_pipeline = topology.summary.as_ref().is_some_and(|summary| !summary.release.is_empty());
+    not_up(name, topology).or_else(|| {
+        let what = format!("{} of {name} is still opening", topology.opening.first().filter(|_| is_pipeline)?);
+        Some(Unmet { what, next: format!("check `squall logs {name}`"), achievable: true })
+    })
 }
 
 /// Waits until the previous version runs again and the new one is gone.

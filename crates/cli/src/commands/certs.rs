@@ -31,6 +31,11 @@ pub enum CertsCommand {
     /// Issue a certificate and its private key
     #[command(subcommand)]
     Issue(IssueCommand),
+    /// Make the masters refuse a node that has joined with a token
+    Revoke {
+        /// Node name
+        name: String,
+    },
 }
 
 /// The location of the certificate files.
@@ -108,6 +113,7 @@ impl View for CertFiles {
 /// Runs the subcommand.
 pub fn run(command: &CertsCommand, output: Output) -> Result<ExitCode, CliError> {
     let made = match command {
+        CertsCommand::Revoke { .. } => unreachable!("commands that need a cluster are dispatched separately"),
         CertsCommand::Init { place, name, days } => init(&place.dir, name, *days)?,
         CertsCommand::Issue(IssueCommand::Master { name, daemon }) => {
             issue_daemon(Identity::Master(name.clone()), daemon)?

@@ -1,6 +1,7 @@
 //! Defines the command line and dispatches each command to its module.
 
 mod alerts;
+mod apply;
 mod autoscale;
 mod blobs;
 mod certs;
@@ -10,8 +11,10 @@ mod connectors;
 mod daemon;
 mod debug;
 mod doctor;
+mod enroll;
 mod events;
 mod explain;
+mod fleet;
 mod listeners;
 mod logs;
 mod masters;
@@ -19,6 +22,9 @@ mod new;
 mod offline;
 mod pipeline;
 mod placement;
+mod processes;
+mod runtimes;
+mod secrets;
 mod status;
 mod submit;
 mod tap;
@@ -57,6 +63,10 @@ pub enum Command {
     Demo(Box<demo::Args>),
     /// Run a local cluster until SIGTERM or Ctrl-C
     Up(daemon::UpArgs),
+    /// Create a cluster with TLS and tokens, and run its first node
+    Init(enroll::InitArgs),
+    /// Add this machine to a cluster with a join token, and run its node
+    Join(enroll::JoinArgs),
     /// Run a master until SIGTERM or Ctrl-C
     Master(daemon::DaemonArgs<MasterConfig>),
     /// Run a worker; it leaves the cluster on SIGTERM or Ctrl-C
@@ -86,6 +96,26 @@ pub enum Command {
     /// List topologies
     #[command(alias = "list")]
     Topologies,
+    /// Make the cluster match pipeline files or folders
+    Apply(apply::ApplyArgs),
+    /// Replace a topology's processes, and keep its state
+    Restart(processes::RestartArgs),
+    /// Change the level of a topology's logs while it runs
+    LogLevel(processes::LogLevelArgs),
+    /// Move pipelines to the masters' release, one at a time
+    Upgrade(fleet::FleetArgs),
+    /// Even out the load of the workers, one topology at a time
+    Balance(fleet::FleetArgs),
+    /// List, set or delete the secrets that pipelines use
+    Secrets {
+        #[command(subcommand)]
+        command: Option<secrets::SecretsCommand>,
+    },
+    /// List or register the binaries that run pipelines
+    Runtimes {
+        #[command(subcommand)]
+        command: Option<runtimes::RuntimesCommand>,
+    },
     /// Submit a topology, or a new version of one
     Submit(submit::SubmitArgs),
     /// Preview a submit, kill, rebalance, rollback or drain
@@ -175,6 +205,8 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
     match command {
         Command::Demo(args) => demo::run(&args, flags),
         Command::Up(args) => daemon::up(&args, settings(flags)?.output),
+        Command::Init(args) => enroll::init(&args, settings(flags)?.output),
+        Command::Join(args) => enroll::join(&args, settings(flags)?.output),
         Command::Master(args) => daemon::master(&args, settings(flags)?.output),
         Command::Worker(args) => daemon::worker(&args, settings(flags)?.output),
         Command::Node(args) => daemon::node(&args, settings(flags)?.output),
@@ -186,7 +218,9 @@ pub fn run(command: Command, flags: &SettingsFlags) -> Result<ExitCode, CliError
         Command::Backtest(args) => pipeline::backtest(&args, settings(flags)?.output),
         Command::Schema => pipeline::schema(),
         Command::Connectors(args) => connectors::run(&args, settings(flags)?.output),
-        Command::Certs(command) => certs::run(&command, settings(flags)?.output),
+        Command::Certs(command) if !matches!(command, certs::CertsCommand::Revoke { .. }) => {
+            certs::run(&command, settings(flags)?.output)
+        }
         Command::Config(command) => config::run(&command, settings(flags)?.output),
         Command::Doctor(args) => {
             let settings = settings(flags)?;
@@ -222,6 +256,14 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Status(args) => status::run(&args, session).await,
         Command::Top(args) => top::run(&args, session).await,
         Command::Topologies => topologies::list(session).await,
+        Command::Apply(args) => apply::run(&args, session).await,
+        Command::Restart(args) => processes::restart(&args, session).await,
+        Command::LogLevel(args) => processes::log_level(&args, session).await,
+        Command::Upgrade(args) => fleet::upgrade(&args, session).await,
+        Command::Balance(args) => fleet::balance(&args, session).await,
+        Command::Secrets { command } => secrets::run(&command.unwrap_or_default(), session).await,
+        Command::Runtimes { command } => runtimes::run(&command.unwrap_or_default(), session).await,
+        Command::Certs(certs::CertsCommand::Revoke { name }) => enroll::revoke(&name, session).await,
         Command::Submit(args) => submit::submit(&args, session).await,
         Command::Plan(args) => submit::plan(&args, session).await,
         Command::Describe(args) => topologies::describe(&args, session).await,
@@ -249,6 +291,8 @@ async fn remote(command: Command, session: &mut Session) -> Result<ExitCode, Cli
         Command::Why(args) => why::run(&args, session).await,
         Command::Demo(_)
         | Command::Up(_)
+        | Command::Init(_)
+        | Command::Join(_)
         | Command::Master(_)
         | Command::Worker(_)
         | Command::Node(_)

@@ -5,12 +5,13 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use squall_control::{Counts, Line};
+use squall_daemon::SealingKey;
 use squall_master::config::MasterConfig;
-use squall_master::offline::{Answers, EpochStarted, Offline, Other, Survey};
+use squall_master::offline::{Answers, EpochStarted, Offline, Other, Secrets, Survey};
 use squall_master::{Env, Secured};
 use squall_types::cluster::BlobId;
 
-use super::daemon::{DaemonArgs, load};
+use super::daemon::{DaemonArgs, offline_master};
 use crate::client::{Output, on_runtime};
 use crate::error::CliError;
 use crate::output::{Table, View, show, utc};
@@ -20,6 +21,12 @@ use crate::output::{Table, View, show, utc};
 pub struct RestoreArgs {
     /// Backup file written by `masters backup`
     file: PathBuf,
+    /// File with the key of the backup's secrets
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
+    /// Drop the backup's secrets, because their key is lost
+    #[arg(long, conflicts_with = "recovery_key")]
+    without_secrets: bool,
     #[command(flatten)]
     daemon: DaemonArgs<MasterConfig>,
 }
@@ -38,19 +45,31 @@ pub struct RecoverArgs {
 pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError> {
     let file = &args.file;
     let backup = std::fs::read(file).map_err(|source| CliError::File { what: "read", path: file.clone(), source })?;
-    let config = load(&args.daemon)?;
+    let config = offline_master(&args.daemon)?;
+    let key = args.recovery_key.as_deref().map(read_key).transpose()?;
+    let secrets = if args.without_secrets { Secrets::Discard } else { Secrets::Keep(key) };
+
     let origin = format!("restore of {} to {}", file.display(), config.data_dir.display());
     with(&config, &origin, async |offline| {
-        let begun = offline.restore(&backup).await?;
+        let begun = offline.restore(&backup, secrets).await?;
         show(&begun, output)?;
         advise(&begun);
         Ok(ExitCode::SUCCESS)
     })
 }
 
+fn read_key(path: &Path) -> Result<SealingKey, CliError> {
+    let source = std::io::Error::other("not a recovery key");
+    SealingKey::parse(&crate::file::read_text(path)?).ok_or(CliError::File {
+        what: "read",
+        path: path.to_owned(),
+        source,
+    })
+}
+
 /// Creates a single-master cluster from a survivor's data, or previews the result.
 pub fn recover(args: &RecoverArgs, output: Output) -> Result<ExitCode, CliError> {
-    let config = load(&args.daemon)?;
+    let config = offline_master(&args.daemon)?;
     let origin = format!("recovery from {}", config.data_dir.display());
     with(&config, &origin, async |offline| {
         if !args.force {

@@ -5,7 +5,7 @@ use squall_api::model;
 use squall_api::names::slot_state as state;
 use squall_proto::v1;
 
-use crate::output::{Table, slot};
+use crate::output::{Table, slot, usage};
 
 /// Formats an executor as Storm does: `count[3 5]`.
 pub fn named(component: &str, first: u32, last: u32) -> String {
@@ -25,11 +25,12 @@ pub fn executors(executors: &[v1::Executor], moving: bool) -> String {
 
 /// Renders a topology's processes and their states.
 pub fn processes(slots: &[v1::SlotStatus]) -> String {
-    let mut table = Table::new(["SLOT", "PROCESS", "PID", "ADDRESS", "FAILED"]);
+    let mut table = Table::new(["SLOT", "PROCESS", "PID", "ADDRESS", "FAILED", "CPU", "MEMORY", "DISK"]);
     for it in slots {
         let pid = if it.pid == 0 { "-".to_owned() } else { it.pid.to_string() };
         let address = if it.address.is_empty() { "-" } else { &it.address };
-        table.row([slot(it.slot.as_ref()), state(it).to_owned(), pid, address.to_owned(), it.failures.to_string()]);
+        let cells = [slot(it.slot.as_ref()), state(it).to_owned(), pid, address.to_owned(), it.failures.to_string()];
+        table.row(cells.into_iter().chain(usage(it.usage)));
     }
     let notes = slots.iter().filter(|it| !it.text.is_empty());
     let notes: String = notes.map(|it| format!("{}: {}\n", slot(it.slot.as_ref()), it.text)).collect();

@@ -54,7 +54,7 @@ pub struct TopologyArgs {
     /// Upgrade the existing topology of the same name
     #[arg(long, conflicts_with = "from")]
     update: bool,
-    /// With --update: stop the old version before starting the new one, which discards keyed state
+    /// With --update: stop the old version before starting the new one, which discards keyed state unless there are checkpoints
     #[arg(long, requires = "update")]
     in_place: bool,
     /// With --update: keep the old version on standby this long, in case the new one fails [default: 60s]
@@ -173,23 +173,28 @@ impl TopologyArgs {
         Ok(Submission::new(description, package))
     }
 
-    fn header(&self, submission: &Submission) -> v1::SubmitHeader {
+    fn header(&self, prepared: &Prepared) -> v1::SubmitHeader {
+        // Flags add to the options in a pipeline file, or override them.
+        let file = prepared.from_file.options.clone().unwrap_or_default();
         let options = v1::SubmitOptions {
-            inactive: self.inactive,
+            inactive: self.inactive || file.inactive,
             update: self.update,
-            max_slots: self.max_slots,
-            anti_affinity: self.anti_affinity.clone(),
-            hard_memory: self.hard_memory,
-            hard_cpu: self.hard_cpu,
-            in_place: self.in_place,
+            max_slots: if self.max_slots > 0 { self.max_slots } else { file.max_slots },
+            anti_affinity: [file.anti_affinity, self.anti_affinity.clone()].concat(),
+            hard_memory: self.hard_memory || file.hard_memory,
+            hard_cpu: self.hard_cpu || file.hard_cpu,
+            in_place: self.in_place || file.in_place,
             reset_parallelism: self.reset_parallelism,
-            keep_old_ms: self.keep_old.map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)),
+            keep_old_ms: self
+                .keep_old
+                .map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))
+                .or(file.keep_old_ms),
         };
         let ranges = self.autoscale.iter().map(|(id, range)| (format!("{id}.{}", Policy::RANGE), range.to_string()));
         v1::SubmitHeader {
-            config: self.set.iter().cloned().chain(ranges).collect(),
+            config: prepared.from_file.config.clone().into_iter().chain(self.set.clone()).chain(ranges).collect(),
             options: Some(options),
-            ..submission.header()
+            ..prepared.submission.header()
         }
     }
 }
@@ -216,7 +221,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     let prepared = args.what.prepare(session).await?;
     let submission = &prepared.submission;
     submission.upload(session).await?;
-    let mut header = args.what.header(submission);
+    let mut header = args.what.header(&prepared);
     // The request id is created after the upload, which may take longer than the two minutes for which an id is valid.
     header.mutation = Client::mutation()?;
     let call = |link| {
@@ -225,7 +230,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     };
     let answer = session.client.change(call).await?;
     views::warn(&answer.warnings);
-    let state = match (args.what.inactive, args.what.update) {
+    let state = match (header.options.is_some_and(|options| options.inactive), args.what.update) {
         (true, _) => Some(v1::TopologyState::Inactive),
         (false, false) => Some(v1::TopologyState::Active),
         // A new version stays active or inactive, like the one that it replaces.
@@ -236,6 +241,7 @@ pub async fn submit(args: &SubmitArgs, session: &mut Session) -> Result<ExitCode
     } else {
         wait::placed(session, &args.wait, &answer.name, state).await?;
     }
+    wait::working(session, &args.wait, &answer.name, 0).await?;
     session.show(&Submitted { how: "submitted", waited: args.wait.wait, has_program: submission.has_program(), answer })
 }
 
@@ -298,8 +304,8 @@ pub async fn plan(args: &PlanArgs, session: &mut Session) -> Result<ExitCode, Cl
         PlanCommand::Submit(what) => {
             let prepared = what.prepare(session).await?;
             prepared.submission.check_cluster(session).await?;
-            guarantees = prepared.guarantees;
-            What::Submit(what.header(&prepared.submission))
+            guarantees.clone_from(&prepared.guarantees);
+            What::Submit(what.header(&prepared))
         }
         PlanCommand::Kill { name } => What::Kill(name.clone()),
         PlanCommand::Rebalance(args) => What::Rebalance(args.request(None)),

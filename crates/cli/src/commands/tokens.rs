@@ -13,7 +13,7 @@ use squall_proto::v1::cluster_client::ClusterClient;
 use squall_types::cluster::{Role, UserName};
 use squall_types::duration;
 
-use super::daemon::{DaemonArgs, load};
+use super::daemon::{DaemonArgs, offline_master};
 use super::views::Done;
 use crate::client::{Client, Output, Session, now};
 use crate::error::CliError;
@@ -40,6 +40,12 @@ pub enum TokensCommand {
     Revoke {
         /// Token ID
         id: String,
+    },
+    /// Print a command that adds one machine to a cluster that `squall init` created
+    Join {
+        /// Let the machine run a master as well as a worker
+        #[arg(long)]
+        master: bool,
     },
     /// Create an admin token without credentials, on a master's machine; the secret is shown only once
     Bootstrap(Box<BootstrapArgs>),
@@ -105,6 +111,7 @@ pub async fn run(command: &TokensCommand, session: &mut Session) -> Result<ExitC
         }
         TokensCommand::Create { user, role, valid_for } => create(user, *role, *valid_for, session).await,
         TokensCommand::Revoke { id } => revoke(id, session).await,
+        TokensCommand::Join { master } => super::enroll::join_token(*master, session).await,
         TokensCommand::Bootstrap(_) => unreachable!("offline commands are dispatched earlier"),
     }
 }
@@ -150,7 +157,7 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requests a token through a master's data directory.
 pub fn bootstrap(args: &BootstrapArgs, output: Output) -> Result<ExitCode, CliError> {
-    let config = load(&args.daemon)?;
+    let config = offline_master(&args.daemon)?;
     let random = Env::machine().random;
     let secret = Secret::new(random.bytes());
     let wanted = Wanted::new(args.user.clone(), &secret, random.number());

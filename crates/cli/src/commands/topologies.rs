@@ -18,7 +18,7 @@ use super::views::{self, Done};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Client, Session, now};
 use crate::error::CliError;
-use crate::output::{Table, View, ago, bytes, health, topology_state, utc};
+use crate::output::{Table, View, ago, bytes, health, topology_state, usage, utc};
 
 /// Arguments that name a topology.
 #[derive(clap::Args)]
@@ -72,6 +72,7 @@ pub struct RebalanceArgs {
     #[arg(long, value_name = "N")]
     pub max_slots: Option<u32>,
     /// If more tasks are needed, stop the current version before starting the new one, which discards keyed state
+    /// unless there are checkpoints
     #[arg(long, requires = "parallelism")]
     pub in_place: bool,
 }
@@ -83,6 +84,7 @@ pub struct RollbackArgs {
     #[arg(value_name = "NAME[@VERSION]", value_parser = versioned)]
     what: (String, u64),
     /// Stop the current version before starting the earlier one, which discards keyed state
+    /// unless there are checkpoints
     #[arg(long)]
     in_place: bool,
     /// Resume a version that is on standby from its own keyed state, which discards the changes since the switch
@@ -143,12 +145,14 @@ struct List(v1::ListTopologiesResponse);
 
 impl View for List {
     fn text(&self, wide: bool) -> String {
-        let mut heads = vec!["NAME", "STATE", "HEALTH", "VERSION", "EXECUTORS", "WORKERS", "AGE"];
+        let mut heads =
+            vec!["NAME", "STATE", "HEALTH", "VERSION", "EXECUTORS", "WORKERS", "AGE", "CPU", "MEMORY", "RELEASE"];
         if wide {
-            heads.extend(["COMPONENTS", "TASKS", "REVISION", "SUBMITTED BY"]);
+            heads.extend(["COMPONENTS", "TASKS", "REVISION", "SUBMITTED BY", "DISK", "GROUP"]);
         }
         let mut table = Table::new(heads);
         for it in &self.0.topologies {
+            let [cpu, memory, disk] = usage(it.usage);
             let mut cells = vec![
                 it.name.clone(),
                 topology_state(it.state).to_owned(),
@@ -157,14 +161,17 @@ impl View for List {
                 format!("{}/{}", it.placed, it.executors),
                 it.workers.to_string(),
                 ago(it.submitted_at_ms, now()),
+                cpu,
+                memory,
+                it.release.clone(),
             ];
             if wide {
                 cells.extend([it.components, it.tasks].map(|count| count.to_string()));
-                cells.extend([it.revision.to_string(), it.submitted_by.clone()]);
+                cells.extend([it.revision.to_string(), it.submitted_by.clone(), disk, it.group.clone()]);
             }
             table.row(cells);
         }
-        table.text("no topologies; submit one with `squall submit BINARY`")
+        table.text("no topologies; add one with `squall apply FILE` or `squall submit BINARY`")
     }
 
     fn json(&self) -> Value {
@@ -203,6 +210,11 @@ impl View for Described {
             summary.version,
             it.assignment_version
         );
+        for (label, value) in [("release", &summary.release), ("group", &summary.group), ("log level", &it.log_level)] {
+            if !value.is_empty() {
+                text += &format!("{label:11}{}\n", value.replace(char::is_control, " "));
+            }
+        }
         if it.stops_at_ms > 0 {
             text += &format!("stops      at {}\n", utc(it.stops_at_ms));
         }
@@ -248,6 +260,7 @@ impl View for Described {
             "description": description, "package": it.package, "config": config,
             "parallelism": Value::Object(sorted(&it.parallelism)),
             "assignment_version": it.assignment_version, "moving": it.moving, "unapplied": it.unapplied,
+            "log_level": it.log_level,
             "stops_at": if it.stops_at_ms > 0 { json!(utc(it.stops_at_ms)) } else { Value::Null },
             "options": {
                 "inactive": options.inactive, "max_slots": options.max_slots, "anti_affinity": options.anti_affinity,
@@ -414,7 +427,7 @@ struct Versions(v1::VersionsResponse);
 
 impl View for Versions {
     fn text(&self, _: bool) -> String {
-        let mut table = Table::new(["VERSION", "CURRENT", "PACKAGE", "SUBMITTED", "BY", "REVISION"]);
+        let mut table = Table::new(["VERSION", "CURRENT", "PACKAGE", "SUBMITTED", "BY", "REVISION", "RELEASE"]);
         for it in &self.0.versions {
             let current = if it.current { "yes" } else { "no" };
             table.row([
@@ -424,6 +437,7 @@ impl View for Versions {
                 utc(it.submitted_at_ms),
                 it.submitted_by.clone(),
                 it.revision.to_string(),
+                it.release.clone(),
             ]);
         }
         table.text("no versions")

@@ -12,7 +12,7 @@ use super::views::{self, Done};
 use crate::client::wait::{Unmet, WaitArgs, stopping_on, until};
 use crate::client::{Client, Session};
 use crate::error::CliError;
-use crate::output::{Table, View, silence, utc, worker_state};
+use crate::output::{Table, View, silence, size, usage, utc, worker_state};
 
 /// Arguments that name a worker.
 #[derive(clap::Args)]
@@ -34,26 +34,33 @@ struct Workers(v1::WorkersResponse);
 
 impl View for Workers {
     fn text(&self, wide: bool) -> String {
-        let mut heads = vec!["NAME", "STATE", "SLOTS", "EXECUTORS", "CPU", "MEMORY", "SILENT"];
+        let mut heads = vec!["NAME", "STATE", "SLOTS", "EXECUTORS", "CPU", "MEMORY", "DISK", "SILENT", "RELEASE"];
         if wide {
-            heads.extend(["ZONE", "TAGS", "ADDRESS", "INCARNATION", "QUARANTINED UNTIL", "PLATFORM"]);
+            heads.extend(["ZONE", "TAGS", "ADDRESS", "INCARNATION", "QUARANTINED UNTIL", "PLATFORM", "RESERVED"]);
         }
         let mut table = Table::new(heads);
         for it in &self.0.workers {
-            let (used, all) = (it.used.unwrap_or_default(), it.capacity.unwrap_or_default());
+            let reserved = it.used.unwrap_or_default();
+            let all = it.capacity.unwrap_or_default();
+            let [cpu, memory, disk] = usage(it.usage.as_ref().and_then(|usage| usage.total));
+            let free = it.usage.as_ref().map(|usage| format!(", {} free", size(usage.disk_available_bytes)));
+
             let mut cells = vec![
                 it.name.clone(),
                 worker_state(it),
                 format!("{}/{}", it.slots_used, it.slots),
                 it.executors.to_string(),
-                format!("{}/{}%", used.cpu_percent, all.cpu_percent),
-                format!("{}/{} MiB", used.memory_mib, all.memory_mib),
+                format!("{cpu} of {}%", all.cpu_percent),
+                format!("{memory} of {}", size(all.memory_mib << 20)),
+                disk + &free.unwrap_or_default(),
                 // The state is unknown if the worker has not reported, or the answer did not come from the leader.
                 if it.state() == v1::WorkerState::Unspecified { "-".to_owned() } else { silence(it.silent_ms) },
+                it.release.clone(),
             ];
             if wide {
                 cells.extend([it.zone.clone(), it.tags.join(","), it.address.clone(), it.incarnation.to_string()]);
                 cells.extend([utc(it.quarantined_until_ms), it.platform.clone()]);
+                cells.push(format!("{}%, {} MiB", reserved.cpu_percent, reserved.memory_mib));
             }
             table.row(cells);
         }

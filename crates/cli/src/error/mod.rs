@@ -194,6 +194,16 @@ pub enum CliError {
         /// The suggested fix.
         next: String,
     },
+    /// The arguments or the files that they name cannot be used.
+    #[error("{what}")]
+    Unusable {
+        /// The error code.
+        code: Code,
+        /// The cause.
+        what: String,
+        /// The suggested fix.
+        next: String,
+    },
     /// No error has this code.
     #[error("unknown error code {0}")]
     NoSuchCode(String),
@@ -256,6 +266,7 @@ impl CliError {
         match self {
             Self::Pipeline(error) => error.exit(),
             Self::Config(_)
+            | Self::Unusable { .. }
             | Self::InvalidFile(_)
             | Self::Settings(_)
             | Self::Material(_)
@@ -330,6 +341,7 @@ impl CliError {
             Self::NoSdk { .. } => codes::NO_SDK,
             Self::NotOnePackage { .. } => codes::NOT_ONE_PACKAGE,
             Self::PerDaemonSetting { .. } => codes::CONFIG_BROKEN,
+            Self::Unusable { code, .. } => *code,
             Self::NotYet { .. } => codes::NOT_YET,
             Self::NoSuchCode(_) => codes::NO_SUCH_CODE,
             Self::NoStdout(_) => codes::NO_STDOUT,
@@ -370,7 +382,7 @@ impl CliError {
             Self::NoSdk { .. } => "pass --path with a clone of Squall's repository, or --git with its URL".to_owned(),
             Self::NotOnePackage { .. } => "run `squall -o wide blobs list` and use a prefix that matches exactly one ID".to_owned(),
             Self::PerDaemonSetting { .. } => "remove the setting, run `squall up` without --masters and --workers, or start each daemon with `squall master` or `squall worker`".to_owned(),
-            Self::NotYet { next, .. } => next.clone(),
+            Self::NotYet { next, .. } | Self::Unusable { next, .. } => next.clone(),
             Self::NoSuchCode(_) => "`squall explain` lists all codes".to_owned(),
             Self::NoStdout(_) => "check whether standard output goes to a full disk or a closed pipe".to_owned(),
             Self::System { .. } => {

@@ -81,6 +81,12 @@ pub fn bytes(id: &str) -> String {
     if id.is_empty() { "-".to_owned() } else { id.chars().take(12).collect() }
 }
 
+/// Formats measured CPU, memory and disk space. Each is `-` if there is no measurement.
+pub fn usage(usage: Option<v1::Usage>) -> [String; 3] {
+    let measured = |it: v1::Usage| [format!("{}%", it.cpu_percent), size(it.memory_bytes), size(it.disk_bytes)];
+    usage.map_or_else(|| ["-"; 3].map(str::to_owned), measured)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,9 @@ mod table;
 
 use std::io::{self, Write as _};
 
-pub use format::{ago, bytes, health, master_role, role, silence, size, slot, topology_state, utc, worker_state};
+pub use format::{
+    ago, bytes, health, master_role, role, silence, size, slot, topology_state, usage, utc, worker_state,
+};
 pub use numbers::{Grouped, Micros};
 pub use table::Table;
 

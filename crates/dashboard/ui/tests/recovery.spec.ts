@@ -8,13 +8,14 @@ test("killing a worker visibly moves its work, and erases no view", async ({ pag
   addOrder(cluster, { shop: "before the failure", amount: 1 });
   await page.goto(`${cluster.url}/#/topologies/shop/views`);
   await expect(card(page, "Latest orders")).toContainText("before the failure");
-  // After two more checkpoints, the source will not read the row again.
+  // After a checkpoint that started later, the source will not read the row again.
   const latest = async () =>
     (await cluster.json<{ checkpoints: { number: number }[] }>("checkpoints", "shop")).checkpoints.reduce(
       (most, it) => Math.max(most, it.number),
       0,
     );
   const before = await latest();
+  addOrder(cluster, { shop: "ends the idleness", amount: 1 });
   await expect.poll(latest).toBeGreaterThan(before + 1);
 
   await page.goto(`${cluster.url}/#/workers`);

@@ -2,6 +2,7 @@
 
 mod cdc;
 mod finished;
+mod idle;
 mod money;
 mod operations;
 mod proof;

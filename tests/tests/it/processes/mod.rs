@@ -7,7 +7,7 @@ mod histories;
 mod limits;
 mod lines;
 mod members;
-mod python;
+pub mod python;
 mod stale;
 mod support;
 mod upgrade;

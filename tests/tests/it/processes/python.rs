@@ -45,14 +45,14 @@ fn python(target: &Path) -> PathBuf {
 }
 
 /// Returns a Python, and a folder with the files that it needs to call Squall.
-fn client() -> (PathBuf, TempDir) {
+pub fn client() -> (PathBuf, TempDir) {
     let python = python(Path::new(env!("CARGO_TARGET_TMPDIR")));
     let generated = tempfile::tempdir().unwrap();
     let protos = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     let mut compile = Command::new(&python);
     compile.args(["-m", "grpc_tools.protoc"]).arg("-I").arg(&protos);
     compile.arg("--python_out").arg(generated.path()).arg("--grpc_python_out").arg(generated.path());
-    let files = ["common", "stats", "scaling", "topologies", "cluster", "blobs", "worker_link"];
+    let files = ["common", "stats", "scaling", "topologies", "cluster", "blobs", "worker_link", "pipelines", "secrets"];
     compile.args(files.map(|file| protos.join("squall/v1").join(file).with_extension("proto")));
     run("the protos don't compile", &mut compile);
     (python, generated)
@@ -75,7 +75,7 @@ async fn a_python_client_made_of_the_protos_alone_uses_the_whole_public_api() {
 fn the_script_of_the_docs_submits_the_demo_over_tls_and_sees_it_run() {
     let (python, generated) = client();
     let page = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/api.md")).unwrap();
-    let script = page.split("```python\n").nth(1).unwrap().split("```").next().unwrap();
+    let script = page.split("```python\n").last().unwrap().split("```").next().unwrap();
     let file = |name: &str| generated.path().join(name);
     std::fs::write(file("submit.py"), script).unwrap();
     let described = run("the demo", Command::new(binary::squall()).args(["demo", "--describe", "--rate", "1000"]));

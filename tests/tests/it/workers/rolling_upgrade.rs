@@ -77,6 +77,12 @@ async fn a_pipeline_with_checkpoints_counts_exactly_through_the_upgrade() {
 
     let _daemons = upgrade_daemons(&cluster, async || count_again(&cluster, &mut rounds).await).await;
 
+    until("the pipeline moves to this release", SOON, || async { cluster.json(&["upgrade"]) }).await;
+    assert_eq!(cluster.json(&["topologies"]).unwrap()["topologies"][0]["release"], env!("CARGO_PKG_VERSION"));
+    count_again(&cluster, &mut rounds).await;
+
+    // This also ends the standby period, which `submit` would not do.
+    cluster.json(&["restart", "counts", "--wait"]).unwrap();
     let updated = cluster.squall(&[&submit[..], &["--update", "--wait"]].concat());
     assert!(updated.status.success(), "{updated:?}");
     count_again(&cluster, &mut rounds).await;

@@ -7,7 +7,7 @@ use squall_runtime::checkpoint::format::{Checkpoint, Head};
 use squall_types::cluster::UnixMillis;
 
 use super::SourceArgs;
-use super::source::stalled_at;
+use super::source::committed;
 use crate::client::{Session, now};
 use crate::error::CliError;
 use crate::output::{Table, View, ago, size, utc};
@@ -17,14 +17,14 @@ pub async fn run(args: &SourceArgs, session: &mut Session) -> Result<ExitCode, C
     let source = args.open(session).await?;
     let head = source.head().await?;
     let stats = if head.is_some() { args.stats(session).await? } else { None };
-    let (pause_ms, stalled_at) = (stats.as_ref().map(|stats| stats.pause_ms), stats.as_ref().and_then(stalled_at));
-    session.show(&Listing { head, pause_ms, stalled_at, store: source.location, now: now() })
+    let (pause_ms, committed) = (stats.as_ref().map(|stats| stats.pause_ms), stats.as_ref().and_then(committed));
+    session.show(&Listing { head, pause_ms, committed, store: source.location, now: now() })
 }
 
 struct Listing {
     head: Option<Head>,
     pause_ms: Option<u64>,
-    stalled_at: Option<u64>,
+    committed: Option<u64>,
     store: String,
     now: UnixMillis,
 }
@@ -38,7 +38,7 @@ impl Listing {
             it if it == head.pinned.as_ref() => "pre-upgrade",
             _ => "previous",
         };
-        let is_complete = |it: &Checkpoint| head.is_complete(it) || self.stalled_at == Some(it.id.number);
+        let is_complete = |it: &Checkpoint| head.is_complete(it) || self.committed == Some(it.id.number);
         head.retained().map(|checkpoint| (checkpoint, reason(checkpoint), is_complete(checkpoint))).collect()
     }
 }

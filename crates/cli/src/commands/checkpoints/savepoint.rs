@@ -12,7 +12,7 @@ use squall_types::cluster::TopologyName;
 use tokio::time::{Instant, sleep};
 
 use super::SourceArgs;
-use super::source::{Source, no_checkpoint, stalled_at};
+use super::source::{Source, committed, no_checkpoint, stalled_at};
 use crate::client::{Session, now};
 use crate::error::CliError;
 use crate::file::PartialFile;
@@ -70,7 +70,8 @@ async fn hold(source: &Source, args: &SavepointArgs, session: &mut Session) -> R
         let latest = head.as_ref().filter(|head| !head.at_rest).and_then(|head| head.latest.as_ref());
         let may_be_stalled = source.running.is_some() && latest.is_some_and(is_old);
         let stats = if may_be_stalled { args.source.stats(session).await? } else { None };
-        let stalled_at = stats.as_ref().and_then(stalled_at);
+        // A report of idleness can be older than the last rows, so it counts only for a checkpoint that the user names.
+        let stalled_at = stats.as_ref().and_then(if args.checkpoint.is_some() { committed } else { stalled_at });
         let selected = head.as_ref().map(|head| select(head, args.checkpoint, oldest, stalled_at)).transpose()?;
         if let Some(checkpoint) = selected.flatten()
             && let Some(hold) = Hold::take(source.store.clone(), checkpoint).await.map_err(|it| source.explain(it))?

@@ -115,6 +115,11 @@ pub(super) fn stalled_at(stats: &v1::CheckpointStats) -> Option<u64> {
     stats.late.contains(OUTPUT_COMMITTED).then_some(stats.number)
 }
 
+/// Like [`stalled_at`], but also for an idle topology, whose latest checkpoint has no output to commit.
+pub(super) fn committed(stats: &v1::CheckpointStats) -> Option<u64> {
+    stalled_at(stats).or(stats.idle.then_some(stats.number))
+}
+
 fn directory(path: &Path) -> Result<Source, CliError> {
     // Opening would create the directory and its lock file.
     if !path.join("checkpoints").is_dir() {

@@ -1,6 +1,7 @@
 //! Commands that run daemons: `squall master`, `squall worker`, `squall node` and `squall up`.
 
 mod args;
+mod background;
 mod hangup;
 mod lifecycle;
 mod master;
@@ -8,14 +9,17 @@ mod node;
 mod plan;
 mod processes;
 mod ready;
+mod renewal;
 mod setup;
 mod side_by_side;
 mod up;
 mod worker;
 
 pub use args::DaemonArgs;
+pub use background::Background;
 pub use master::master;
-pub use node::{NodeArgs, NodeConfig, node, node_config};
+pub use node::{NodeArgs, NodeConfig, node, node_config, offline_master};
+pub use renewal::{public_key, sign};
 pub use setup::{Certified, data_dir, file_layers, layers, load, read};
 pub use up::{UpArgs, up};
 pub use worker::worker;

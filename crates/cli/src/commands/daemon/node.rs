@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use squall_daemon::config::{self, Configured, Effective};
+use squall_daemon::config::{self, Configured, Effective, Layers};
 use squall_daemon::http::Readiness;
 use squall_master::Env;
 use squall_master::config::MasterConfig;
 use squall_worker::config::WorkerConfig;
 
+use super::args::DaemonArgs;
 use super::hangup::reload_on_hangup;
 use super::setup::{log, on_threads, read};
 use super::{lifecycle, ready};
@@ -21,7 +22,7 @@ use crate::shutdown::Stop;
 pub struct NodeArgs {
     /// Configuration file (TOML); settings outside `[master]` and `[worker]` apply to both
     #[arg(long, value_name = "FILE")]
-    config: PathBuf,
+    pub config: PathBuf,
 }
 
 /// The master and worker configurations of a node.
@@ -51,6 +52,35 @@ pub fn node_config(path: &Path) -> Result<NodeConfig, CliError> {
 /// Loads one role's configuration, in which its own table overrides the shared keys. The environment and flags are not
 /// used, because they could not tell the roles apart.
 fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective<C>, CliError> {
+    Ok(config::load(&layers_of::<C>(path, text, other), super::setup::data_dir(C::ROLE))?)
+}
+
+/// Loads the master's configuration for a command that works on its data directory. The file can be that of a master or
+/// of a node, and the directory that of a node.
+pub fn offline_master(args: &DaemonArgs<MasterConfig>) -> Result<MasterConfig, CliError> {
+    let has_roles = |table: toml::Table| table.contains_key("master") || table.contains_key("worker");
+    let node_file = super::setup::layers(args)?.file.filter(|(_, text)| text.parse().is_ok_and(has_roles));
+
+    let mut master: MasterConfig = match node_file {
+        Some((path, text)) => {
+            let layers = Layers { flags: args.flags.clone(), ..layers_of::<MasterConfig>(&path, &text, "worker") };
+            let mut master = config::load::<MasterConfig>(&layers, super::setup::data_dir("master"))?.config;
+            if master.data_dir == part::<WorkerConfig>(&path, &text, "master")?.config.data_dir {
+                master.data_dir.push("master");
+            }
+            master
+        }
+        None => super::setup::load(args)?,
+    };
+
+    let nested = MasterConfig { data_dir: master.data_dir.join("master"), ..master.clone() };
+    if !master.log_file().exists() && nested.log_file().exists() {
+        master = nested;
+    }
+    Ok(master)
+}
+
+fn layers_of<C: Configured>(path: &Path, text: &str, other: &str) -> Layers {
     let (name, own) = match text.parse::<toml::Table>() {
         Ok(mut all) => {
             all.remove(other);
@@ -63,8 +93,7 @@ fn part<C: Configured>(path: &Path, text: &str, other: &str) -> Result<Effective
         // Pass invalid TOML on unchanged, so that the loader reports it.
         Err(_) => (path.to_owned(), text.to_owned()),
     };
-    let layers = super::setup::file_layers(name, own);
-    Ok(config::load(&layers, super::setup::data_dir(C::ROLE))?)
+    super::setup::file_layers(name, own)
 }
 
 /// Merges the table `over` into `below`. Values in `over` take precedence.
@@ -84,6 +113,7 @@ pub fn node(args: &NodeArgs, output: Output) -> Result<ExitCode, CliError> {
     for warning in master.config.warnings().iter().chain(&worker.config.warnings()) {
         eprintln!("warning: {warning}");
     }
+    let _renewal = super::renewal::keep_renewed(Some(&master.config), &worker.config)?;
     on_threads(serve(master.config, worker.config, output))
 }
 
@@ -153,7 +183,7 @@ mod tests {
         let (_dir, path) = written(text);
         let NodeConfig { master, worker } = node_config(&path).unwrap_or_else(|error| panic!("{error}"));
         let (master, worker) = (master.config, worker.config);
-        assert_eq!((master.listen.port(), worker.listen.port(), worker.slots.count), (1, 3, 9));
+        assert_eq!((master.listen.port(), worker.listen.port(), worker.slots.count), (1, 3, Some(9)));
         assert_eq!((master.masters.len(), worker.masters.len()), (2, 2));
         assert_eq!(master.log.level, worker.log.level);
         assert_ne!(master.log.format, worker.log.format);

@@ -19,6 +19,7 @@ use crate::shutdown::Stop;
 pub fn worker(args: &DaemonArgs<WorkerConfig>, output: Output) -> Result<ExitCode, CliError> {
     let config = load(args)?;
     log(&config.log);
+    let _renewal = super::renewal::keep_renewed(None, &config)?;
     on_threads(serve(config, args.until_stdin_ends, output))
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
 
-use squall_pipeline::{Attachment, Guarantee, Worker};
+use squall_control::Origin;
+use squall_pipeline::{Attachment, Guarantee};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use tempfile::NamedTempFile;
@@ -13,11 +14,14 @@ use super::load;
 use crate::client::Session;
 use crate::client::package::Package;
 use crate::client::submission::Submission;
+use crate::compile;
 use crate::error::CliError;
 
 /// A topology that is ready to be submitted or planned.
 pub struct Prepared {
     pub submission: Submission,
+    /// The options and settings in a pipeline file.
+    pub from_file: v1::SubmitHeader,
     /// The guarantee of each sink of a pipeline.
     pub guarantees: BTreeMap<String, Guarantee>,
     /// The files that hold secret or generated attachments. Only their owner can read them, and they are deleted on drop.
@@ -26,7 +30,7 @@ pub struct Prepared {
 
 impl From<Submission> for Prepared {
     fn from(submission: Submission) -> Self {
-        Self { submission, guarantees: BTreeMap::new(), _secrets: Vec::new() }
+        Self { submission, from_file: v1::SubmitHeader::default(), guarantees: BTreeMap::new(), _secrets: Vec::new() }
     }
 }
 
@@ -45,10 +49,19 @@ pub async fn prepare(
     let system = |what| move |source| CliError::System { what, source };
     let pipeline = load(file, params)?;
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
+    let worker = |it: &v1::Worker| compile::worker(&it.address, it.capacity.unwrap_or_default().cpu_percent, &it.tags);
     let workers: Vec<_> = session.client.call_or_stale(call).await?.workers.iter().map(worker).collect();
     let folder = std::env::current_dir().map_err(system("find the current folder"))?;
     let salt = getrandom::u64().map_err(std::io::Error::from).map_err(system("get random numbers"))?;
-    let deployment = pipeline.deploy(&workers, &folder, salt)?;
+    let mut deployment = pipeline.deploy(&workers, &folder, salt)?;
+
+    let origin = Origin {
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        secrets: deployment.secrets.iter().filter_map(|name| name.parse().ok()).collect(),
+        ..Origin::default()
+    };
+    origin.add_to(&mut deployment.description);
+
     let package = match runtime {
         Some(runtime) => Package::of(runtime)?,
         None => Package::of(&std::env::current_exe().map_err(system("find this binary"))?)?,
@@ -68,11 +81,5 @@ pub async fn prepare(
     }
     let guarantees =
         pipeline.outline().components.into_iter().filter_map(|it| Some((it.name, it.guarantee?))).collect();
-    Ok(Prepared { submission, guarantees, _secrets: secrets })
-}
-
-fn worker(it: &v1::Worker) -> Worker {
-    let host = it.address.rsplit_once(':').map_or(it.address.as_str(), |(host, _)| host);
-    let cores = it.capacity.unwrap_or_default().cpu_percent.div_ceil(100);
-    Worker { host: host.to_owned(), cores, tags: it.tags.clone() }
+    Ok(Prepared { submission, from_file: compile::header(&deployment), guarantees, _secrets: secrets })
 }

@@ -59,7 +59,7 @@ pub fn pair(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// Reads a pipeline's file.
-fn read(path: &Path) -> Result<Vec<u8>, CliError> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     let mut contents = Vec::new();
     // One byte beyond the limit is enough for the check to refuse the file.
     let read =

@@ -9,6 +9,8 @@ use squall_types::{Code, codes};
 
 use crate::commands::fake::ClusterState;
 
+const USAGE: v1::Usage = v1::Usage { cpu_percent: 12, memory_bytes: 48 << 20, disk_bytes: 3 << 20 };
+
 /// A topology's description, as its program prints it.
 pub const DESCRIPTION: &str = r#"{"name": "word-count", "components": []}"#;
 
@@ -133,6 +135,8 @@ pub fn masters(cluster_state: ClusterState) -> v1::MastersResponse {
 
 pub fn workers(cluster_state: ClusterState) -> v1::WorkersResponse {
     let worker = |name: &str, state: v1::WorkerState, admin: v1::WorkerAdmin| v1::Worker {
+        release: "0.4.0".to_owned(),
+        usage: Some(v1::WorkerUsage { total: Some(USAGE), disk_available_bytes: 40 << 30, ..Default::default() }),
         name: name.to_owned(),
         state: state.into(),
         admin: admin.into(),
@@ -191,6 +195,10 @@ fn executors(cluster_state: ClusterState) -> Vec<v1::Executor> {
 fn summary(cluster_state: ClusterState) -> v1::TopologySummary {
     let placed = executors(cluster_state).iter().filter(|executor| executor.slot.is_some()).count();
     v1::TopologySummary {
+        release: String::new(),
+        group: String::new(),
+        has_text: false,
+        usage: Some(USAGE),
         name: "word-count".to_owned(),
         state: v1::TopologyState::Active.into(),
         version: 3,
@@ -229,6 +237,8 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
     let killed = cluster_state == ClusterState::Red;
     let state = if killed { v1::TopologyState::Killed } else { v1::TopologyState::Active };
     v1::Topology {
+        log_level: String::new(),
+        opening: Vec::new(),
         summary: Some(v1::TopologySummary { submitted_at_ms: THEN, state: state.into(), ..summary(cluster_state) }),
         description: DESCRIPTION.to_owned(),
         package: PACKAGE.to_owned(),
@@ -264,6 +274,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
 /// Returns one running process, and one that keeps crashing.
 fn processes(cluster_state: ClusterState) -> Vec<v1::SlotStatus> {
     let process = |worker: &str, state: v1::SlotState, text: &str| v1::SlotStatus {
+        usage: Some(USAGE),
         slot: Some(slot(worker, 1)),
         state: state.into(),
         pid: if state == v1::SlotState::Running { 4_711 } else { 0 },

@@ -220,6 +220,12 @@ impl Topologies for Service {
     async fn get(&self, _: Request<v1::GetTopologyRequest>) -> Answer<v1::Topology> {
         self.answer(answers::topology)
     }
+    async fn restart(&self, _: Request<v1::RestartRequest>) -> Answer<v1::SubmitResponse> {
+        self.answer(answers::submitted)
+    }
+    async fn set_log_level(&self, _: Request<v1::SetLogLevelRequest>) -> Answer<v1::Applied> {
+        self.applied()
+    }
     async fn activate(&self, _: Request<v1::ActivateRequest>) -> Answer<v1::Applied> {
         self.applied()
     }

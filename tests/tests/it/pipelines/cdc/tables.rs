@@ -54,6 +54,12 @@ pub(super) fn assert_copied(database: &Database<'_>, run: &Run, query: &str) {
 #[track_caller]
 pub(super) fn await_confirmation(database: &Database<'_>, run: &Run) {
     let lsn = database.psql("SELECT pg_current_wal_flush_lsn()");
+
+    // Without rows, only 64 MiB of log cause a checkpoint. Each switch skips the rest of a segment of 16 MiB.
+    for _ in 0..6 {
+        database.psql("SELECT pg_logical_emit_message(true, 'filler', ''), pg_switch_wal()");
+    }
+
     let slots = "pg_replication_slots WHERE database = current_database() AND active AND NOT temporary";
     database.wait_until(&format!("SELECT confirmed_flush_lsn >= '{lsn}' FROM {slots}"), || run.log());
 }

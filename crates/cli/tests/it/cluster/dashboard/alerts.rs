@@ -72,6 +72,8 @@ async fn firing_alerts_are_listed_after_failures_without_new_rows() {
     let latest =
         |it: &Value| it["checkpoints"].as_array().into_iter().flatten().filter_map(|it| it["number"].as_u64()).max();
     let before = latest(&wait_for(&cluster, &["checkpoints", "plant"], |it| latest(it).is_some()).await).unwrap();
+    // An idle pipeline takes no checkpoints.
+    append("b", 21);
     wait_for(&cluster, &["checkpoints", "plant"], |it| latest(it) >= Some(before + 2)).await;
     let slots = cluster.running("plant").await;
     for slot in &slots {

@@ -1,0 +1,114 @@
+//! Finds pipeline files, and turns each into a request.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use squall_pipeline::{Attachment, Pipeline};
+use squall_proto::v1;
+
+use super::refusal;
+use crate::client::package::Package;
+use crate::client::{Session, upload};
+use crate::commands::pipeline::{is_topology_file, read};
+use crate::error::CliError;
+
+/// The deepest nesting of folders. It also ends a cycle of links.
+const MAX_DEPTH: usize = 16;
+/// Files beyond this total are uploaded as blobs, to stay below the smallest message limit of a master.
+const MAX_INLINE_BYTES: u64 = 1 << 20;
+/// The files of other tools that often lie beside scripts.
+const OTHER_TOOLS: [&str; 4] = ["Cargo.toml", "pyproject.toml", "ruff.toml", "uv.toml"];
+
+/// A checked pipeline file.
+pub(super) struct File {
+    pub path: PathBuf,
+    pub name: String,
+    pub request: v1::PipelineRequest,
+    large: Vec<(String, Package)>,
+}
+
+fn unreadable(path: &Path) -> impl Fn(io::Error) -> CliError {
+    |source| CliError::File { what: "read", path: path.to_owned(), source }
+}
+
+/// Returns a file itself, or the pipeline files below a folder in the order of their paths.
+pub(super) fn find(path: &Path) -> Result<Vec<PathBuf>, CliError> {
+    if !path.metadata().map_err(unreadable(path))?.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+
+    let mut found = Vec::new();
+    walk(path, 0, &mut found)?;
+    if found.is_empty() {
+        let next = "check the path; to remove the last pipeline of a group, use `squall kill`";
+        return Err(refusal(format!("{} has no pipeline file", path.display()), next));
+    }
+
+    found.sort();
+    Ok(found)
+}
+
+fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), CliError> {
+    if depth > MAX_DEPTH {
+        let cause = format!("{} is more than {MAX_DEPTH} folders deep", folder.display());
+        return Err(refusal(cause, "remove any link that points to a folder above it"));
+    }
+
+    for entry in std::fs::read_dir(folder).map_err(unreadable(folder))? {
+        let path = entry.map_err(unreadable(folder))?.path();
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with('.') || OTHER_TOOLS.contains(&&*name) {
+            continue;
+        }
+
+        if path.is_dir() {
+            walk(&path, depth + 1, found)?;
+        } else if is_topology_file(&path) {
+            found.push(path);
+        }
+    }
+    Ok(())
+}
+
+impl File {
+    /// Checks a file and collects the files that it names. It gets those parameters of `template` that it declares.
+    pub(super) fn load(path: &Path, template: &v1::PipelineRequest) -> Result<Self, CliError> {
+        let contents = read(path)?;
+        let text = String::from_utf8_lossy(&contents).trim_start_matches('\u{feff}').to_owned();
+        let document = text.parse::<toml::Table>().unwrap_or_default();
+
+        let mut request = v1::PipelineRequest { text, ..template.clone() };
+        request.params.retain(|name, _| document.get("params").is_some_and(|params| params.get(name).is_some()));
+        let pipeline = Pipeline::parse(&path.to_string_lossy(), &contents, &Vec::from_iter(request.params.clone()))?;
+
+        let mut large = Vec::new();
+        let mut room = MAX_INLINE_BYTES;
+        for (name, attachment) in pipeline.files_to_submit() {
+            let contents = match attachment {
+                Attachment::File(path) if path.metadata().map_err(unreadable(&path))?.len() > room => {
+                    let package = Package::of(&path)?;
+                    request.blobs.insert(name.clone(), package.id.to_string());
+                    large.push((name, package));
+                    continue;
+                }
+                Attachment::File(path) if !path.is_file() => {
+                    return Err(unreadable(&path)(io::Error::other("not a regular file")));
+                }
+                Attachment::File(path) => std::fs::read(&path).map_err(unreadable(&path))?,
+                Attachment::Secret(contents) | Attachment::Generated(contents) => contents,
+            };
+            room = room.saturating_sub(contents.len() as u64);
+            request.files.insert(name, contents.into());
+        }
+
+        Ok(Self { path: path.to_owned(), name: pipeline.name().to_owned(), request, large })
+    }
+
+    /// Stores the files that are too large for the request. The masters delete those that no pipeline comes to use.
+    pub(super) async fn upload(&self, session: &mut Session) -> Result<(), CliError> {
+        for (name, package) in &self.large {
+            upload::upload_as(session, package, name).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,219 @@
+//! `squall apply`: makes the cluster match pipeline files.
+
+mod files;
+mod prune;
+mod report;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use squall_proto::v1;
+use squall_proto::v1::cluster_client::ClusterClient;
+use squall_proto::v1::pipeline_change::Action;
+use squall_types::{Code, duration};
+use tokio::time::Instant;
+
+use self::files::File;
+use self::report::Report;
+use super::pipeline::pair;
+use super::views;
+use crate::client::wait::{self, WaitArgs};
+use crate::client::{Output, Session, pipelines};
+use crate::error::{CliError, report};
+use crate::output::write;
+
+/// Arguments of `squall apply`.
+#[derive(clap::Args)]
+pub struct ApplyArgs {
+    /// Pipeline files, or folders that hold them
+    #[arg(required = true, value_name = "PATH")]
+    paths: Vec<PathBuf>,
+    /// Override a parameter in each file that declares it
+    #[arg(long = "param", value_name = "NAME=VALUE", value_parser = pair)]
+    params: Vec<(String, String)>,
+    /// Print the changes without making them
+    #[arg(long)]
+    dry_run: bool,
+    /// Label the pipelines, so that --prune finds them later
+    #[arg(long, value_name = "LABEL", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Remove the group's pipelines that are not in the folders; needs --yes or --dry-run
+    #[arg(long, requires = "group")]
+    prune: bool,
+    /// Confirm --prune
+    #[arg(long, requires = "prune")]
+    yes: bool,
+    /// Also move the pipelines to the masters' release
+    #[arg(long)]
+    upgrade: bool,
+    /// Folder on the workers against which relative data paths are resolved [default: the current folder]
+    #[arg(long, value_name = "DIR")]
+    base_folder: Option<String>,
+    /// Time to wait for the pipelines to run, and for an earlier update to end
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "5m")]
+    wait_timeout: Duration,
+}
+
+fn refusal(what: String, next: &str) -> CliError {
+    CliError::Unusable { code: Code::new(7020), what, next: next.to_owned() }
+}
+
+/// Prints the errors of single pipelines, so that one does not hide the others.
+struct Failures {
+    output: Output,
+    first: Option<ExitCode>,
+}
+
+impl Failures {
+    /// Reports an error that concerns only `subject`. Returns any other, such as a lost connection.
+    fn check<T>(&mut self, subject: &str, result: Result<T, CliError>) -> Result<Option<T>, CliError> {
+        let error = match result {
+            Ok(value) => return Ok(Some(value)),
+            Err(CliError::Refused(mut failure))
+                if !matches!(failure.grpc, tonic::Code::Unauthenticated | tonic::Code::PermissionDenied) =>
+            {
+                failure.cause = format!("{subject}: {}", failure.cause);
+                CliError::Refused(failure)
+            }
+            Err(error @ (CliError::InvalidFile(_) | CliError::File { .. } | CliError::NotYet { .. })) => error,
+            Err(error) => return Err(error),
+        };
+
+        let code = report(&error, Some(self.output));
+        self.first.get_or_insert(code);
+        Ok(None)
+    }
+
+    /// Returns the exit code if anything has failed, and prints the `outcome` in that case.
+    fn end(&self, outcome: &str) -> Option<ExitCode> {
+        if self.first.is_some() && self.output != Output::Json {
+            eprintln!("{outcome}");
+        }
+        self.first
+    }
+}
+
+impl ApplyArgs {
+    fn load(&self, failures: &mut Failures) -> Result<Vec<File>, CliError> {
+        if self.prune && !(self.yes || self.dry_run) {
+            return Err(refusal("--prune removes pipelines and their state".to_owned(), "add --dry-run or --yes"));
+        }
+        if let Some(path) = self.paths.iter().find(|path| self.prune && !path.is_dir()) {
+            let cause = format!("--prune takes only folders, and {} is not one", path.display());
+            return Err(refusal(cause, "name the folders that hold all pipelines of the group"));
+        }
+
+        let folder =
+            std::env::current_dir().map_err(|source| CliError::System { what: "find the current folder", source })?;
+        let template = v1::PipelineRequest {
+            params: self.params.iter().cloned().collect(),
+            base_folder: self.base_folder.clone().or_else(|| folder.to_str().map(str::to_owned)).unwrap_or_default(),
+            group: self.group.clone().unwrap_or_default(),
+            upgrade: self.upgrade,
+            ..Default::default()
+        };
+
+        let mut paths = self.paths.iter().map(|path| files::find(path)).collect::<Result<Vec<_>, _>>()?.concat();
+        let mut seen = BTreeSet::new();
+        paths.retain(|path| seen.insert(path.canonicalize().unwrap_or_else(|_| path.clone())));
+
+        let mut loaded = Vec::<File>::new();
+        for path in paths {
+            let Some(file) = failures.check(&path.to_string_lossy(), File::load(&path, &template))? else { continue };
+            if let Some(other) = loaded.iter().find(|other| other.name == file.name) {
+                let cause = format!("{} and {} both define {}", other.path.display(), path.display(), file.name);
+                return Err(refusal(cause, "give each pipeline its own `name`"));
+            }
+            loaded.push(file);
+        }
+
+        let unused = self.params.iter().find(|(name, _)| loaded.iter().all(|it| !it.request.params.contains_key(name)));
+        match unused.filter(|_| failures.first.is_none()) {
+            Some((name, _)) => Err(refusal(format!("no file declares the parameter `{name}`"), "check its name")),
+            None => Ok(loaded),
+        }
+    }
+}
+
+/// Checks all files, applies those that differ, and waits until every pipeline runs.
+pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let output = session.settings.output;
+    let mut failures = Failures { output, first: None };
+    let files = args.load(&mut failures)?;
+    if let Some(code) = failures.end("nothing was changed") {
+        return Ok(code);
+    }
+
+    let mut changes = Vec::new();
+    for file in &files {
+        file.upload(session).await?;
+        let planned = pipelines::plan(session, &file.request, args.wait_timeout).await;
+        changes.extend(failures.check(&file.path.to_string_lossy(), planned)?);
+    }
+    if let Some(code) = failures.end("nothing was changed") {
+        return Ok(code);
+    }
+
+    let pruned = match args.group.as_ref().filter(|_| args.prune) {
+        Some(group) => prune::find(session, group, &changes).await?,
+        None => Vec::new(),
+    };
+    let mut report = Report { changes, pruned, is_dry_run: args.dry_run };
+    if output != Output::Json {
+        write(&report.diffs(output == Output::Wide))?;
+    }
+    if args.dry_run {
+        report.changes.iter().for_each(|change| views::warn(&change.warnings));
+        return session.show(&report);
+    }
+
+    // An unchanged pipeline is applied only if it is red, in case a restore has lost its files.
+    let topologies = session.topologies().await?;
+    let mut applied = Vec::new();
+    for (file, planned) in files.iter().zip(report.changes) {
+        let is_red = topologies.iter().any(|it| it.name == file.name && it.health() == v1::Health::Red);
+        let change = match planned.action() {
+            Action::None if !is_red => Ok(planned),
+            _ => pipelines::apply(session, &file.request, args.wait_timeout).await,
+        };
+        applied.extend(failures.check(&file.path.to_string_lossy(), change)?.inspect(|it| views::warn(&it.warnings)));
+    }
+    report.changes = applied;
+
+    let began = Instant::now();
+    for change in &report.changes {
+        let left = Duration::from_secs(args.wait_timeout.saturating_sub(began.elapsed()).as_secs_f64().ceil() as u64);
+        failures
+            .check(&change.name, wait::working(session, &WaitArgs::of(left), &change.name, change.version).await)?;
+    }
+
+    if failures.first.is_none() {
+        warn_of_issues(session, &report.changes).await?;
+    }
+
+    // A failed deployment may be the replacement of a pruned pipeline, so it removes nothing.
+    let wanted = std::mem::take(&mut report.pruned);
+    if failures.first.is_none() {
+        for name in wanted {
+            report.pruned.extend(failures.check(&name, prune::kill(session, &name).await)?.map(|()| name));
+        }
+        for name in &report.pruned {
+            failures.check(name, wait::gone(session, &WaitArgs::of(args.wait_timeout), name).await)?;
+        }
+    }
+
+    session.show(&report)?;
+    Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
+}
+
+/// Prints the health issues that did not fail the command, such as a server that a source keeps retrying.
+async fn warn_of_issues(session: &mut Session, changes: &[v1::PipelineChange]) -> Result<(), CliError> {
+    let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
+    let mut concerns = session.client.call_or_stale(call).await?.concerns;
+
+    concerns.retain(|it| changes.iter().any(|change| it.subject.strip_prefix("topology ") == Some(&change.name)));
+    views::warn(&Vec::from_iter(concerns.iter().map(|it| format!("{}: {}: {}", it.subject, it.code, it.cause))));
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! The folder that holds a node's configuration, keys and data.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use squall_daemon::certs::{Identity, NodeKey};
+use squall_daemon::chain;
+use squall_master::config::AuthorityFiles;
+use toml::Value;
+
+use super::machine::{Machine, MachineArgs, WORKER_OFFSET, unusable};
+use crate::client::Output;
+use crate::commands::daemon::{self, Background, DaemonArgs, NodeArgs};
+use crate::error::CliError;
+use crate::file;
+
+/// The configuration of a master and a worker. It is written last, so it marks a complete folder.
+pub(super) const NODE_CONFIG: &str = "node.toml";
+/// The same for a worker alone.
+const WORKER_CONFIG: &str = "worker.toml";
+pub(super) const CLIENT_CONFIG: &str = "client.toml";
+pub(super) const CA: &str = "ca.crt";
+pub(super) const AUTHORITY_KEY: &str = "authority.key";
+/// Exists until the steps that need a running master are done.
+const UNFINISHED: &str = "unfinished";
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(super) struct Folder(PathBuf);
+
+impl Folder {
+    pub(super) fn of(args: &MachineArgs) -> Result<Self, CliError> {
+        let path = args.dir.clone().or_else(|| daemon::data_dir("node"));
+        let path = path.and_then(|path| std::path::absolute(path).ok()).filter(|path| path.to_str().is_some());
+        path.map(Self).ok_or_else(|| unusable("cannot choose a folder for the node", "pass --dir with a UTF-8 path"))
+    }
+
+    pub(super) fn root(&self) -> &Path {
+        &self.0
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    pub(super) fn is_set_up(&self) -> bool {
+        self.path(NODE_CONFIG).exists() || self.path(WORKER_CONFIG).exists()
+    }
+
+    /// Creates the folder and the daemons' keys. Keys of an earlier attempt stay, because the masters may know them.
+    pub(super) fn create(&self) -> Result<(), CliError> {
+        // A daemon's data belongs to some cluster, and `ca.key` to an operator's own authority.
+        if let Some(name) = ["master/raft.redb", "worker", "ca.key"].into_iter().find(|name| self.path(name).exists()) {
+            return Err(unusable(format!("{} already exists", self.path(name).display()), "pass an empty --dir"));
+        }
+        let failed = |source| CliError::File { what: "create", path: self.0.clone(), source };
+        std::fs::create_dir_all(&self.0).map_err(failed)?;
+
+        for name in ["master.key", "worker.key"].into_iter().filter(|name| !self.path(name).exists()) {
+            self.write(name, &NodeKey::generate()?.reveal())?;
+        }
+        Ok(())
+    }
+
+    /// Writes a file. Only certificates are readable by other users.
+    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), CliError> {
+        file::replace(&self.path(name), text, !name.ends_with(".crt"))
+    }
+
+    pub(super) fn public_key(&self, role: &str) -> Result<bytes::Bytes, CliError> {
+        daemon::public_key(&self.path(&format!("{role}.key"))).map(Into::into)
+    }
+
+    /// Issues the certificates of both daemons with the authority in this folder.
+    pub(super) fn sign_certificates(&self, machine: &Machine) -> Result<(), CliError> {
+        let authority = AuthorityFiles { certificate: self.path(CA), key: self.path(AUTHORITY_KEY) };
+        let master = machine.name.as_str().parse().expect("masters and workers have the same rule for names");
+
+        for identity in [Identity::Master(master), Identity::Worker(machine.name.clone())] {
+            let role = identity.kind();
+            let certificate = daemon::sign(&authority, identity, &machine.host, &self.path(&format!("{role}.key")))?;
+            self.write(&format!("{role}.crt"), &certificate)?;
+        }
+        Ok(())
+    }
+
+    fn quoted(&self, name: &str) -> Value {
+        self.path(name).to_string_lossy().trim_end_matches('/').into()
+    }
+
+    /// Returns the settings with which the CLI reaches the cluster, apart from a token.
+    pub(super) fn client_settings(&self, masters: &[String]) -> String {
+        format!("connect = {}\nca = {}\n", Value::from(masters.join(",")), self.quoted(CA))
+    }
+
+    /// Writes the daemons' configuration, which completes the folder.
+    pub(super) fn write_config(&self, machine: &Machine, masters: &[String], has_master: bool) -> Result<(), CliError> {
+        let line = |key: &str, value: Value| format!("{key} = {value}\n");
+        let daemon = |role: &str, offset: u16| {
+            line("listen", machine.listening(offset).into())
+                + &line("advertise", machine.advertised(offset).into())
+                + &line("http.listen", machine.listening(offset + 1).into())
+                + &line("data_dir", self.quoted(role))
+                + &line("tls.ca", self.quoted(CA))
+                + &line("tls.cert", self.quoted(&format!("{role}.crt")))
+                + &line("tls.key", self.quoted(&format!("{role}.key")))
+        };
+
+        let shared = line("name", machine.name.as_str().into()) + &line("masters", masters.to_vec().into());
+        let mut worker = daemon("worker", WORKER_OFFSET) + &line("slots.environment", vec!["PATH"].into());
+        worker.extend(machine.run_as.as_deref().map(|user| line("slots.run_as", user.into())));
+        if !has_master {
+            return self.write(WORKER_CONFIG, &(shared + &worker));
+        }
+
+        let master = daemon("master", 0) + &line("tls.authority_key", self.quoted(AUTHORITY_KEY));
+        self.write(UNFINISHED, "")?;
+        self.write(NODE_CONFIG, &format!("{shared}\n[master]\n{master}tokens.required = true\n\n[worker]\n{worker}"))
+    }
+
+    /// Runs the node until a shutdown is requested. Meanwhile, repeats `finish` until it has succeeded once.
+    pub(super) fn run(
+        &self,
+        output: Output,
+        finish: impl AsyncFn(&Self) -> Result<(), CliError> + Send + 'static,
+    ) -> Result<ExitCode, CliError> {
+        if !self.path(NODE_CONFIG).exists() {
+            return daemon::worker(&DaemonArgs::of_file(self.path(WORKER_CONFIG)), output);
+        }
+
+        let folder = self.clone();
+        let _finishing = Background::spawn(async move || {
+            for attempt in (1_u64..).take_while(|_| folder.path(UNFINISHED).exists()) {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                match finish(&folder).await {
+                    // If the marker stays, the next start repeats steps that are safe to repeat.
+                    Ok(()) => return drop(std::fs::remove_file(folder.path(UNFINISHED))),
+                    // The first attempts fail while the master starts.
+                    Err(error) if attempt % 10 == 0 => {
+                        tracing::warn!("cannot finish the set-up yet: {}", chain(&error))
+                    }
+                    Err(_) => {}
+                }
+            }
+        });
+        daemon::node(&NodeArgs { config: self.path(NODE_CONFIG) }, output)
+    }
+}

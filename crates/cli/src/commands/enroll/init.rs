@@ -1,0 +1,146 @@
+//! `squall init`: creates a cluster on its first machine.
+
+use std::io::Write as _;
+use std::process::ExitCode;
+
+use serde_json::{Value, json};
+use squall_daemon::SealingKey;
+use squall_daemon::certs::{Authority, DAY, NODE_AUTHORITY};
+use squall_master::tokens::Secret;
+use squall_master::tokens::wanted::Wanted;
+use squall_master::{Env, KeyFile};
+use squall_proto::v1;
+use squall_proto::v1::nodes_client::NodesClient;
+
+use super::folder::{AUTHORITY_KEY, CA, CLIENT_CONFIG, Folder, NODE_CONFIG};
+use super::machine::MachineArgs;
+use super::tokens::{self, Invitation};
+use crate::client::{Client, Output, Settings, SettingsFlags, now, settings_file};
+use crate::commands::daemon::node_config;
+use crate::error::CliError;
+use crate::file;
+use crate::output::{View, show};
+
+const RECOVERY_KEY: &str = "recovery.key";
+const AUTHORITY_DAYS: u32 = 20 * 365;
+
+/// Arguments of `squall init`.
+#[derive(Clone, clap::Args)]
+pub struct InitArgs {
+    #[command(flatten)]
+    machine: MachineArgs,
+    /// Number of machines that will run a master, including this one; three survive the loss of one
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
+    masters: u8,
+    /// Number of further machines that will run only a worker [default: 1, or 0 with --masters]
+    #[arg(long, value_name = "N")]
+    workers: Option<u8>,
+}
+
+/// Sets up the first node unless that has been done, and runs it.
+pub fn init(args: &InitArgs, output: Output) -> Result<ExitCode, CliError> {
+    let folder = Folder::of(&args.machine)?;
+    if folder.is_set_up() {
+        eprintln!(
+            "{} is already set up, so its node starts; `squall tokens join` admits more",
+            folder.root().display()
+        );
+    } else {
+        set_up(&folder, &args.machine)?;
+    }
+
+    let args = args.clone();
+    folder.run(output, async move |folder| show(&invite(folder, &args).await?, output))
+}
+
+fn set_up(folder: &Folder, args: &MachineArgs) -> Result<(), CliError> {
+    let machine = args.resolve(folder.root(), None)?;
+    let random = Env::machine().random;
+    folder.create()?;
+
+    let authority =
+        Authority::generate(&format!("{NODE_AUTHORITY} {:016x}", random.number()), now(), DAY * AUTHORITY_DAYS)?;
+    folder.write(CA, &authority.cert)?;
+    folder.write(AUTHORITY_KEY, &authority.key)?;
+    folder.sign_certificates(&machine)?;
+
+    let data_dir = folder.path("master");
+    let unwritable = |source| CliError::File { what: "write", path: data_dir.clone(), source };
+    let key = SealingKey::new(random.bytes());
+    folder.write(RECOVERY_KEY, &key.reveal())?;
+    KeyFile::new(&data_dir).write(&key).map_err(unwritable)?;
+
+    let token = Secret::new(random.bytes());
+    let admin = "admin".parse().expect("a valid name");
+    Wanted::new(admin, &token, random.number()).ask(&data_dir).map_err(unwritable)?;
+
+    let masters = [machine.advertised(0)];
+    folder.write(CLIENT_CONFIG, &format!("{}token = \"{}\"\n", folder.client_settings(&masters), token.reveal()))?;
+    folder.write_config(&machine, &masters, true)
+}
+
+/// Records the first node's keys, so that they can be revoked like any other, and creates the others' tokens.
+async fn invite(folder: &Folder, args: &InitArgs) -> Result<Founded, CliError> {
+    let settings = file::read_text(&folder.path(CLIENT_CONFIG))?;
+    let only_the_file = |name: &str| (name == "SQUALL_CLIENT_CONFIG").then(|| CLIENT_CONFIG.to_owned());
+    let loaded = Settings::load(&SettingsFlags::default(), only_the_file, |_| Ok(Some(settings.clone())))?;
+    let mut client = Client::new(&loaded)?;
+
+    // A call before the master has registered the token would be recorded as a denied one.
+    let master = node_config(&folder.path(NODE_CONFIG))?.master.config;
+    while squall_master::tokens::wanted::file(&master.data_dir).exists() {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+
+    let request = &v1::JoinRequest {
+        token: tokens::create(&mut client, true).await?.response.token,
+        name: master.called(master.listen).to_string(),
+        host: master.advertised(master.listen).host().to_owned(),
+        worker_key: folder.public_key("worker")?,
+        master_key: folder.public_key("master")?,
+    };
+    client.change(|link| async move { NodesClient::new(link).join(request.clone()).await }).await?;
+
+    let workers = args.workers.unwrap_or(u8::from(args.masters == 1));
+    let mut invitations = Vec::new();
+    for is_master in (1..args.masters).map(|_| true).chain((0..workers).map(|_| false)) {
+        invitations.push(tokens::create(&mut client, is_master).await?);
+    }
+    Ok(Founded { folder: folder.clone(), invitations, is_default: install(&settings).is_some() })
+}
+
+/// Makes the cluster this user's default, unless the user already has client settings.
+fn install(settings: &str) -> Option<()> {
+    let path = settings_file(|name| std::env::var(name).ok())?;
+    std::fs::create_dir_all(path.parent()?).ok()?;
+    file::create(&path, true).ok()?.write_all(settings.as_bytes()).ok()
+}
+
+struct Founded {
+    folder: Folder,
+    invitations: Vec<Invitation>,
+    is_default: bool,
+}
+
+impl View for Founded {
+    fn text(&self, wide: bool) -> String {
+        let client = self.folder.path(CLIENT_CONFIG);
+        let mut text = format!("\nThe cluster is running. The admin token is in {}.\n", client.display());
+        if !self.is_default {
+            text += &format!("To use it, run: export SQUALL_CLIENT_CONFIG={}\n", client.display());
+        }
+        let key = self.folder.path(RECOVERY_KEY);
+        text += &format!("Keep a copy of {} elsewhere. A backup's secrets need it.\n", key.display());
+
+        text.extend(self.invitations.iter().map(|invitation| format!("\n{}", invitation.text(wide))));
+        text
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "client_config": self.folder.path(CLIENT_CONFIG),
+            "recovery_key": self.folder.path(RECOVERY_KEY),
+            "join": self.invitations.iter().map(View::json).collect::<Vec<_>>(),
+        })
+    }
+}

@@ -1,0 +1,11 @@
+//! `squall init` and `squall join`: set up a machine as a node with TLS and tokens, and run it.
+
+mod folder;
+mod init;
+mod join;
+mod machine;
+mod tokens;
+
+pub use init::{InitArgs, init};
+pub use join::{JoinArgs, join};
+pub use tokens::{join_token, revoke};

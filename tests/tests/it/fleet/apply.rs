@@ -1,0 +1,146 @@
+//! `squall apply`, and the commands that restart, upgrade and balance pipelines.
+
+use std::fs;
+
+use serde_json::Value;
+use squall_test_servers::wait_for;
+
+use super::site::{Site, counter};
+
+const ROW: &str = "{\"key\":1}\n";
+
+fn with_counters(names: &[&str]) -> Site {
+    let site = Site::start(1);
+    site.write("in.jsonl", ROW);
+    names.iter().for_each(|name| site.write(&format!("repo/{name}.toml"), &counter(name)));
+    site.run("apply repo --group shop").expect(0, &format!("{} created", names.len()));
+    site
+}
+
+/// Adds a row, and waits until each pipeline has counted every row once.
+#[track_caller]
+fn count_one_more(site: &Site, names: &[&str]) {
+    site.append("in.jsonl", ROW);
+    let rows = site.read("in.jsonl").lines().count();
+    for name in names {
+        site.await_text(&format!("{name}.jsonl"), &format!("\"n\":{rows}}}"));
+        assert!(!site.read(&format!("{name}.jsonl")).contains(&format!("\"n\":{}}}", rows + 1)));
+    }
+}
+
+#[test]
+fn a_folder_is_checked_as_a_whole_and_only_differences_are_applied() {
+    let site = with_counters(&["a", "b"]);
+    let pid = site.slot("b")["pid"].clone();
+    site.run("apply repo").expect(0, "0 created, 0 updated, 0 removed, 2 unchanged");
+
+    // The second file's state does not fit, which only the masters know.
+    site.edit("repo/a.toml", "< 100", "< 50");
+    site.edit("repo/b.toml", "count(*)", "max(key)");
+    assert!(site.run("apply repo").expect(1, "nothing was changed").contains("repo/b.toml"));
+    site.write("repo/b.toml", &counter("b"));
+
+    let diff = site.run("apply repo --dry-run").expect(0, "update a: applies from now on");
+    assert!(diff.contains("+sql = \"SELECT key, count(*) AS n FROM rows WHERE key < 50"), "{diff}");
+    site.run("apply repo").expect(0, "1 updated");
+
+    // The previous version is still on standby.
+    site.append("repo/a.toml", "# a comment\n");
+    site.run("apply repo --wait-timeout 45s").expect(0, "update a: the results stay the same");
+    count_one_more(&site, &["a", "b"]);
+    assert_eq!(site.slot("b")["pid"], pid);
+
+    site.write("repo/copy.toml", &counter("a"));
+    site.run("apply repo").expect(2, "both define a");
+}
+
+#[test]
+fn prune_removes_only_its_group_and_refuses_a_rename() {
+    let site = with_counters(&["a", "b"]);
+    site.write("other.toml", &counter("other"));
+    site.run("apply other.toml").expect(0, "1 created");
+
+    fs::create_dir(site.path("empty")).unwrap();
+    site.run("apply empty --prune --group shop --yes").expect(2, "has no pipeline file");
+    site.run("apply repo/a.toml --prune --group shop --yes").expect(2, "only folders");
+    site.run("apply repo --prune --group shop").expect(2, "--yes");
+
+    site.edit("repo/b.toml", "name = \"b\"", "name = \"renamed\"");
+    site.run("apply repo --prune --group shop --yes").expect(2, "without the state of b");
+
+    fs::remove_file(site.path("repo/b.toml")).unwrap();
+    site.run("apply repo --prune --group shop --yes").expect(0, "1 removed");
+    let listed = site.json("topologies");
+    assert_eq!(Vec::from_iter(listed["topologies"].as_array().unwrap().iter().map(|it| &it["name"])), ["a", "other"]);
+}
+
+#[test]
+fn a_restart_keeps_the_state_and_a_log_level_needs_none() {
+    let site = with_counters(&["a"]);
+    site.write("acked.toml", &(counter("acked") + "[checkpoints]\nenabled = false\n"));
+    site.run("apply acked.toml").expect(0, "1 created");
+    count_one_more(&site, &["a", "acked"]);
+
+    for name in ["a", "acked"] {
+        let pid = site.slot(name)["pid"].clone();
+        site.run(&format!("restart {name} --wait")).expect(0, "has restarted");
+        assert_ne!(site.slot(name)["pid"], pid);
+    }
+    count_one_more(&site, &["a", "acked"]);
+
+    let pid = site.slot("a")["pid"].clone();
+    assert!(!site.run("logs a").text.contains("DEBUG"));
+    site.run("log-level a debug").expect(0, "debug");
+    wait_for("a debug line", || {
+        count_one_more(&site, &["a"]);
+        Some(site.run("logs a").text).filter(|text| !text.contains("DEBUG")).map_or(Ok(()), Err)
+    });
+    assert_eq!(site.slot("a")["pid"], pid);
+}
+
+#[test]
+fn pipelines_keep_their_binary_until_an_upgrade() {
+    let mut site = with_counters(&["a"]);
+    site.write("old.toml", &counter("old"));
+    site.run("submit old.toml --wait").expect(0, "old");
+    let package = |site: &Site, name: &str| site.json(&format!("describe {name}"))["package"].clone();
+    let first = package(&site, "a");
+
+    // Bytes after its end give a program another hash.
+    fs::copy(&site.binary, site.path("next")).unwrap();
+    site.append("next", "another build");
+    site.stop(1);
+    site.binary = site.path("next");
+    site.start_node(1, "init");
+    site.until("status", |it| it["health"] == "green");
+
+    site.append("repo/a.toml", "# edited\n");
+    site.run("apply repo").expect(0, "1 updated");
+    assert_eq!(package(&site, "a"), first);
+
+    site.run("upgrade").expect(0, "2 upgraded");
+    assert_ne!(package(&site, "a"), first);
+    assert_eq!(package(&site, "a"), package(&site, "old"));
+    count_one_more(&site, &["a", "old"]);
+
+    site.run("upgrade").expect(0, "0 upgraded, 2 unchanged");
+    site.run("apply repo").expect(0, "1 unchanged");
+}
+
+#[test]
+fn balance_fills_a_new_worker_and_parallelism_spreads_a_pipeline() {
+    let names = ["a", "b", "c", "d", "e"];
+    let mut site = with_counters(&names);
+    site.join(2, &site.token(""));
+    let is_measured = |worker: &Value| worker["usage"].is_object() && worker["release"] == env!("CARGO_PKG_VERSION");
+    site.until("workers", |it| is_measured(&it["workers"][1]));
+    site.until("describe e", |it| it["slots"][0]["usage"]["memory_bytes"].as_u64() > Some(1 << 20));
+
+    site.run("balance").expect(0, "moved");
+    let moved = names.iter().filter(|name| site.slot(name).to_string().contains("n2")).count();
+    assert!((1..5).contains(&moved), "{moved}");
+
+    site.run("rebalance a --parallelism counts=2 --wait").expect(0, "a");
+    assert_eq!(site.json("describe a")["slots"].as_array().unwrap().len(), 2);
+    count_one_more(&site, &names);
+}
