@@ -51,6 +51,7 @@ impl From<PipelineRequest> for v1::PipelineRequest {
             base_folder: it.base_folder,
             group: it.group,
             upgrade: it.upgrade,
+            planned_slots: 0,
             based_on: it.based_on.map(|base| v1::GetPipelineRequest { name: base.name, version: base.version }),
             // Applying a pipeline is idempotent, so a retry needs no request ID.
             mutation: Some(v1::Mutation { request_id: String::new(), expected_revision: it.expected_revision }),

@@ -2767,6 +2767,9 @@ pub struct PipelineRequest {
     pub based_on: ::core::option::Option<GetPipelineRequest>,
     #[prost(message, optional, tag = "9")]
     pub mutation: ::core::option::Option<Mutation>,
+    /// For `Plan`: the slots of other new pipelines that the caller will apply first.
+    #[prost(uint32, tag = "10")]
+    pub planned_slots: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckPipelineResponse {

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use squall_proto::v1;
@@ -10,9 +11,12 @@ use squall_types::Code;
 use squall_types::cluster::{SecretName, TopologyName};
 
 use super::views::{self, Done};
-use crate::client::{Client, Session};
+use crate::client::{Client, Session, pipelines};
 use crate::error::CliError;
 use crate::output::{Table, View, utc};
+
+/// The time for which a new value waits for updates of its pipelines to end.
+const UPDATE_WAIT: Duration = Duration::from_secs(120);
 
 /// Subcommands of `squall secrets`.
 #[derive(Default, clap::Subcommand)]
@@ -77,9 +81,12 @@ async fn set(name: &SecretName, topologies: &[TopologyName], session: &mut Sessi
 
     let value = crate::prompt::read_secret(&format!("value of {name}"))?;
     let topologies = topologies.iter().map(ToString::to_string).collect();
-    let request = &v1::SetSecretRequest { mutation: Client::mutation()?, name: name.to_string(), value, topologies };
-    let answer =
-        session.client.change(|link| async move { SecretsClient::new(link).set(request.clone()).await }).await?;
+    let template = v1::SetSecretRequest { mutation: None, name: name.to_string(), value, topologies };
+    let answer = pipelines::patiently(UPDATE_WAIT, async || {
+        let request = &v1::SetSecretRequest { mutation: Client::mutation()?, ..template.clone() };
+        session.client.change(|link| async move { SecretsClient::new(link).set(request.clone()).await }).await
+    })
+    .await?;
 
     views::warn(&answer.warnings);
     let restarts = if answer.restarted.is_empty() { "" } else { "; restarting " };

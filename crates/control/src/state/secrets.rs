@@ -79,7 +79,11 @@ impl State {
             let Some(deployed) = self.topology(topology) else { continue };
             let is_new = !old_topologies.contains(topology);
 
-            if (is_new || !is_same_value) && restarts_for(deployed, name, is_new) {
+            // A process from before a restore may hold a value that the restored state lacks. An epoch's number is also
+            // its first revision.
+            let is_first_value = is_new && deployed.current.revision.get() >= self.epoch.get();
+
+            if (is_new || !is_same_value) && restarts_for(deployed, name, is_first_value) {
                 events.push(self.restart(topology, Some(name.clone())));
             } else if is_new {
                 events.push(RegistryEvent::SecretGranted(topology.clone(), name.clone()));

@@ -11,8 +11,9 @@ use crate::soft_state::View;
 
 const NO_SPARE_ROOM: Code = Code::new(5042);
 
-/// Checks that a new pipeline with this slot limit leaves the spare slots free. Returns a warning if memory is short.
-pub(crate) fn admit(state: &State, view: &View, slot_limit: Option<u32>) -> Answer<Option<String>> {
+/// Checks that a new pipeline with this slot limit leaves the spare slots free, after `planned` more are taken.
+/// Returns a warning if memory is short.
+pub(crate) fn admit(state: &State, view: &View, slot_limit: Option<u32>, planned: u32) -> Answer<Option<String>> {
     let mut available = Vec::new();
     let mut lost = 0;
     for (name, worker) in state.workers() {
@@ -29,13 +30,14 @@ pub(crate) fn admit(state: &State, view: &View, slot_limit: Option<u32>) -> Answ
     // A standby version ends by itself, and a topology that waits for a slot will take one.
     let running = state.topologies().values().filter(|it| !it.is_finished());
     let used: usize = running.map(|it| it.slots().collect::<BTreeSet<_>>().len().max(1)).sum();
+    let used = used + planned as usize;
     let needed = slot_limit.map_or(usize::MAX, |limit| limit as usize).min(available.len());
     let total: usize = available.iter().sum();
     let spare = spare_slots(&available, lost, needed);
 
     if used > 0 && needed > 0 && used + needed + spare > total {
         let cause = format!(
-            "the pipeline needs {needed} of the cluster's {total} slots, but {used} are in use and {spare} are kept for \
+            "the pipeline needs {needed} of the cluster's {total} slots, but {used} are taken and {spare} are kept for \
              updates and for the loss of a worker"
         );
         let next_step = "add a worker, or raise `slots.count` on the workers";

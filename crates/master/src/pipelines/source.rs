@@ -1,6 +1,7 @@
 //! The text that is kept with each version of a pipeline, and the literal secrets that are moved out of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use squall_daemon::Sha256;
@@ -14,6 +15,8 @@ pub(crate) const KEY: &str = "source";
 pub(crate) const HIDDEN_ATTACHMENT: &str = "pipeline-hidden.json";
 
 const MASK_START: &str = "<hidden ";
+/// The most hidden values that are searched for in a text, and the most places of each.
+const MAX_SEARCHED: usize = 256;
 
 /// A pipeline as it was applied, without its literal secrets. The field names are stored as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +102,22 @@ impl Hidden {
         format!("{MASK_START}{}>", self.values.len())
     }
 
+    /// Adds the places of these values in the comments of a later version to its sorted `ranges`. A secret stays one
+    /// when its line is commented out.
+    pub(crate) fn find_in_comments(&self, text: &str, ranges: &mut Vec<Range<usize>>) {
+        for value in self.values.iter().filter(|value| value.starts_with(['"', '\''])).take(MAX_SEARCHED) {
+            for (start, _) in text.match_indices(value.as_str()).take(MAX_SEARCHED) {
+                let line = text[..start].rsplit('\n').next().unwrap_or_default();
+                let end = start + value.len();
+                let next = ranges.partition_point(|range| range.end <= start);
+
+                if line.contains('#') && ranges.get(next).is_none_or(|range| end <= range.start) {
+                    ranges.insert(next, start..end);
+                }
+            }
+        }
+    }
+
     /// Replaces a parameter's value if it is a mask.
     pub(crate) fn unmask_value<'a>(&'a self, value: &'a str) -> Result<&'a str, UnknownMask> {
         mask_number(value).map_or(Ok(value), |number| self.value(number))
@@ -157,6 +176,14 @@ mod tests {
             prop_assert!(!source.text.contains('S'));
             prop_assert_eq!(hidden.unmask_text(&source.text), Ok(request.text));
         }
+    }
+
+    #[test]
+    fn a_value_stays_hidden_when_its_line_is_commented_out() {
+        let hidden = Hidden { salt: 1, values: vec!["'abc'".to_owned()] };
+        let mut ranges = Vec::new();
+        hidden.find_in_comments("x = 'abc'\n# y = 'abc' 'abc'", &mut ranges);
+        assert_eq!(ranges, [16..21, 22..27]);
     }
 
     #[test]

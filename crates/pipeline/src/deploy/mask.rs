@@ -41,17 +41,18 @@ pub(super) fn find(text: &str, overrides: &[(String, String)], hidden: &[Span]) 
     for param in params {
         let overridden = overrides.iter().filter(|(name, _)| *name == param.key).map(|(_, value)| value.as_str());
         let default = param.node.as_text();
-        if default.is_some() && overridden.chain(default).any(|value| is_secret(&param.key, value)) {
+
+        // A parameter that nothing uses any more may have held a secret.
+        let spellings = [format!("${}", param.key), format!("${{{}}}", param.key)];
+        let is_used =
+            values.iter().filter_map(|it| it.as_text()).any(|text| spellings.iter().any(|it| text.contains(it)));
+        if default.is_some() && (!is_used || overridden.chain(default).any(|value| is_secret(&param.key, value))) {
             literals.params.insert(param.key.clone());
         }
         if literals.params.contains(&param.key) && default != Some("") {
             literals.ranges.push(param.node.span.clone());
         }
     }
-
-    let settings = root.get("deploy").map_or(&[][..], |deploy| deploy.section("set"));
-    let settings = settings.iter().filter(|it| is_secret(&it.key, it.node.as_text().unwrap_or_default()));
-    literals.ranges.extend(settings.map(|it| it.node.span.clone()));
 
     for comment in comments(text, &values) {
         let found = likely_secrets(&text[comment.clone()]);

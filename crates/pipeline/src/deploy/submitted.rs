@@ -15,6 +15,7 @@ use crate::codes;
 use crate::files::{Readable, submitted_name};
 use crate::model::{Pipeline, owner};
 use crate::problem::{InvalidFile, Problems, Quotable};
+use crate::secrets::{is_secret_name, likely_secrets};
 
 /// A pipeline as a client has sent it.
 pub struct Submitted<'a> {
@@ -70,6 +71,15 @@ impl Submitted<'_> {
         }
         for (name, path) in &pipeline.deploy.attach {
             pipeline.readable.require(path, &pipeline.root.span_of(["deploy", "attach", name]), &mut problems);
+        }
+        for (key, value) in &pipeline.deploy.set {
+            if !value.starts_with('{') && (is_secret_name(key) || !likely_secrets(value).is_empty()) {
+                let problem =
+                    problems.at(&pipeline.root.span_of(["deploy", "set", key]), "a setting cannot hold a secret");
+                problem
+                    .code(codes::NOT_FOR_CLUSTER)
+                    .help("the masters store settings unencrypted; use `squall secrets set`");
+            }
         }
         if !problems.is_empty() {
             return Err(problems.into_error(&pipeline.quotable));

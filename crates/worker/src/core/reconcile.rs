@@ -276,7 +276,12 @@ fn supervise(
         Some(_) => Vec::new(),
         None if target.is_fresh && process.belongs_to(target.cluster, target.epoch) => {
             // A replacement shortens the drain. Rows that are still in flight are replayed.
-            let drain = if target.wanted.is_some() { timeouts.replacement_drain } else { timeouts.drain };
+            // A restart of the same version is not urgent, so it drains fully.
+            let running = &process.identity.program;
+            let is_other = |wanted: &DesiredSlot| {
+                wanted.program.topology != running.topology || wanted.program.version != running.version
+            };
+            let drain = if target.wanted.is_some_and(is_other) { timeouts.replacement_drain } else { timeouts.drain };
             process.phase = Phase::Stopping { kill_at: now + drain + RETRY_INTERVAL };
             vec![Effect::Stop { number, drain }]
         }

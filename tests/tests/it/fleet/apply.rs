@@ -144,3 +144,33 @@ fn balance_fills_a_new_worker_and_parallelism_spreads_a_pipeline() {
     assert_eq!(site.json("describe a")["slots"].as_array().unwrap().len(), 2);
     count_one_more(&site, &names);
 }
+
+#[test]
+fn a_paused_pipeline_resumes_only_with_its_final_query_and_folder() {
+    let site = with_counters(&["a"]);
+    let paused = "[deploy]\ninactive = true\n";
+    site.run("apply repo --base-folder /elsewhere").expect(1, "could read rows twice");
+
+    site.append("repo/a.toml", paused);
+    site.run("apply repo").expect(0, "1 updated");
+    site.run("topologies").expect(0, "inactive");
+
+    site.write("repo/a.toml", &counter("a").replace("< 100", "< 50"));
+    site.run("apply repo").expect(1, "cannot both change");
+    site.write("repo/a.toml", &counter("a"));
+    site.run("apply repo").expect(0, "1 updated");
+    count_one_more(&site, &["a"]);
+}
+
+#[test]
+fn a_folder_that_would_take_the_spare_slots_changes_nothing() {
+    let mut site = Site::start(1);
+    site.stop(1);
+    site.append("n1/node.toml", "slots.count = 3\n");
+    site.start_node(1, "init");
+    site.until("workers", |it| it["workers"][0]["slots"] == 3);
+
+    ["a", "b", "c"].iter().for_each(|name| site.write(&format!("repo/{name}.toml"), &counter(name)));
+    assert!(site.run("apply repo").expect(1, "nothing was changed").contains("SQ5042"));
+    site.run("apply repo/a.toml repo/b.toml --dry-run").expect(0, "2 to create");
+}

@@ -95,6 +95,9 @@ async fn literal_secrets_are_masked_and_survive_an_edit() {
     let unchanged = client.apply(PipelineRequest { based_on: Some(version), ..masked }).await.unwrap();
     assert_eq!(unchanged.get_ref().action(), Action::None);
 
+    let unused = PipelineRequest { text: WITH_SECRETS.replace(", password = \"${other}\"", ""), ..original.clone() };
+    assert!(!client.plan(unused).await.unwrap().get_ref().diff.contains("hunter"));
+
     for (old, new, edit) in [("hunter3", "hunter5", Edit::SameResults), ("1/db", "1/another", Edit::FromNowOn)] {
         let edited = PipelineRequest { text: WITH_SECRETS.replace(old, new), ..original.clone() };
         let change = client.plan(edited).await.unwrap().into_inner();

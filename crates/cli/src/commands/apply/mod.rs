@@ -149,7 +149,8 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     let mut changes = Vec::new();
     for file in &files {
         file.upload(session).await?;
-        let planned = pipelines::plan(session, &file.request, args.wait_timeout).await;
+        let request = v1::PipelineRequest { planned_slots: new_slots(&changes), ..file.request.clone() };
+        let planned = pipelines::plan(session, &request, args.wait_timeout).await;
         changes.extend(failures.check(&file.path.to_string_lossy(), planned)?);
     }
     if let Some(code) = failures.end("nothing was changed") {
@@ -216,4 +217,14 @@ async fn warn_of_issues(session: &mut Session, changes: &[v1::PipelineChange]) -
     concerns.retain(|it| changes.iter().any(|change| it.subject.strip_prefix("topology ") == Some(&change.name)));
     views::warn(&Vec::from_iter(concerns.iter().map(|it| format!("{}: {}: {}", it.subject, it.code, it.cause))));
     Ok(())
+}
+
+/// Counts the slots that the planned new pipelines will take.
+fn new_slots(changes: &[v1::PipelineChange]) -> u32 {
+    let mut slots = BTreeSet::new();
+    for change in changes.iter().filter(|change| change.action() == Action::Create) {
+        let moves = change.plan.iter().flat_map(|plan| &plan.moves).filter(|it| it.topology == change.name);
+        slots.extend(moves.map(|it| (&change.name, it.to.as_ref().map(|slot| &slot.worker))));
+    }
+    u32::try_from(slots.len()).unwrap_or(u32::MAX)
 }

@@ -65,6 +65,15 @@ fn fingerprint(public_key: &[u8]) -> Fingerprint {
     Fingerprint::from_bytes(Sha256::of(public_key))
 }
 
+/// Returns `true` if `host` is the host in `address`, and is not this machine's loopback.
+fn is_remote_host_of(host: &str, address: &str) -> bool {
+    let other = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    match host.parse::<std::net::IpAddr>() {
+        Ok(ip) => !ip.is_loopback() && other.parse() == Ok(ip),
+        Err(_) => host != "localhost" && host.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.')),
+    }
+}
+
 fn refused(refusal: RegistryRefusal) -> Fault {
     Refusal::from(refusal).into()
 }
@@ -103,6 +112,11 @@ impl Nodes for NodesService {
         let invalid = || refused(RegistryRefusal::InvalidJoinToken);
         let token = SecretHash::from_bytes(JoinSecret::parse(&request.token).ok_or_else(invalid)?.hash());
         let is_master = self.0.read().join_token(&token, now).ok_or_else(invalid)?.admits_master;
+
+        // Browsers and stock gRPC clients check only a certificate's host, so they would take this worker for a master.
+        if !is_master && self.0.master_addresses().iter().any(|address| is_remote_host_of(&request.host, address)) {
+            return Err(Fault::field("host", "a master has that host; pass this machine's own as --host").into());
+        }
 
         let node = Node {
             host: read::parsed("host", &request.host)?,
@@ -145,5 +159,18 @@ impl Nodes for NodesService {
         let meta = read::meta(request.get_ref().mutation.clone(), read::context(&request)?)?;
         let command = RegistryCommand::RevokeNode(read::parsed("name", &request.get_ref().name)?, Daemons::Both);
         Ok(Response::new(convert::applied(&self.0.decide(meta, command.into()).await?)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_masters_host_is_recognised_in_any_spelling() {
+        assert!(is_remote_host_of("M1.example.org.", "m1.example.org:7400"));
+        assert!(is_remote_host_of("2001:db8:0::1", "[2001:db8::1]:7400"));
+        assert!(!is_remote_host_of("192.0.2.2", "192.0.2.1:7400"));
+        assert!(!is_remote_host_of("127.0.0.1", "127.0.0.1:7400"));
     }
 }

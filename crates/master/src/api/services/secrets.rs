@@ -11,7 +11,7 @@ use squall_types::Code;
 use squall_types::cluster::{SecretName, TopologyName};
 use tonic::{Request, Response, Status};
 
-use super::{link, read};
+use super::{link, read, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
@@ -78,6 +78,14 @@ impl Secrets for SecretsService {
             Some(same) => (same.sealed, &topologies - &same.topologies),
             None => (key.seal(name.as_str(), &value, self.0.env.random.bytes()), topologies.clone()),
         };
+
+        // A restart in the middle of an update would undo it.
+        for topology in &changed {
+            if let Some(finish) = upgrade::await_trial(&self.0, topology).await? {
+                upgrade::end_standby(&self.0, topology, finish).await?;
+            }
+        }
+
         let command = RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies };
         let outcome = self.0.decide(meta, command.into()).await?;
 

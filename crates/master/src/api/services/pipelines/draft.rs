@@ -11,7 +11,7 @@ use squall_proto::v1;
 use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::cluster::{Attachments, BlobId, Platform, TopologyName};
-use squall_types::codes;
+use squall_types::{Code, codes};
 
 use super::input::{self, Input};
 use super::runtimes;
@@ -23,6 +23,8 @@ use crate::pipelines::compiler::own_binary;
 use crate::pipelines::diff;
 use crate::pipelines::protocol::{Compiled, Problem};
 use crate::pipelines::source::{self, HIDDEN_ATTACHMENT, Hidden, Source};
+
+const UNSAFE_EDIT: Code = Code::new(5044);
 
 /// A change that is ready to be planned or applied.
 pub(super) struct Draft {
@@ -59,6 +61,38 @@ impl Existing {
 
     fn group(&self) -> &str {
         self.topology.shape().origin().map_or("", |origin| &origin.group)
+    }
+
+    /// Adapts a file's options to an update, and refuses an edit that would process rows wrongly. Returns `true` if the
+    /// edit resumes the pipeline.
+    fn adapt(&self, options: &mut v1::SubmitOptions, source: &Source, edit: Edit) -> Answer<bool> {
+        let Some(old) = &self.source else { return Ok(false) };
+        let name = self.topology.name();
+        let refuse = |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UNSAFE_EDIT, cause, next_step));
+
+        if !old.base_folder.is_empty() && !source.base_folder.is_empty() && old.base_folder != source.base_folder {
+            return refuse(
+                format!(
+                    "the relative paths of {name} would move to {}, so it could read rows twice",
+                    source.base_folder
+                ),
+                format!("pass --base-folder {}, or write absolute paths", old.base_folder),
+            );
+        }
+
+        // Both versions of an update are active or neither is, so the old query would get some of the backlog.
+        let activates = old.is_inactive && !source.is_inactive && self.topology.lifecycle() == Lifecycle::Inactive;
+        if activates && edit != Edit::SameResults {
+            return refuse(
+                format!("one edit cannot both change the results of {name} and resume it"),
+                "apply the edit with `inactive = true`, and then remove that key".to_owned(),
+            );
+        }
+
+        // A key that was there before must not undo `squall activate`, or let a comment erase the state.
+        options.inactive &= !old.is_inactive;
+        options.in_place &= edit != Edit::SameResults || self.topology.has_checkpoints();
+        Ok(activates)
     }
 
     /// Describes the differences of the text, the parameters and the files.
@@ -115,7 +149,9 @@ impl Draft {
             input.request.may_compact = existing.source.as_ref().is_some_and(|it| it.may_compact);
 
             if compiler != own.package {
-                input::copy_blob(core, compiler, &workspace.program(), 0o700).await?;
+                input::copy_blob(core, compiler, &workspace.program(), 0o700)
+                    .await
+                    .map_err(|fault| runtimes::lost(&name, &fault))?;
                 compiled = workspace.compile(&workspace.program(), &input.request).await?.map_err(invalid)?;
             } else if salt.is_some() || !input.request.may_compact {
                 compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
@@ -123,7 +159,10 @@ impl Draft {
         }
         drop(workspace);
 
-        let header = v1::SubmitHeader::decode(&compiled.header[..]).map_err(|error| Fault::field("text", error))?;
+        let mut header = v1::SubmitHeader::decode(&compiled.header[..]).map_err(|error| Fault::field("text", error))?;
+        if let Some(hidden) = existing.as_ref().and_then(|it| it.hidden.as_ref()) {
+            hidden.find_in_comments(&input.request.text, &mut compiled.hidden_ranges);
+        }
         let (mut source, hidden) = Source::split(&input.request, &compiled);
         source.files = input.files.iter().map(|(name, id)| (name.clone(), id.to_string())).collect();
         source.is_inactive = header.options.as_ref().is_some_and(|it| it.inactive);
@@ -144,8 +183,8 @@ impl Draft {
         attachments(&mut input, &compiled, &hidden)?.add_to(&mut compiled.description);
         compiled.description[source::KEY] = json!(source);
 
-        let was_inactive = existing.as_ref().and_then(|it| it.source.as_ref()).is_some_and(|it| it.is_inactive);
-        let activates = was_inactive && !source.is_inactive;
+        let options = header.options.get_or_insert_default();
+        let activates = existing.as_ref().map(|it| it.adapt(options, &source, edit)).transpose()?.unwrap_or(false);
         let targets = Vec::from_iter(source.targets);
         let change = v1::PipelineChange { diff, edit: edit.into(), targets, ..Default::default() };
         let draft = Self { name, change, header, origin, contents: input.contents, activates };

@@ -77,7 +77,14 @@ impl Input {
         let text = if request.text.is_empty() { &source.text } else { request.text.trim_start_matches('\u{feff}') };
         input.request.text = hidden.unmask_text(text).map_err(|error| Fault::field("text", error))?;
 
-        for (name, value) in source.params.iter().chain(&request.params) {
+        // An edit can remove a parameter, and its override with it.
+        let document =
+            (!source.params.is_empty() && text.len() <= MAX_VALUE_BYTES).then(|| text.parse::<toml::Table>());
+        let declared = document.and_then(|document| document.ok()?.remove("params"));
+        let inherited =
+            source.params.iter().filter(|(name, _)| declared.as_ref().is_some_and(|it| it.get(name).is_some()));
+
+        for (name, value) in inherited.chain(&request.params) {
             let value = hidden.unmask_value(value).map_err(|error| Fault::field("params", error))?;
             input.request.params.insert(name.clone(), value.to_owned());
         }

@@ -59,7 +59,7 @@ impl PipelinesService {
         if draft.change.action() == Action::Create {
             let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
-            draft.change.warnings.extend(room::admit(&state, &view, slot_limit)?);
+            draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
         }
         Ok(draft)
     }
@@ -75,30 +75,46 @@ impl PipelinesService {
         Ok(())
     }
 
-    async fn submit(&self, meta: ProposalMeta, draft: Draft) -> Answer<v1::PipelineChange> {
+    /// Deploys a draft. With `is_conditional`, it may replace only the version that it was compared with.
+    async fn submit(&self, meta: ProposalMeta, draft: Draft, is_conditional: bool) -> Answer<v1::PipelineChange> {
         let Draft { name, mut change, header, activates, .. } = draft;
 
-        // Ending a standby period cannot be undone, so a change that would be refused must not get that far.
-        let actual = Revision::new(change.revision);
-        if let Some(expected) = meta.expected.filter(|expected| *expected != actual) {
-            return Err(Refusal::RevisionMismatch { subject: Subject::Topology(name), expected, actual }.into());
+        let revision = || self.0.read().topology(&name).map_or(Revision::ZERO, Deployed::revision);
+        let conflict = |expected| Refusal::RevisionMismatch {
+            subject: Subject::Topology(name.clone()),
+            expected,
+            actual: revision(),
+        };
+        if let Some(expected) = meta.expected.filter(|expected| *expected != revision()) {
+            return Err(conflict(expected).into());
         }
-        if let Some(finish) = upgrade::await_trial(&self.0, &name).await? {
-            dry_run::plan_after(&self.0, Some(finish.clone()), v1::plan_request::What::Submit(header.clone())).await?;
+
+        let finish = upgrade::await_trial(&self.0, &name).await?;
+        if finish.is_some() || activates {
+            // These steps cannot be undone, so a change that would be refused must not get that far.
+            dry_run::plan_after(&self.0, finish.clone(), v1::plan_request::What::Submit(header.clone())).await?;
+        }
+        if let Some(finish) = finish {
             upgrade::end_standby(&self.0, &name, finish).await?;
         }
-        let current = self.0.read().topology(&name).map_or(Revision::ZERO, Deployed::revision);
-        let meta = ProposalMeta { expected: meta.expected.map(|_| current), ..meta };
+        if activates {
+            // This comes first, because a retry after the update would find nothing to do.
+            self.0.decide(self.0.renewed(meta.clone()), Command::Activate(name.clone())).await?;
+        }
+
+        // Those steps change the revision. Another caller's edit also changes the version.
+        let meta = ProposalMeta { expected: is_conditional.then(revision), ..meta };
+        let version = input::latest(&self.0.read(), &name).map_or(0, |it| it.current().version.get());
+        if is_conditional && version != change.version {
+            return Err(conflict(Revision::new(change.revision)).into());
+        }
 
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
         let (mut submit, _) = read::submit(header)?;
         change.warnings.extend(upgrade::prepare(&self.0.read(), &mut submit, options)?);
 
         let topologies = TopologiesService(self.0.clone());
-        let (outcome, warnings) = topologies.submit_as(meta.clone(), submit, options).await?;
-        if activates {
-            self.0.decide(self.0.renewed(meta), Command::Activate(name.clone())).await?;
-        }
+        let (outcome, warnings) = topologies.submit_as(meta, submit, options).await?;
 
         let submitted = topologies.submitted(&outcome, &name, warnings).await.into_inner();
         let unplaced = submitted.unplaced.iter().find_map(|executor| executor.reason.as_ref());
@@ -150,7 +166,9 @@ impl Pipelines for PipelinesService {
         if draft.change.action() == Action::None {
             return Ok(Response::new(draft.change));
         }
-        Ok(Response::new(self.submit(meta, draft).await?))
+
+        let is_conditional = meta.expected.is_some() || request.get_ref().text.is_empty();
+        Ok(Response::new(self.submit(meta, draft, is_conditional).await?))
     }
 
     async fn get(&self, request: Request<v1::GetPipelineRequest>) -> Result<Response<v1::Pipeline>, Status> {

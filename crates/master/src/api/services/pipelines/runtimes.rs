@@ -94,3 +94,10 @@ pub(super) fn pinned(state: &State, own: &Runtime, topology: &Deployed) -> Answe
         Fault::new(tonic::Code::FailedPrecondition, OTHER_RELEASE, cause, next_step)
     })
 }
+
+/// Returns the error for a pipeline whose earlier binary cannot be read, as after a restore.
+pub(super) fn lost(name: &squall_types::cluster::TopologyName, fault: &Fault) -> Fault {
+    let cause = format!("cannot read the binary that {name} runs: {}", fault.failure().cause);
+    let next_step = "add --upgrade, or store that binary again with `squall blobs put`";
+    Fault::new(tonic::Code::FailedPrecondition, OTHER_RELEASE, cause, next_step)
+}
