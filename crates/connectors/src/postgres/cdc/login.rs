@@ -34,7 +34,8 @@ const SETTINGS: [(&str, &str); 12] = [
     ("statement_timeout", "0"),
     ("lock_timeout", "0"),
     ("idle_in_transaction_session_timeout", "0"),
-    ("wal_sender_timeout", "60s"),
+    // After a worker is lost, its connection holds the slot for this long.
+    ("wal_sender_timeout", "10s"),
 ];
 
 /// The object identifiers of signature algorithms, without their last number.

@@ -95,6 +95,39 @@ impl Publication {
         Ok(tables)
     }
 
+    /// Returns a warning for each table whose writes the publication could block after a routine migration.
+    pub async fn risks(&self, client: &mut Client, tables: &[Published]) -> Result<Vec<String>, Error> {
+        let mut warnings = Vec::new();
+        for Published { table, .. } in tables {
+            if table.partitions.is_some() && table.keys.is_empty() {
+                warnings.push(format!(
+                    "{} has no primary key, so updates and deletes fail on each new partition until it has REPLICA \
+                     IDENTITY FULL; add a primary key, or set the identity when you create a partition",
+                    table.name
+                ));
+            }
+        }
+        if !self.may_alter {
+            return Ok(warnings);
+        }
+
+        // Sources with another `url` and `slot` can share the default publication, so these tables are not removed.
+        let query = format!(
+            "SELECT r.prrelid::regclass FROM pg_publication p JOIN pg_publication_rel r ON r.prpubid = p.oid \
+             WHERE pubname = {} AND r.prrelid <> ALL ('{{{}}}')",
+            literal(&self.name),
+            Vec::from_iter(tables.iter().map(|it| it.table.id.to_string())).join(",")
+        );
+        for [table] in client.query(&query).await? {
+            warnings.push(format!(
+                "{table} is published but not read, and its updates fail if it loses its key; unless another source \
+                 reads it, run: ALTER PUBLICATION {} DROP TABLE ONLY {table};",
+                quote(&self.name)
+            ));
+        }
+        Ok(warnings)
+    }
+
     async fn create(&self, client: &mut Client, tables: &[Published]) -> Result<NewPublication, Fault> {
         let mut options = Vec::from_iter(has_partitions(tables).then_some(VIA_ROOT));
 

@@ -34,7 +34,7 @@ use crate::postgres::names::quote;
 
 /// The interval at which the server is told the confirmed position.
 const STATUS_EVERY: Duration = Duration::from_millis(500);
-/// A stream that is silent for this long is reopened. Even a busy server sends a keepalive every 30 s.
+/// A stream that is silent for this long is reopened. Even a busy server sends keepalives.
 const MAX_SILENCE: Duration = Duration::from_secs(120);
 /// The time that a closing reader spends on its last status.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -72,10 +72,11 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Publishes the name of the slot, if there is one that outlives the topology.
-    pub fn announce(&self, slot: &str) {
+    /// Publishes the statements that drop the slot and the source's own publication, if they outlive the topology.
+    pub fn announce(&self, slot: &str, publication: Option<&str>) {
         if self.is_durable && !slot.is_empty() {
-            let statement = drop_slot_statement(slot);
+            let mut statement = drop_slot_statement(slot);
+            statement.extend(publication.map(|name| format!(" DROP PUBLICATION {};", quote(name))));
             self.left_behind
                 .set(&format!("a replication slot, for which PostgreSQL keeps its log until you run: {statement}"));
         }
@@ -282,6 +283,10 @@ impl Reader {
             }
 
             let tables = publication.ensure(client, plan, &mut self.created).await?;
+            for warning in publication.risks(client, &tables).await? {
+                link.logger.warn(&warning);
+            }
+
             let is_covered = resumes && position.covers(&plan.spouts, &tables).map_err(Fault::setup)?;
             let is_loaded = is_covered && !self.decoder.needs_snapshot();
             if resumes && self.restored == position.lsn {
@@ -303,7 +308,7 @@ impl Reader {
                 self.create_slot(client, slot).await?
             }
         };
-        self.link.announce(slot);
+        self.link.announce(slot, self.plan.publication.is_none().then_some(&setup.publication));
         Ok(setup)
     }
 

@@ -91,7 +91,7 @@ impl Source for CdcSource {
         // A temporary slot has ended with its connection.
         let mut from = if link.is_durable { from } else { Position::default() };
         link.health.begin_opening();
-        link.announce(&from.slot);
+        link.announce(&from.slot, None);
         link.note_saved(&from);
         self.restored = from.lsn;
         let (sender, chunks) = mpsc::channel(QUEUE);

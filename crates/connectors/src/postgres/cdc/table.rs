@@ -192,10 +192,15 @@ impl Table {
                 Writes::Blocked(cause) => Err(cause.clone()),
                 Writes::Allowed | Writes::NeedGenerated => Ok(columns),
             },
+            Some(key) if self.columns.iter().any(|it| it.is_generated && key.contains(&it.name)) => Err(format!(
+                "the key of {table} has a generated column; omit `key` and run: {}",
+                self.full_identity_statements()
+            )),
             Some(key) => Err(format!("`key` does not identify the changed rows of {table}; write key = {key:?}")),
             None if self.has_full_identity => Err(format!("{table} has no primary key; remove `key`")),
             None => Err(format!(
-                "{table} has no replica identity; add a primary key, or omit `key` and run: {}",
+                "{table} has no replica identity; give it REPLICA IDENTITY DEFAULT and a primary key that is not \
+                 deferrable, or omit `key` and run: {}",
                 self.full_identity_statements()
             )),
         }

@@ -85,6 +85,26 @@ pub fn a_partition_that_has_lost_its_identity_is_refused(server: &Postgres) {
     database.psql(WRITES);
 }
 
+pub fn tables_whose_writes_are_at_risk_get_a_warning(server: &Postgres) {
+    const FIX: &str = r#"ALTER PUBLICATION "squall_copy_risks" DROP TABLE ONLY unread;"#;
+    let (database, mut run) = copying(server, "risks");
+    database.psql(
+        "ALTER TABLE t RENAME TO part; CREATE TABLE t (id int, n int) PARTITION BY LIST (id);
+         ALTER TABLE t ATTACH PARTITION part DEFAULT;
+         ALTER TABLE t REPLICA IDENTITY FULL; ALTER TABLE part REPLICA IDENTITY FULL;
+         CREATE TABLE unread (n int); CREATE PUBLICATION squall_copy_risks FOR TABLE unread",
+    );
+    run.edit("key = [\"id\"]", "[bolt.rows]\nsql = \"SELECT id, max(n) AS n FROM t GROUP BY id\"");
+    run.edit("input = \"t\"", "input = \"rows\"");
+    run.start();
+    assert_copied(&database, &run, "TABLE t");
+
+    let log = run.stop();
+    assert!(log.contains("fail on each new partition") && log.contains(FIX), "{log}");
+    database.psql(FIX);
+    database.psql("UPDATE unread SET n = 1");
+}
+
 pub fn a_run_without_state_has_its_own_publication(server: &Postgres) {
     let (database, mut run) = copying(server, "trials");
     database.psql("CREATE PUBLICATION squall_copy_trials");

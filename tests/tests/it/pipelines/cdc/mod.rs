@@ -130,6 +130,7 @@ const CASES: &[fn(&Postgres)] = &[
     tables::a_crash_during_the_snapshot_commits_none_of_it,
     footprint::a_stored_generated_column_blocks_no_write,
     footprint::a_partition_that_has_lost_its_identity_is_refused,
+    footprint::tables_whose_writes_are_at_risk_get_a_warning,
     footprint::a_run_without_state_has_its_own_publication,
     footprint::a_failed_first_start_drops_only_what_it_created,
     footprint::a_failed_sink_leaves_the_slot_only_after_a_checkpoint,

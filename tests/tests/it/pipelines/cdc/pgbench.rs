@@ -121,7 +121,8 @@ pub fn a_kill_ends_a_snapshot_and_names_the_slot(cluster: &Whole, server: &Postg
     let output = cluster.squall(&["kill", NAME, "--after", "1s", "--wait"]);
     let warnings = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.success() && warnings.contains("pg_drop_replication_slot('squall_pgbench_bank')"),
+        output.status.success()
+            && warnings.contains("pg_drop_replication_slot('squall_pgbench_bank'); DROP PUBLICATION"),
         "{warnings}"
     );
     assert_eq!(Database::open(server, "reports").psql("SELECT count(*) FROM tellers"), "0");
