@@ -165,6 +165,11 @@ impl Program {
         (&self.topology, self.version, self.package, self.shape)
             == (&other.topology, other.version, other.package, other.shape)
     }
+
+    /// Returns `true` if this is the same version as `running` with a changed description, as after `squall restart`.
+    pub fn is_restart_of(&self, running: &Self) -> bool {
+        self.topology == running.topology && self.version == running.version && self.shape != running.shape
+    }
 }
 
 impl DesiredSlot {

@@ -240,7 +240,9 @@ fn supervise(
     timeouts: &super::Timeouts,
     (number, port): (u16, u16),
 ) -> Vec<Effect> {
-    if let (Phase::Stopping { kill_at }, Some(_)) = (&mut process.phase, target.wanted) {
+    // A restart is not urgent, so it gets the full time to drain.
+    let is_needed = target.wanted.is_some_and(|wanted| !wanted.program.is_restart_of(&process.identity.program));
+    if is_needed && let Phase::Stopping { kill_at } = &mut process.phase {
         // The slot is needed again, so shorten the deadline to that of a replaced process.
         *kill_at = (*kill_at).min(now + timeouts.replacement_drain + RETRY_INTERVAL);
     }
@@ -276,12 +278,7 @@ fn supervise(
         Some(_) => Vec::new(),
         None if target.is_fresh && process.belongs_to(target.cluster, target.epoch) => {
             // A replacement shortens the drain. Rows that are still in flight are replayed.
-            // A restart of the same version is not urgent, so it drains fully.
-            let running = &process.identity.program;
-            let is_other = |wanted: &DesiredSlot| {
-                wanted.program.topology != running.topology || wanted.program.version != running.version
-            };
-            let drain = if target.wanted.is_some_and(is_other) { timeouts.replacement_drain } else { timeouts.drain };
+            let drain = if is_needed { timeouts.replacement_drain } else { timeouts.drain };
             process.phase = Phase::Stopping { kill_at: now + drain + RETRY_INTERVAL };
             vec![Effect::Stop { number, drain }]
         }

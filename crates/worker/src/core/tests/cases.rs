@@ -160,13 +160,20 @@ fn executor_changes_are_sent_without_a_restart() {
 fn a_changed_topology_shape_restarts_the_process() {
     let mut core = running();
     let effects = core.handle(ms(20), 0, with_executors(6, &[1], 7));
-    assert_eq!(effects, [Effect::Stop { number: 0, drain: ms(250) }]);
+    assert_eq!(effects, [Effect::Stop { number: 0, drain: ms(3_000) }]);
+
+    let killed = (21..5_000).find(|now| core.handle(ms(*now), 0, Event::Tick) == [Effect::Kill { number: 0 }]);
+    assert_eq!(killed, Some(4_020));
 }
 
 #[test]
 fn a_replaced_process_has_time_to_clean_up_after_draining() {
     let mut core = running();
-    core.handle(ms(20), 0, with_executors(6, &[1], 7));
+    let mut state = desired(1, 6, &[(0, 1)]);
+    let program = &mut state.slots.get_mut(&0).unwrap().program;
+    program.version = program.version.next();
+    core.handle(ms(20), 0, Event::Desired(state));
+
     let killed = (21..5_000).find(|now| core.handle(ms(*now), 0, Event::Tick) == [Effect::Kill { number: 0 }]);
     assert_eq!(killed, Some(1_270));
 }
