@@ -72,9 +72,8 @@ fn truncating_unread_records_is_skipped_and_counted_unless_on_loss_says_fail() {
             job.wait_until("the error", |job| job.problem("source").is_some() && job.log().contains(cause));
             assert_eq!(job.metric("source.lost"), Some(0));
         } else {
-            job.wait_until("the loss", |job| {
-                job.metric("source.lost") == Some(1) && job.metric("source.lag") == Some(0)
-            });
+            job.wait_until("the loss", |job| job.metric("source.lost") == Some(1));
+            job.wait_until("the new rows", |job| ids(&job.rows()).last() == Some(&199));
             job.stop();
             assert!(job.log().contains(cause) && ids(&job.rows()).ends_with(&Vec::from_iter(1..200)), "{}", job.log());
         }
