@@ -131,7 +131,7 @@ async fn remove(name: &str, session: &mut Session) -> Result<ExitCode, CliError>
         async move { ClusterClient::new(link).remove_master(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{name} was removed from the cluster"), Some(applied)))
+    session.show(&Done::new(format!("master {name} was removed from the cluster"), Some(applied)))
 }
 
 async fn replace(name: &str, session: &mut Session) -> Result<ExitCode, CliError> {

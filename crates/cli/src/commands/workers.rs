@@ -141,5 +141,5 @@ pub async fn forget(args: &WorkerArgs, session: &mut Session) -> Result<ExitCode
         async move { ClusterClient::new(link).forget_worker(request).await }
     };
     let applied = session.client.change(call).await?;
-    session.show(&Done::new(format!("{} was removed from the cluster", args.worker), Some(applied)))
+    session.show(&Done::new(format!("worker {} was removed from the cluster", args.worker), Some(applied)))
 }

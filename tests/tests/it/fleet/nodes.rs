@@ -47,6 +47,8 @@ fn a_worker_learns_of_later_masters_and_a_lost_node_is_replaced() {
     site.await_voters(3);
     site.await_text("n4/worker/memory", &site.host(3));
     site.await_text("n4/worker/memory", &site.host(2));
+    site.await_text("home/.config/squall/client.toml", &site.host(2));
+    site.await_text("home/.config/squall/client.toml", &site.host(3));
 
     // The admin's copy of the CA file goes with the node's folder.
     site.unplug(1);

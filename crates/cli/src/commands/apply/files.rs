@@ -75,6 +75,11 @@ impl File {
     pub(super) fn load(path: &Path, template: &v1::PipelineRequest) -> Result<Self, CliError> {
         let contents = read(path)?;
         let text = String::from_utf8_lossy(&contents).trim_start_matches('\u{feff}').to_owned();
+        if text.contains("= \"<hidden ") {
+            let cause = format!("{} has a `<hidden N>` placeholder from a stored version", path.display());
+            return Err(refusal(cause, "write the value, or refer to a stored secret"));
+        }
+
         let document = text.parse::<toml::Table>().unwrap_or_default();
 
         let mut request = v1::PipelineRequest { text, ..template.clone() };

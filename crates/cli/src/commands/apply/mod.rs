@@ -4,7 +4,7 @@ mod files;
 mod prune;
 mod report;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -161,6 +161,8 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         Some(group) => prune::find(session, group, &changes).await?,
         None => Vec::new(),
     };
+    views::warn(&shared_files(&changes));
+
     let mut report = Report { changes, pruned, is_dry_run: args.dry_run };
     if output != Output::Json {
         write(&report.diffs(output == Output::Wide))?;
@@ -217,6 +219,23 @@ async fn warn_of_issues(session: &mut Session, changes: &[v1::PipelineChange]) -
     concerns.retain(|it| changes.iter().any(|change| it.subject.strip_prefix("topology ") == Some(&change.name)));
     views::warn(&Vec::from_iter(concerns.iter().map(|it| format!("{}: {}: {}", it.subject, it.code, it.cause))));
     Ok(())
+}
+
+/// Returns a warning for each path that two pipelines write, unless both are unchanged.
+fn shared_files(changes: &[v1::PipelineChange]) -> Vec<String> {
+    let mut writers = BTreeMap::new();
+    let mut warnings = Vec::new();
+    for change in changes {
+        for path in change.targets.iter().filter_map(|target| target.strip_prefix("file ")) {
+            if let Some(other) = writers.insert(path, change)
+                && (other.action() != Action::None || change.action() != Action::None)
+            {
+                warnings
+                    .push(format!("{} and {} both write {path}; give each its own `path`", other.name, change.name));
+            }
+        }
+    }
+    warnings
 }
 
 /// Counts the slots that the planned new pipelines will take.

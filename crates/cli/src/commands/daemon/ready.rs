@@ -70,7 +70,7 @@ pub(super) fn announce(processes: &[Ready], data_dir: &std::path::Path, output: 
             write(&format!("{line}\n"))
         }
         Output::Table | Output::Wide => write(&format!(
-            "squall is up: {} master(s) and {} worker(s), data in {}; check it with `squall --connect {connect} status`\n{}",
+            "squall is up: {} master(s) and {} worker(s) on this machine, data in {}; check it with `squall --connect {connect} status`\n{}",
             masters.len(),
             processes.len() - masters.len(),
             data_dir.display(),

@@ -9,6 +9,7 @@ use squall_daemon::chain;
 use squall_master::config::AuthorityFiles;
 use toml::Value;
 
+use super::addresses;
 use super::machine::{Machine, MachineArgs, WORKER_OFFSET, unusable};
 use crate::client::Output;
 use crate::commands::daemon::{self, Background, DaemonArgs, NodeArgs};
@@ -126,6 +127,10 @@ impl Folder {
         output: Output,
         finish: impl AsyncFn(&Self) -> Result<(), CliError> + Send + 'static,
     ) -> Result<ExitCode, CliError> {
+        let worker_dir = self.path("worker");
+        let settings = self.path(CLIENT_CONFIG);
+        let _following = Background::spawn(async move || addresses::follow(&worker_dir, &settings).await);
+
         if !self.path(NODE_CONFIG).exists() {
             return daemon::worker(&DaemonArgs::of_file(self.path(WORKER_CONFIG)), output);
         }
@@ -139,7 +144,7 @@ impl Folder {
                     Ok(()) => return drop(std::fs::remove_file(folder.path(UNFINISHED))),
                     // The first attempts fail while the master starts.
                     Err(error) if attempt % 10 == 0 => {
-                        tracing::warn!("cannot finish the set-up yet: {}", chain(&error))
+                        tracing::warn!("cannot finish the set-up yet: {}", chain(&error));
                     }
                     Err(_) => {}
                 }

@@ -1,5 +1,6 @@
 //! `squall init` and `squall join`: set up a machine as a node with TLS and tokens, and run it.
 
+mod addresses;
 mod folder;
 mod init;
 mod join;

@@ -19,7 +19,7 @@ fn the_demo_runs_on_an_existing_cluster_and_removes_its_topology() {
     assert!(summary.starts_with("ended after ") && summary.ends_with(&whole) && emitted != "0", "{summary}");
     assert!(!stderr.contains("started a demo cluster"), "{stderr}");
     assert_eq!(code, 0);
-    let none = "no topologies; submit one with `squall submit BINARY`\n";
+    let none = "no topologies; add one with `squall apply FILE` or `squall submit BINARY`\n";
     until("it is gone", || up.table("topologies") == none);
 }
 

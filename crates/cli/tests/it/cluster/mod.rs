@@ -29,7 +29,7 @@ fn an_empty_cluster_is_shown_as_empty() {
         ),
         "{status}"
     );
-    assert_eq!(up.table("topologies"), "no topologies; submit one with `squall submit BINARY`\n");
+    assert_eq!(up.table("topologies"), "no topologies; add one with `squall apply FILE` or `squall submit BINARY`\n");
     assert_eq!(up.table("blobs list"), "no packages\n");
     assert_eq!(up.table("tokens list"), "no tokens; create one with `squall tokens create USER --role ROLE`\n");
     let masters = up.json("masters list");
