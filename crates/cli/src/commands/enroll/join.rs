@@ -39,7 +39,7 @@ pub fn join(args: &JoinArgs, output: Output) -> Result<ExitCode, CliError> {
     let folder = Folder::of(&args.machine)?;
     if folder.is_set_up() {
         eprintln!(
-            "{} is already set up, so its node starts; to join anew, pass an empty --dir",
+            "{} is already set up, so its node starts; to join again, pass an empty --dir",
             folder.root().display()
         );
     } else {
