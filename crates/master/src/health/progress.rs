@@ -158,8 +158,17 @@ pub(crate) fn unapplied(topology: &Deployed, view: &View) -> Vec<String> {
         if view.applied.get(&slot.worker).is_none_or(|it| it.revision < topology.revision()) {
             return Some(format!("slot {slot}: its worker has not applied the change"));
         }
+
+        // After a restart, the issues of the previous process are shown until the new one sends metrics.
+        let report = view.reported.of_version(slot, topology)?;
+        let sender = view.progress_of(topology).and_then(|it| it.reporting.get(slot));
+        let is_replaced = report.failures == 0 && sender.is_some_and(|sender| *sender != report.incarnation);
+        if report.state == SlotState::Stopping || is_replaced {
+            return Some(format!("slot {slot}: its process is being replaced"));
+        }
+
         let action = if is_active { "started" } else { "stopped" };
-        let active = view.reported.of_version(slot, topology)?.active?;
+        let active = report.active?;
         (active != is_active).then(|| format!("slot {slot}: its process has not {action} its spouts"))
     };
     let slots: BTreeSet<_> = topology.slots().filter(|_| topology.current().package.is_some()).collect();
@@ -320,6 +329,26 @@ mod tests {
         assert_eq!(unapplied(before, None), "slot w/0: its worker has not applied the change");
         assert_eq!(unapplied(before.next(), Some(true)), "slot w/0: its process has not stopped its spouts");
         assert_eq!([unapplied(before.next(), Some(false)), unapplied(before.next(), None)], ["", ""]);
+    }
+
+    #[test]
+    fn a_restart_is_applied_once_the_new_process_has_sent_metrics() {
+        let history = running();
+        let is_applied = |state, incarnation, sender| {
+            let mut view = View::default();
+            let report = SlotReport { state, incarnation, ..crate::testing::running(0, "words") };
+            view.reported.update(&worker("w"), &[report]);
+            view.applied.insert(worker("w"), Applied { revision: history.state.revision(), ..Applied::default() });
+
+            let progress = VersionProgress { reporting: [(slot("w", 0), sender)].into(), ..VersionProgress::default() };
+            view.progress.insert(("words".to_owned(), 1), progress);
+            unapplied(history.state.topology(&topology("words")).unwrap(), &view).is_empty()
+        };
+
+        assert!(!is_applied(SlotState::Stopping, 1, 1));
+        assert!(!is_applied(SlotState::Waiting, 0, 1));
+        assert!(!is_applied(SlotState::Running, 2, 1));
+        assert!(is_applied(SlotState::Running, 2, 2));
     }
 
     #[test]

@@ -92,7 +92,11 @@ fn waiting_fails_until_the_secret_and_the_table_exist_and_a_restore_needs_the_ke
     site.run("secrets delete db").expect(1, "refers to secret db");
 
     site.run("masters backup backup").expect(0, "");
-    run(Command::new("grep").args(["-rl", "-D", "skip", "name=canary"]).arg(site.path("")), "").expect(1, "");
+
+    // The exit code of grep is of no use, because checkpoint files vanish while it runs.
+    site.write("plain", &url);
+    let found = run(Command::new("grep").args(["-rls", "-D", "skip", "name=canary"]).arg(site.path("")), "");
+    assert_eq!(found.stdout.lines().map(Path::new).collect::<Vec<_>>(), [site.path("plain")]);
 
     site.unplug(1);
     std::fs::remove_dir_all(site.path("n1/master")).unwrap();
