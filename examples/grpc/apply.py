@@ -22,8 +22,17 @@ def connect(settings_file: str) -> grpc.Channel:
     settings = tomllib.loads(Path(settings_file).read_text())
     tls = grpc.ssl_channel_credentials(Path(settings["ca"]).read_bytes())
     token = grpc.access_token_call_credentials(settings["token"])
-    master = settings["connect"].split(",")[0]
-    return grpc.secure_channel(master, grpc.composite_channel_credentials(tls, token))
+    credentials = grpc.composite_channel_credentials(tls, token)
+
+    for master in settings["connect"].split(","):
+        channel = grpc.secure_channel(master, credentials)
+        try:
+            ClusterStub(channel).Status(cluster.StatusRequest(), timeout=10)
+        except grpc.RpcError as error:
+            print(f"{master}: {error}", file=sys.stderr)
+        else:
+            return channel
+    sys.exit("no master has answered")
 
 
 def main(settings_file: str, pipeline_file: str, secret: str) -> None:

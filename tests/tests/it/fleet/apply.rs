@@ -179,3 +179,47 @@ fn a_folder_that_would_take_the_spare_slots_changes_nothing() {
     assert!(site.run("apply repo").expect(1, "nothing was changed").contains("SQ5042"));
     site.run("apply repo/a.toml repo/b.toml --dry-run").expect(0, "2 to create");
 }
+
+#[test]
+fn the_first_apply_of_a_submitted_pipeline_keeps_its_folder() {
+    let site = Site::start(1);
+    site.write("in.jsonl", ROW);
+    site.write("a.toml", &counter("a"));
+    site.run("submit a.toml --wait").expect(0, "a");
+
+    let folder = site.path("").display().to_string();
+    let advice = format!("pass --base-folder {},", folder.trim_end_matches('/'));
+    site.run("apply a.toml --base-folder /elsewhere").expect(1, &advice);
+
+    site.run("apply a.toml").expect(0, "1 updated");
+    count_one_more(&site, &["a"]);
+}
+
+#[test]
+fn a_renamed_source_or_stateful_bolt_is_refused_and_a_copy_is_reported() {
+    let site = with_counters(&["a"]);
+
+    site.write("repo/a.toml", &counter("a").replace("rows", "events"));
+    site.run("apply repo --dry-run").expect(1, "keep the name rows");
+    site.write("repo/a.toml", &counter("a").replace("counts", "totals"));
+    site.run("apply repo").expect(1, "keep the name counts");
+    count_one_more(&site, &["a"]);
+
+    site.write("copy.toml", &counter("a").replace("name = \"a\"", "name = \"copy\""));
+    site.run("apply copy.toml --dry-run").expect(0, "a already writes to file");
+}
+
+#[test]
+fn a_runtime_is_registered_only_for_another_platform() {
+    let site = Site::start(1);
+    let mut program = fs::read("/bin/sh").unwrap();
+    fs::write(site.path("own"), &program).unwrap();
+    site.run("runtimes add own").expect(1, "the leader's own binary");
+
+    // This byte of the ELF header names the CPU.
+    let (machine, platform) = if cfg!(target_arch = "x86_64") { (183, "aarch64") } else { (62, "x86_64") };
+    program[18] = machine;
+    fs::write(site.path("other"), &program).unwrap();
+    site.run("runtimes add other").expect(0, "registered");
+    site.run("runtimes").expect(0, platform);
+}

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use squall_test_servers::{Kafka, Postgres, wait_for};
 
-use super::site::{Site, run};
+use super::site::{Site, counter, run};
 use crate::processes::python;
 
 const COPY: &str = r#"name = "copy"
@@ -107,4 +107,17 @@ fn waiting_fails_until_the_secret_and_the_table_exist_and_a_restore_needs_the_ke
 
     // Only the restored key can tell that the value is the same.
     assert!(!set(&site, "", &format!("{url}2")).expect(0, "is set").contains("restarting"));
+}
+
+#[test]
+fn a_secret_that_restarts_nothing_leaves_the_previous_version_on_standby() {
+    let site = Site::start(1);
+    site.write("in.jsonl", "");
+    site.write("a.toml", &(counter("a") + "[deploy]\nkeep_old = '1h'\n"));
+    site.run("apply a.toml").expect(0, "1 created");
+    site.edit("a.toml", "< 100", "< 50");
+    site.run("apply a.toml").expect(0, "1 updated");
+
+    run(&mut site.command("secrets set unused --for a"), "value").expect(0, "is set");
+    site.run("describe a").expect(0, "standby");
 }

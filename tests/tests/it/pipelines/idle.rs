@@ -69,7 +69,10 @@ fn pauses_and_resumes_checkpoints(workers: usize) {
         await_rows(cluster.folder(), id);
         await_idle(&cluster);
     }
-    assert_eq!(cluster.json(&["status"]).unwrap()["health"], "green");
+    wait_for("a green status", || {
+        let status = cluster.json(&["status"])?;
+        if status["health"] == "green" { Ok(()) } else { Err(status.to_string()) }
+    });
 
     cluster.json(&["savepoint", "quiet", "--to", &format!("{folder}/active")]).unwrap();
     cluster.json(&["deactivate", "quiet", "--wait"]).unwrap();

@@ -40,7 +40,10 @@ pub(crate) fn from_checkpoint(old: &Deployed) -> String {
 pub(crate) fn kill(topology: &Deployed) -> String {
     if topology.has_checkpoints() {
         let name = topology.name();
-        return format!("{name}: sinks commit a last checkpoint; with a wait of 0, their uncommitted output is lost");
+        return format!(
+            "{name}: sinks commit a last checkpoint, and its state is then deleted; with a wait of 0, their \
+             uncommitted output is lost"
+        );
     }
     let wait = duration::format(topology.shape().checked().topology().message_timeout);
     format!("{}: in-flight rows have {wait} to finish, unless the kill sets another wait", topology.name())

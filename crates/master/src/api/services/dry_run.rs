@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use squall_control::leader::planning::{self, StandbyPlacement};
 use squall_control::plan::{self, Move};
-use squall_control::{Command, Deployed, Envelope, Refusal, State, Submit, Target, Upgrade};
+use squall_control::{Command, Deployed, Envelope, Outcome, Refusal, State, Submit, Target, Upgrade};
 use squall_proto::v1::{self, plan_request::What};
 use squall_types::cluster::{Platform, RequestId, TopologyName, UnixMillis};
 use squall_types::codes;
@@ -114,9 +114,18 @@ fn planned(
     Ok(v1::PlanResponse { costs, ..response })
 }
 
-fn apply(state: &mut State, command: Command, request: RequestId, at: UnixMillis) -> Answer<()> {
+/// Returns the outcome that a command would have now, or its refusal.
+pub(super) fn outcome(core: &Core, command: Command) -> Answer<Outcome> {
+    let request = core.own().request;
+    let at = core.cluster_time();
+    let mut state = core.read().clone();
+    apply(&mut state, command, request, at)
+}
+
+fn apply(state: &mut State, command: Command, request: RequestId, at: UnixMillis) -> Answer<Outcome> {
     let envelope = Envelope { request, at, actor: None, origin: None, expected: None, command };
-    state.apply(state.revision().next(), &envelope).reply.map(|_| ()).map_err(Fault::from)
+    let outcome = state.apply(state.revision().next(), &envelope);
+    outcome.reply.clone().map(|_| outcome).map_err(Fault::from)
 }
 
 /// The version that a change would create.

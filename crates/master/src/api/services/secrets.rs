@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use squall_control::registry::{RegistryCommand, RegistryEvent, SecretKeyId};
-use squall_control::{EventKind, Refusal, State, Supported};
+use squall_control::{EventKind, Outcome, Refusal, State, Supported};
 use squall_proto::internal::{self, secret_delivery_server::SecretDelivery};
 use squall_proto::v1::{self, secrets_server::Secrets};
 use squall_types::Code;
 use squall_types::cluster::{SecretName, TopologyName};
 use tonic::{Request, Response, Status};
 
-use super::{link, read, upgrade};
+use super::{dry_run, link, read, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::api::request_context::RequestContext;
@@ -43,6 +43,19 @@ impl SecretsService {
 fn is_loopback(address: &str) -> bool {
     let is_loopback_ip = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();
     address.starts_with("localhost:") || address.parse().is_ok_and(is_loopback_ip)
+}
+
+/// Names the topologies that a command has restarted.
+fn restarted(outcome: &Outcome) -> Vec<String> {
+    let mut restarted = Vec::new();
+    for event in &outcome.events {
+        if let EventKind::Registry(event) = &event.what
+            && let RegistryEvent::Restarted(topology, _) = &**event
+        {
+            restarted.push(topology.to_string());
+        }
+    }
+    restarted
 }
 
 /// Names the topologies whose running processes lack a secret's new value.
@@ -80,23 +93,22 @@ impl Secrets for SecretsService {
         };
 
         // A restart in the middle of an update would undo it.
+        let mut finishes = Vec::new();
         for topology in &changed {
-            if let Some(finish) = upgrade::await_trial(&self.0, topology).await? {
+            finishes.extend(upgrade::await_trial(&self.0, topology).await?.map(|finish| (topology, finish)));
+        }
+
+        let command = RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies };
+        if !finishes.is_empty() {
+            // Ending a standby period cannot be undone, so it is done only for a restart that will happen.
+            let restarting = restarted(&dry_run::outcome(&self.0, command.clone().into())?);
+            for (topology, finish) in finishes.into_iter().filter(|(it, _)| restarting.contains(&it.to_string())) {
                 upgrade::end_standby(&self.0, topology, finish).await?;
             }
         }
 
-        let command = RegistryCommand::SetSecret { name: name.clone(), key: SecretKeyId(key.id()), sealed, topologies };
         let outcome = self.0.decide(meta, command.into()).await?;
-
-        let mut restarted = Vec::new();
-        for event in &outcome.events {
-            if let EventKind::Registry(event) = &event.what
-                && let RegistryEvent::Restarted(topology, _) = &**event
-            {
-                restarted.push(topology.to_string());
-            }
-        }
+        let restarted = restarted(&outcome);
         let mut warnings = outdated(&self.0.read(), &name, &changed, &restarted);
         warnings.extend(notice);
         Ok(Response::new(v1::SetSecretResponse { applied: Some(convert::applied(&outcome)), restarted, warnings }))

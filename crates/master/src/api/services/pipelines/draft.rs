@@ -11,6 +11,7 @@ use squall_proto::v1;
 use squall_proto::v1::pipeline_change::{Action, Edit};
 use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::cluster::{Attachments, BlobId, Platform, TopologyName};
+use squall_types::topology::{Checked, Topology};
 use squall_types::{Code, codes};
 
 use super::input::{self, Input};
@@ -21,6 +22,7 @@ use crate::api::services::{overrides, read, rebalance};
 use crate::core::Core;
 use crate::pipelines::compiler::own_binary;
 use crate::pipelines::diff;
+use crate::pipelines::edits::{self, Rename};
 use crate::pipelines::protocol::{Compiled, Problem};
 use crate::pipelines::source::{self, HIDDEN_ATTACHMENT, Hidden, Source};
 
@@ -63,22 +65,45 @@ impl Existing {
         self.topology.shape().origin().map_or("", |origin| &origin.group)
     }
 
+    /// Refuses an edit that would separate a source from its positions, or a bolt from its state.
+    fn check_continuity(&self, source: &Source, new: &Checked) -> Answer<()> {
+        let name = self.topology.name();
+        let old = self.topology.shape().checked();
+        let refuse = |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UNSAFE_EDIT, cause, next_step));
+
+        if let Some(Rename { from, to }) = edits::renamed_source(old, new) {
+            return refuse(
+                format!("the source {from} of {name} would be replaced by {to}, which could read its rows again"),
+                format!("keep the name {from}; if {to} has other input, add it and remove {from} in separate edits"),
+            );
+        }
+        if let Some(Rename { from, to }) = edits::renamed_state(old, new) {
+            return refuse(
+                format!("the bolt {from} of {name} would be replaced by {to}, which starts without its state"),
+                format!("keep the name {from}; if {to} should start empty, add it and remove {from} in separate edits"),
+            );
+        }
+
+        let folder = &source.base_folder;
+        let before = match &self.source {
+            Some(it) => Some(it.base_folder.as_str()),
+            None => edits::earlier_folder(old, new, folder),
+        };
+        match before.filter(|before| !before.is_empty() && !folder.is_empty() && before != folder) {
+            Some(before) => refuse(
+                format!("the relative paths of {name} would move to {folder}, so it could read rows twice"),
+                format!("pass --base-folder {before}, or write absolute paths"),
+            ),
+            None => Ok(()),
+        }
+    }
+
     /// Adapts a file's options to an update, and refuses an edit that would process rows wrongly. Returns `true` if the
     /// edit resumes the pipeline.
     fn adapt(&self, options: &mut v1::SubmitOptions, source: &Source, edit: Edit) -> Answer<bool> {
         let Some(old) = &self.source else { return Ok(false) };
         let name = self.topology.name();
         let refuse = |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UNSAFE_EDIT, cause, next_step));
-
-        if !old.base_folder.is_empty() && !source.base_folder.is_empty() && old.base_folder != source.base_folder {
-            return refuse(
-                format!(
-                    "the relative paths of {name} would move to {}, so it could read rows twice",
-                    source.base_folder
-                ),
-                format!("pass --base-folder {}, or write absolute paths", old.base_folder),
-            );
-        }
 
         // Both versions of an update are active or neither is, so the old query would get some of the backlog.
         let activates = old.is_inactive && !source.is_inactive && self.topology.lifecycle() == Lifecycle::Inactive;
@@ -166,6 +191,13 @@ impl Draft {
         let (mut source, hidden) = Source::split(&input.request, &compiled);
         source.files = input.files.iter().map(|(name, id)| (name.clone(), id.to_string())).collect();
         source.is_inactive = header.options.as_ref().is_some_and(|it| it.inactive);
+
+        // An invalid description is refused later, with a better message.
+        if let Some(existing) = &existing
+            && let Ok(new) = read::topology(&compiled.description.to_string())?.validate()
+        {
+            existing.check_continuity(&source, &new)?;
+        }
 
         let old_group = existing.as_ref().map_or("", Existing::group);
         let origin = Origin {
@@ -258,7 +290,7 @@ impl Draft {
     }
 }
 
-fn tags(topology: &squall_types::topology::Topology) -> std::collections::BTreeSet<String> {
+fn tags(topology: &Topology) -> std::collections::BTreeSet<String> {
     topology.components.iter().flat_map(|component| component.tags.iter().cloned()).collect()
 }
 

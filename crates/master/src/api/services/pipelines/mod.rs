@@ -6,7 +6,7 @@ mod runtimes;
 
 use std::sync::Arc;
 
-use squall_control::{Command, Deployed, Origin, Refusal, Subject, Supported};
+use squall_control::{Command, Deployed, Origin, Refusal, State, Subject, Supported};
 use squall_proto::v1::pipeline_change::Action;
 use squall_proto::v1::{self, pipelines_server::Pipelines};
 use squall_types::Code;
@@ -60,6 +60,7 @@ impl PipelinesService {
             let max_slots = draft.header.options.as_ref().map(|it| it.max_slots).filter(|slots| *slots > 0);
             let slot_limit = draft.origin.is_compact.then_some(1).or(max_slots);
             draft.change.warnings.extend(room::admit(&state, &view, slot_limit, request.planned_slots)?);
+            draft.change.warnings.extend(shared_targets(&state, &draft.change));
         }
         Ok(draft)
     }
@@ -122,6 +123,18 @@ impl PipelinesService {
         change.warnings.extend(submitted.warnings);
         Ok(v1::PipelineChange { version: submitted.version, applied: submitted.applied, ..change })
     }
+}
+
+/// Returns a warning for each target of a new pipeline that a running one already writes.
+fn shared_targets(state: &State, change: &v1::PipelineChange) -> Vec<String> {
+    let running = state.topologies().values().filter(|it| !it.is_finished());
+    let sources: Vec<_> = running.filter_map(|it| Some((it.name(), Source::of(&it.current().description)?))).collect();
+
+    let warning = |target: &String| {
+        let (other, _) = sources.iter().find(|(_, source)| source.targets.contains(target))?;
+        Some(format!("{other} already writes to {target}; if {} is a copy of it, rows arrive twice", change.name))
+    };
+    change.targets.iter().filter_map(warning).collect()
 }
 
 #[tonic::async_trait]
