@@ -27,6 +27,13 @@ use crate::outage::{Fault, SLOW, report_if_slow, report_if_stalled, report_open}
 /// their buffers.
 const STATEMENT_BYTES: usize = 1 << 20;
 
+/// Makes the server end a transaction whose client has vanished, because its locks would block the task's successor.
+/// Keepalives cover a client that vanishes in the middle of a statement. A transaction with a marker needs neither,
+/// because its successor ends it.
+const END_IF_ABANDONED: &str = "SET LOCAL idle_in_transaction_session_timeout = '10s'; \
+    SET LOCAL tcp_keepalives_idle = 5; SET LOCAL tcp_keepalives_interval = 1; SET LOCAL tcp_keepalives_count = 5; \
+    SET LOCAL tcp_user_timeout = '10s'";
+
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[non_exhaustive]
@@ -284,7 +291,7 @@ impl PostgresSink {
                 return Ok(Outcome::Ended(Written::Rows { refused, suspects: self.suspects, has_suspects: false }));
             }
         } else {
-            client.batch_execute(BEGIN).await.map_err(fail)?;
+            client.batch_execute(&format!("{BEGIN}; {END_IF_ABANDONED}")).await.map_err(fail)?;
         }
         if matches!(staged, Output::Parts(_)) && split_deleted(&self.input).1.is_some() {
             // A new row may take a unique value from one that a later part deletes. The second pass finds any refusal.

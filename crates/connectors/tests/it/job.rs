@@ -91,6 +91,12 @@ impl Job {
         self.child = Some(command.stderr(File::create(self.path("log")).unwrap()).spawn().unwrap());
     }
 
+    /// Sends a signal to the running process.
+    pub fn signal(&self, signal: rustix::process::Signal) {
+        let pid = rustix::process::Pid::from_child(self.child.as_ref().unwrap());
+        rustix::process::kill_process(pid, signal).unwrap();
+    }
+
     /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {

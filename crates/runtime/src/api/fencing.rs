@@ -1,8 +1,8 @@
 //! Fencing tokens, which let external systems reject writes from a task's previous owner.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// A monotonically increasing token: a process that takes over an executor has a greater token than its previous owner.
 ///
@@ -40,16 +40,29 @@ pub struct Fencing {
 struct Parts {
     version: AtomicU64,
     incarnation: AtomicU64,
+    scope: OnceLock<u64>,
 }
 
 impl Fencing {
     /// Returns the current token. Call this for every write.
     pub fn token(&self) -> FencingToken {
-        let Parts { version, incarnation } = &*self.process;
+        let Parts { version, incarnation, .. } = &*self.process;
         FencingToken {
             version: version.load(Ordering::Acquire).max(self.since),
             incarnation: incarnation.load(Ordering::Acquire),
         }
+    }
+
+    /// Returns a hash of the cluster, its epoch and the topology's name, or `None` outside a cluster.
+    ///
+    /// Tokens are ordered only within one scope. A cluster that is restored from a backup has another.
+    pub fn scope(&self) -> Option<u64> {
+        self.process.scope.get().copied()
+    }
+
+    /// Records the scope. Only the first call has an effect.
+    pub(crate) fn set_scope(&self, scope: u64) {
+        self.process.scope.get_or_init(|| scope);
     }
 
     /// Returns the token source for a task migrated here by assignment `version`.

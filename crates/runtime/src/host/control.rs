@@ -324,7 +324,8 @@ impl<'a> Control<'a> {
             return Err(HostError::NoCheckpoints);
         }
         let program = (self.build)(orders.topology.clone()).map_err(HostError::Misfit)?;
-        let program = program.with_store(self.relay.store());
+        let mut program = program.with_store(self.relay.store());
+        program.fencing_scope = Some(orders.fencing_scope());
         self.last_contact = Instant::now();
         let security = match orders.credential.clone() {
             Some(internal::Credential { certificate, key, authorities }) => {

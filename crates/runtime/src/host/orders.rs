@@ -53,6 +53,14 @@ impl Part {
     }
 }
 
+impl Orders {
+    /// Returns the scope of the topology's fencing tokens. All releases must agree on it.
+    pub(super) fn fencing_scope(&self) -> u64 {
+        let scope = format!("{} {} {}", self.cluster.get(), self.identity.epoch, self.name);
+        xxhash_rust::xxh3::xxh3_64(scope.as_bytes())
+    }
+}
+
 impl TryFrom<internal::Orders> for Orders {
     type Error = Misfit;
 

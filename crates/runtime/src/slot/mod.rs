@@ -226,6 +226,9 @@ impl Slot {
         let id_space = membership.id_space(seed, placement.version);
         pool.control.fencing.set_incarnation(membership.incarnation.get());
         pool.control.fencing.record_version(placement.version.get());
+        if let Some(scope) = program.fencing_scope {
+            pool.control.fencing.set_scope(scope);
+        }
         let shared = (pool.control.clone(), pool.shared_routes.clone());
         let common =
             Common::new(topology.clone(), options.bound, pool.clock, shared, lanes, membership.fence(), events);

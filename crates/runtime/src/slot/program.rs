@@ -163,6 +163,8 @@ pub struct Program {
     pub(crate) store: Option<Arc<dyn Store>>,
     checkpoint_setup: Setup,
     pub(crate) participant: Option<Participant>,
+    /// The [scope](crate::Fencing::scope) of the fencing tokens, on a cluster.
+    pub(crate) fencing_scope: Option<u64>,
 }
 
 impl Program {
@@ -188,6 +190,7 @@ impl Program {
             store: None,
             checkpoint_setup: Setup::default(),
             participant: None,
+            fencing_scope: None,
         }
     }
 

@@ -17,6 +17,7 @@ mod reader;
 mod slot;
 mod source;
 mod table;
+mod takeover;
 mod text;
 mod watcher;
 mod wire;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use squall::metrics::Text;
-use squall::{HealthReporter, Logger, RecordBatch, SpoutWaker};
+use squall::{Fencing, HealthReporter, Logger, RecordBatch, SpoutWaker};
 use squall_types::Backoff;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -25,6 +25,7 @@ use super::publication::Published;
 use super::publish::{self, Publication};
 use super::slot;
 use super::table::Table;
+use super::takeover::take_over;
 use super::watcher::{Checked, Gauges, Watcher};
 use super::wire::{Client, Error, NO_PRIVILEGE, literal, number};
 use crate::backoff::jittered;
@@ -65,6 +66,7 @@ pub(super) struct Link {
     /// Whether the server has asked for a status. A server that shuts down does so until all its log is confirmed.
     pub is_awaited: AtomicBool,
     pub waker: SpoutWaker,
+    pub fencing: Fencing,
     pub health: HealthReporter,
     pub logger: Logger,
     pub gauges: Gauges,
@@ -265,6 +267,7 @@ impl Reader {
                 false => format!("squall_run_{process}"),
             };
 
+            take_over(client, &link.fencing, &slot).await?;
             self.created.set_session(client).await?;
             Object::Slot(&slot).hold(client).await?;
             Object::Publication(&publication.name).hold(client).await?;

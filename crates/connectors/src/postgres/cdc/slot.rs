@@ -22,8 +22,9 @@ pub(super) async fn read(client: &mut Client, name: &str) -> Result<Option<Slot>
     }
     if !process.is_empty() {
         return Err(Fault::outage(format!(
-            "the replication slot `{name}` is in use by the server's process {process}; after a failover, it is \
-             free within 10 s; if another topology or another `url` reads this database, set `slot` to a new name"
+            "the replication slot `{name}` is in use by the server's process {process}; a process that has \
+             died frees it within 10 s; if another topology or another `url` reads this database, set `slot` to a new \
+             name"
         )));
     }
     Ok(Some(Slot { confirmed: parse_lsn(&confirmed)?, is_lost: is_lost == "t" }))

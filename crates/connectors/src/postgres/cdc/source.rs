@@ -68,6 +68,7 @@ impl Source for CdcSource {
             read: AtomicU64::new(0),
             is_awaited: AtomicBool::new(false),
             waker: context.waker(),
+            fencing: context.fencing(),
             health: context.health(),
             logger: context.logger(),
             gauges: Gauges {

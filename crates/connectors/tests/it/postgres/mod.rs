@@ -49,6 +49,7 @@ fn changing_tables_and_routing() {
         changes::a_wild_date_is_rejected_but_a_new_day_waits_for_its_partition,
         changes::staged_values_follow_a_renamed_column,
         changes::staged_values_of_a_dropped_column_wait_for_a_place,
+        sink::a_frozen_writer_does_not_keep_its_locks,
         sink::nested_arrays_and_the_last_day_arrive_unchanged,
         routing::sinks_and_tables_work_through_a_transaction_pooler,
         routing::target_session_attrs_selects_a_server_by_role,

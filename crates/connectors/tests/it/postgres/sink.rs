@@ -1,5 +1,6 @@
 //! Cases for the sink.
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use squall_test_servers::Postgres;
 
@@ -185,6 +186,30 @@ pub fn deadlocks_and_lost_connections_are_retried_without_repeats(server: &Postg
     assert_eq!(server.psql("SELECT string_agg(id::text, ' ' ORDER BY id) FROM flaky"), "0 1 3 4 5 6 7 8 9");
     assert_eq!((job.rejected().len(), server.psql("SELECT last_value FROM attempts")), (1, "3".to_owned()));
     assert!(job.log().contains("40P01"), "{}", job.log());
+}
+
+pub fn a_frozen_writer_does_not_keep_its_locks(server: &Postgres) {
+    // The trigger holds the sink's transaction open until the gate has a row.
+    server.psql(
+        "CREATE TABLE frozen (id int PRIMARY KEY); CREATE TABLE frozen_gate ();
+         CREATE FUNCTION await_gate() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+             WHILE NOT EXISTS (SELECT FROM frozen_gate) LOOP PERFORM pg_sleep(0.01); END LOOP;
+             RETURN NULL;
+         END $$;
+         CREATE TRIGGER await_gate AFTER INSERT ON frozen FOR EACH ROW EXECUTE FUNCTION await_gate()",
+    );
+    let mut job = writer(server, "frozen", json!({ "id": "int" }), json!({ "key": ["id"] }), &[json!({ "id": 1 })]);
+    job.start();
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%frozen%'";
+    job.wait_until("the sink's transaction", |_| server.psql(waiting) == "1");
+
+    job.signal(Signal::STOP);
+    server.psql("INSERT INTO frozen_gate DEFAULT VALUES");
+    server.psql("SET lock_timeout = '2min'; INSERT INTO frozen VALUES (1)");
+
+    job.signal(Signal::CONT);
+    job.wait().unwrap();
+    assert_eq!(server.psql("TABLE frozen"), "1");
 }
 
 pub fn a_batch_may_have_more_values_than_a_statement_has_parameters(server: &Postgres) {
