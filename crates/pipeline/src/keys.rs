@@ -57,6 +57,9 @@ pub struct DeployKeys {
     /// Keeps a new version even if more of its rows fail than the old version's.
     #[serde(default)]
     pub ignore_failures: bool,
+    /// Stops a process that has reached no master for this long, at least `"2s"`, so that it does not write beside its
+    /// successor.
+    stop_when_isolated: Option<Period>,
     /// Further files to ship, such as `{ "words.txt" = "data/words.txt" }`.
     #[serde(default)]
     pub attach: BTreeMap<String, PathBuf>,
@@ -69,6 +72,11 @@ impl DeployKeys {
     /// Returns the standby period, if the file sets one.
     pub fn keep_old(&self) -> Option<Duration> {
         self.keep_old.map(|period| period.0)
+    }
+
+    /// Returns the time after which an isolated process stops. A shorter one than the minimum would end at each election.
+    pub(crate) fn stop_when_isolated(&self) -> Option<Duration> {
+        self.stop_when_isolated.map(|period| period.0.max(Duration::from_secs(2)))
     }
 }
 

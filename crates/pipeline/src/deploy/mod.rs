@@ -165,6 +165,7 @@ impl Pipeline {
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
         }
+        topology.isolated = self.deploy.stop_when_isolated();
         if self.deploy.ignore_failures {
             topology.config.insert("squall.rollback_on_failures".to_owned(), false.into());
         }

@@ -39,6 +39,15 @@ fn a_slot_rebuilds_the_submitted_topology() {
 }
 
 #[test]
+fn the_isolation_limit_reaches_the_description() {
+    let limit = |section| topology(&deploy(&with_query("SELECT n FROM s", section), &[], &[]).unwrap()).isolated;
+
+    assert_eq!(limit(""), None);
+    assert_eq!(limit("[deploy]\nstop_when_isolated = '5s'").map(|it| it.as_secs()), Some(5));
+    assert_eq!(limit("[deploy]\nstop_when_isolated = '1ms'").map(|it| it.as_secs()), Some(2));
+}
+
+#[test]
 fn checkpoint_settings_reach_the_description_and_the_slot() {
     let section = "[params]\nevery = '1s'\n[checkpoints]\ninterval = '${every}'\n[checkpoints.s3]\nurl = 's3://b/p'\n\
                    access_key_id = { env = 'ID' }\nsecret_access_key = { file = 'key' }";
