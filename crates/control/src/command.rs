@@ -114,7 +114,7 @@ pub enum Command {
     BeginEpoch(RecoveryKind),
     /// Emits an audit event without changing any other state.
     Audit(Audit),
-    /// Quarantines a flapping worker. The planner uses it for new work only if an executor would otherwise be unplaced.
+    /// Quarantines a faulty worker. The planner uses it for new work only if an executor would otherwise be unplaced.
     /// Proposed by the leader.
     Quarantine {
         /// The worker.
@@ -469,5 +469,21 @@ pub enum Audit {
         slot: SlotId,
         /// The keyed components that had tasks in the slot.
         components: Line,
+    },
+    /// The leader moves a topology off a worker on which it makes no progress.
+    Healing {
+        /// The topology.
+        topology: TopologyName,
+        /// The worker that it leaves.
+        worker: WorkerName,
+        /// The evidence against the worker.
+        cause: Line,
+    },
+    /// A topology still makes no progress after it has left a worker.
+    HealingFailed {
+        /// The topology.
+        topology: TopologyName,
+        /// The worker that it has left.
+        worker: WorkerName,
     },
 }

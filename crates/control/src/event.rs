@@ -311,6 +311,8 @@ impl EventKind {
             Self::TopologyMoving { to: Some(Advance::Finish), .. } => "move-finished",
             Self::TopologyMoving { to: Some(Advance::Undo), .. } => "move-undone",
             Self::Audited(Audit::StateLost { .. }) => "state-lost",
+            Self::Audited(Audit::Healing { .. }) => "healing",
+            Self::Audited(Audit::HealingFailed { .. }) => "healing-failed",
             Self::TopologyUpgrading { to, .. } => match to {
                 None => "upgrade-begun",
                 Some(UpgradeStep::Drain) => "upgrade-draining",
@@ -337,7 +339,11 @@ impl EventKind {
             | Self::TopologyMoving { name, .. }
             | Self::TopologyUpgrading { name, .. }
             | Self::TopologyAssigned { name, .. }
-            | Self::Audited(Audit::StateLost { topology: name, .. }) => Subject::Topology(name.clone()),
+            | Self::Audited(
+                Audit::StateLost { topology: name, .. }
+                | Audit::Healing { topology: name, .. }
+                | Audit::HealingFailed { topology: name, .. },
+            ) => Subject::Topology(name.clone()),
             Self::WorkerRegistered { name, .. }
             | Self::WorkerDraining(name)
             | Self::WorkerOpened(name)
@@ -421,12 +427,7 @@ impl fmt::Display for EventKind {
             Self::EpochBegun { epoch, by: RecoveryKind::Recovered } => {
                 write!(f, "epoch {epoch} began from a surviving master's data")
             }
-            Self::Audited(Audit::BackupTaken) => write!(f, "a backup was taken"),
-            Self::Audited(Audit::LeadershipTransferred { to }) => write!(f, "leadership was transferred to {to}"),
-            Self::Audited(Audit::AccessDenied { call }) => write!(f, "permission denied for {call}"),
-            Self::Audited(Audit::StateLost { topology, slot, components }) => {
-                write!(f, "{topology} lost the keyed state of {components} in slot {slot}: the slot's process is gone")
-            }
+            Self::Audited(audit) => fmt_audit(f, audit),
             Self::WorkerRegistered { .. }
             | Self::WorkerDraining(_)
             | Self::WorkerOpened(_)
@@ -434,6 +435,24 @@ impl fmt::Display for EventKind {
             | Self::WorkerLiveness { .. }
             | Self::WorkerQuarantined { .. }
             | Self::WorkerReleased(_) => self.fmt_worker_event(f),
+        }
+    }
+}
+
+/// Formats an action that changes no state.
+fn fmt_audit(f: &mut fmt::Formatter<'_>, audit: &Audit) -> fmt::Result {
+    match audit {
+        Audit::BackupTaken => write!(f, "a backup was taken"),
+        Audit::LeadershipTransferred { to } => write!(f, "leadership was transferred to {to}"),
+        Audit::AccessDenied { call } => write!(f, "permission denied for {call}"),
+        Audit::StateLost { topology, slot, components } => {
+            write!(f, "{topology} lost the keyed state of {components} in slot {slot}: the slot's process is gone")
+        }
+        Audit::Healing { topology, worker, cause } => {
+            write!(f, "{topology} made no progress on {worker}, and is moved to other workers: {cause}")
+        }
+        Audit::HealingFailed { topology, worker } => {
+            write!(f, "moving {topology} off {worker} did not help, so that worker is not the cause")
         }
     }
 }
@@ -530,9 +549,7 @@ impl EventKind {
                 write!(f, "{name} is reachable again")
             }
             Self::WorkerLiveness { name, liveness_change: LivenessChange::Left } => write!(f, "{name} left"),
-            Self::WorkerQuarantined { name, until } => {
-                write!(f, "{name} is flapping and is quarantined until {}", until.utc())
-            }
+            Self::WorkerQuarantined { name, until } => write!(f, "{name} is quarantined until {}", until.utc()),
             Self::WorkerReleased(name) => write!(f, "{name} is no longer quarantined"),
             _ => Ok(()),
         }

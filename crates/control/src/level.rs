@@ -20,6 +20,9 @@ impl Supported {
     /// The first level with the [registry](crate::registry), and with pipelines that the masters compile.
     pub const REGISTRY: FeatureLevel = FeatureLevel::new(9);
 
+    /// The first level at which the leader moves stuck topologies.
+    pub const HEALING: FeatureLevel = FeatureLevel::new(9);
+
     /// The first level at which an assignment without executors marks a topology as finished.
     pub const FINISHED: FeatureLevel = FeatureLevel::new(8);
 
@@ -109,6 +112,7 @@ impl Command {
             Self::Upgrade(_) | Self::StepUpgrade { .. } | Self::RecordIncarnations { .. } => Supported::UPGRADES,
             Self::Autoscale(_) | Self::Scale(_) => Supported::AUTOSCALING,
             Self::Registry(_) => Supported::REGISTRY,
+            Self::Audit(Audit::Healing { .. } | Audit::HealingFailed { .. }) => Supported::HEALING,
             Self::SwapCell(_) => Supported::CELLS,
         }
     }

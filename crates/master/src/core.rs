@@ -18,6 +18,7 @@ use crate::api::request_context::RequestContext;
 use crate::config::AuthorityFiles;
 use crate::env::Env;
 use crate::health::certificates::CertificateHealth;
+use crate::health::shortfall::Shortfalls;
 use crate::key_file::KeyFile;
 use crate::leader::handle::LeaderHandle;
 use crate::metrics::Metrics;
@@ -74,6 +75,7 @@ pub(crate) struct Core {
     /// Denied calls that the leader has not recorded yet.
     pub denials: Arc<Denials>,
     pub certificates: CertificateHealth,
+    pub shortfalls: Shortfalls,
     /// The lowest role that may see the values of settings and download attachments.
     pub settings_role: Role,
     pub data_dir: PathBuf,

@@ -193,6 +193,12 @@ pub struct Identity {
     /// This master's wall clock, in Unix milliseconds. 0 if not reported.
     #[prost(uint64, tag = "17")]
     pub now_ms: u64,
+    /// Number of checkpoint files that this master has failed to store.
+    #[prost(uint32, tag = "18")]
+    pub missing_checkpoint_files: u32,
+    /// True if this master refuses checkpoint files, because its disk is nearly full.
+    #[prost(bool, tag = "19")]
+    pub is_disk_low: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Denial {

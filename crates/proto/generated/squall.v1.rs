@@ -4890,7 +4890,7 @@ pub struct Worker {
     /// Milliseconds since the last contact with the worker.
     #[prost(uint64, tag = "13")]
     pub silent_ms: u64,
-    /// End of the quarantine, in Unix milliseconds. Set only while the worker is quarantined for flapping.
+    /// End of the quarantine, in Unix milliseconds. Set only while the worker is quarantined.
     #[prost(uint64, tag = "14")]
     pub quarantined_until_ms: u64,
     #[prost(uint64, tag = "15")]
@@ -4963,6 +4963,9 @@ pub struct Master {
     /// Number of the cluster's packages that the master lacks.
     #[prost(uint32, tag = "9")]
     pub missing_blobs: u32,
+    /// Number of checkpoint files that other masters have, and that this one has failed to store.
+    #[prost(uint32, tag = "10")]
+    pub missing_checkpoint_files: u32,
 }
 /// For membership changes, the expected revision is that of a `MastersResponse`. The call fails with SQ5004 if the
 /// membership has changed since.

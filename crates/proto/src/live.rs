@@ -26,7 +26,7 @@ pub const REJECTION_METRIC: &str = "squall.last_rejection";
 pub const STAGED_METRIC: &str = "staged_rows";
 
 /// The topology setting that holds the guarantee of each sink, as `{"SINK": {"level": "…", "reasons": ["…"]}}`.
-pub const GUARANTEES_SETTING: &str = "squall.guarantees";
+pub const GUARANTEES_SETTING: &str = squall_types::topology::GUARANTEES_SETTING;
 
 /// The topology setting that holds the file from which a pipeline was built.
 pub const PIPELINE_SETTING: &str = "squall.pipeline";

@@ -277,6 +277,8 @@ pub struct Master {
     pub feature_level: u64,
     /// The number of packages that it lacks.
     pub missing_blobs: u32,
+    /// The number of checkpoint files that it has failed to store.
+    pub missing_checkpoint_files: u32,
 }
 
 impl From<&v1::Master> for Master {
@@ -291,6 +293,7 @@ impl From<&v1::Master> for Master {
             lag: it.lag,
             feature_level: it.feature_level,
             missing_blobs: it.missing_blobs,
+            missing_checkpoint_files: it.missing_checkpoint_files,
         }
     }
 }

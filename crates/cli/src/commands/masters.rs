@@ -60,7 +60,7 @@ struct Masters(v1::MastersResponse);
 
 impl View for Masters {
     fn text(&self, wide: bool) -> String {
-        let mut heads = vec!["NAME", "ROLE", "ALIVE", "ADDRESS", "LAG", "MISSING PACKAGES"];
+        let mut heads = vec!["NAME", "ROLE", "ALIVE", "ADDRESS", "LAG", "MISSING PACKAGES", "MISSING CHECKPOINT FILES"];
         if wide {
             heads.extend(["RAFT ID", "APPLIED", "FEATURE LEVEL"]);
         }
@@ -71,7 +71,7 @@ impl View for Masters {
                 vec![it.name.clone(), master_role(it.role).to_owned(), alive.to_owned(), it.address.clone()];
             // The lag is unknown until a master has answered the current leader.
             let lag = if it.applied > 0 { it.lag.to_string() } else { "-".to_owned() };
-            cells.extend([lag, it.missing_blobs.to_string()]);
+            cells.extend([lag, it.missing_blobs.to_string(), it.missing_checkpoint_files.to_string()]);
             if wide {
                 cells.extend([it.raft_id.clone(), it.applied.to_string(), it.feature_level.to_string()]);
             }

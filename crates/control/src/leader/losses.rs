@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
-use squall_types::topology::Keying;
+use squall_types::topology::{GUARANTEES_SETTING, Keying};
 
 use super::reports::SlotReports;
 use crate::{Audit, Command, Deployed, Line, Migration, State};
@@ -56,7 +56,12 @@ fn loss(topology: &Deployed, slot: &SlotId, executors: impl IntoIterator<Item = 
     }
     let checked = topology.shape().checked();
     let indexes = executors.into_iter().filter_map(|executor| checked.component_of(executor.first));
-    let keyed = indexes.filter(|index| !matches!(checked.keying(*index), Keying::No(_)));
+
+    // A pipeline's sink has a key only to keep that key's rows in order.
+    let sinks = checked.topology().config.get(GUARANTEES_SETTING);
+    let is_sink = |index: usize| sinks.is_some_and(|sinks| sinks.get(checked.component(index).id.as_str()).is_some());
+
+    let keyed = indexes.filter(|index| !matches!(checked.keying(*index), Keying::No(_)) && !is_sink(*index));
     let components: BTreeSet<String> = keyed.map(|index| checked.component(index).id.to_string()).collect();
     if components.is_empty() {
         return None;
@@ -100,6 +105,15 @@ mod tests {
         starting.update(&worker("w1"), &[SlotReport { topology: "words".to_owned(), ..SlotReport::default() }]);
         assert_eq!(of_worker(&history.state, &worker("w1"), &starting), [], "a process that never ran has no state");
         assert_eq!(of_slot(&history.state, &slot("w2", 0), &topology("words"), &none), None);
+    }
+
+    #[test]
+    fn a_pipelines_sink_with_a_key_has_no_state_to_lose() {
+        let mut history = words();
+        history.submits_edited("copy", None, &[], |it| it["config"][GUARANTEES_SETTING]["count"] = "any".into());
+        history.assigns("copy", &[slot("w2", 0)]);
+
+        assert_eq!(of_slot(&history.state, &slot("w2", 0), &topology("copy"), &SlotReports::default()), None);
     }
 
     #[test]

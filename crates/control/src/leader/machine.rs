@@ -121,6 +121,7 @@ impl Leader {
             }
             Event::Heartbeat { worker, slots, witnessed, leaving } => {
                 self.on_reports(cx, &worker, &slots, actions);
+                self.rounds.healer.witnessed(&worker, &witnessed);
                 self.liveness.heartbeat(cx.now, &worker, &slots, witnessed);
                 self.liveness.set_leaving(&worker, leaving);
             }
@@ -148,6 +149,7 @@ impl Leader {
                 self.rounds.run(cx, observed, &assessments, actions);
             }
             Event::Measured(samples) => self.rounds.measured(cx, &self.liveness.effective(cx), samples, actions),
+            Event::Diagnosed(diagnoses) => self.rounds.diagnosed(cx, &self.liveness.effective(cx), &diagnoses, actions),
             Event::ResultsCollected(cells) => self.rounds.collected(cx, cells, actions),
         }
     }
@@ -174,13 +176,13 @@ impl Leader {
     }
 
     fn workers_for_planning(&self, cx: Context<'_>) -> Workers {
-        let workers = self.with_usage(self.liveness.detected(cx));
+        let mut workers = self.with_usage(self.liveness.detected(cx));
+        self.rounds.healer.mark_lost(cx, &mut workers);
+
         #[cfg(feature = "planted")]
         if self.treats_unreachable_as_dead {
             use crate::plan::WorkerStatus::{Dead, Unreachable};
-            let mut workers = workers;
             workers.values_mut().filter(|it| it.status == Unreachable).for_each(|it| it.status = Dead);
-            return workers;
         }
         workers
     }

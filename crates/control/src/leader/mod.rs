@@ -4,7 +4,7 @@
 //! time, and performs the [`Action`]s that it returns. The master and the slot simulation are both such hosts.
 //!
 //! The leader monitors workers, plans placements, advances migrations and upgrades, removes killed topologies, frees
-//! the slots of finished ones, scales topologies, and computes each worker's desired state.
+//! the slots of finished ones, scales topologies, moves stuck ones, and computes each worker's desired state.
 //!
 //! Invariants:
 //! - a leader changes the cluster only by proposing commands, which the replicated state validates;
@@ -14,8 +14,10 @@
 mod assessment;
 pub mod cells;
 mod desired;
+mod diagnosis;
 mod fencing;
 mod finishing;
+mod healing;
 mod kills;
 mod liveness;
 pub mod losses;
@@ -37,6 +39,7 @@ mod workers;
 
 pub use assessment::{Assessment, Assessments, Verdict};
 pub use desired::{DesiredSlot, DesiredState, Peer, UpgradePart, UpgradeRole};
+pub use diagnosis::{Diagnoses, Diagnosis, Fault, Symptom};
 pub use machine::Leader;
 pub use protocol::{Action, Context, Event, Job, Probe, Proposal, Settings, TICK, Witnessed};
 pub use reports::{SlotReport, SlotReports, SlotState};

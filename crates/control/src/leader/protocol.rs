@@ -7,6 +7,7 @@ use squall_types::cluster::{Fingerprint, TopologyName, UnixMillis, WorkerIncarna
 
 use super::assessment::Assessments;
 use super::desired::DesiredState;
+use super::diagnosis::Diagnoses;
 use super::planning::request::{CheckedPlan, PlanOutcome, PlanRequest, PlannerStatus};
 use super::reports::SlotReport;
 use crate::detector::{ProbeId, Prober};
@@ -103,6 +104,8 @@ pub enum Event {
     Assessed(Assessments),
     /// Answers [`Action::Measure`].
     Measured(Samples),
+    /// Also answers [`Action::Measure`]. A host that does not send this gets no healing.
+    Diagnosed(Diagnoses),
     /// Answers [`Action::CollectResults`] with the keys and values of the cells to save, or with `None` on failure.
     ResultsCollected(Option<Vec<(String, Vec<u8>)>>),
 }
@@ -166,6 +169,8 @@ pub enum Job {
     Maintain,
     /// Changes the parallelism of topologies that scale automatically.
     Scale,
+    /// Moves stuck topologies off a worker.
+    Heal,
 }
 
 /// Commands to propose one after another.

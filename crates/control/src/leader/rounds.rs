@@ -8,7 +8,9 @@ use std::time::Duration;
 use squall_types::cluster::Revision;
 
 use super::assessment::Assessments;
+use super::diagnosis::Diagnoses;
 use super::finishing::{self, Finishing};
+use super::healing::Healer;
 use super::liveness::Liveness;
 use super::migrations::Migrations;
 use super::protocol::{Action, Context, Job, Proposal};
@@ -44,6 +46,7 @@ pub(super) struct Rounds {
     upgrades: Upgrades,
     finishing: Finishing,
     pub autoscaler: Autoscaler,
+    pub healer: Healer,
     measured_at: Duration,
     /// The jobs with a proposal in flight.
     proposing: BTreeSet<Job>,
@@ -63,6 +66,7 @@ impl Rounds {
             upgrades,
             finishing,
             autoscaler,
+            healer: Healer::default(),
             measured_at,
             proposing,
             last,
@@ -146,6 +150,18 @@ impl Rounds {
         let commands = self.autoscaler.observe(cx, workers, samples);
         if !commands.is_empty() && self.proposing.insert(Job::Scale) {
             actions.push(Action::Propose(Proposal::independent(Job::Scale, commands)));
+        }
+    }
+
+    pub fn diagnosed(&mut self, cx: Context<'_>, workers: &Workers, diagnoses: &Diagnoses, actions: &mut Vec<Action>) {
+        if self.proposing.contains(&Job::Heal) {
+            return;
+        }
+
+        let commands = self.healer.observe(cx, workers, diagnoses);
+        if !commands.is_empty() {
+            self.proposing.insert(Job::Heal);
+            actions.push(Action::Propose(Proposal { job: Job::Heal, sequences: vec![commands] }));
         }
     }
 

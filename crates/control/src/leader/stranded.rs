@@ -27,7 +27,7 @@ pub(super) fn mark_lost(state: &State, workers: &mut Workers) {
 
 /// Returns `true` if, for each component, some worker accepts work, has the component's tags and has a slot for the
 /// topology.
-fn has_room(state: &State, workers: &Workers, topology: &Deployed) -> bool {
+pub(super) fn has_room(state: &State, workers: &Workers, topology: &Deployed) -> bool {
     let candidates = state.workers().iter().filter(|(name, worker)| {
         let is_open =
             worker.admin == Admin::Open && workers.get(*name).is_some_and(|it| it.status == WorkerStatus::Open);

@@ -64,7 +64,7 @@ impl Worker {
 pub enum WorkerStatus {
     /// The worker is healthy and accepts work.
     Open,
-    /// The worker has recently flapped too often.
+    /// The worker has recently flapped too often, or kept a topology from making progress.
     Quarantined,
     /// An operator is draining the worker.
     Draining,
@@ -95,7 +95,7 @@ impl WorkerStatus {
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Open => "accepts work",
-            Self::Quarantined => "is quarantined for flapping",
+            Self::Quarantined => "is quarantined",
             Self::Draining => "is being drained",
             Self::Unreported => "has not reported since the leader election, so it gets no new work",
             Self::Suspect => "has missed heartbeats and is being probed",

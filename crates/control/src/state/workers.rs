@@ -41,7 +41,7 @@ pub enum Admin {
     Draining,
 }
 
-/// The quarantine of a flapping worker. It is not removed when it expires, so readers must check `until`.
+/// The quarantine of a faulty worker. It is not removed when it expires, so readers must check `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Quarantine {
     /// The end of the quarantine.

@@ -180,7 +180,7 @@ fn event_samples() -> Vec<(EventKind, &'static str, &'static str, &'static str)>
             EventKind::WorkerQuarantined { name: node(), until: UnixMillis::new(9) },
             "worker-quarantined",
             worker,
-            "node-1 is flapping and is quarantined until 1970-01-01T00:00:00.009Z",
+            "node-1 is quarantined until 1970-01-01T00:00:00.009Z",
         ),
         (EventKind::WorkerReleased(node()), "worker-released", worker, "node-1 is no longer quarantined"),
         (

@@ -49,6 +49,7 @@ impl Formation for FormationService {
             let there = state.members().values().find(|it| it.membership.address.as_str() == request.get_ref().address);
             there.map(|it| it.membership.name.to_string())
         });
+        let shortfall = core.map(|core| core.shortfalls.of(core.local.id)).unwrap_or_default();
         Ok(Response::new(internal::Identity {
             name: self.local.name.to_string(),
             address: self.local.address.clone(),
@@ -67,6 +68,8 @@ impl Formation for FormationService {
             now_ms: core.map_or(0, |core| core.env.clock.now().get()),
             certificate_issues: core.map(|core| crate::health::certificates::own(core)).unwrap_or_default(),
             epoch: core.map_or(0, |core| core.read().epoch().get()),
+            missing_checkpoint_files: shortfall.missing_files,
+            is_disk_low: shortfall.is_disk_low,
         }))
     }
 

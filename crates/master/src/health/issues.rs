@@ -6,7 +6,7 @@ use std::time::Duration;
 use squall_control::leader::{SlotReport, SlotReports};
 use squall_control::{Audit, Deployed, Event, EventKind, Line, RollbackReason, State, UpgradeStep};
 use squall_proto::v1;
-use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis};
+use squall_types::cluster::{Revision, SlotId, TopologyName, UnixMillis, WorkerName};
 use squall_types::{Code, codes};
 
 use crate::soft_state::Roots;
@@ -106,6 +106,26 @@ pub(crate) fn undone(state: &State, now: UnixMillis, only: Option<&TopologyName>
         amber(format!("topology {name}"), codes::UPGRADE_UNDONE, text, next_step)
     };
     latest.into_iter().map(concern).collect()
+}
+
+/// Reports a quarantined worker, if the leader has moved stuck topologies off it.
+pub(crate) fn healed(state: &State, name: &WorkerName) -> Option<v1::Concern> {
+    // The leader records its moves directly after the quarantine.
+    let mut moved = None;
+    for event in state.events_since(state.oldest_event()).into_iter().flatten() {
+        match &event.what {
+            EventKind::WorkerQuarantined { name: worker, .. } if worker == name => moved = None,
+            EventKind::Audited(Audit::Healing { topology, worker, cause }) if worker == name => {
+                moved = Some((topology, cause));
+            }
+            _ => {}
+        }
+    }
+
+    let (topology, cause) = moved?;
+    let cause = format!("the worker is quarantined, because {topology} made no progress on it: {cause}");
+    let next_step = format!("repair the worker, then run: squall undrain {name}; squall balance moves work back to it");
+    Some(amber(format!("worker {name}"), codes::WORKER_AMBER, cause, next_step))
 }
 
 /// Returns a failing slot's last error, without the count and the delay that differ between slots.

@@ -8,7 +8,9 @@ pub(crate) mod components;
 pub(crate) mod dropped;
 pub(crate) mod issues;
 pub(crate) mod progress;
+pub(crate) mod shortfall;
 mod silence;
+pub(crate) mod symptoms;
 pub(crate) mod trial;
 pub(crate) mod uncommitted;
 
@@ -26,6 +28,7 @@ use squall_types::codes;
 use crate::api::convert::{self, count};
 use crate::core::MasterIdentity;
 use crate::health::issues::{amber, failing, last_failure, recent, red, topology_of, without_program};
+use crate::health::shortfall::Shortfall;
 use crate::soft_state::View;
 
 /// The inputs to a status or health response.
@@ -179,6 +182,7 @@ impl ClusterSnapshot<'_> {
                 lag: self.lag(*id).unwrap_or(0),
                 feature_level: member.level.get(),
                 missing_blobs: count(self.state.missing_blobs(*id).count()),
+                missing_checkpoint_files: self.shortfall(*id).missing_files,
             }
         };
         let mut masters: Vec<_> = self.state.members().iter().map(master).collect();
@@ -195,6 +199,8 @@ impl ClusterSnapshot<'_> {
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
         let mut concerns = self.master_issues();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
+        concerns
+            .extend(self.state.members().iter().filter_map(|(id, it)| self.shortfall(*id).issue(&it.membership.name)));
         concerns.extend(self.worker_issues());
         concerns.extend(self.slot_issues());
         concerns.extend(self.progress_issues());
@@ -205,6 +211,10 @@ impl ClusterSnapshot<'_> {
         concerns.extend(self.plan_issues());
         concerns.extend(self.drain_issues());
         causes::order(Some(self.state), concerns)
+    }
+
+    fn shortfall(&self, id: RaftId) -> Shortfall {
+        self.view.and_then(|view| view.shortfalls.get(&id)).copied().unwrap_or_default()
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
@@ -293,6 +303,7 @@ impl ClusterSnapshot<'_> {
             let next_step = match seen.status {
                 WorkerStatus::Open | WorkerStatus::Unreported | WorkerStatus::Draining => return None,
                 WorkerStatus::Left if !in_use => return None,
+                WorkerStatus::Quarantined if let Some(issue) = issues::healed(self.state, name) => return Some(issue),
                 WorkerStatus::Quarantined => format!(
                     "check the worker's log, network and load for why it keeps disconnecting; after \
                      fixing the cause: squall undrain {name}"

@@ -13,6 +13,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::bootstrap::{self, Identity};
 use crate::core::{Core, MasterIdentity, ProposalMeta};
+use crate::health::shortfall::Shortfall;
 use crate::leader::pending_reports::{MAX_LOST, PendingReports};
 
 /// The polling interval.
@@ -74,6 +75,9 @@ async fn ask(core: &Core, id: RaftId, address: String) -> Option<Response> {
     let mut answer = answer.into_inner();
     if answer.raft_id == id.get() {
         core.certificates.record(id, std::mem::take(&mut answer.certificate_issues));
+
+        let shortfall = Shortfall { missing_files: answer.missing_checkpoint_files, is_disk_low: answer.is_disk_low };
+        core.shortfalls.record(id, shortfall);
     }
     let waiting = PendingReports {
         denials: std::mem::take(&mut answer.denials),

@@ -23,6 +23,7 @@ use super::streams::Streams;
 use super::{proposals, results};
 use crate::api::convert::link;
 use crate::core::Core;
+use crate::health::symptoms::Evidence;
 use crate::health::{assessment, dropped};
 use crate::metrics::Kind;
 use crate::soft_state::{AppliedRevisions, DaemonReport, SlotMetrics, Stats, View};
@@ -258,6 +259,8 @@ impl Shell {
             }
             Action::Measure => {
                 let samples = self.stats.samples(Instant::now(), &core.read());
+                let diagnoses = self.evidence().diagnose(&core.read());
+                self.events.push(Event::Diagnosed(diagnoses));
                 self.step_with(|_| Some(Event::Measured(samples)));
             }
             Action::CollectResults(topology) => {
@@ -265,6 +268,12 @@ impl Shell {
                 self.tasks.spawn(results::collect(core, topology, dropped));
             }
         }
+    }
+
+    fn evidence(&self) -> Evidence<'_> {
+        let reported = self.leader.reports();
+        let metrics = self.stats.current(Instant::now(), reported);
+        Evidence { reported, issues: &self.issues, daemons: &self.daemons, metrics }
     }
 
     fn slot_metrics(&self, topology: Option<&TopologyName>) -> SlotMetrics {
@@ -283,6 +292,7 @@ impl Shell {
             concerns: self.issues.clone(),
             daemons: self.daemons.clone(),
             certificates: crate::health::certificates::all(&self.core),
+            shortfalls: self.core.shortfalls.all(),
             rejected: self.rejected.iter().map(|(name, (_, reason))| (name.clone(), reason.clone())).collect(),
             tickets: self.streams.tickets(),
             roots: self.stats.roots(now),

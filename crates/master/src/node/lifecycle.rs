@@ -45,6 +45,7 @@ use crate::core::{Core, Leader, MasterIdentity};
 use crate::env::Env;
 use crate::error::NodeError;
 use crate::health::certificates::CertificateHealth;
+use crate::health::shortfall::Shortfalls;
 use crate::http::Readiness;
 use crate::key_file::KeyFile;
 use crate::leader::leadership::Leadership;
@@ -124,6 +125,7 @@ impl Lifecycle {
             checkpoint_files: checkpoint_files::Disk::new(&self.data_dir, self.checkpoint_bytes),
             denials: self.middleware.denials(),
             certificates: CertificateHealth::new(self.certificate.clone()),
+            shortfalls: Shortfalls::default(),
             settings_role: self.settings_role,
             data_dir: self.data_dir.clone(),
             metrics: self.metrics.clone(),

@@ -94,6 +94,15 @@ impl Stats {
         samples
     }
 
+    /// Returns the recent metrics of the processes that the workers currently report.
+    pub(crate) fn current(&self, now: Instant, reported: &SlotReports) -> BTreeMap<&SlotId, &v1::SlotStats> {
+        let is_current = |(slot, sample): &(&SlotId, &Sample)| {
+            now.duration_since(sample.at) < MAX_AGE
+                && reported.at(slot).is_some_and(|report| report.incarnation == sample.stats.incarnation)
+        };
+        self.0.iter().filter(is_current).map(|(slot, sample)| (slot, &sample.stats)).collect()
+    }
+
     /// Returns the recent reports of spouts, and of components that have a problem.
     pub(crate) fn components(&self, now: Instant) -> Vec<ComponentReport> {
         let mut reports = Vec::new();

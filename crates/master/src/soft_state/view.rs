@@ -9,11 +9,12 @@ use squall_control::plan::{Stuck, WorkerStatus};
 use squall_control::scaling::Report;
 use squall_control::{Deployed, State};
 use squall_proto::v1;
-use squall_types::cluster::{SlotId, WorkerName};
+use squall_types::cluster::{RaftId, SlotId, WorkerName};
 
 use super::applied::Applied;
 use super::flows::{Flows, Roots};
 use super::progress::VersionProgress;
+use crate::health::shortfall::Shortfall;
 
 /// The event times and the problem that a component has recently reported from one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub(crate) struct View {
     pub daemons: BTreeMap<WorkerName, Arc<DaemonReport>>,
     /// The health issues of the masters' certificates.
     pub certificates: Vec<v1::Concern>,
+    /// The checkpoint files that each master cannot keep.
+    pub shortfalls: BTreeMap<RaftId, Shortfall>,
     /// Daemons rejected because a newer one registered their name, with the reason.
     pub rejected: BTreeMap<WorkerName, String>,
     /// The secrets that authenticate this leader to connected workers.

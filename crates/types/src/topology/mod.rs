@@ -27,8 +27,8 @@ pub use checkpoint_store::CheckpointStore;
 pub use checkpoints::Checkpoints;
 pub use keying::{Keying, NotKeyed};
 pub use model::{
-    BARRIERS_SETTING, Component, Config, Delivery, EARLIER_STATE_SETTING, Execution, Fields, Grouping, Input, Kind,
-    Resources, SAME_KEY_SETTING, StateFormat, StreamDecl, Topology,
+    BARRIERS_SETTING, Component, Config, Delivery, EARLIER_STATE_SETTING, Execution, Fields, GUARANTEES_SETTING,
+    Grouping, Input, Kind, Resources, SAME_KEY_SETTING, StateFormat, StreamDecl, Topology,
 };
 pub use names::Named;
 pub use overrides::NoSuchComponent;

@@ -196,6 +196,9 @@ pub const EARLIER_STATE_SETTING: &str = "squall.earlier_state";
 /// It affects only placement: see [`Checked::same_key_parent`](super::Checked::same_key_parent).
 pub const SAME_KEY_SETTING: &str = "squall.same_key_as";
 
+/// The topology setting that holds the guarantee of each sink, as `{"SINK": {"level": "…", "reasons": ["…"]}}`.
+pub const GUARANTEES_SETTING: &str = "squall.guarantees";
+
 /// The setting that makes a topology in one process send barriers although it takes no checkpoints.
 pub const BARRIERS_SETTING: &str = "squall.barriers";
 

@@ -240,7 +240,7 @@ impl Core {
             Some(HealthIssue {
                 code: codes::SLOT_UNREACHED,
                 cause: format!("slot {number} of {} cannot reach {unreachable_peers}", process.identity.program.topology),
-                next_step: "check the network between the two workers; rows wait, and no work is moved while the masters reach both"
+                next_step: "check the network between the two workers; rows wait until the link returns or the leader moves the work"
                     .to_owned(),
             })
         };

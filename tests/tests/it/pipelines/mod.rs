@@ -1,7 +1,9 @@
 //! Pipeline files on a cluster of three workers, between a real Kafka broker and a real PostgreSQL server.
 
+mod bridge;
 mod cdc;
 mod finished;
+mod healing;
 mod idle;
 mod money;
 mod operations;

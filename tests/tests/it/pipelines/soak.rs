@@ -5,15 +5,15 @@
 
 mod conservation;
 
-use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime};
 
 use squall_test_servers::{Kafka, Postgres, wait_for};
+use squall_tests::Rng;
 use squall_tests::whole::{Signal, SlotProcess, Whole, kill, signal};
-use squall_tests::{Rng, program};
 
 use self::conservation::Conservation;
+use super::bridge::Forwarder;
 use super::proof::{self, Proof};
 
 /// Each host runs a master and a worker.
@@ -58,16 +58,6 @@ const FAULTS: [Fault; 12] = [
     Fault::PowerCutEverywhere,
 ];
 
-/// A process of the `forward` example. Dropping it kills the process.
-struct Forwarder(Child);
-
-impl Drop for Forwarder {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 struct Field {
     cluster: Whole,
     /// The loopback addresses of the servers.
@@ -81,15 +71,7 @@ struct Field {
 impl Field {
     /// Starts one end of the bridge between each server and the hosts' own loopback interfaces.
     fn forward(&mut self, host: Option<u8>) {
-        for (number, address) in self.servers.iter().enumerate() {
-            let mut command = match host {
-                Some(host) => self.cluster.hosts().machine(host).on_network(),
-                None => Command::new("env"),
-            };
-            command.arg(program("forward")).arg(if host.is_some() { "from-tcp" } else { "to-tcp" }).arg(address);
-            command.arg(self.cluster.folder().join(format!("server-{number}"))).stdin(Stdio::piped());
-            self.forwarders.push(Forwarder(command.spawn().unwrap()));
-        }
+        self.forwarders.extend(self.servers.iter().map(|address| Forwarder::start(&self.cluster, host, address)));
     }
 
     fn slots(&self) -> Vec<SlotProcess> {

@@ -123,6 +123,7 @@ pub fn masters(cluster_state: ClusterState) -> v1::MastersResponse {
         lag: u64::from(!alive) * 7,
         feature_level: 2,
         missing_blobs: u32::from(!alive),
+        missing_checkpoint_files: u32::from(!alive) * 3,
     };
     let leader = if cluster_state == ClusterState::Stale { v1::MasterRole::Follower } else { v1::MasterRole::Leader };
     let masters = vec![

@@ -1,5 +1,6 @@
 //! Tests of the whole state machine, in a host with ideal workers and a log that commits at once.
 
+mod healing;
 pub(crate) mod history;
 mod scaling;
 mod scenarios;
@@ -64,6 +65,8 @@ struct Cluster {
     elected_at: Duration,
     /// The live workers.
     workers: BTreeMap<WorkerName, FakeWorker>,
+    /// The silent neighbours that each worker reports.
+    witnessed: BTreeMap<WorkerName, Vec<Witnessed>>,
     assessment: Assessment,
     has_input_ended: bool,
     /// The number of executors that the keyed bolt keeps busy, if slots report metrics.
@@ -93,6 +96,7 @@ impl Cluster {
             now: Duration::ZERO,
             elected_at: Duration::ZERO,
             workers: BTreeMap::new(),
+            witnessed: BTreeMap::new(),
             assessment: Assessment {
                 verdict: Verdict::Passed,
                 may_reject_more: false,
@@ -164,7 +168,7 @@ impl Cluster {
                     events.push(Event::Heartbeat {
                         worker: name.clone(),
                         slots,
-                        witnessed: Vec::new(),
+                        witnessed: self.witnessed.get(name).cloned().unwrap_or_default(),
                         leaving: false,
                     });
                 }

@@ -419,6 +419,8 @@ export interface Master {
   lag: number;
   /** The number of packages that it lacks. */
   missing_blobs: number;
+  /** The number of checkpoint files that it has failed to store. */
+  missing_checkpoint_files: number;
   /** The master's name. */
   name: string;
   /** The Raft ID, in hexadecimal. */

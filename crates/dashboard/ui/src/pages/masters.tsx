@@ -15,6 +15,7 @@ const COLUMNS: Column<Master>[] = [
   numberColumn("Applied index", (it) => (it.alive ? it.applied : null)),
   numberColumn("Lag", (it) => (it.alive ? it.lag : null), number, "Log entries behind the leader"),
   numberColumn("Missing packages", (it) => (it.alive ? it.missing_blobs : null)),
+  numberColumn("Missing checkpoint files", (it) => (it.alive ? it.missing_checkpoint_files : null)),
   numberColumn("Feature level", (it) => it.feature_level),
 ];
 

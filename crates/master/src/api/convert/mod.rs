@@ -1,7 +1,7 @@
 //! Converts domain types to protobuf messages.
 
 pub(crate) mod link;
-mod settings;
+pub(crate) mod settings;
 pub(crate) mod usage;
 
 use std::collections::BTreeSet;

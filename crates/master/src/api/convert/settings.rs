@@ -23,7 +23,7 @@ pub(super) fn overrides(version: &Version, redaction: Redaction) -> HashMap<Stri
 }
 
 /// Returns the guarantees that a topology's description states for its sinks.
-pub(super) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
+pub(crate) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
     let stated = topology.shape().checked().topology().config.get(GUARANTEES_SETTING).and_then(Value::as_object);
     let text = |value: &Value| Some(value.as_str()?.replace(char::is_control, " "));
     let guarantee = |(sink, it): (&String, &Value)| {

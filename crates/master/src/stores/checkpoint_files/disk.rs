@@ -85,6 +85,11 @@ impl Disk {
         .await
     }
 
+    /// Returns `true` if the disk is too full to take files.
+    pub(super) fn is_low(&self) -> bool {
+        self.0.path.parent().is_some_and(|data_dir| matches!(space_if_low(data_dir), Ok(Some(_))))
+    }
+
     /// Returns the names of all files, by topology.
     pub(super) async fn inventory(&self) -> Answer<BTreeMap<TopologyName, Vec<String>>> {
         if !self.0.path.exists() {
@@ -193,9 +198,7 @@ impl Folder {
             create_private(&folder)?;
             folder.ancestors().skip(1).take(2).try_for_each(sync)?;
         }
-        let disk = rustix::fs::statvfs(&folder)?;
-        let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        if !data.is_empty() && free < RESERVED_BYTES.min(total / 20) {
+        if let Some(free) = space_if_low(&folder)?.filter(|_| !data.is_empty()) {
             return Err(io::Error::new(
                 ErrorKind::StorageFull,
                 format!("a master's disk has only {} MiB left", free >> 20),
@@ -261,6 +264,13 @@ impl Folder {
         }
         Ok(())
     }
+}
+
+/// Returns the free bytes of a folder's disk, if they are all reserved for the Raft log.
+fn space_if_low(folder: &Path) -> io::Result<Option<u64>> {
+    let disk = rustix::fs::statvfs(folder)?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    Ok((free < RESERVED_BYTES.min(total / 20)).then_some(free))
 }
 
 fn folder_name(topology: &TopologyName) -> String {

@@ -13,8 +13,10 @@ use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::replicas;
+use crate::api::convert::count;
 use crate::api::fault::Answer;
 use crate::core::Core;
+use crate::health::shortfall::Shortfall;
 
 const ROUND: Duration = Duration::from_secs(3);
 /// After this many rounds without a change, a topology's files are compared only every [`IDLE_ROUNDS`] rounds.
@@ -73,6 +75,12 @@ async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> 
         result = result.and(copy(core, &topology, lasting).await);
         seen.missing = lacking;
     }
+
+    // A file that is missing from a healthy disk is only on its way there.
+    let is_disk_low = !observed.is_empty() && core.checkpoint_files.is_low();
+    let missing = observed.values().map(|it| it.missing.len()).filter(|_| is_disk_low || result.is_err());
+    core.shortfalls.record(core.local.id, Shortfall { missing_files: count(missing.sum()), is_disk_low });
+
     // A topology writes its head before any file. These files were listed before the read barrier, so they are unused
     // if no head exists after it.
     if !own.is_empty() && core.barrier().await.is_ok() {

@@ -1,0 +1,43 @@
+//! The evidence that a worker keeps a topology from making progress. The leader's host derives it from metrics.
+
+use std::collections::BTreeMap;
+
+use squall_types::cluster::{TopologyName, WorkerName};
+
+/// A kind of fault that a move to another worker can cure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The worker's disk is full.
+    Disk,
+    /// The worker's slot cannot reach a slot on this other worker.
+    Link(WorkerName),
+    /// A component on the worker keeps retrying, usually because it cannot reach its server.
+    Server,
+}
+
+/// A fault that one of a topology's slots reports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Symptom {
+    /// The slot's worker.
+    pub worker: WorkerName,
+    /// The kind of fault.
+    pub fault: Fault,
+    /// A description for operators.
+    pub cause: String,
+}
+
+/// The condition of one topology.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The faults that its slots report.
+    pub symptoms: Vec<Symptom>,
+    /// A counter that changes while the topology gets work done despite its symptoms.
+    pub progress: u64,
+    /// Whether all its slots run, and their connectors have tried to open.
+    pub is_up: bool,
+    /// Whether a restart loses neither state nor rows.
+    pub can_restart: bool,
+}
+
+/// Diagnoses by topology.
+pub type Diagnoses = BTreeMap<TopologyName, Diagnosis>;

@@ -1,0 +1,184 @@
+//! Output resumes while a fault of one machine lasts.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
+use std::time::Instant;
+
+use squall_test_servers::{Postgres, wait_for};
+use squall_tests::whole::{Signal, SlotProcess, Whole};
+
+use super::bridge::Forwarder;
+use super::cdc::pgbench;
+
+const FILE: &str = r#"
+name = "sales"
+parallelism = 3
+state = { memory = "4MiB" }
+spout.rows = { type = "file", path = "INPUT", follow = true, shared = true, fields = { id = "int", note = "text" } }
+bolt.counts = { sql = "SELECT id, note, count(*) AS n FROM rows GROUP BY id, note" }
+sink.totals = { type = "postgres", input = "counts", url = "URL", table = "totals", key = ["id", "note"] }
+"#;
+
+/// The rows that are written at a time. Their state exceeds the memory, so each worker needs its disk.
+const WAVE: u32 = 30_000;
+
+/// A pipeline on three workers, each of which has a host and a disk of its own.
+struct Site {
+    cluster: Whole,
+    /// The server's end of the bridge, and then that of each worker.
+    forwarders: Vec<Forwarder>,
+    postgres: Postgres,
+    sent: u32,
+}
+
+impl Site {
+    async fn start() -> Self {
+        let postgres = Postgres::start();
+        postgres.psql("CREATE TABLE totals (id bigint, note text, n bigint, PRIMARY KEY (id, note))");
+
+        let hosts: [&[&str]; 4] = [&["worker"], &["worker"], &["worker"], &["master"]];
+        let cluster = Whole::on_hosts(&hosts, &[("worker-3", 400)]);
+        let forward = |host| Forwarder::start(&cluster, host, &postgres.address());
+        let forwarders = [None, Some(1), Some(2), Some(3)].map(forward).into();
+        wait_for("three workers", || {
+            let workers = cluster.json(&["workers"])?;
+            if workers["workers"][2]["state"] == "alive" { Ok(()) } else { Err(workers.to_string()) }
+        });
+
+        let input = cluster.folder().join("in.jsonl");
+        let file = cluster.folder().join("sales.toml");
+        fs::write(&input, "").unwrap();
+        fs::write(&file, FILE.replace("INPUT", input.to_str().unwrap()).replace("URL", &postgres.url())).unwrap();
+        cluster.json(&["submit", file.to_str().unwrap()]).unwrap();
+
+        let mut site = Self { cluster, forwarders, postgres, sent: 0 };
+        site.await_all_workers().await;
+        site.send_wave("no fault");
+        site
+    }
+
+    async fn await_all_workers(&self) {
+        let is_spread = |slots: &BTreeSet<_>| {
+            let running = slots.iter().filter(|slot: &&SlotProcess| slot.state == "running");
+            running.map(|slot| &slot.worker).collect::<BTreeSet<_>>().len() == 3
+        };
+        self.cluster.slots_that("slots on three workers", "sales", is_spread).await;
+    }
+
+    /// Writes new rows, and waits until the table has each row so far exactly once.
+    fn send_wave(&mut self, fault: &str) {
+        let line = |id| format!("{{\"id\":{id},\"note\":\"{id:0200}\"}}\n");
+        let lines: String = (self.sent..self.sent + WAVE).map(line).collect();
+        let mut input = File::options().append(true).open(self.cluster.folder().join("in.jsonl")).unwrap();
+        input.write_all(lines.as_bytes()).unwrap();
+        self.sent += WAVE;
+
+        let began = Instant::now();
+        let expected = format!("{}|1", self.sent);
+        wait_for(&format!("output with {fault}"), || match self.postgres.psql("SELECT count(*), max(n) FROM totals") {
+            found if found == expected => Ok(()),
+            found => Err(format!("{found}\n{}", pgbench::status(&self.cluster))),
+        });
+        println!("{fault}: all rows were written after {:.1?}", began.elapsed());
+    }
+
+    #[track_caller]
+    fn assert_avoids(&self, worker: &str, cause: &str) {
+        assert!(self.cluster.slots("sales").unwrap().iter().all(|slot| slot.worker != worker));
+
+        let status = self.cluster.json(&["status"]).unwrap();
+        let is_reported = |issue: String| [worker, "made no progress", cause].iter().all(|part| issue.contains(part));
+        assert!(status["concerns"].as_array().unwrap().iter().map(ToString::to_string).any(is_reported), "{status}");
+    }
+}
+
+fn fill(folder: &Path) {
+    let mut file = File::create(folder.join("filler")).unwrap();
+    while file.write_all(&[0; 4_096]).is_ok() {}
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn work_leaves_a_worker_that_reaches_no_other() {
+    let mut site = Site::start().await;
+    site.cluster.hosts().part(&[1], &[2, 3]);
+    site.send_wave("a broken link");
+    site.assert_avoids("worker-1", "cannot reach");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn work_leaves_a_worker_that_cannot_reach_the_database() {
+    let mut site = Site::start().await;
+    site.forwarders[2].signal(Signal::STOP);
+    site.send_wave("a silent database");
+    site.assert_avoids("worker-2", "PostgreSQL");
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn work_leaves_a_worker_whose_disk_is_full() {
+    let mut site = Site::start().await;
+    fill(&site.cluster.disk_of("worker-3"));
+    site.send_wave("a full disk");
+    site.assert_avoids("worker-3", "is full");
+}
+
+#[tokio::test]
+async fn a_successor_takes_the_replication_slot_from_a_process_that_is_cut_off() {
+    let postgres = Postgres::start();
+    let cluster = Whole::start(1, 2);
+    let urls = pgbench::create(&postgres, &postgres);
+    let load = pgbench::Load::start(&postgres, 20);
+    pgbench::submit(&cluster, &urls, |file| format!("slots = 1\n{file}"));
+    pgbench::await_progress(&postgres, &postgres, || pgbench::status(&cluster));
+
+    // The slot's process keeps running, and keeps its session alive.
+    let slot = cluster.running(pgbench::NAME).await.pop_first().unwrap();
+    cluster.pause(&slot.worker);
+    pgbench::await_progress(&postgres, &postgres, || pgbench::status(&cluster));
+
+    drop(load);
+    pgbench::verify(&postgres, &postgres, || pgbench::status(&cluster));
+    cluster.resume(&slot.worker);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_master_with_a_nearly_full_disk_is_amber_until_it_has_room() {
+    let hosts: [&[&str]; 3] = [&["master", "worker"], &["master"], &["master"]];
+    let cluster = Whole::on_hosts(&hosts, &[("master-3", 400)]);
+    let file = cluster.folder().join("ticks.toml");
+    let text = "name = 'ticks'\ncheckpoints = {}\nspout.rows = { type = 'generator', rate = 10, fields.id.type = 'sequence' }\n\
+                sink.out = { type = 'stdout', input = 'rows' }";
+    fs::write(&file, text).unwrap();
+    wait_for("a submission", || cluster.json(&["submit", file.to_str().unwrap()]));
+
+    let await_status = |has_issue| {
+        wait_for("the status", || {
+            let status = pgbench::status(&cluster);
+            let is_settled = !status.contains("SQ6520") && status.contains("SQ6531") == has_issue;
+            if is_settled { Ok(()) } else { Err(status) }
+        });
+    };
+    await_status(false);
+
+    // Leave room for the Raft log, but less than a twentieth of the disk.
+    let disk = cluster.disk_of("master-3");
+    let free = rustix::fs::statvfs(&disk).map(|it| it.f_bavail * it.f_frsize).unwrap();
+    fs::write(disk.join("filler"), vec![1; usize::try_from(free - (16 << 20)).unwrap()]).unwrap();
+    await_status(true);
+    wait_for("missing files", || {
+        let masters = cluster.json(&["masters"])?;
+        if masters["masters"][2]["missing_checkpoint_files"].as_u64() > Some(0) {
+            Ok(())
+        } else {
+            Err(masters.to_string())
+        }
+    });
+
+    fs::remove_file(disk.join("filler")).unwrap();
+    await_status(false);
+}
