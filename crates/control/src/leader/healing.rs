@@ -117,7 +117,8 @@ impl Healer {
 
         let is_steady = |name: &TopologyName| cx.state.topology(name).is_some_and(|it| is_steady(cx.state, it));
         self.stalls.retain(|name, stall| is_steady(name) && cx.now < stall.last_seen + GAP);
-        self.moves.retain(|name, moving| is_steady(name) && cx.now < moving.began + MOVE_LIMIT);
+        // A migration can follow a failover, and must not hide its result.
+        self.moves.retain(|name, moving| cx.state.topology(name).is_some() && cx.now < moving.began + MOVE_LIMIT);
         self.backoffs.retain(|name, it| cx.state.topology(name).is_some() && cx.now < it.until + RETRY_PAUSE);
         self.confirmed.retain(|_, at| cx.now < *at + CONFIRMED_FOR);
         self.silent.retain(|name, _| is_connected(workers, name));

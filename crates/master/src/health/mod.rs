@@ -199,8 +199,7 @@ impl ClusterSnapshot<'_> {
     pub(crate) fn concerns(&self) -> Vec<v1::Concern> {
         let mut concerns = self.master_issues();
         concerns.extend(self.view.into_iter().flat_map(|view| view.certificates.clone()));
-        concerns
-            .extend(self.state.members().iter().filter_map(|(id, it)| self.shortfall(*id).issue(&it.membership.name)));
+        concerns.extend(self.shortfall_issues());
         concerns.extend(self.worker_issues());
         concerns.extend(self.slot_issues());
         concerns.extend(self.progress_issues());
@@ -215,6 +214,10 @@ impl ClusterSnapshot<'_> {
 
     fn shortfall(&self, id: RaftId) -> Shortfall {
         self.view.and_then(|view| view.shortfalls.get(&id)).copied().unwrap_or_default()
+    }
+
+    fn shortfall_issues(&self) -> impl Iterator<Item = v1::Concern> {
+        self.state.members().iter().filter_map(|(id, member)| self.shortfall(*id).issue(&member.membership.name))
     }
 
     fn is_alive(&self, id: RaftId) -> bool {
