@@ -245,6 +245,22 @@ mod tests {
     }
 
     #[test]
+    fn a_long_snapshot_is_blocked_only_if_it_stops_reading() {
+        let history = running();
+        let is_blocked = |rows_per_second: u64| {
+            let progress = VersionProgress::replay_with(&slot("w", 0), &[(); 60], |spout, ()| {
+                spout.pending = 9;
+                spout.gauges.insert("in_snapshot".to_owned(), 1);
+                *spout.counters.entry("records".to_owned()).or_default() += rows_per_second;
+            });
+            blocked(history.state.topology(&topology("words")).unwrap(), &progress).is_some()
+        };
+
+        assert!(!is_blocked(5));
+        assert!(is_blocked(0));
+    }
+
+    #[test]
     fn a_component_that_rejects_all_its_input_is_amber() {
         let history = running();
         let cause = |count| Some(format!("words has rejected all of its last {count} records: division by zero"));

@@ -14,7 +14,7 @@ use squall_types::{Code, codes};
 
 use super::components::printable;
 use crate::api::convert::settings::guarantees;
-use crate::soft_state::DaemonReport;
+use crate::soft_state::{DaemonReport, is_in_snapshot};
 
 /// The error code for a slot that has paused because its disk is full.
 const DISK_FULL: Code = Code::new(2318);
@@ -55,8 +55,7 @@ impl Evidence<'_> {
 
             for component in components {
                 let problem = component.problem.as_ref().filter(|it| !it.fatal);
-                let is_in_snapshot = component.gauges.get("in_snapshot").is_some_and(|it| *it > 0);
-                if problem.is_some() || is_in_snapshot {
+                if problem.is_some() || is_in_snapshot(component) {
                     diagnosis.progress = diagnosis.progress.wrapping_add(work_done(component));
                 }
 

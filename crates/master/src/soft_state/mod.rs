@@ -10,7 +10,7 @@ mod view;
 
 pub(crate) use applied::AppliedRevisions;
 pub(crate) use flows::{Flows, Roots};
-pub(crate) use progress::{ComponentProgress, Count, Outcomes, Trend, VersionProgress};
+pub(crate) use progress::{ComponentProgress, Count, Outcomes, Trend, VersionProgress, is_in_snapshot};
 pub(crate) use stats::Stats;
 pub(crate) use view::{ComponentReport, DaemonReport, SlotMetrics, View};
 #[cfg(test)]

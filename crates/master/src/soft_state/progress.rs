@@ -261,7 +261,13 @@ impl ComponentHistory {
 
     fn add(&mut self, now: Instant, stats: &v1::ComponentStats) {
         let count = |name| stats.counters.get(name).copied().unwrap_or_default();
-        self.records.add(Outcomes::of_records(stats, "rejected"));
+
+        // No row of a snapshot is acked before its end, so reading more of it counts as progress.
+        let read = self.records.add(Outcomes::of_records(stats, "rejected"));
+        if read.finished > 0 && is_in_snapshot(stats) {
+            self.pending_since = None;
+        }
+
         self.skips.add(Outcomes::of_records(stats, "skipped"));
         self.rejected.add(now, count("rejected"));
         self.skipped.add(now, count("skipped"));
@@ -312,6 +318,11 @@ impl ComponentHistory {
             issues: stats.issues.clone(),
         }
     }
+}
+
+/// Returns `true` if a source is loading the existing rows of its tables.
+pub(crate) fn is_in_snapshot(stats: &v1::ComponentStats) -> bool {
+    stats.gauges.get("in_snapshot").is_some_and(|it| *it > 0)
 }
 
 /// The history of one slot incarnation.

@@ -15,7 +15,7 @@ use crate::outage::Fault;
 /// The time between two checks whether the earlier sessions have ended.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-/// Labels this session, and ends those of earlier owners. Fails if a later owner has a session.
+/// Labels the session of `client`, and ends those of earlier owners. Fails if a later owner has a session.
 pub(super) async fn take_over(client: &mut Client, fencing: &Fencing, slot: &str) -> Result<(), Fault> {
     let Some(scope) = fencing.scope() else { return Ok(()) };
 
