@@ -13,6 +13,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use squall_types::cluster::checkpoint_files::{HEAD_KEY, is_valid_name};
@@ -31,6 +32,8 @@ const FILES: &str = "checkpoints";
 const NAME_KEY: &str = "topology/name";
 /// An empty cell that exists if the directory was created for a run with checkpoints.
 const MODE_KEY: &str = "topology/uses-checkpoints";
+/// The time that the previous run gets to release the directory.
+const LOCK_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A [`Store`] in a local directory. It locks the directory until it is dropped.
 #[derive(Clone, Debug)]
@@ -71,6 +74,20 @@ impl Directory {
     }
 }
 
+/// Locks `file`, and waits for [`LOCK_PATIENCE`] if it is locked. A run that has ended can still hold the lock for a
+/// moment, because nothing waits for the thread of a killed sink.
+fn lock_patiently(file: &File) -> Result<(), TryLockError> {
+    let began = Instant::now();
+    loop {
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) if began.elapsed() < LOCK_PATIENCE => {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            locked => return locked,
+        }
+    }
+}
+
 /// Creates a folder that only its owner can read, because checkpoints contain the topology's data.
 fn create_private(folder: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
@@ -105,7 +122,7 @@ fn delete_unfinished(directory: &Path) -> io::Result<()> {
 }
 
 impl DirectoryStore {
-    /// Opens the directory, creating it if needed.
+    /// Opens the directory, creating it if needed. Blocks for up to two seconds if another run is using it.
     ///
     /// # Errors
     /// Fails if the directory is not writable, another run is using it, or it has lost its list of checkpoints.
@@ -116,7 +133,7 @@ impl DirectoryStore {
         };
         create_durably(&path).map_err(failed)?;
         let lock = File::options().create(true).truncate(false).write(true).open(path.join("lock")).map_err(failed)?;
-        match lock.try_lock() {
+        match lock_patiently(&lock) {
             Ok(()) => {
                 delete_unfinished(&path).map_err(failed)?;
                 // Refuse files without a head. The head is always written first, so it was lost, and a run would start
@@ -399,6 +416,20 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let _first = DirectoryStore::open(directory.path()).unwrap();
         assert!(DirectoryStore::open(directory.path()).unwrap_err().to_string().contains("in use by another run"));
+    }
+
+    #[test]
+    fn a_run_waits_for_the_previous_one_to_release_the_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let first = DirectoryStore::open(directory.path()).unwrap();
+
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                std::thread::sleep(Duration::from_millis(50));
+                drop(first);
+            });
+            DirectoryStore::open(directory.path()).unwrap();
+        });
     }
 
     #[test]
