@@ -11,6 +11,7 @@ pub fn topology_state(state: i32) -> &'static str {
         Ok(v1::TopologyState::Inactive) => "inactive",
         Ok(v1::TopologyState::Killed) => "killed",
         Ok(v1::TopologyState::Finished) => "finished",
+        Ok(v1::TopologyState::Restored) => "restored",
         Ok(v1::TopologyState::Unspecified) | Err(_) => "unknown",
     }
 }

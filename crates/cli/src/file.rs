@@ -59,6 +59,14 @@ pub fn replace(path: &Path, text: &str, secret: bool) -> Result<(), CliError> {
     write().map_err(|source| CliError::File { what: "write", path: path.to_owned(), source })
 }
 
+/// Makes a new file's name survive a power cut, and warns if that fails.
+pub fn sync_name(path: &Path) {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if let Err(error) = File::open(parent).and_then(|folder| folder.sync_all()) {
+        crate::output::write_stderr(&format!("warning: cannot sync the folder of {}: {error}\n", path.display()));
+    }
+}
+
 /// A temporary file that is moved to its target path when complete, or deleted on drop.
 pub struct PartialFile {
     file: NamedTempFile,
@@ -96,6 +104,14 @@ impl PartialFile {
         Ok(())
     }
 
+    /// Returns a handle for writes at any offset, which [`written`](Self::written) does not count.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn handle(&self) -> io::Result<File> {
+        self.file.as_file().try_clone()
+    }
+
     /// Truncates the file.
     ///
     /// # Errors
@@ -113,6 +129,8 @@ impl PartialFile {
     /// Fails if the target now exists, or on an I/O error.
     pub fn keep(self) -> io::Result<u64> {
         self.file.as_file().sync_all()?;
+        let size = self.file.as_file().metadata()?.len();
+
         if let Err(PersistError { error, file }) = self.file.persist_noclobber(&self.target) {
             if error.kind() == io::ErrorKind::AlreadyExists || self.target.symlink_metadata().is_ok() {
                 return Err(io::ErrorKind::AlreadyExists.into());
@@ -120,7 +138,7 @@ impl PartialFile {
             // Fall back to a plain rename, because some file systems support neither exclusive renames nor hard links.
             file.persist(&self.target)?;
         }
-        Ok(self.written)
+        Ok(size)
     }
 }
 

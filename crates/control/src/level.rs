@@ -20,6 +20,9 @@ impl Supported {
     /// The first level with the [registry](crate::registry), and with pipelines that the masters compile.
     pub const REGISTRY: FeatureLevel = FeatureLevel::new(9);
 
+    /// The first level with [`Lifecycle::Restored`](crate::Lifecycle::Restored).
+    pub const RESTORED: FeatureLevel = FeatureLevel::new(9);
+
     /// The first level at which the leader moves stuck topologies.
     pub const HEALING: FeatureLevel = FeatureLevel::new(9);
 

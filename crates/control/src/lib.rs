@@ -51,8 +51,8 @@ pub use refusal::{BlobUse, LevelBlocker, Limit, Misfit, Refusal};
 pub use requests::WINDOW;
 pub use shape::{Shape, Spread};
 pub use state::{
-    Admin, Blob, Cell, Counts, Decided, Deployed, MAX_RETAINED_VERSIONS, Member, Migration, NewEpoch, Outcome,
-    Quarantine, RaftMember, Reply, Scaling, Seed, Stage, StandbyVersion, State, UNUSED_BLOB_RETENTION, Version, Worker,
-    takes_over,
+    Admin, Blob, Cell, Counts, Decided, Deployed, HeadSummary, Heads, MAX_RETAINED_VERSIONS, Member, Migration,
+    NewEpoch, Outcome, Quarantine, RaftMember, Reply, Scaling, Seed, Stage, StandbyVersion, State,
+    UNUSED_BLOB_RETENTION, Version, Worker, takes_over,
 };
 pub use token::{InvalidTokenId, SecretHash, Token, TokenId};

@@ -17,6 +17,8 @@ pub enum Lifecycle {
         /// The time at which the topology is stopped and removed.
         stops_at: UnixMillis,
     },
+    /// The topology came from a full backup, and gets no slots until it is activated. Its phase is inactive.
+    Restored,
 }
 
 /// A [`Lifecycle`] without timestamps, and with a state for a topology that does not exist.
@@ -60,8 +62,17 @@ impl Lifecycle {
     pub const fn phase(self) -> Phase {
         match self {
             Self::Active => Phase::Active,
-            Self::Inactive => Phase::Inactive,
+            Self::Inactive | Self::Restored => Phase::Inactive,
             Self::Killed { .. } => Phase::Killed,
+        }
+    }
+
+    /// Returns the state after a request to stop the spouts. Only an activation starts a restored topology.
+    #[must_use]
+    pub const fn deactivated(self) -> Self {
+        match self {
+            Self::Active | Self::Inactive => Self::Inactive,
+            Self::Killed { .. } | Self::Restored => self,
         }
     }
 }

@@ -72,6 +72,8 @@ pub(crate) struct Core {
     pub prober: Prober,
     pub blobs: BlobStore,
     pub checkpoint_files: checkpoint_files::Disk,
+    /// The time for which the last checkpoint of a killed topology is kept.
+    pub keep_killed: std::time::Duration,
     /// Denied calls that the leader has not recorded yet.
     pub denials: Arc<Denials>,
     pub certificates: CertificateHealth,

@@ -22,7 +22,8 @@ impl KeyFile {
         self.data_dir.join("secrets.key")
     }
 
-    pub(crate) fn read(&self) -> Option<SealingKey> {
+    /// Returns the key, or `None` if the file is missing or damaged.
+    pub fn read(&self) -> Option<SealingKey> {
         SealingKey::parse(&std::fs::read_to_string(self.path()).ok()?)
     }
 

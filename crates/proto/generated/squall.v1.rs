@@ -1345,6 +1345,8 @@ pub enum TopologyState {
     Killed = 3,
     /// The input has ended, and all output is committed. The topology has no slots.
     Finished = 4,
+    /// The topology came from a full backup. It has no slots until it is activated.
+    Restored = 5,
 }
 impl TopologyState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1358,6 +1360,7 @@ impl TopologyState {
             Self::Inactive => "TOPOLOGY_STATE_INACTIVE",
             Self::Killed => "TOPOLOGY_STATE_KILLED",
             Self::Finished => "TOPOLOGY_STATE_FINISHED",
+            Self::Restored => "TOPOLOGY_STATE_RESTORED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1368,6 +1371,7 @@ impl TopologyState {
             "TOPOLOGY_STATE_INACTIVE" => Some(Self::Inactive),
             "TOPOLOGY_STATE_KILLED" => Some(Self::Killed),
             "TOPOLOGY_STATE_FINISHED" => Some(Self::Finished),
+            "TOPOLOGY_STATE_RESTORED" => Some(Self::Restored),
             _ => None,
         }
     }
@@ -7655,6 +7659,44 @@ pub struct SetCheckpointHoldRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetCheckpointHoldResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListKilledRequest {
+    /// Empty for all names.
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListKilledResponse {
+    /// Oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub checkpoints: ::prost::alloc::vec::Vec<KilledCheckpoint>,
+    /// The time for which a checkpoint is kept after a kill. Zero if none is kept.
+    #[prost(uint64, tag = "2")]
+    pub keep_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KilledCheckpoint {
+    #[prost(string, tag = "1")]
+    pub topology: ::prost::alloc::string::String,
+    /// Tells apart the killed topologies of one name.
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+    /// The topology's last head.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub head: ::prost::bytes::Bytes,
+    /// In Unix milliseconds.
+    #[prost(uint64, tag = "4")]
+    pub killed_at_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub expires_at_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteKilledRequest {
+    #[prost(message, optional, tag = "1")]
+    pub mutation: ::core::option::Option<Mutation>,
+    #[prost(string, tag = "2")]
+    pub id: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod checkpoints_client {
     #![allow(
@@ -7820,6 +7862,53 @@ pub mod checkpoints_client {
                 .insert(GrpcMethod::new("squall.v1.Checkpoints", "SetHold"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists the checkpoints that are kept for killed topologies. `ReadFile` returns their files.
+        pub async fn list_killed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListKilledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKilledResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Checkpoints/ListKilled",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Checkpoints", "ListKilled"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes the checkpoint of a killed topology. The call succeeds if it is already gone.
+        pub async fn delete_killed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteKilledRequest>,
+        ) -> std::result::Result<tonic::Response<super::Applied>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/squall.v1.Checkpoints/DeleteKilled",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("squall.v1.Checkpoints", "DeleteKilled"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -7859,6 +7948,19 @@ pub mod checkpoints_server {
             tonic::Response<super::SetCheckpointHoldResponse>,
             tonic::Status,
         >;
+        /// Lists the checkpoints that are kept for killed topologies. `ReadFile` returns their files.
+        async fn list_killed(
+            &self,
+            request: tonic::Request<super::ListKilledRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListKilledResponse>,
+            tonic::Status,
+        >;
+        /// Deletes the checkpoint of a killed topology. The call succeeds if it is already gone.
+        async fn delete_killed(
+            &self,
+            request: tonic::Request<super::DeleteKilledRequest>,
+        ) -> std::result::Result<tonic::Response<super::Applied>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct CheckpointsServer<T> {
@@ -8056,6 +8158,96 @@ pub mod checkpoints_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetHoldSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Checkpoints/ListKilled" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListKilledSvc<T: Checkpoints>(pub Arc<T>);
+                    impl<
+                        T: Checkpoints,
+                    > tonic::server::UnaryService<super::ListKilledRequest>
+                    for ListKilledSvc<T> {
+                        type Response = super::ListKilledResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListKilledRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Checkpoints>::list_killed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListKilledSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/squall.v1.Checkpoints/DeleteKilled" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteKilledSvc<T: Checkpoints>(pub Arc<T>);
+                    impl<
+                        T: Checkpoints,
+                    > tonic::server::UnaryService<super::DeleteKilledRequest>
+                    for DeleteKilledSvc<T> {
+                        type Response = super::Applied;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteKilledRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Checkpoints>::delete_killed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteKilledSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -12,7 +12,7 @@ use crate::names::{optional_utc, slot_state, topology_state, utc};
 pub struct TopologySummary {
     /// The topology's name.
     pub name: String,
-    /// `active`, `inactive`, `finished`, `killed` or `unknown`.
+    /// `active`, `inactive`, `finished`, `restored`, `killed` or `unknown`.
     pub state: &'static str,
     /// The topology's health.
     pub health: Health,

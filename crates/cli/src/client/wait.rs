@@ -144,10 +144,16 @@ async fn wait_for_conditions(
         Ok(match check(&mut **cell.lock().await, name).await? {
             Lookup::Stale => Some(stale(name)),
             Lookup::Gone => not_placed(name, None, None),
+            // A restored topology has nothing to wait for until it is activated.
+            Lookup::Exists(topology) if is_restored(&topology) => None,
             Lookup::Exists(topology) => missing(&topology).or_else(|| not_applied(name, &topology)),
         })
     })
     .await
+}
+
+fn is_restored(topology: &v1::Topology) -> bool {
+    topology.summary.as_ref().is_some_and(|it| it.state() == v1::TopologyState::Restored)
 }
 
 /// Describes a slot that does not follow the topology's latest change yet.

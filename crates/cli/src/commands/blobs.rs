@@ -106,24 +106,31 @@ async fn put(file: &Path, session: &mut Session) -> Result<ExitCode, CliError> {
 }
 
 async fn get(id: &str, file: &Path, session: &mut Session) -> Result<ExitCode, CliError> {
-    let failed = |source: io::Error| match source.kind() {
-        io::ErrorKind::AlreadyExists => CliError::Exists(file.to_owned()),
-        _ => CliError::File { what: "write", path: file.to_owned(), source },
-    };
     let known = list(session).await?.blobs;
     let named: Vec<_> = known.iter().filter(|blob| blob.id.starts_with(id)).collect();
     let [blob] = named[..] else {
         return Err(CliError::NotOnePackage { given: id.to_owned(), found: named.len() });
     };
+
+    let size = download(&blob.id, blob.size, file, session).await?;
+    session.show(&Moved { id: blob.id.clone(), size })
+}
+
+/// Downloads a package to a new file, and returns its size.
+pub async fn download(id: &str, size: u64, file: &Path, session: &mut Session) -> Result<u64, CliError> {
+    let failed = |source: io::Error| match source.kind() {
+        io::ErrorKind::AlreadyExists => CliError::Exists(file.to_owned()),
+        _ => CliError::File { what: "write", path: file.to_owned(), source },
+    };
+
     let download = RefCell::new(Download::begin(file).map_err(failed)?);
-    let deadline = Deadline::new(Some(blob.size));
+    let deadline = Deadline::new(Some(size));
     let call = |link| {
         let (download, deadline) = (&download, &deadline);
-        async move { fetch(link, &blob.id, download, deadline).await.map(Response::new) }
+        async move { fetch(link, id, download, deadline).await.map(Response::new) }
     };
     session.client.receive(&deadline, call).await?.map_err(failed)?;
-    let size = download.into_inner().file.keep().map_err(failed)?;
-    session.show(&Moved { id: blob.id.clone(), size })
+    download.into_inner().file.keep().map_err(failed)
 }
 
 /// A partial download and its running hash.

@@ -1,23 +1,17 @@
 //! `squall masters`: manages membership, leadership and backups.
 
-use std::cell::RefCell;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
-use tokio_stream::StreamExt as _;
-use tonic::{Response, Status};
 
-use super::offline;
 use super::views::{self, Done};
-use crate::client::{Client, Deadline, Link, Session};
+use super::{backup, offline};
+use crate::client::{Client, Session};
 use crate::error::CliError;
-use crate::file::PartialFile;
-use crate::output::{Table, View, master_role, size};
+use crate::output::{Table, View, master_role};
 
 /// Subcommands of `squall masters`.
 #[derive(Default, clap::Subcommand)]
@@ -45,11 +39,8 @@ pub enum MastersCommand {
         /// New leader [default: the most up-to-date master]
         to: Option<String>,
     },
-    /// Back up the replicated state to a file
-    Backup {
-        /// Output file; must not exist
-        file: PathBuf,
-    },
+    /// Back up the cluster to a file or to S3
+    Backup(backup::BackupArgs),
     /// Create a single-master cluster from a backup, in an empty data directory
     Restore(Box<offline::RestoreArgs>),
     /// Create a single-master cluster from a surviving master's data after permanent loss of quorum
@@ -98,7 +89,7 @@ pub async fn run(command: &MastersCommand, session: &mut Session) -> Result<Exit
         MastersCommand::Remove { name } => remove(name, session).await,
         MastersCommand::Replace { name } => replace(name, session).await,
         MastersCommand::Transfer { to } => transfer(to.as_deref(), session).await,
-        MastersCommand::Backup { file } => backup(file, session).await,
+        MastersCommand::Backup(args) => backup::run(args, session).await,
         MastersCommand::Restore(_) | MastersCommand::Recover(_) => {
             unreachable!("offline commands are dispatched earlier")
         }
@@ -166,48 +157,4 @@ async fn transfer(to: Option<&str>, session: &mut Session) -> Result<ExitCode, C
     };
     let answer = session.client.change(call).await?;
     session.show(&NewLeader(answer.leader))
-}
-
-struct BackedUp {
-    file: String,
-    bytes: u64,
-}
-
-impl View for BackedUp {
-    fn text(&self, _: bool) -> String {
-        format!("wrote backup {} ({})\n", self.file, size(self.bytes))
-    }
-
-    fn json(&self) -> Value {
-        json!({ "file": self.file, "bytes": self.bytes })
-    }
-}
-
-async fn backup(file: &Path, session: &mut Session) -> Result<ExitCode, CliError> {
-    let failed = |source: io::Error| match source.kind() {
-        io::ErrorKind::AlreadyExists => CliError::Exists(file.to_owned()),
-        _ => CliError::File { what: "write", path: file.to_owned(), source },
-    };
-    // Only the owner can read a backup, because it contains token hashes.
-    let partial = RefCell::new(PartialFile::begin(file, true).map_err(failed)?);
-    let deadline = Deadline::new(None);
-    let call = |link| {
-        let (partial, deadline) = (&partial, &deadline);
-        async move { state(link, partial, deadline).await.map(Response::new) }
-    };
-    session.client.receive(&deadline, call).await?.map_err(failed)?;
-    let bytes = partial.into_inner().keep().map_err(failed)?;
-    session.show(&BackedUp { file: file.display().to_string(), bytes })
-}
-
-/// Downloads the state. Each attempt starts from the beginning, because the snapshot may have changed since the last
-/// one. Local disk errors are returned separately from the master's errors.
-async fn state(link: Link, partial: &RefCell<PartialFile>, deadline: &Deadline) -> Result<io::Result<()>, Status> {
-    let mut chunks = ClusterClient::new(link).backup(v1::BackupRequest {}).await?.into_inner();
-    let mut written = partial.borrow_mut().start_over();
-    while let (Ok(()), Some(chunk)) = (&written, chunks.next().await) {
-        written = partial.borrow_mut().write(&chunk?.data);
-        deadline.reached(partial.borrow().written());
-    }
-    Ok(written)
 }

@@ -3,6 +3,7 @@
 mod alerts;
 mod apply;
 mod autoscale;
+mod backup;
 mod blobs;
 mod certs;
 mod checkpoints;
@@ -64,7 +65,7 @@ pub enum Command {
     /// Run a local cluster until SIGTERM or Ctrl-C
     Up(daemon::UpArgs),
     /// Create a cluster with TLS and tokens, and run its first node
-    Init(enroll::InitArgs),
+    Init(Box<enroll::InitArgs>),
     /// Add this machine to a cluster with a join token, and run its node
     Join(enroll::JoinArgs),
     /// Run a master until SIGTERM or Ctrl-C
@@ -122,8 +123,8 @@ pub enum Command {
     Plan(submit::PlanArgs),
     /// Show a topology's configuration, placement and processes
     Describe(topologies::NameArgs),
-    /// Resume a topology's sources
-    Activate(topologies::ChangeArgs),
+    /// Resume a topology's sources, or start a restored topology
+    Activate(topologies::ActivateArgs),
     /// Pause a topology's sources and let in-flight rows finish
     Deactivate(topologies::ChangeArgs),
     /// Change parallelism, or spread executors evenly
@@ -143,7 +144,7 @@ pub enum Command {
     /// Roll back a topology to an earlier version
     Rollback(topologies::WithWait<topologies::RollbackArgs>),
     /// List the checkpoints that a topology retains
-    Checkpoints(checkpoints::SourceArgs),
+    Checkpoints(checkpoints::ListArgs),
     /// Copy a checkpoint to a file, from which a topology can start
     Savepoint(checkpoints::SavepointArgs),
     /// Show one key's state in the newest checkpoint

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use squall_control::{Counts, Line};
-use squall_daemon::SealingKey;
 use squall_master::config::MasterConfig;
-use squall_master::offline::{Answers, EpochStarted, Offline, Other, Secrets, Survey};
+use squall_master::offline::{Answers, EpochStarted, Offline, Other, Survey};
 use squall_master::{Env, Secured};
 use squall_types::cluster::BlobId;
 
+use super::backup::{Backup, BucketArgs, SecretsArgs};
 use super::daemon::{DaemonArgs, offline_master};
 use crate::client::{Output, on_runtime};
 use crate::error::CliError;
@@ -19,14 +19,15 @@ use crate::output::{Table, View, show, utc};
 /// Arguments of `squall masters restore`.
 #[derive(clap::Args)]
 pub struct RestoreArgs {
-    /// Backup file written by `masters backup`
+    /// File or s3://BUCKET/KEY written by `masters backup`
     file: PathBuf,
-    /// File with the key of the backup's secrets
-    #[arg(long, value_name = "FILE")]
-    recovery_key: Option<PathBuf>,
-    /// Drop the backup's secrets, because their key is lost
-    #[arg(long, conflicts_with = "recovery_key")]
-    without_secrets: bool,
+    /// Only verify a full backup, and show how each topology would start
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    secrets: SecretsArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
     #[command(flatten)]
     daemon: DaemonArgs<MasterConfig>,
 }
@@ -43,27 +44,31 @@ pub struct RecoverArgs {
 
 /// Creates the data directory of a cluster's first master from a backup.
 pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError> {
-    let file = &args.file;
-    let backup = std::fs::read(file).map_err(|source| CliError::File { what: "read", path: file.clone(), source })?;
+    let backup = on_runtime(Backup::open(&args.file, &args.bucket))?;
+    if args.dry_run {
+        show(&backup.into_full(&args.file)?.report(), output)?;
+        eprintln!("dry run: the backup is intact, and nothing was changed");
+        return Ok(ExitCode::SUCCESS);
+    }
+
     let config = offline_master(&args.daemon)?;
-    let key = args.recovery_key.as_deref().map(read_key).transpose()?;
-    let secrets = if args.without_secrets { Secrets::Discard } else { Secrets::Keep(key) };
-
-    let origin = format!("restore of {} to {}", file.display(), config.data_dir.display());
+    let secrets = args.secrets.read()?;
+    let origin = format!("restore of {} to {}", args.file.display(), config.data_dir.display());
     with(&config, &origin, async |offline| {
-        let begun = offline.restore(&backup, secrets).await?;
-        show(&begun, output)?;
-        advise(&begun);
+        match &backup {
+            Backup::Plain(state) => {
+                let begun = offline.restore(state, secrets).await?;
+                show(&begun, output)?;
+                advise(&begun);
+            }
+            Backup::Full(backup) => {
+                let restored = backup.restore(offline, secrets).await?;
+                show(&restored, output)?;
+                advise(&restored.cluster);
+                eprintln!("then start workers with empty data directories, and run `squall activate --restored`");
+            }
+        }
         Ok(ExitCode::SUCCESS)
-    })
-}
-
-fn read_key(path: &Path) -> Result<SealingKey, CliError> {
-    let source = std::io::Error::other("not a recovery key");
-    SealingKey::parse(&crate::file::read_text(path)?).ok_or(CliError::File {
-        what: "read",
-        path: path.to_owned(),
-        source,
     })
 }
 
@@ -84,11 +89,12 @@ pub fn recover(args: &RecoverArgs, output: Output) -> Result<ExitCode, CliError>
     })
 }
 
-fn with(
+/// Runs an operation on the data directory of a stopped master.
+pub fn with<T>(
     config: &MasterConfig,
     origin: &str,
-    work: impl AsyncFnOnce(&Offline<'_>) -> Result<ExitCode, CliError>,
-) -> Result<ExitCode, CliError> {
+    work: impl AsyncFnOnce(&Offline<'_>) -> Result<T, CliError>,
+) -> Result<T, CliError> {
     let env = Env::machine();
     let secured = Secured::of(config, &env)?;
     let actor = ["SUDO_USER", "USER", "LOGNAME"].iter().find_map(|name| std::env::var(name).ok()?.parse().ok());

@@ -11,6 +11,7 @@ use squall_api::model;
 use squall_proto::v1;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::duration::{self, NotADuration};
+use squall_types::topology::{Checkpoints, Topology};
 
 use super::listeners::{self, Listener};
 use super::placement::{executor, executors, process, processes, unplaced};
@@ -18,7 +19,7 @@ use super::views::{self, Done};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Client, Session, now};
 use crate::error::CliError;
-use crate::output::{Table, View, ago, bytes, health, topology_state, usage, utc};
+use crate::output::{Table, View, ago, bytes, health, topology_state, usage, utc, write_stderr};
 
 /// Arguments that name a topology.
 #[derive(clap::Args)]
@@ -27,7 +28,20 @@ pub struct NameArgs {
     name: String,
 }
 
-/// Arguments of `squall activate` and `squall deactivate`.
+/// Arguments of `squall activate`.
+#[derive(clap::Args)]
+pub struct ActivateArgs {
+    /// Topology name
+    #[arg(required_unless_present = "restored")]
+    name: Option<String>,
+    /// Activate all topologies that wait after the restore of a full backup
+    #[arg(long, conflicts_with = "name")]
+    restored: bool,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+/// Arguments of `squall deactivate`.
 #[derive(clap::Args)]
 pub struct ChangeArgs {
     /// Topology name
@@ -304,16 +318,29 @@ pub async fn describe(args: &NameArgs, session: &mut Session) -> Result<ExitCode
     session.show(&Described(answer, listeners))
 }
 
-/// Resumes a topology's spouts.
-pub async fn activate(args: &ChangeArgs, session: &mut Session) -> Result<ExitCode, CliError> {
-    let request = v1::ActivateRequest { mutation: Client::mutation()?, name: args.name.clone() };
-    let call = |link| {
-        let request = request.clone();
-        async move { TopologiesClient::new(link).activate(request).await }
+/// Resumes a topology's spouts, or starts restored topologies.
+pub async fn activate(args: &ActivateArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    let mut names = Vec::from_iter(args.name.clone());
+    if args.restored {
+        let restored = session.topologies().await?.into_iter().filter(|it| it.state() == v1::TopologyState::Restored);
+        names.extend(restored.map(|it| it.name));
+    }
+
+    let mut applied = None;
+    for name in &names {
+        let request = &v1::ActivateRequest { mutation: Client::mutation()?, name: name.clone() };
+        let call = |link| async move { TopologiesClient::new(link).activate(request.clone()).await };
+        applied = Some(session.client.change(call).await?);
+    }
+    for name in &names {
+        wait::placed(session, &args.wait, name, Some(v1::TopologyState::Active)).await?;
+    }
+
+    let what = match &args.name {
+        Some(name) => format!("{name} is active"),
+        None => format!("activated {} restored topologies", names.len()),
     };
-    let applied = session.client.change(call).await?;
-    wait::placed(session, &args.wait, &args.name, Some(v1::TopologyState::Active)).await?;
-    session.show(&Done::new(format!("{} is active", args.name), Some(applied)))
+    session.show(&Done::new(what, applied))
 }
 
 /// Pauses a topology's spouts.
@@ -382,16 +409,16 @@ pub async fn rebalance(args: &WithWait<RebalanceArgs>, session: &mut Session) ->
     session.show(&Rebalanced { name: name.clone(), waited: args.wait.wait, answer })
 }
 
-/// Returns `true` if the topology exists and takes checkpoints.
-async fn has_checkpoints(session: &mut Session, name: &str) -> Result<bool, CliError> {
+/// Returns the settings of a topology's checkpoints, or `None` if it takes none or does not exist.
+async fn checkpoints_of(session: &mut Session, name: &str) -> Result<Option<Checkpoints>, CliError> {
     let call = |link| {
         let request = v1::GetTopologyRequest { name: name.to_owned() };
         async move { TopologiesClient::new(link).get(request).await }
     };
     match session.client.ask(call).await {
-        Ok(it) => Ok(serde_json::from_str::<Value>(&it.description).is_ok_and(|it| it["checkpoints"].is_object())),
+        Ok(it) => Ok(serde_json::from_str::<Topology>(&it.description).ok().and_then(|it| it.checkpoints)),
         // Ignore a refusal here, because the kill itself reports it.
-        Err(CliError::Refused(_)) => Ok(false),
+        Err(CliError::Refused(_)) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -404,7 +431,8 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
         let request = request.clone();
         async move { TopologiesClient::new(link).kill(request).await }
     };
-    let discards_output = wait_ms == Some(0) && has_checkpoints(session, &args.name).await?;
+    let checkpoints = checkpoints_of(session, &args.name).await?;
+    let discards_output = wait_ms == Some(0) && checkpoints.is_some();
     let left_behind = left_behind::warnings(session, &args.name).await;
     let applied = session.client.change(call).await?;
     views::warn(&left_behind);
@@ -420,7 +448,12 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
     } else {
         "killed; it stops when in-flight rows finish or the wait time expires, and any last checkpoint is committed"
     };
-    session.show(&Done::new(format!("{} is {what}", args.name), Some(applied)))
+    let code = session.show(&Done::new(format!("{} is {what}", args.name), Some(applied)))?;
+
+    if let Some(checkpoints) = &checkpoints {
+        write_stderr(&super::checkpoints::advice_on_kill(session, &args.name, checkpoints).await);
+    }
+    Ok(code)
 }
 
 struct Versions(v1::VersionsResponse);

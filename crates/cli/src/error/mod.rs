@@ -150,6 +150,14 @@ pub enum CliError {
         /// The underlying error.
         source: io::Error,
     },
+    /// A full backup cannot be read.
+    #[error("{} is not an intact backup: {cause}", path.display())]
+    BadBackup {
+        /// The backup's path or URL.
+        path: PathBuf,
+        /// The damage.
+        cause: String,
+    },
     /// A file cannot be added to a topology's attachments.
     #[error("cannot attach {}", path.display())]
     Attachment {
@@ -296,6 +304,7 @@ impl CliError {
             | Self::CertExists(_)
             | Self::Exists(_)
             | Self::NotOnePackage { .. }
+            | Self::BadBackup { .. }
             | Self::NoStdout(_)
             | Self::System { .. } => Exit::Failed,
         }
@@ -338,6 +347,7 @@ impl CliError {
             Self::NotAMaster { .. } => codes::NOT_A_MASTER,
             Self::NotDescribed { .. } => codes::NOT_DESCRIBED,
             Self::File { .. } | Self::Attachment { .. } | Self::Exists(_) => codes::COMMAND_FILE,
+            Self::BadBackup { .. } => codes::NOT_A_BACKUP,
             Self::NoSdk { .. } => codes::NO_SDK,
             Self::NotOnePackage { .. } => codes::NOT_ONE_PACKAGE,
             Self::PerDaemonSetting { .. } => codes::CONFIG_BROKEN,
@@ -379,6 +389,7 @@ impl CliError {
             Self::File { .. } => "check the path, its permissions and the free disk space".to_owned(),
             Self::Attachment { .. } => "choose another name with --attach NAME=FILE, or attach fewer files".to_owned(),
             Self::Exists(_) => "choose another path, or delete the existing file".to_owned(),
+            Self::BadBackup { .. } => "copy the file again, or use another backup".to_owned(),
             Self::NoSdk { .. } => "pass --path with a clone of Squall's repository, or --git with its URL".to_owned(),
             Self::NotOnePackage { .. } => "run `squall -o wide blobs list` and use a prefix that matches exactly one ID".to_owned(),
             Self::PerDaemonSetting { .. } => "remove the setting, run `squall up` without --masters and --workers, or start each daemon with `squall master` or `squall worker`".to_owned(),

@@ -13,7 +13,7 @@ use squall::{CommitId, SinkError};
 
 use super::done::DoneMarker;
 use super::folder::{FolderSettings, finished_path};
-use super::output::{io_error, sync_parent};
+use super::output::{Output, io_error, sync_parent};
 use super::patch::{Patch, Warn, open_existing};
 
 /// One task's files.
@@ -138,6 +138,22 @@ pub(super) fn recover(id: &CommitId, patch: &Patch, warn: Warn<'_>) -> Result<()
     if patch.has_successor { Ok(()) } else { finish(path, &marker).map_err(io) }
 }
 
+/// Finishes the file of a committed patch, if the topology that wrote it was lost before it did so.
+pub(super) fn finish_abandoned(patch: &Patch) -> io::Result<()> {
+    let hidden = &patch.path;
+    let mut output = match File::options().read(true).append(true).open(hidden).and_then(Output::new) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        output => output?,
+    };
+
+    // A later commit may have been interrupted.
+    let is_csv = hidden.extension().is_some_and(|it| it == "csv");
+    output.cut_torn_tail(patch.end().min(output.length), is_csv)?;
+
+    fs::rename(hidden, finished_path(hidden))?;
+    sync_parent(hidden)
+}
+
 /// Opens a file under its hidden or its finished name.
 fn open_either(hidden: &Path) -> io::Result<Option<File>> {
     open_existing(hidden)?.map_or_else(|| open_existing(&finished_path(hidden)), |file| Ok(Some(file)))
@@ -206,6 +222,19 @@ mod tests {
         assert!(old.stage(b"n\n", &mut b"3\n".to_vec()).is_err());
         commit(&mut open(folder.path()), 2, &second).unwrap();
         assert_eq!(files(folder.path()), [("n\n1\n2\n".to_owned(), false)]);
+    }
+
+    #[test]
+    fn a_successor_finishes_a_lost_topologys_file_without_its_incomplete_record() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut lost = open(folder.path());
+        let second = two_rows(&mut lost, 1);
+        fs::write(&second.path, "n\n1\n2\n3\n4").unwrap();
+
+        for _ in 0..2 {
+            finish_abandoned(&second).unwrap();
+            assert_eq!(files(folder.path()), [("n\n1\n2\n3\n".to_owned(), false)]);
+        }
     }
 
     #[test]

@@ -91,13 +91,26 @@ impl<T: Target> Journal<'_, T> {
             let folder = self.place(&self.folder());
             return Err(self.lost(&format!("{folder} has {} `.rows` files instead of {expected}", earlier.len())));
         }
+        self.read(&earlier).await.map(Some)
+    }
+
+    /// Returns all rows of the segment that was open at this checkpoint, or none if that segment was finished.
+    pub(super) async fn load_abandoned(&self) -> Result<Partitions, SinkError> {
+        let entries = self.entries().await?;
+        if entries.iter().any(|(checkpoint, kind)| *kind == Kind::Done && *checkpoint >= self.marker.checkpoint) {
+            return Ok(Partitions::new());
+        }
+        self.read(entries.rsplit(|entry| entry.1 == Kind::Done).next().unwrap_or_default()).await
+    }
+
+    async fn read(&self, entries: &[Entry]) -> Result<Partitions, SinkError> {
         let mut all = Partitions::new();
-        for name in earlier.into_iter().map(|entry| self.name(entry)) {
+        for name in entries.iter().map(|entry| self.name(*entry)) {
             let content = self.output.check(self.output.target.get(&name).await)?;
             let damaged = || self.lost(&format!("{} is damaged or from a newer release", self.place(&name)));
             append(&mut all, &decode(&content).ok_or_else(damaged)?);
         }
-        Ok(Some(all))
+        Ok(all)
     }
 
     fn lost(&self, cause: &str) -> SinkError {

@@ -364,6 +364,15 @@ impl<T: Target> Sink for ObjectSink<T> {
         Ok(())
     }
 
+    async fn finish_abandoned(&mut self, id: CommitId, batch: &Option<Batch>) -> Result<(), SinkError> {
+        let Some(batch) = batch else { return Ok(()) };
+        let output = self.output.at(&batch.location);
+
+        // The journal stays as it is, so a repeated call writes the same files.
+        let rows = Journal { output: &output, marker: &Marker::new(&id) }.load_abandoned().await?;
+        output.write_files(&batch.name, &batch.format, &rows, &mut BTreeSet::new()).await
+    }
+
     async fn close(&mut self) -> Result<(), SinkError> {
         // The segment must not show rows whose checkpoint may be rolled back.
         if self.is_pending { Ok(()) } else { self.finish_segment().await }
@@ -449,6 +458,29 @@ mod tests {
         fs::remove_file(&paths(folder.path())[0]).unwrap();
         commit(&mut open(folder.path(), 100), 4, &batch).await.unwrap();
         assert_eq!((files(folder.path()), files(elsewhere.path())), (vec![], vec![]));
+    }
+
+    #[tokio::test]
+    async fn a_successor_finishes_the_file_that_a_lost_topology_had_begun_unless_it_was_rolled() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut lost = open(folder.path(), 100);
+        let backed_up = three_rows(&mut lost).await;
+        commit(&mut lost, 4, &backed_up).await.unwrap();
+        let later = stage(&mut lost, &[4]).await;
+        commit(&mut lost, 5, &later).await.unwrap();
+
+        let finish =
+            async || open(folder.path(), 100).finish_abandoned(CommitId::new("a", "out", 0, 4), &backed_up).await;
+        for _ in 0..2 {
+            finish().await.unwrap();
+            assert_eq!(files(folder.path()), ["n\n1\n2\n3\n4\n"]);
+        }
+
+        lost.close().await.unwrap();
+        let next = stage(&mut lost, &[5]).await;
+        commit(&mut lost, 6, &next).await.unwrap();
+        finish().await.unwrap();
+        assert_eq!(files(folder.path()), ["n\n1\n2\n3\n4\n"]);
     }
 
     #[tokio::test]

@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{SecretName, TopologyName, WorkerName};
 
-use super::model::{Daemons, LogLevel, Runtime};
+use super::model::{Daemons, Deletion, LogLevel, Runtime};
 
 /// A change of the registry that has been applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,10 @@ pub enum RegistryEvent {
     NodeAdmitted(WorkerName, Daemons),
     /// Keys of a node were revoked.
     NodeRevoked(WorkerName, Daemons),
+    /// The last checkpoint of a killed topology is kept.
+    CheckpointKept(TopologyName),
+    /// The checkpoint of a killed topology was deleted.
+    CheckpointDeleted(TopologyName, Deletion),
 }
 
 impl RegistryEvent {
@@ -42,6 +46,8 @@ impl RegistryEvent {
             Self::JoinTokenCreated(_) => "join-token-created",
             Self::NodeAdmitted(..) => "node-admitted",
             Self::NodeRevoked(..) => "node-revoked",
+            Self::CheckpointKept(_) => "checkpoint-kept",
+            Self::CheckpointDeleted(..) => "checkpoint-deleted",
         }
     }
 
@@ -70,6 +76,15 @@ impl fmt::Display for RegistryEvent {
             Self::JoinTokenCreated(daemons) => write!(f, "a join token was created for a {}", noun(*daemons)),
             Self::NodeAdmitted(name, daemons) => write!(f, "{name} was admitted as a {}", noun(*daemons)),
             Self::NodeRevoked(name, daemons) => write!(f, "{name} may no longer connect as a {}", noun(*daemons)),
+            Self::CheckpointKept(name) => write!(f, "the last checkpoint of {name} is kept"),
+            Self::CheckpointDeleted(name, reason) => {
+                let reason = match reason {
+                    Deletion::Requested => "on request",
+                    Deletion::Expired => "because it has expired",
+                    Deletion::NoRoom => "because the masters need the room",
+                };
+                write!(f, "the checkpoint of the killed topology {name} was deleted {reason}")
+            }
         }
     }
 }

@@ -1,4 +1,5 @@
-//! The types of the registry: secrets, runtimes, admitted nodes, and the restarts and log levels of topologies.
+//! The types of the registry: secrets, runtimes, admitted nodes, the restarts and log levels of topologies, and the
+//! checkpoints of killed ones.
 //!
 //! All of them are stored with postcard. Add variants only at the end, and never change their fields.
 
@@ -8,7 +9,7 @@ mod refusal;
 
 pub use event::RegistryEvent;
 pub use model::{
-    Admission, Controls, Daemons, InvalidLogLevel, JoinToken, LogLevel, Node, RegistryCommand, Runtime, SecretKeyId,
-    StoredSecret,
+    Admission, Controls, Daemons, Deletion, InvalidLogLevel, JoinToken, KilledCheckpoint, LogLevel, Node,
+    RegistryCommand, Runtime, SecretKeyId, StoredSecret,
 };
 pub use refusal::RegistryRefusal;

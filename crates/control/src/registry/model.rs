@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall_types::cluster::{BlobId, Fingerprint, Revision, SecretName, TopologyName, UnixMillis, WorkerName};
@@ -40,6 +41,32 @@ pub enum RegistryCommand {
     AdmitNode(Admission),
     /// Refuses the keys of a node from now on.
     RevokeNode(WorkerName, Daemons),
+    /// Deletes the checkpoint of a killed topology, given its lineage. Does nothing if it is already gone.
+    DeleteKilledCheckpoint(u64, Deletion),
+}
+
+/// The last checkpoint of a killed topology.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KilledCheckpoint {
+    /// The topology's name, which a new topology may have taken.
+    pub topology: TopologyName,
+    /// The random number that identifies the checkpoint and its files.
+    pub lineage: u64,
+    /// The time at which the topology was removed.
+    pub killed_at: UnixMillis,
+    /// The topology's last list of checkpoints.
+    pub head: Arc<[u8]>,
+}
+
+/// The reason why the checkpoint of a killed topology is deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Deletion {
+    /// An operator asked for it.
+    Requested,
+    /// It was kept for the configured time.
+    Expired,
+    /// The masters need the room.
+    NoRoom,
 }
 
 /// Identifies the key that encrypts secrets, without revealing it.

@@ -115,7 +115,7 @@ impl Cores {
     pub fn workers_wanted(&self, state: &State, cores: f64, may_shrink: bool) -> u32 {
         let open = self.0.len() as f64;
         let registrations = || self.0.keys().filter_map(|name| state.worker(name)).map(|it| &it.registration);
-        let running = || state.topologies().values().filter(|it| !it.is_finished());
+        let running = || state.topologies().values().filter(|it| it.needs_slots());
         let reserved = || running().flat_map(|it| it.shape().executors().values().map(|index| it.needs(*index)));
         let cpu = reserved().map(|it| f64::from(it.cpu_percent)).sum::<f64>() / 100.0;
         let memory = reserved().map(|it| f64::from(it.memory_mib)).sum();

@@ -22,7 +22,8 @@ impl State {
         self.workers.values_mut().filter_map(|it| it.quarantine.as_mut()).for_each(|it| move_deadline(&mut it.until));
         let standbys = self.upgrades.standbys.values_mut().map(|it| &mut it.since_at);
         let unused = self.blobs.values_mut().filter_map(|it| it.unused_since.as_mut());
-        standbys.chain(unused).for_each(|since| *since = (*since).min(to));
+        let killed = self.registry.killed.iter_mut().map(|it| &mut it.killed_at);
+        standbys.chain(unused).chain(killed).for_each(|since| *since = (*since).min(to));
         let events = self.events.since(self.events.oldest()).into_iter().flatten();
         self.requests.rewind(from, to, events.filter_map(|event| Some((event.request?, event.revision))));
         Ok((Reply::Done, vec![EventKind::ClockRewound { from, to }]))

@@ -232,6 +232,16 @@ impl Deployed {
         self.assignment.as_ref().is_some_and(|it| it.is_empty() && it.topology == self.current.version)
     }
 
+    /// Returns `true` if the topology came from a full backup, and has not been activated since.
+    pub fn is_restored(&self) -> bool {
+        self.lifecycle == Lifecycle::Restored
+    }
+
+    /// Returns `true` unless the topology has finished, or waits for its activation after a restore.
+    pub fn needs_slots(&self) -> bool {
+        !self.is_finished() && !self.is_restored()
+    }
+
     /// Returns the slot of each placed executor. A slot appears once for each executor in it.
     pub fn slots(&self) -> impl Iterator<Item = &SlotId> {
         self.assignment.iter().flat_map(|assignment| assignment.places.values())

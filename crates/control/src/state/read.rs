@@ -132,7 +132,7 @@ impl State {
     pub fn next_due(&self) -> Option<UnixMillis> {
         let kills = self.topologies.values().filter_map(|it| match it.lifecycle {
             Lifecycle::Killed { stops_at } => Some(stops_at),
-            Lifecycle::Active | Lifecycle::Inactive => None,
+            Lifecycle::Active | Lifecycle::Inactive | Lifecycle::Restored => None,
         });
         kills.chain(self.blobs.values().filter_map(Blob::collectable_at)).min()
     }
@@ -206,7 +206,7 @@ impl State {
             executors: self
                 .topologies
                 .values()
-                .filter(|it| !it.is_finished())
+                .filter(|it| it.needs_slots())
                 .map(|it| it.shape.executors().len())
                 .sum(),
             placed: self.topologies.values().map(placed).sum(),

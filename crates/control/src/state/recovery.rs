@@ -57,6 +57,10 @@ impl State {
                 blob.held_by.insert(id);
             }
         }
+        // No backup has the files of these checkpoints.
+        if by == RecoveryKind::Restored {
+            self.registry.killed.clear();
+        }
         self.retire_assignments(AssignmentVersion::new(first));
         self.epoch = Epoch::new(first - 1);
         let envelope = Envelope {

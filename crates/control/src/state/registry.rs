@@ -7,7 +7,8 @@ use squall_types::cluster::{BlobId, Fingerprint, SecretName, TopologyName, Worke
 
 use super::{CommandResult, Reply, State};
 use crate::registry::{
-    Controls, JoinToken, LogLevel, Node, RegistryCommand, RegistryEvent, Runtime, SecretKeyId, StoredSecret,
+    Controls, JoinToken, KilledCheckpoint, LogLevel, Node, RegistryCommand, RegistryEvent, Runtime, SecretKeyId,
+    StoredSecret,
 };
 use crate::{EventKind, Refusal, SecretHash, Step};
 
@@ -22,6 +23,8 @@ pub(crate) struct Registry {
     pub(super) join_tokens: BTreeMap<SecretHash, JoinToken>,
     pub(super) nodes: BTreeMap<WorkerName, Node>,
     pub(super) revoked_keys: BTreeSet<Fingerprint>,
+    /// Oldest first.
+    pub(super) killed: Vec<KilledCheckpoint>,
 }
 
 /// The events of an accepted command.
@@ -66,6 +69,9 @@ impl State {
             RegistryCommand::CreateJoinToken(hash, token) => self.create_join_token(*hash, token),
             RegistryCommand::AdmitNode(admission) => self.admit_node(admission),
             RegistryCommand::RevokeNode(name, daemons) => self.revoke_node(name, *daemons),
+            RegistryCommand::DeleteKilledCheckpoint(lineage, reason) => {
+                Ok(self.delete_killed_checkpoint(*lineage, *reason))
+            }
         }?;
 
         Ok((Reply::Done, events.into_iter().map(|event| EventKind::Registry(Box::new(event))).collect()))

@@ -73,7 +73,7 @@ impl State {
         self.require_no_upgrade(&submit.name)?;
         let next = self.next_version(deployed);
         let version = self.version(submit, next, by);
-        let lifecycle = submit.inactive.then_some(Lifecycle::Inactive);
+        let lifecycle = submit.inactive.then_some(deployed.lifecycle.deactivated());
         self.replace(&submit.name, version, lifecycle)?;
         Ok(submitted(submit.name.clone(), next, None))
     }
@@ -141,7 +141,8 @@ impl State {
     }
 
     pub(super) fn deactivate(&mut self, name: &TopologyName) -> CommandResult {
-        self.switch(name, Step::Deactivate, Lifecycle::Inactive, EventKind::TopologyDeactivated(name.clone()))
+        let to = self.require_phase(name, Step::Deactivate)?.lifecycle.deactivated();
+        self.switch(name, Step::Deactivate, to, EventKind::TopologyDeactivated(name.clone()))
     }
 
     fn switch(&mut self, name: &TopologyName, step: Step, to: Lifecycle, what: EventKind) -> CommandResult {
@@ -200,7 +201,9 @@ impl State {
         let (now, revision) = (self.now, self.revision);
         let deployed = self.require_phase(name, Step::Kill)?;
         let wait = wait.unwrap_or(deployed.shape.checked().topology().message_timeout);
+        let is_restored = deployed.is_restored();
         let stops_at = match deployed.lifecycle {
+            Lifecycle::Restored => now,
             Lifecycle::Killed { stops_at } if stops_at <= now.plus(wait) => {
                 return Ok((Reply::StopsAt(stops_at), Vec::new()));
             }
@@ -211,6 +214,11 @@ impl State {
         deployed.lifecycle = Lifecycle::Killed { stops_at };
         deployed.revision = revision;
         event_kinds.push(EventKind::TopologyKilled { name: name.clone(), stops_at });
+
+        // A killed topology gets slots for its last checkpoint, and a restored one must not start.
+        if is_restored {
+            event_kinds.extend(self.finish_kill(name)?.1);
+        }
         Ok((Reply::StopsAt(stops_at), event_kinds))
     }
 
@@ -220,9 +228,10 @@ impl State {
             Lifecycle::Killed { stops_at } if now < stops_at => {
                 return Err(Refusal::WaitNotOver { name: name.clone(), stops_at, now });
             }
-            Lifecycle::Active | Lifecycle::Inactive | Lifecycle::Killed { .. } => {}
+            Lifecycle::Active | Lifecycle::Inactive | Lifecycle::Killed { .. } | Lifecycle::Restored => {}
         }
         let gone = self.topologies.remove(name).ok_or_else(|| unknown(name, None))?;
+        let kept = self.keep_checkpoint(&gone).into_iter().map(|event| EventKind::Registry(Box::new(event)));
         self.retired = self.retired.max(gone.parent());
         self.changes.remove(name);
         self.slot_history.forget(name);
@@ -234,7 +243,7 @@ impl State {
         for version in gone.versions() {
             self.remove_blob_references(name, version);
         }
-        Ok((Reply::Done, vec![EventKind::TopologyForgotten(name.clone())]))
+        Ok((Reply::Done, [EventKind::TopologyForgotten(name.clone())].into_iter().chain(kept).collect()))
     }
 
     /// Returns the topology if its lifecycle phase allows `step`.

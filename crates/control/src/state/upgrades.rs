@@ -17,7 +17,7 @@ use super::assign::check_executors;
 use super::compatibility::takes_over;
 use super::{CommandResult, Deployed, MAX_RETAINED_VERSIONS, Migration, Reply, State, Version};
 use crate::command::{RollbackReason, Submit, Target, Upgrade, UpgradeStep};
-use crate::{Assignment, EventKind, Lifecycle, Refusal, Supported, Unplaced};
+use crate::{Assignment, EventKind, Refusal, Supported, Unplaced};
 
 /// The stage of a blue-green upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -215,7 +215,7 @@ impl State {
         takes_over(name, deployed.shape.checked(), shape.checked(), self.level >= Supported::FINISHED)?;
         Ok(Deployed {
             shape: Arc::new(shape),
-            lifecycle: if inactive { Lifecycle::Inactive } else { deployed.lifecycle },
+            lifecycle: if inactive { deployed.lifecycle.deactivated() } else { deployed.lifecycle },
             revision: self.revision,
             earlier: Vec::new(),
             options: version.options.clone(),

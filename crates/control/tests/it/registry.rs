@@ -53,6 +53,7 @@ pub fn samples() -> Vec<Command> {
         token(1, UnixMillis::new(u64::MAX)),
         join(1, "w", 1, None),
         RegistryCommand::RevokeNode(worker("w"), Daemons::Both).into(),
+        RegistryCommand::DeleteKilledCheckpoint(7, squall_control::registry::Deletion::Expired).into(),
     ]
 }
 

@@ -41,6 +41,8 @@ pub struct MasterConfig {
     pub tokens: Tokens,
     /// Monitoring of workers.
     pub workers: Workers,
+    /// The time for which the last checkpoint of a killed topology is kept.
+    pub keep_killed: Duration,
     /// Limits on clients.
     pub limits: Limits,
     /// Logging.
@@ -121,6 +123,7 @@ impl MasterConfig {
             authority_key: None,
             tokens: Tokens::default(),
             workers: Workers { heartbeat: Duration::from_millis(500), dead_after: Duration::from_secs(3) },
+            keep_killed: Duration::from_secs(24 * 60 * 60),
             limits: Limits {
                 message: Size::mib(8),
                 package: Size::mib(1_024),

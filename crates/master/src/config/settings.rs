@@ -64,6 +64,8 @@ squall_daemon::settings! {
         "Interval between worker heartbeats.";
     "workers.dead_after", workers.dead_after, None,
         "Time without a heartbeat before a worker is declared dead, provided that other workers cannot reach it either.";
+    "checkpoints.keep_killed", keep_killed, None,
+        "Time for which the last checkpoint of a killed topology is kept. Give all masters the same value.";
     "limits.message", limits.message, None,
         "Maximum size of a gRPC message.";
     "limits.package", limits.package, None,

@@ -8,6 +8,7 @@ pub(crate) mod components;
 pub(crate) mod dropped;
 pub(crate) mod issues;
 pub(crate) mod progress;
+mod restored;
 pub(crate) mod shortfall;
 mod silence;
 pub(crate) mod symptoms;
@@ -68,6 +69,7 @@ pub(crate) fn topology_issues(
         }
     }
     concerns.extend(view.blocked.iter().filter(|it| is_selected(it.topology.as_str())).map(blocked));
+    concerns.extend(restored::concern(state, only));
     concerns.extend(recent(state, now, only));
     concerns
 }
@@ -367,7 +369,7 @@ impl ClusterSnapshot<'_> {
         concerns
     }
 
-    /// Reports packages that no master has. This follows a restore, because backups contain no packages.
+    /// Reports packages that no master has. This follows the restore of a backup without packages.
     fn lost_blob_issues(&self) -> Vec<v1::Concern> {
         let needed = self.state.lost_blobs().filter_map(|(id, blob)| Some((id, blob.used_by.first()?)));
         let concern = |(id, (name, version)): (squall_types::cluster::BlobId, &(TopologyName, TopologyVersion))| {

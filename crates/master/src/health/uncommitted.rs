@@ -52,10 +52,10 @@ impl Uncommitted {
     }
 }
 
-/// Returns `true` if a topology has opened its checkpoint store, and has not finished.
+/// Returns `true` if a topology has opened its checkpoint store, and is meant to run.
 fn may_have_output(state: &State, topology: &Deployed) -> bool {
     topology.has_checkpoints()
-        && !topology.is_finished()
+        && topology.needs_slots()
         && state.topology_cell(topology.name(), LOCATION_KEY).is_some_and(|cell| {
             // A topology whose store was refused or unreachable from the start has written nothing.
             !serde_json::from_slice::<serde_json::Value>(&cell.value).is_ok_and(|it| it["started"] == false)

@@ -87,7 +87,7 @@ fn set(core: &Core, metrics: &Metrics, view: Option<&View>) {
     let (finished, others): (Vec<_>, Vec<_>) = state.topologies().values().partition(|it| it.is_finished());
     let phase = |wanted: fn(Lifecycle) -> bool| others.iter().filter(|it| wanted(it.lifecycle())).count();
     kind(&metrics.topologies, "active", phase(|it| it == Lifecycle::Active));
-    kind(&metrics.topologies, "inactive", phase(|it| it == Lifecycle::Inactive));
+    kind(&metrics.topologies, "inactive", phase(|it| matches!(it, Lifecycle::Inactive | Lifecycle::Restored)));
     kind(&metrics.topologies, "killed", phase(|it| matches!(it, Lifecycle::Killed { .. })));
     kind(&metrics.topologies, "finished", finished.len());
     kind(&metrics.executors, "placed", counts.placed);

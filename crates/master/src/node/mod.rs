@@ -136,6 +136,7 @@ impl Node {
             authority: config.authority_files(),
             data_dir: config.data_dir.clone(),
             checkpoint_bytes: config.limits.checkpoints.get(),
+            keep_killed: config.keep_killed,
             metrics,
             supported,
             settings: Settings {

@@ -10,7 +10,7 @@ use squall_types::{Code, codes};
 
 use crate::error::NodeError;
 
-/// The reason why a cluster cannot be restored or recovered. Nothing has been changed.
+/// The reason why a cluster cannot be restored or recovered. The Raft log has not been changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OfflineError {
     /// The file is not a backup that this release can read.
@@ -49,6 +49,22 @@ pub enum OfflineError {
         theirs: ClusterId,
         /// The expected cluster.
         ours: ClusterId,
+    },
+    /// A master that is listed for a new cluster already has one.
+    #[error("a full backup starts a new cluster, but the listed master at {at} belongs to cluster {cluster}")]
+    MasterInUse {
+        /// The listed master's address.
+        at: String,
+        /// The listed master's cluster.
+        cluster: ClusterId,
+    },
+    /// A part of a full backup cannot be stored.
+    #[error("cannot restore {what}: {cause}")]
+    NotImported {
+        /// The package or checkpoint.
+        what: String,
+        /// The cause.
+        cause: String,
     },
     /// The backup has secrets, and their key was not given.
     #[error(
@@ -106,8 +122,8 @@ impl OfflineError {
             Self::NotEmpty { .. } => codes::DATA_DIR_NOT_EMPTY,
             Self::NothingToRecover { .. } => codes::NOTHING_TO_RECOVER,
             Self::ClusterAlive { .. } => codes::CLUSTER_LIVES,
-            Self::OtherCluster { .. } => codes::OTHER_CLUSTER,
-            Self::CreateDir { .. } | Self::NotKept { .. } => codes::STORE_FAILED,
+            Self::OtherCluster { .. } | Self::MasterInUse { .. } => codes::OTHER_CLUSTER,
+            Self::CreateDir { .. } | Self::NotKept { .. } | Self::NotImported { .. } => codes::STORE_FAILED,
             Self::Disk(error) => error.code(),
             Self::Log(reason) => reason.code(),
             Self::Packages(error) => error.code(),
@@ -137,7 +153,10 @@ impl OfflineError {
                  replace NAME`; to restore a backup, stop all masters first"
             ),
             Self::OtherCluster { .. } => "correct the list of masters, or use that cluster's disk or backup".to_owned(),
-            Self::CreateDir { .. } | Self::NotKept { .. } => {
+            Self::MasterInUse { .. } => {
+                "list only the new cluster's masters, or stop that master and empty its data directory".to_owned()
+            }
+            Self::CreateDir { .. } | Self::NotKept { .. } | Self::NotImported { .. } => {
                 "check the directory's permissions and the free disk space".to_owned()
             }
             Self::Disk(error) => error.next_step().to_owned(),

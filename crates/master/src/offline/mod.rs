@@ -5,6 +5,7 @@
 
 mod disk;
 mod error;
+mod import;
 mod others;
 
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use crate::key_file::KeyFile;
 use crate::node::Secured;
 use disk::{OfflineDisk, packages};
 pub use error::OfflineError;
+pub use import::{CheckpointFolder, Import};
 pub use others::{Answers, Other};
 
 /// A recovery operation on a stopped master.
@@ -101,18 +103,7 @@ impl Offline<'_> {
     /// leader.
     pub async fn restore(&self, backup: &[u8], secrets: Secrets) -> Result<EpochStarted, OfflineError> {
         let mut state = State::decode(backup, Supported::newest()).map_err(OfflineError::NotABackup)?;
-        let key_file = KeyFile::new(&self.config.data_dir);
-        let key = match secrets {
-            Secrets::Keep(key) => key.or_else(|| key_file.read()),
-            Secrets::Discard => {
-                state.discard_secrets();
-                None
-            }
-        };
-        let key = key.filter(|key| state.secret_key().is_none_or(|id| id.0 == key.id()));
-        if key.is_none() && !state.secrets().is_empty() {
-            return Err(OfflineError::NeedsRecoveryKey { secrets: state.secrets().len() });
-        }
+        let key = self.choose_key(&mut state, secrets)?;
 
         let there = disk::existing(self)?;
         if let Some(there) = &there {
@@ -122,9 +113,7 @@ impl Offline<'_> {
         let answers = self.ask(others).await;
         others::require_no_leader(state.cluster(), &answers)?;
         let disk = there.map_or_else(|| disk::create(self), Ok)?;
-        if let Some(key) = key {
-            key_file.write(&key).map_err(|source| OfflineError::CreateDir { data_dir: key_file.path(), source })?;
-        }
+        self.write_key(key)?;
 
         let voters = state.members().iter().map(|(id, it)| Member {
             id: *id,
@@ -133,6 +122,29 @@ impl Offline<'_> {
         });
         let (members, latest_epoch) = (Members::of_voters(voters), others::latest(&answers));
         self.begin(Found { disk, members, term: Term::new(1), state, latest_epoch }, RecoveryKind::Restored).await
+    }
+
+    /// Returns the key of a backup's secrets, or removes them from its state.
+    fn choose_key(&self, state: &mut State, secrets: Secrets) -> Result<Option<SealingKey>, OfflineError> {
+        let key = match secrets {
+            Secrets::Keep(key) => key.or_else(|| KeyFile::new(&self.config.data_dir).read()),
+            Secrets::Discard => {
+                state.discard_secrets();
+                None
+            }
+        };
+
+        let key = key.filter(|key| state.secret_key().is_none_or(|id| id.0 == key.id()));
+        if key.is_none() && !state.secrets().is_empty() {
+            return Err(OfflineError::NeedsRecoveryKey { secrets: state.secrets().len() });
+        }
+        Ok(key)
+    }
+
+    fn write_key(&self, key: Option<SealingKey>) -> Result<(), OfflineError> {
+        let file = KeyFile::new(&self.config.data_dir);
+        let written = key.iter().try_for_each(|key| file.write(key));
+        written.map_err(|source| OfflineError::CreateDir { data_dir: file.path(), source })
     }
 
     /// Previews a recovery, and changes nothing.

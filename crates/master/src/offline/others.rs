@@ -87,6 +87,15 @@ pub(super) fn require_no_leader(ours: ClusterId, answers: &[Answer]) -> Result<(
     Ok(())
 }
 
+/// Checks that no response comes from the master of a cluster.
+pub(super) fn require_no_cluster(answers: &[Answer]) -> Result<(), OfflineError> {
+    let taken = |it: &Answer| {
+        let cluster = ClusterId::new(it.identity.as_ref()?.cluster_id)?;
+        Some(OfflineError::MasterInUse { at: it.address.clone(), cluster })
+    };
+    answers.iter().find_map(taken).map_or(Ok(()), Err)
+}
+
 /// Returns the latest epoch in the responses, each of which is from this cluster or from an empty disk.
 pub(super) fn latest(answers: &[Answer]) -> Epoch {
     let epochs = answers.iter().filter_map(|it| Some(it.identity.as_ref()?.epoch));

@@ -118,6 +118,20 @@ pub trait Sink: Send + 'static {
         ready(Ok(()))
     }
 
+    /// Makes visible the rows that a lost topology committed but kept back, for example in a file that was not full yet.
+    ///
+    /// The runtime calls this after `open`, if the topology starts from a full backup, or from the checkpoint of a
+    /// topology that was killed by force. `id` and `staged` are those of a commit that succeeded. The lost topology may
+    /// have made further commits, and the call may be repeated.
+    fn finish_abandoned(
+        &mut self,
+        id: CommitId,
+        staged: &Self::Staged,
+    ) -> impl Future<Output = Result<(), SinkError>> + Send {
+        let _ = (id, staged);
+        ready(Ok(()))
+    }
+
     /// Called before `close` if all input has ended and all rows are committed. It is not called if the run is stopped
     /// or a source fails first, so a sink can use it to mark its output as complete, even if that is empty.
     fn finish(&mut self) -> impl Future<Output = Result<(), SinkError>> + Send {

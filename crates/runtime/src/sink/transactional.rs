@@ -15,6 +15,7 @@ use super::{BackgroundCommit, CommitId, Rejects, Sink, StagedParts};
 use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
+use crate::store::StoreError;
 
 /// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier itself.
 /// A task's queues hold fewer, so a barrier that only waits behind queued rows causes no split. Each further part is
@@ -86,6 +87,40 @@ fn unsaved(cause: String) -> Stopped {
 }
 
 impl Driver {
+    /// Lets the sink finish the output of the lost topology whose checkpoint this one starts from.
+    pub(super) async fn finish_abandoned<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<(), Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        let manifest = participant.generation().manifest.as_ref();
+        let Some(abandoned) = manifest.and_then(|manifest| manifest.abandoned.as_ref()) else { return Ok(()) };
+
+        for entry in &abandoned.tasks {
+            let index = usize::from(entry.index);
+            if entry.component != info.component.as_str() || index % info.tasks != info.index {
+                continue;
+            }
+
+            let unreadable = |error: StoreError| {
+                Stopped::new(format!("cannot restore the staged output: {}: {error}", error.code()))
+            };
+            let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
+            let mut record = retry!(reader.next()).map_err(unreadable)?;
+            if record.as_ref().is_some_and(|(group, _)| *group == parts::GROUP) {
+                // Only the first part continues the output of earlier checkpoints.
+                record = retry!(reader.next()).map_err(unreadable)?;
+            }
+
+            // An update may have given the name to another type of sink.
+            let Some(staged) = record.and_then(|(_, bytes)| decode_value::<S::Staged>(&bytes).ok()) else { continue };
+            let id = CommitId::new(&abandoned.id.lineage.to_string(), &entry.component, index, abandoned.id.number);
+            retry_call!(self, sink.finish_abandoned(id.clone(), &staged));
+        }
+        Ok(())
+    }
+
     /// Repeats the commits of the restored checkpoint. A task also takes over those of tasks that no longer exist.
     ///
     /// After a clean stop, the output is committed, and the sink only verifies it.

@@ -269,6 +269,7 @@ impl Driver {
         }
         let link = self.link.clone();
         if let Some(checkpoints) = &link.checkpoints {
+            self.finish_abandoned(&mut sink, checkpoints).await?;
             self.repeat_commits(&mut sink, checkpoints).await?;
         }
         let Some(checkpoints) = link.checkpoints.as_ref().filter(|_| Sink::is_transactional(&sink)) else {

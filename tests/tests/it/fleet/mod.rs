@@ -1,7 +1,9 @@
 //! Clusters that `squall init` and `squall join` make, and the pipelines that `squall apply` keeps on them.
 
 mod apply;
+mod backups;
 mod compile;
+mod killed;
 mod nodes;
 mod secrets;
 mod site;

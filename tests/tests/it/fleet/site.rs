@@ -55,12 +55,17 @@ pub fn run(command: &mut Command, input: &str) -> Ran {
 impl Site {
     /// Starts a cluster whose nodes `n1`, `n2` and so on each run a master, with the commands that `init` prints.
     pub fn start(masters: u8) -> Self {
+        Self::start_with(masters, "")
+    }
+
+    /// Like `start`, with further flags for `init`.
+    pub fn start_with(masters: u8, flags: &str) -> Self {
         // Slots run as another user, who writes the output files.
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
         let mut site = Self { binary: binary::squall(), nodes: BTreeMap::new(), dir, network: Port::reserve() };
 
-        site.start_node(1, &format!("init --masters {masters} --workers 1"));
+        site.start_node(1, format!("init --masters {masters} --workers 1 {flags}").trim());
         site.await_log(1, "as a worker");
         let printed = site.log(1);
         let tokens = printed.split_whitespace().filter(|word| word.starts_with("sqj1."));

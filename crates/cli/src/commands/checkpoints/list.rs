@@ -6,14 +6,30 @@ use serde_json::{Value, json};
 use squall_runtime::checkpoint::format::{Checkpoint, Head};
 use squall_types::cluster::UnixMillis;
 
-use super::SourceArgs;
 use super::source::committed;
+use super::{SourceArgs, killed};
 use crate::client::{Session, now};
 use crate::error::CliError;
 use crate::output::{Table, View, ago, size, utc};
 
-/// Prints the retained checkpoints, newest first.
-pub async fn run(args: &SourceArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+/// Arguments of `squall checkpoints`.
+#[derive(clap::Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// With --killed: delete that checkpoint; without an ID, all of that name
+    #[arg(long, requires = "killed")]
+    delete: bool,
+}
+
+/// Prints the retained checkpoints, newest first, or handles those of killed topologies.
+pub async fn run(ListArgs { source: args, delete }: &ListArgs, session: &mut Session) -> Result<ExitCode, CliError> {
+    match &args.killed {
+        Some(id) if *delete => return killed::delete(session, args.name()?, id).await,
+        Some(_) => return killed::list(session, args.name.as_deref()).await,
+        None => {}
+    }
+
     let source = args.open(session).await?;
     let head = source.head().await?;
     let stats = if head.is_some() { args.stats(session).await? } else { None };

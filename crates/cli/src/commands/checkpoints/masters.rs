@@ -12,20 +12,28 @@ use crate::client::{Client, Link};
 use crate::error::CliError;
 
 /// The part of [`Store`] that the public API offers: reading the head and files, and writing holds.
-pub(super) struct MastersStore {
+pub struct MastersStore {
     topology: String,
+    /// The last head of a killed topology. Its files do not change, so they need no hold.
+    killed: Option<Bytes>,
     client: tokio::sync::Mutex<Client>,
     /// The first failure, with its own code and exit status.
     failure: Mutex<Option<CliError>>,
 }
 
 impl MastersStore {
-    pub(super) fn new(topology: &str, client: Client) -> Self {
-        Self { topology: topology.to_owned(), client: client.into(), failure: Mutex::default() }
+    /// Creates the store of a topology that exists.
+    pub fn new(topology: &str, client: Client) -> Self {
+        Self { topology: topology.to_owned(), killed: None, client: client.into(), failure: Mutex::default() }
+    }
+
+    /// Creates the store of a killed topology.
+    pub(super) fn of_killed(killed: v1::KilledCheckpoint, client: Client) -> Self {
+        Self { killed: Some(killed.head), ..Self::new(&killed.topology, client) }
     }
 
     /// Returns the error behind the first failed operation.
-    pub(super) fn take_failure(&self) -> Option<CliError> {
+    pub fn take_failure(&self) -> Option<CliError> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
@@ -43,6 +51,10 @@ impl MastersStore {
     }
 
     async fn set_hold(&self, name: &str, release: bool) -> Result<(), StoreError> {
+        if self.killed.is_some() {
+            return Ok(());
+        }
+
         let request = v1::SetCheckpointHoldRequest { topology: self.topology.clone(), name: name.to_owned(), release };
         self.ask(request, |mut client, request| async move { client.set_hold(request).await }).await.map(drop)
     }
@@ -52,6 +64,10 @@ impl Store for MastersStore {
     /// Returns the head, which is the only cell that clients can read.
     fn get<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Option<Cell>> {
         Box::pin(async move {
+            if let Some(head) = &self.killed {
+                return Ok(Some(Cell::new(0, head.clone())));
+            }
+
             let request = v1::GetCheckpointsRequest { topology: self.topology.clone() };
             let response = self.ask(request, |mut client, request| async move { client.get(request).await }).await?;
             Ok(response.head.map(|head| Cell::new(0, head)))

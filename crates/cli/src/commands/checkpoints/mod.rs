@@ -1,6 +1,7 @@
 //! `squall checkpoints`, `squall savepoint` and `squall state`, and the option `--from` of `submit` and `run`.
 
 mod from;
+mod killed;
 mod list;
 mod masters;
 mod savepoint;
@@ -8,7 +9,9 @@ mod source;
 mod state;
 
 pub use from::FromArgs;
-pub use list::run as list;
+pub use killed::advice as advice_on_kill;
+pub use list::{ListArgs, run as list};
+pub use masters::MastersStore;
 pub use savepoint::{SavepointArgs, run as savepoint};
-pub use source::SourceArgs;
+pub use source::{SourceArgs, with_own_credentials};
 pub use state::{StateArgs, run as state};

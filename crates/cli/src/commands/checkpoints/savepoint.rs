@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_savepoint};
+use squall_runtime::checkpoint::format::{Checkpoint, Head, Manifest, write_last_savepoint, write_savepoint};
 use squall_runtime::checkpoint::storage::Hold;
 use squall_types::cluster::TopologyName;
 use tokio::time::{Instant, sleep};
@@ -45,7 +45,8 @@ pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode
     // Try the path first, so that an unusable one is reported before any wait.
     args.to.as_deref().map(create).transpose()?;
     let (checkpoint, hold) = hold(&source, args, session).await?;
-    let copied = copy(&source, &checkpoint, args.to.as_deref()).await;
+    let is_abandoned = args.source.killed.is_some() && source.head().await?.is_some_and(|head| !head.at_rest);
+    let copied = copy(&source, &checkpoint, args.to.as_deref(), is_abandoned).await;
     if let Err(error) = hold.release().await {
         write_stderr(&format!(
             "warning: checkpoint {} stays in its store for an hour: {error}\n",
@@ -124,19 +125,27 @@ fn select(
     Ok((head.is_complete(checkpoint) || is_stalled(checkpoint)).then_some(checkpoint))
 }
 
-async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Result<Saved, CliError> {
+/// Copies a checkpoint. `is_abandoned` means that its topology was removed before its sinks had closed.
+async fn copy(
+    source: &Source,
+    checkpoint: &Checkpoint,
+    to: Option<&Path>,
+    is_abandoned: bool,
+) -> Result<Saved, CliError> {
     let explain = |error| source.explain(error);
     let manifest = Manifest::read(source.store.clone(), checkpoint).await.map_err(explain)?;
     // The name comes from stored data, so it must not become a path unchecked.
     let name = if TopologyName::new(&manifest.topology).is_ok() { &manifest.topology } else { "topology" };
     let path = to.map_or_else(|| format!("{name}-{}.savepoint", checkpoint.id.number).into(), Path::to_owned);
     let mut file = Output(create(&path)?);
-    write_savepoint(source.store.clone(), checkpoint, &mut file).await.map_err(explain)?;
+    if is_abandoned {
+        write_last_savepoint(source.store.clone(), checkpoint, &mut file).await.map_err(explain)?;
+    } else {
+        write_savepoint(source.store.clone(), checkpoint, &mut file).await.map_err(explain)?;
+    }
     let bytes = file.0.keep().map_err(|source| unwritable(&path, source))?;
     // The savepoint may soon be the only copy, so its name must survive a power cut.
-    if let Err(error) = sync_parent(&path) {
-        write_stderr(&format!("warning: cannot sync the folder of {}: {error}\n", path.display()));
-    }
+    crate::file::sync_name(&path);
     Ok(Saved {
         topology: name.to_owned(),
         number: checkpoint.id.number,
@@ -149,11 +158,6 @@ async fn copy(source: &Source, checkpoint: &Checkpoint, to: Option<&Path>) -> Re
 /// Begins a file that only its owner can read, because it contains the topology's data.
 fn create(path: &Path) -> Result<PartialFile, CliError> {
     PartialFile::begin(path, true).map_err(|source| unwritable(path, source))
-}
-
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    std::fs::File::open(parent)?.sync_all()
 }
 
 fn unwritable(path: &Path, source: io::Error) -> CliError {

@@ -14,19 +14,24 @@ use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
 use squall_types::codes;
 use squall_types::topology::{CheckpointStore, Topology};
 
+use super::killed;
 use super::masters::MastersStore;
 use crate::client::{Client, Session};
-use crate::error::CliError;
+use crate::error::{CliError, PipelineError};
 
 /// Selects the checkpoints of a topology on the cluster, or those of a local run.
 #[derive(clap::Args)]
 pub struct SourceArgs {
     /// Topology name
-    #[arg(required_unless_present = "state", conflicts_with = "state")]
+    #[arg(required_unless_present_any = ["state", "killed"], conflicts_with = "state")]
     pub(super) name: Option<String>,
     /// Use the state directory of a local run that has stopped
     #[arg(long, value_name = "DIR")]
     state: Option<PathBuf>,
+    /// Use the checkpoint of a killed topology; without an ID, the newest of that name
+    #[arg(long, value_name = "ID", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(conflicts_with = "state")]
+    pub(super) killed: Option<String>,
     /// For checkpoints in S3: use this machine's role instead of AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long, conflicts_with = "state")]
     instance_credentials: bool,
@@ -49,11 +54,23 @@ pub(super) struct Source {
 }
 
 impl SourceArgs {
+    pub(super) fn name(&self) -> Result<&str, CliError> {
+        let missing = || PipelineError::WrongOption("give the name of the killed topology").into();
+        self.name.as_deref().ok_or_else(missing)
+    }
+
     pub(super) async fn open(&self, session: &mut Session) -> Result<Source, CliError> {
         if let Some(path) = &self.state {
             return directory(path);
         }
-        let name = self.name.as_deref().unwrap_or_default();
+        let name = self.name()?;
+        if let Some(id) = &self.killed {
+            let newest = killed::find(session, name, id).await?.pop().unwrap_or_default();
+            let masters = Arc::new(MastersStore::of_killed(newest, Client::new(&session.settings)?));
+            let location = "masters".to_owned();
+            return Ok(Source { store: masters.clone(), location, running: None, masters: Some(masters) });
+        }
+
         let call = |link| {
             let request = v1::GetTopologyRequest { name: name.to_owned() };
             async move { TopologiesClient::new(link).get(request).await }
@@ -63,7 +80,8 @@ impl SourceArgs {
         let settings = settings.ok_or_else(|| no_checkpoint(format!("topology {name} does not use checkpoints")))?;
         let state = topology.summary.map(|summary| summary.state());
         let running = Running { interval: settings.interval, is_active: state == Some(v1::TopologyState::Active) };
-        let running = Some(running).filter(|_| state != Some(v1::TopologyState::Finished));
+        let running =
+            Some(running).filter(|_| !matches!(state, Some(v1::TopologyState::Finished | v1::TopologyState::Restored)));
         if let (CheckpointStore::S3(s3), Some(url)) = (&settings.store, settings.store.url()) {
             return Ok(Source { store: self.s3(url, s3)?.open(), location: url.to_owned(), running, masters: None });
         }
@@ -94,18 +112,23 @@ impl SourceArgs {
         if let Some(region) = settings["region"].as_str() {
             store = store.region(region);
         }
-        if self.instance_credentials {
-            return Ok(store.instance_credentials(true));
-        }
-        let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(|_| Secret::env(name));
-        let (Some(id), Some(secret)) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) else {
-            let advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --instance-credentials";
-            return Err(
-                StoreError::permanent(format!("the checkpoints are in {}; {advice}", url.escape_debug())).into()
-            );
-        };
-        Ok(variable("AWS_SESSION_TOKEN").into_iter().fold(store.access_key(id, secret), S3Store::session_token))
+        let subject = format!("the checkpoints are in {}", url.escape_debug());
+        with_own_credentials(store, self.instance_credentials, &subject)
     }
+}
+
+/// Adds the caller's credentials: the machine's role, or the keys in the environment. `subject` begins the error message.
+pub fn with_own_credentials(store: S3Store, uses_role: bool, subject: &str) -> Result<S3Store, CliError> {
+    if uses_role {
+        return Ok(store.instance_credentials(true));
+    }
+
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(|_| Secret::env(name));
+    let (Some(id), Some(secret)) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) else {
+        let advice = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or pass --instance-credentials";
+        return Err(StoreError::permanent(format!("{subject}; {advice}")).into());
+    };
+    Ok(variable("AWS_SESSION_TOKEN").into_iter().fold(store.access_key(id, secret), S3Store::session_token))
 }
 
 /// Returns the number of the latest checkpoint if a full store blocks the next one and sinks have committed all output.

@@ -98,6 +98,17 @@ impl Folder {
 
     /// Writes the daemons' configuration, which completes the folder.
     pub(super) fn write_config(&self, machine: &Machine, masters: &[String], has_master: bool) -> Result<(), CliError> {
+        let config = self.config(machine, masters, has_master);
+        if !has_master {
+            return self.write(WORKER_CONFIG, &config);
+        }
+
+        self.write(UNFINISHED, "")?;
+        self.write(NODE_CONFIG, &config)
+    }
+
+    /// Returns the text of the daemons' configuration.
+    pub(super) fn config(&self, machine: &Machine, masters: &[String], has_master: bool) -> String {
         let line = |key: &str, value: Value| format!("{key} = {value}\n");
         let daemon = |role: &str, offset: u16| {
             line("listen", machine.listening(offset).into())
@@ -113,12 +124,11 @@ impl Folder {
         let mut worker = daemon("worker", WORKER_OFFSET) + &line("slots.environment", vec!["PATH"].into());
         worker.extend(machine.run_as.as_deref().map(|user| line("slots.run_as", user.into())));
         if !has_master {
-            return self.write(WORKER_CONFIG, &(shared + &worker));
+            return shared + &worker;
         }
 
         let master = daemon("master", 0) + &line("tls.authority_key", self.quoted(AUTHORITY_KEY));
-        self.write(UNFINISHED, "")?;
-        self.write(NODE_CONFIG, &format!("{shared}\n[master]\n{master}tokens.required = true\n\n[worker]\n{worker}"))
+        format!("{shared}\n[master]\n{master}tokens.required = true\n\n[worker]\n{worker}")
     }
 
     /// Runs the node until a shutdown is requested. Meanwhile, repeats `finish` until it has succeeded once.

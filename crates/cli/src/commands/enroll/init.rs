@@ -1,11 +1,13 @@
 //! `squall init`: creates a cluster on its first machine.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use squall_daemon::SealingKey;
 use squall_daemon::certs::{Authority, DAY, NODE_AUTHORITY};
+use squall_master::offline::Secrets;
 use squall_master::tokens::Secret;
 use squall_master::tokens::wanted::Wanted;
 use squall_master::{Env, KeyFile};
@@ -13,15 +15,19 @@ use squall_proto::v1;
 use squall_proto::v1::nodes_client::NodesClient;
 
 use super::folder::{AUTHORITY_KEY, CA, CLIENT_CONFIG, Folder, NODE_CONFIG};
-use super::machine::MachineArgs;
+use super::machine::{Machine, MachineArgs, unusable};
 use super::tokens::{self, Invitation};
-use crate::client::{Client, Output, Settings, SettingsFlags, now, settings_file};
+use crate::client::{Client, Output, Settings, SettingsFlags, now, on_runtime, settings_file};
+use crate::commands::backup::{Backup, BucketArgs, FullBackup, SecretsArgs};
 use crate::commands::daemon::node_config;
+use crate::commands::offline;
 use crate::error::CliError;
 use crate::file;
 use crate::output::{View, show};
 
 const RECOVERY_KEY: &str = "recovery.key";
+/// Holds the configuration during a restore, and afterwards marks the folder as restored.
+const RESTORED_CONFIG: &str = "restored.toml";
 const AUTHORITY_DAYS: u32 = 20 * 365;
 
 /// Arguments of `squall init`.
@@ -35,26 +41,44 @@ pub struct InitArgs {
     /// Number of further machines that will run only a worker [default: 1, or 0 with --masters]
     #[arg(long, value_name = "N")]
     workers: Option<u8>,
+    /// Start with the topologies in this file or s3://BUCKET/KEY, from `masters backup --full`
+    #[arg(long, value_name = "BACKUP")]
+    restore: Option<PathBuf>,
+    #[command(flatten)]
+    secrets: SecretsArgs,
+    #[command(flatten)]
+    bucket: BucketArgs,
 }
 
 /// Sets up the first node unless that has been done, and runs it.
 pub fn init(args: &InitArgs, output: Output) -> Result<ExitCode, CliError> {
     let folder = Folder::of(&args.machine)?;
+    if args.secrets.is_given() && args.restore.is_none() {
+        return Err(unusable("--recovery-key and --without-secrets apply only to a backup", "add --restore BACKUP"));
+    }
+
     if folder.is_set_up() {
+        if args.restore.is_some() && !folder.path(RESTORED_CONFIG).exists() {
+            let what = format!("{} already holds a node, so the backup was not restored", folder.root().display());
+            return Err(unusable(what, "pass an empty --dir"));
+        }
         eprintln!(
             "{} is already set up, so its node starts; `squall tokens join` admits more",
             folder.root().display()
         );
     } else {
-        set_up(&folder, &args.machine)?;
+        set_up(&folder, args, output)?;
     }
 
     let args = args.clone();
     folder.run(output, async move |folder| show(&invite(folder, &args).await?, output))
 }
 
-fn set_up(folder: &Folder, args: &MachineArgs) -> Result<(), CliError> {
-    let machine = args.resolve(folder.root(), None)?;
+fn set_up(folder: &Folder, args: &InitArgs, output: Output) -> Result<(), CliError> {
+    let machine = args.machine.resolve(folder.root(), None)?;
+    let open = |name: &PathBuf| on_runtime(Backup::open(name, &args.bucket))?.into_full(name);
+    let backup = args.restore.as_ref().map(open).transpose()?;
+
     let random = Env::machine().random;
     folder.create()?;
 
@@ -66,7 +90,12 @@ fn set_up(folder: &Folder, args: &MachineArgs) -> Result<(), CliError> {
 
     let data_dir = folder.path("master");
     let unwritable = |source| CliError::File { what: "write", path: data_dir.clone(), source };
-    let key = SealingKey::new(random.bytes());
+    let masters = [machine.advertised(0)];
+    let mut key = SealingKey::new(random.bytes());
+    if let Some(backup) = &backup {
+        restore(folder, &machine, backup, args.secrets.read()?, output)?;
+        key = KeyFile::new(&data_dir).read().unwrap_or(key);
+    }
     folder.write(RECOVERY_KEY, &key.reveal())?;
     KeyFile::new(&data_dir).write(&key).map_err(unwritable)?;
 
@@ -74,9 +103,33 @@ fn set_up(folder: &Folder, args: &MachineArgs) -> Result<(), CliError> {
     let admin = "admin".parse().expect("a valid name");
     Wanted::new(admin, &token, random.number()).ask(&data_dir).map_err(unwritable)?;
 
-    let masters = [machine.advertised(0)];
     folder.write(CLIENT_CONFIG, &format!("{}token = \"{}\"\n", folder.client_settings(&masters), token.reveal()))?;
     folder.write_config(&machine, &masters, true)
+}
+
+/// Fills the master's data directory. The folder is not complete yet, so a failure cannot leave an empty cluster.
+fn restore(
+    folder: &Folder,
+    machine: &Machine,
+    backup: &FullBackup,
+    secrets: Secrets,
+    output: Output,
+) -> Result<(), CliError> {
+    let path = folder.path(RESTORED_CONFIG);
+    folder.write(RESTORED_CONFIG, &folder.config(machine, &[machine.advertised(0)], true))?;
+    let config = node_config(&path)?.master.config;
+
+    let origin = format!("restore to {}", folder.root().display());
+    let restored = offline::with(&config, &origin, async |offline| backup.restore(offline, secrets).await);
+    if restored.is_err() {
+        // Ignore errors, because the first one matters more.
+        let _ = std::fs::remove_file(path);
+    }
+
+    show(&restored?, output)?;
+    folder.write(RESTORED_CONFIG, "# This cluster was restored from a backup.\n")?;
+    eprintln!("no topology runs until `squall activate NAME` or `squall activate --restored`");
+    Ok(())
 }
 
 /// Records the first node's keys, so that they can be revoked like any other, and creates the others' tokens.

@@ -13,7 +13,8 @@ use crate::{Assignment, Deployed, State, Worker};
 /// Returns the planner's input at the cluster time `now`.
 pub fn input(state: &State, workers: &Workers, now: UnixMillis) -> Input {
     let planned = state.workers().iter().map(|(name, it)| (name.clone(), planned_worker(it, workers.get(name), now)));
-    let topologies = state.topologies().iter().map(|(name, it)| (name.clone(), planned_current_version(state, it)));
+    let topologies = state.topologies().iter().filter(|(_, it)| !it.is_restored());
+    let topologies = topologies.map(|(name, it)| (name.clone(), planned_current_version(state, it)));
     let mut input = Input { workers: planned.collect(), topologies: topologies.collect() };
     for (name, standby) in state.upgrades() {
         add_standby(&mut input, name, standby.other());

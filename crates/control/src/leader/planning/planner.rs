@@ -173,6 +173,7 @@ fn has_moved(state: &State, input: &Input, name: &TopologyName) -> bool {
 const fn affects_plans(what: &EventKind) -> bool {
     match what {
         EventKind::TopologySubmitted { .. }
+        | EventKind::TopologyActivated(_)
         | EventKind::TopologyRebalanced { .. }
         | EventKind::TopologyScaled { .. }
         | EventKind::TopologyForgotten(_)
@@ -186,8 +187,7 @@ const fn affects_plans(what: &EventKind) -> bool {
         | EventKind::EpochBegun { .. }
         | EventKind::TopologyMoving { to: Some(Advance::Finish | Advance::Undo), .. }
         | EventKind::TopologyUpgrading { to: Some(UpgradeStep::Finish | UpgradeStep::Undo(_)), .. } => true,
-        EventKind::TopologyActivated(_)
-        | EventKind::TopologyDeactivated(_)
+        EventKind::TopologyDeactivated(_)
         | EventKind::TopologyKilled { .. }
         | EventKind::TopologyAssigned { .. }
         | EventKind::TopologyMoving { .. }

@@ -905,7 +905,7 @@ export interface TopologySummary {
   release: string;
   /** The revision of the last change. */
   revision: number;
-  /** `active`, `inactive`, `finished`, `killed` or `unknown`. */
+  /** `active`, `inactive`, `finished`, `restored`, `killed` or `unknown`. */
   state: string;
   /** The time of submission, in RFC 3339. */
   submitted_at: string;

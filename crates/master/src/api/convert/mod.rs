@@ -79,7 +79,7 @@ pub(crate) fn executor(topology: &Deployed, id: ExecutorId) -> v1::Executor {
 
 /// Returns the executors that are still unplaced.
 pub(crate) fn unplaced_executors(topology: &Deployed) -> Vec<v1::Executor> {
-    executors(topology).into_iter().filter(|executor| executor.slot.is_none() && !topology.is_finished()).collect()
+    executors(topology).into_iter().filter(|executor| executor.slot.is_none() && topology.needs_slots()).collect()
 }
 
 /// Summarises a topology. Without reports, its health depends only on its placement.
@@ -137,6 +137,7 @@ fn health(topology: &Deployed, reported: &SlotReports) -> v1::Health {
     let reports: Vec<_> = slots.into_iter().filter_map(|slot| reported.of_version(slot, topology)).collect();
     let is_well = reports.iter().all(|report| report.is_running() && !report.is_failing());
     match placed {
+        0 if topology.is_restored() => v1::Health::Amber,
         0 if topology.is_finished() => v1::Health::Green,
         0 => v1::Health::Red,
         _ if is_down_everywhere(topology, reported) || without_program(topology).is_some() => v1::Health::Red,
@@ -215,7 +216,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
 /// Returns `true` if a migration is in progress, or the topology is waiting for a plan.
 pub(crate) fn is_moving(state: &State, name: &TopologyName) -> bool {
     let is_to = |it: &Deployed| !it.is_assignment_current() || it.evenly_since().is_some();
-    state.migration(name).is_some() || state.topology(name).is_some_and(is_to)
+    state.migration(name).is_some() || state.topology(name).filter(|it| !it.is_restored()).is_some_and(is_to)
 }
 
 /// Describes a topology's standby version.
@@ -262,6 +263,7 @@ fn lifecycle(lifecycle: Lifecycle) -> (v1::TopologyState, Option<UnixMillis>) {
     match lifecycle {
         Lifecycle::Active => (v1::TopologyState::Active, None),
         Lifecycle::Inactive => (v1::TopologyState::Inactive, None),
+        Lifecycle::Restored => (v1::TopologyState::Restored, None),
         Lifecycle::Killed { stops_at } => (v1::TopologyState::Killed, Some(stops_at)),
     }
 }

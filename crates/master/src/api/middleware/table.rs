@@ -118,6 +118,8 @@ pub(crate) const CALLS: &[Call] = &[
     one("/squall.v1.Checkpoints/Get", Role::Read, Place::Leader),
     one("/squall.v1.Checkpoints/ReadFile", Role::Operate, Place::Leader),
     one("/squall.v1.Checkpoints/SetHold", Role::Operate, Place::Leader),
+    one("/squall.v1.Checkpoints/ListKilled", Role::Read, Place::Leader),
+    one("/squall.v1.Checkpoints/DeleteKilled", Role::Operate, Place::Leader),
     many("/squall.v1.WorkerLink/Link", Access::Worker, Place::Leader),
     to_leader("/squall.internal.v1.Store/Access", Access::Worker),
     to_leader("/squall.internal.v1.Store/AccessFile", Access::Worker),

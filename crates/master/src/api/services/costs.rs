@@ -41,8 +41,8 @@ pub(crate) fn kill(topology: &Deployed) -> String {
     if topology.has_checkpoints() {
         let name = topology.name();
         return format!(
-            "{name}: sinks commit a last checkpoint, and its state is then deleted; with a wait of 0, their \
-             uncommitted output is lost"
+            "{name}: sinks commit a last checkpoint, which `squall savepoint {name} --killed` can copy until \
+             it expires; a new submit starts with empty state; with a wait of 0, uncommitted output is lost"
         );
     }
     let wait = duration::format(topology.shape().checked().topology().message_timeout);

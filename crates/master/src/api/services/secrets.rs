@@ -60,7 +60,7 @@ fn restarted(outcome: &Outcome) -> Vec<String> {
 
 /// Names the topologies whose running processes lack a secret's new value.
 fn outdated(state: &State, secret: &SecretName, changed: &BTreeSet<TopologyName>, restarted: &[String]) -> Vec<String> {
-    let running = changed.iter().filter_map(|name| state.topology(name)).filter(|it| !it.is_finished());
+    let running = changed.iter().filter_map(|name| state.topology(name)).filter(|it| it.needs_slots());
     let users = running.filter(|it| it.refers_to(secret) != Some(false)).map(|it| it.name().to_string());
 
     let warning = |name| format!("{name} has no checkpoints, so it gets the value only with `squall restart {name}`");

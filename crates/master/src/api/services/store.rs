@@ -49,7 +49,12 @@ impl Store for StoreService {
         self.0.barrier().await?;
         // A worker may access a topology's files if it may access its cells.
         self.get(&scope, "")?;
-        Ok(Response::new(checkpoint_files::access(&self.0, &scope.topology, operation).await?))
+        let mut result = checkpoint_files::access(&self.0, &scope.topology, operation).await?;
+
+        // A new topology deletes all files that it lists and does not own.
+        let state = self.0.read();
+        result.names.retain(|name| !checkpoint_files::is_of_killed(&state, name));
+        Ok(Response::new(result))
     }
 }
 

@@ -203,6 +203,9 @@ impl TopologiesService {
         mut warnings: Vec<String>,
     ) -> Response<v1::SubmitResponse> {
         warnings.extend(state_moves::warnings(&self.0.read(), name));
+        if self.0.read().topology(name).is_some_and(Deployed::is_restored) {
+            warnings.push(format!("{name} was restored from a backup, and starts only after `squall activate {name}`"));
+        }
         let beside = self.0.read().standby(name).is_some();
         // Undoing an upgrade creates no version, so report the current one.
         let current = || self.0.read().topology(name).map_or(0, |it| it.current().version.get());
@@ -400,6 +403,9 @@ impl Topologies for TopologiesService {
         }
 
         let topology = self.latest(name.as_str(), false, |_, it| it.clone()).await?.into_inner();
+        if topology.is_restored() {
+            return Err(Fault::field("name", format!("{name} was restored and has no processes; activate it")).into());
+        }
         if topology.is_finished() {
             return Err(Fault::field("name", format!("{name} has finished; kill it and submit it again")).into());
         }

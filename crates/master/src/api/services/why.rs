@@ -34,6 +34,10 @@ pub(crate) fn why(
         return Err(unknown_executor(topology, wanted));
     }
     let executors = ids.iter().map(|id| convert::executor(topology, *id)).collect();
+    if topology.is_restored() {
+        let lines = vec![lifecycle(topology)];
+        return Ok(v1::WhyResponse { executors, lines, stale: snapshot.stale, ..Default::default() });
+    }
     if topology.is_finished() {
         let line =
             format!("{name}@{} has finished: its input has ended, so it needs no slots", topology.current().version);
@@ -124,6 +128,7 @@ fn lifecycle(topology: &Deployed) -> String {
     match topology.lifecycle() {
         Lifecycle::Active => format!("{name}@{version} is active and should be running"),
         Lifecycle::Inactive => format!("{name}@{version} is inactive: it keeps its slots, and its spouts are paused"),
+        Lifecycle::Restored => format!("{name}@{version} was restored, and gets no slots until it is activated"),
         Lifecycle::Killed { stops_at } => {
             format!("{name}@{version} was killed: it keeps its slots until {}", stops_at.utc())
         }

@@ -6,7 +6,7 @@
 //!
 //! The hash of the topology's name keeps folders distinct on file systems that ignore case.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::journal::{Journal, MAX_CONTENT_BYTES};
+use super::retention::lineage_of;
 use crate::api::fault::{Answer, Fault};
 
 /// Checkpoints leave this many bytes of the disk free for the Raft log, or a twentieth of the disk if that is less.
@@ -47,6 +48,8 @@ pub(crate) struct Disk(Arc<Folder>);
 struct Folder {
     path: PathBuf,
     quota: u64,
+    /// The lineages of killed topologies, whose files do not count towards the quota.
+    exempt: Mutex<BTreeSet<u64>>,
     /// Recovered when the index is loaded.
     journal: Journal,
     /// Loaded on first use.
@@ -62,11 +65,19 @@ impl Disk {
     pub(crate) fn new(data_dir: &Path, quota: u64) -> Self {
         let (path, next_write) = (data_dir.join("checkpoints"), Instant::now().into());
         let journal = Journal::new(path.clone());
-        Self(Arc::new(Folder { path, quota, journal, index: Mutex::default(), writes: AtomicU64::new(0), next_write }))
+        Self(Arc::new(Folder {
+            path,
+            quota,
+            exempt: Mutex::default(),
+            journal,
+            index: Mutex::default(),
+            writes: AtomicU64::new(0),
+            next_write,
+        }))
     }
 
     /// Performs an operation on this disk. A damaged file is reported as missing.
-    pub(super) async fn access(&self, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
+    pub(crate) async fn access(&self, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
         validate(&operation)?;
         if let Kind::Put(PutFile { data, .. }) = &operation {
             let mut next = self.0.next_write.lock().await;
@@ -83,6 +94,11 @@ impl Disk {
             Kind::Delete(files) => folder.delete(&topology, &files.names).map(|()| FileResult::default()),
         })
         .await
+    }
+
+    /// Sets the lineages whose files do not count towards the quota.
+    pub(super) fn exempt(&self, lineages: BTreeSet<u64>) {
+        *self.0.exempt.lock().unwrap_or_else(PoisonError::into_inner) = lineages;
     }
 
     /// Returns `true` if the disk is too full to take files.
@@ -118,8 +134,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Deletes files of a topology that no longer exists. Also deletes the topology's folder, unless other files have
-    /// been written to it since.
+    /// Deletes files that no checkpoint needs, and the topology's folder if it is then empty.
     pub(super) async fn remove(&self, topology: TopologyName, names: Vec<String>) -> Answer<()> {
         self.blocking(move |folder| {
             folder.delete(&topology, &names)?;
@@ -180,12 +195,23 @@ impl Folder {
         Ok(index)
     }
 
+    /// Returns the bytes that count towards a topology's quota once a file is written, or 0 if that file is exempt.
+    fn usage(&self, topology: &TopologyName, name: &str, size: u64) -> io::Result<u64> {
+        let exempt = self.exempt.lock().unwrap_or_else(PoisonError::into_inner);
+        let counts = |name: &str| lineage_of(name).is_none_or(|lineage| !exempt.contains(&lineage));
+        if !counts(name) {
+            return Ok(0);
+        }
+
+        self.with_index(|index| {
+            let others = index.get(topology).into_iter().flatten().filter(|(other, _)| *other != name && counts(other));
+            others.map(|(_, size)| *size).chain([size]).map(|size| size.max(MIN_FILE_BYTES)).sum()
+        })
+    }
+
     fn put(&self, topology: &TopologyName, name: String, data: &[u8]) -> io::Result<()> {
         let (folder, size) = (self.of(topology), data.len() as u64);
-        let used: u64 = self.with_index(|index| {
-            let others = index.get(topology).into_iter().flatten().filter(|(other, _)| **other != name);
-            others.map(|(_, size)| *size).chain([size]).map(|size| size.max(MIN_FILE_BYTES)).sum()
-        })?;
+        let used = self.usage(topology, &name, size)?;
         // Allow a few empty files beyond the quota, because a savepoint's hold is one and must stay possible at the
         // limit.
         if used > self.quota + if data.is_empty() { SPARE_FILES * MIN_FILE_BYTES } else { 0 } {

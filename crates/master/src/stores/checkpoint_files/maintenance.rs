@@ -1,18 +1,18 @@
-//! Verifies this master's checkpoint files, copies those that it lacks, and deletes those of topologies that no longer
-//! exist.
+//! Verifies this master's checkpoint files, copies those that it lacks, and deletes those that nothing uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use squall_control::registry::RegistryCommand;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{ListFiles, PutFile};
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::replicas;
+use super::{replicas, retention};
 use crate::api::convert::count;
 use crate::api::fault::Answer;
 use crate::core::Core;
@@ -50,7 +50,8 @@ pub(crate) async fn maintain(core: Arc<Core>) {
         tokio::time::sleep(ROUND).await;
         // Checkpoints can share a file for months, and only a restore on another machine would read it.
         let scrubbed = core.checkpoint_files.scrub(&mut unverified).await;
-        if let Err(fault) = round(&core, &mut observed).await.and(scrubbed) {
+        let expired = expire_killed(&core).await;
+        if let Err(fault) = round(&core, &mut observed).await.and(scrubbed).and(expired) {
             tracing::warn!(code = %fault.code(), "cannot maintain checkpoint files: {}", fault.failure().cause);
         }
     }
@@ -58,18 +59,23 @@ pub(crate) async fn maintain(core: Arc<Core>) {
 
 /// Runs one pass of maintenance.
 async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> Answer<()> {
-    let mut own = core.checkpoint_files.inventory().await?;
+    let killed = core.read().killed_checkpoints().iter().map(|it| it.lineage).collect();
+    core.checkpoint_files.exempt(killed);
+
+    let own = core.checkpoint_files.inventory().await?;
     let mut before = std::mem::take(observed);
     let mut result = Ok(());
     for topology in with_checkpoints(core) {
         let seen = observed.entry(topology.clone()).or_insert(before.remove(&topology).unwrap_or_default());
         let head = core.read().topology_cell(&topology, HEAD_KEY).map(|cell| xxh3_64(cell.value.as_ref()));
-        if !seen.advance((head, own.remove(&topology).unwrap_or_default())) {
+        if !seen.advance((head, own.get(&topology).cloned().unwrap_or_default())) {
             continue;
         }
 
         let mut lacking = listed(core, &topology).await;
         seen.content.1.iter().for_each(|name| _ = lacking.remove(name));
+        let unused = retention::unused(&core.read(), &topology, &Vec::from_iter(lacking.clone()));
+        unused.iter().for_each(|name| _ = lacking.remove(name));
         // Most files are deleted within seconds, so copy only those that were already missing in the previous round.
         let lasting: Vec<_> = seen.missing.intersection(&lacking).cloned().collect();
         result = result.and(copy(core, &topology, lasting).await);
@@ -81,20 +87,52 @@ async fn round(core: &Core, observed: &mut BTreeMap<TopologyName, Observed>) -> 
     let missing = observed.values().map(|it| it.missing.len()).filter(|_| is_disk_low || result.is_err());
     core.shortfalls.record(core.local.id, Shortfall { missing_files: count(missing.sum()), is_disk_low });
 
-    // A topology writes its head before any file. These files were listed before the read barrier, so they are unused
-    // if no head exists after it.
-    if !own.is_empty() && core.barrier().await.is_ok() {
-        let in_use = with_checkpoints(core);
-        for (topology, names) in own.into_iter().filter(|(topology, _)| !in_use.contains(topology)) {
-            core.checkpoint_files.remove(topology, names).await?;
-        }
-    }
-    result
+    delete_unused(core, own).await.and(result)
 }
 
-fn with_checkpoints(core: &Core) -> Vec<TopologyName> {
+/// Deletes those of this master's files that no checkpoint needs.
+async fn delete_unused(core: &Core, mut own: BTreeMap<TopologyName, Vec<String>>) -> Answer<()> {
+    own.retain(|topology, names| names.is_empty() || !retention::unused(&core.read(), topology, names).is_empty());
+
+    // This master's state may not have the head of a new lineage yet, so decide again after a read barrier.
+    if own.is_empty() || core.barrier().await.is_err() {
+        return Ok(());
+    }
+    for (topology, names) in own {
+        let unused = retention::unused(&core.read(), &topology, &names);
+        let has_head = core.read().topology_cell(&topology, HEAD_KEY).is_some();
+        if !unused.is_empty() || !has_head {
+            core.checkpoint_files.remove(topology, unused).await?;
+        }
+    }
+    Ok(())
+}
+
+/// On the leader, deletes the checkpoints of killed topologies that have expired, or whose room is needed.
+async fn expire_killed(core: &Core) -> Answer<()> {
+    if core.leading().is_err() {
+        return Ok(());
+    }
+
+    let now = core.cluster_time();
+    let due = {
+        let state = core.read();
+        // Checkpoints stop once half of the masters refuse files.
+        let low = state.members().keys().filter(|id| core.shortfalls.of(**id).is_disk_low).count();
+        retention::due(state.killed_checkpoints(), now, core.keep_killed, low * 2 >= state.members().len())
+    };
+
+    for (lineage, reason) in due {
+        core.decide(core.own(), RegistryCommand::DeleteKilledCheckpoint(lineage, reason).into()).await?;
+    }
+    Ok(())
+}
+
+/// Returns the topologies, running or killed, whose files the masters keep.
+fn with_checkpoints(core: &Core) -> BTreeSet<TopologyName> {
     let state = core.read();
-    state.topologies().keys().filter(|name| state.topology_cell(name, HEAD_KEY).is_some()).cloned().collect()
+    let running = state.topologies().keys().filter(|name| state.topology_cell(name, HEAD_KEY).is_some());
+    running.chain(state.killed_checkpoints().iter().map(|it| &it.topology)).cloned().collect()
 }
 
 /// Returns the files of all masters that answer.

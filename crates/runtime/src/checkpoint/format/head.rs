@@ -133,7 +133,11 @@ impl Head {
         Ok(envelope::seal(MAGIC, &serde_json::to_vec(self).map_err(StoreError::permanent)?).into())
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
+    /// Decodes the value of a head's cell.
+    ///
+    /// # Errors
+    /// Fails if the value is damaged, or a newer release wrote it.
+    pub fn decode(bytes: &[u8]) -> Result<Self, StoreError> {
         let body = envelope::open(MAGIC, bytes, SUBJECT)?;
         serde_json::from_slice(body).map_err(|error| damaged(format_args!("{SUBJECT} is damaged: {error}")))
     }

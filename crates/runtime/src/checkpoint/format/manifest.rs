@@ -33,6 +33,18 @@ pub struct Manifest {
     pub(super) components: Vec<ComponentEntry>,
     /// The tasks, sorted by component and index.
     pub(super) tasks: Vec<TaskEntry>,
+    /// Set only in a savepoint of a topology that will not run again, and in its import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) abandoned: Option<Abandoned>,
+}
+
+/// The last committed output of another topology's sinks, which they may have left unfinished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Abandoned {
+    /// The checkpoint that staged the output.
+    pub id: CheckpointId,
+    /// The sinks' tasks. Only their staged output is set.
+    pub tasks: Vec<TaskEntry>,
 }
 
 /// The saved state of one task.
@@ -109,6 +121,7 @@ impl Manifest {
             key_groups: topology.topology().key_groups,
             components: (0..topology.components().len()).map(|index| ComponentEntry::of(topology, index)).collect(),
             tasks,
+            abandoned: None,
         }
     }
 

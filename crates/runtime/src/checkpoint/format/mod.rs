@@ -40,7 +40,7 @@ pub use inspect::{Item, KeyState};
 pub use manifest::{Manifest, SplitEntry, TaskEntry};
 pub use runs::Runs;
 pub(crate) use runs::{RunWriter, load_runs};
-pub use savepoint::{SavepointReader, write_savepoint};
+pub use savepoint::{SavepointReader, write_last_savepoint, write_savepoint};
 pub use section::{Part, Section, SectionKind, SectionReader, SectionWriter};
 
 pub(super) use envelope::damaged;

@@ -12,6 +12,7 @@ use squall_types::codes;
 
 use super::envelope::{self, CHECKSUM_BYTES, PREFIX_BYTES};
 use super::id::IMPORTED_SECTION;
+use super::manifest::Abandoned;
 use super::section::{CONCURRENT_PARTS, PartRef};
 use super::{Checkpoint, CheckpointId, Manifest, TaskEntry, damaged};
 use crate::store::{Store, StoreError};
@@ -30,11 +31,47 @@ pub async fn write_savepoint(
     checkpoint: &Checkpoint,
     out: &mut (impl Write + Send),
 ) -> Result<Manifest, StoreError> {
+    let manifest = Manifest::read(store.clone(), checkpoint).await?;
+    write_manifest_and_parts(store, manifest, out).await
+}
+
+/// Like [`write_savepoint`], for a topology that will be gone without a clean stop when the savepoint is used.
+///
+/// A sink may keep committed rows in a file that it has not finished. This savepoint records the sinks' last commits, so
+/// that the next topology [finishes those files](crate::sink::Sink::finish_abandoned).
+///
+/// # Errors
+/// Fails like [`write_savepoint`].
+pub async fn write_last_savepoint(
+    store: Arc<dyn Store>,
+    checkpoint: &Checkpoint,
+    out: &mut (impl Write + Send),
+) -> Result<Manifest, StoreError> {
+    let mut manifest = Manifest::read(store.clone(), checkpoint).await?;
+
+    let output_of = |task: &TaskEntry| TaskEntry {
+        component: task.component.clone(),
+        index: task.index,
+        staged: task.staged.clone(),
+        ..TaskEntry::default()
+    };
+    let tasks: Vec<_> = manifest.tasks.iter().filter(|task| !task.staged.is_empty()).map(output_of).collect();
+    if !tasks.is_empty() {
+        manifest.abandoned = Some(Abandoned { id: manifest.id, tasks });
+    }
+
+    write_manifest_and_parts(store, manifest, out).await
+}
+
+async fn write_manifest_and_parts(
+    store: Arc<dyn Store>,
+    mut manifest: Manifest,
+    out: &mut (impl Write + Send),
+) -> Result<Manifest, StoreError> {
     let mut write = |pieces: &[&[u8]]| {
         let written = pieces.iter().try_for_each(|piece| out.write_all(piece));
         written.map_err(|error| StoreError::io("cannot write the savepoint", &error))
     };
-    let mut manifest = Manifest::read(store.clone(), checkpoint).await?;
     manifest.tasks.iter_mut().for_each(|task| (task.staged, task.runs.pending) = Default::default());
     let json = manifest.encode()?;
     if json.len() > MAX_MANIFEST_BYTES {
@@ -57,7 +94,9 @@ fn length_of(bytes: &[u8]) -> [u8; 4] {
 
 /// Returns the parts in the order in which a savepoint holds them.
 fn parts(manifest: &Manifest) -> Vec<PartRef> {
-    manifest.tasks.iter().flat_map(TaskEntry::state_sections).flat_map(|section| &section.parts).cloned().collect()
+    let state = manifest.tasks.iter().flat_map(TaskEntry::state_sections);
+    let abandoned = manifest.abandoned.iter().flat_map(|it| &it.tasks).map(|task| &task.staged);
+    state.chain(abandoned).flat_map(|section| &section.parts).cloned().collect()
 }
 
 /// An open savepoint file. All its methods block, except where they are `async`.
@@ -88,7 +127,11 @@ impl SavepointReader {
         Self::new(subject, Box::new(BufReader::new(input)))
     }
 
-    pub(super) fn new(subject: String, mut input: Box<dyn Read + Send + Sync>) -> Result<Self, StoreError> {
+    /// Reads the manifest of the savepoint in `input`. Error messages begin with `subject`.
+    ///
+    /// # Errors
+    /// Fails like [`open`](Self::open).
+    pub fn new(subject: String, mut input: Box<dyn Read + Send + Sync>) -> Result<Self, StoreError> {
         let mut header = read_up_to(&mut input, PREFIX_BYTES + 4, &subject)?;
         let length = header.strip_prefix(&MAGIC).and_then(|rest| rest.get(2..)?.try_into().ok());
         let Some(length) = length.map(|length| u32::from_le_bytes(length) as usize) else {
@@ -125,6 +168,12 @@ impl SavepointReader {
                 names.push(part.name.clone());
             }
         }
+        let abandoned = manifest.abandoned.iter_mut().flat_map(|it| &mut it.tasks);
+        for part in abandoned.flat_map(|task| &mut task.staged.parts) {
+            part.name = id.file_name(IMPORTED_SECTION, names.len());
+            names.push(part.name.clone());
+        }
+
         let mut names = names.iter();
         loop {
             let reading = tokio::task::spawn_blocking(move || self.next_files().map(|files| (self, files)));

@@ -8,6 +8,7 @@
 mod claim;
 mod hold;
 mod open;
+mod restore;
 #[cfg(test)]
 mod run_tests;
 mod shared;
@@ -21,6 +22,7 @@ use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
+pub use restore::restore_savepoint;
 
 use crate::store::{Store, StoreError};
 

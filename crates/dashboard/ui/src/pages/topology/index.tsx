@@ -60,6 +60,14 @@ function Actions({ detail }: { detail: TopologyDetail }) {
   const { name: topology, state } = detail.summary;
   if (state === "killed") return null;
   if (state === "finished") return <ActionButton action={{ action: "kill", topology }} icon="stop" />;
+  if (state === "restored") {
+    return (
+      <>
+        <ActionButton action={{ action: "activate", topology }} icon="play" />
+        <ActionButton action={{ action: "kill", topology }} icon="stop" />
+      </>
+    );
+  }
   const active = state === "active";
   return (
     <>

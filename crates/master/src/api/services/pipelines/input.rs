@@ -96,7 +96,9 @@ impl Input {
         if !base_folder.is_empty() && !base_folder.starts_with('/') {
             return Err(Fault::field("base_folder", "expected an absolute path on the workers"));
         }
-        input.request.base_folder.clone_from(base_folder);
+        // Another spelling of the same folder, such as with a final slash, must not count as a move.
+        let base_folder: std::path::PathBuf = std::path::Path::new(base_folder).components().collect();
+        input.request.base_folder = base_folder.to_string_lossy().into_owned();
 
         for (name, id) in source.files.iter().chain(&request.blobs) {
             input.files.insert(name.clone(), read::parsed("blobs", id)?);

@@ -1,0 +1,245 @@
+//! Reads a backup, and restores a full one in an empty data directory.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use squall::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
+use squall_control::{Heads, MAX_STATE_BYTES, State, Supported};
+use squall_daemon::{SealingKey, Sha256, chain};
+use squall_master::offline::{CheckpointFolder, EpochStarted, Offline, OfflineError, Secrets};
+use squall_runtime::checkpoint::format::SavepointReader;
+use squall_runtime::checkpoint::storage::restore_savepoint;
+use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::cluster::{BlobId, TopologyName};
+use squall_types::codes;
+
+use super::archive::{self, Outcome, Reader};
+use super::report::{Report, Saved};
+use super::{BucketArgs, full, temporary_folder};
+use crate::error::CliError;
+use crate::output::View;
+
+/// The number of bytes that tell a full backup from a plain one.
+const START_BYTES: u64 = 64;
+
+/// The flags that decide the fate of a backup's secrets.
+#[derive(Clone, clap::Args)]
+pub struct SecretsArgs {
+    /// File with the key of the backup's secrets
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
+    /// Drop the backup's secrets, because their key is lost
+    #[arg(long, conflicts_with = "recovery_key")]
+    without_secrets: bool,
+}
+
+impl SecretsArgs {
+    /// Returns `true` if either flag is set.
+    pub const fn is_given(&self) -> bool {
+        self.recovery_key.is_some() || self.without_secrets
+    }
+
+    /// Reads the recovery key, if one is given.
+    pub fn read(&self) -> Result<Secrets, CliError> {
+        let Some(path) = &self.recovery_key else {
+            return Ok(if self.without_secrets { Secrets::Discard } else { Secrets::Keep(None) });
+        };
+
+        let source = io::Error::other("not a recovery key");
+        let key = SealingKey::parse(&crate::file::read_text(path)?);
+        key.map(|key| Secrets::Keep(Some(key))).ok_or(CliError::File { what: "read", path: path.clone(), source })
+    }
+}
+
+/// A backup that is ready to be restored.
+pub enum Backup {
+    /// The masters' state alone.
+    Plain(Vec<u8>),
+    /// The state, the packages and the checkpoints.
+    Full(Box<FullBackup>),
+}
+
+/// A full backup, all of which has been verified.
+pub struct FullBackup {
+    /// The path or URL that the user gave.
+    name: PathBuf,
+    archive: Reader,
+    state: State,
+    checkpoints: BTreeMap<TopologyName, Saved>,
+    /// Holds the archive if it was downloaded.
+    _download: Option<tempfile::TempDir>,
+}
+
+impl Backup {
+    /// Opens the backup in a file or in S3.
+    pub async fn open(name: &Path, bucket: &BucketArgs) -> Result<Self, CliError> {
+        let mut path = name.to_owned();
+        let mut download = None;
+        if let Some(object) = bucket.object(name)? {
+            path = download.insert(temporary_folder(&std::env::temp_dir())?).path().join("backup");
+            object.download(&path).await?;
+        }
+
+        let unreadable = |source| CliError::File { what: "read", path: name.to_owned(), source };
+        let mut file = File::open(&path).map_err(unreadable)?;
+        let mut bytes = Vec::new();
+        file.by_ref().take(START_BYTES).read_to_end(&mut bytes).map_err(unreadable)?;
+
+        if !archive::is_archive(&bytes) {
+            file.take(MAX_STATE_BYTES as u64).read_to_end(&mut bytes).map_err(unreadable)?;
+            return Ok(Self::Plain(bytes));
+        }
+        if !file.metadata().is_ok_and(|it| it.is_file()) {
+            return Err(unreadable(io::Error::other("a full backup must be a regular file")));
+        }
+        Ok(Self::Full(Box::new(FullBackup::open(name, &path, download)?)))
+    }
+
+    /// Returns a full backup, or an error that calls any other one `name`.
+    pub fn into_full(self, name: &Path) -> Result<FullBackup, CliError> {
+        match self {
+            Self::Full(backup) => Ok(*backup),
+            Self::Plain(_) => Err(CliError::Unusable {
+                code: codes::NOT_A_BACKUP,
+                what: format!("{} is not a full backup", name.display()),
+                next:
+                    "use one that `squall masters backup --full` wrote; `squall masters restore` also takes a plain one"
+                        .to_owned(),
+            }),
+        }
+    }
+}
+
+fn invalid(name: &Path, cause: impl std::fmt::Display) -> CliError {
+    CliError::BadBackup { path: name.to_owned(), cause: cause.to_string() }
+}
+
+impl FullBackup {
+    fn open(name: &Path, path: &Path, download: Option<tempfile::TempDir>) -> Result<Self, CliError> {
+        let (archive, mut contents) = Reader::open(path).map_err(|error| invalid(name, error))?;
+        let state = archive.read(archive::STATE, MAX_STATE_BYTES as u64).map_err(|error| invalid(name, error))?;
+        let state = State::decode(&state, Supported::newest()).map_err(OfflineError::NotABackup)?;
+
+        let mut checkpoints = BTreeMap::new();
+        for (topology, _) in state.topologies().iter().filter(|(_, it)| full::uses_masters(it)) {
+            let saved = match contents.checkpoints.remove(topology.as_str()) {
+                Some(Outcome::Copied) => {
+                    let manifest = savepoint(&archive, topology).and_then(SavepointReader::verify);
+                    let manifest = manifest.map_err(|error| invalid(name, error))?;
+                    Saved::Checkpoint { number: manifest.id.number, taken_at_ms: manifest.taken_at_ms }
+                }
+                Some(Outcome::NoneYet) => Saved::NoneYet,
+                Some(Outcome::Failed(cause)) => Saved::Missing(cause),
+                None => return Err(invalid(name, format_args!("its table of contents lacks {topology}"))),
+            };
+            checkpoints.insert(topology.clone(), saved);
+        }
+
+        let backup = Self { name: name.to_owned(), archive, state, checkpoints, _download: download };
+        for (id, _) in backup.packages() {
+            verify_package(&backup.archive, id).map_err(|error| invalid(name, error))?;
+        }
+        Ok(backup)
+    }
+
+    /// Returns the ID and the size of each package in the archive.
+    fn packages(&self) -> impl Iterator<Item = (BlobId, u64)> {
+        self.state.blobs().keys().filter_map(|id| Some((*id, self.archive.size(&archive::package_entry(*id))?)))
+    }
+
+    /// Describes how each topology will start.
+    pub fn report(&self) -> Report {
+        Report::new(&self.state, &self.checkpoints)
+    }
+
+    /// Creates a new cluster of one master in the data directory of `offline`.
+    pub async fn restore(&self, offline: &Offline<'_>, secrets: Secrets) -> Result<Restored, CliError> {
+        let import = offline.import(self.state.clone(), secrets).await?;
+
+        for (id, size) in self.packages() {
+            let content =
+                self.archive.entry(&archive::package_entry(id)).map_err(|error| invalid(&self.name, error))?;
+            import.put_package(id, size, content).await?;
+        }
+
+        let mut heads = Heads::new();
+        for (topology, saved) in &self.checkpoints {
+            let head = match (saved, self.state.topology_cell(topology, HEAD_KEY)) {
+                (Saved::Checkpoint { .. }, Some(old)) => {
+                    let files = Files(import.checkpoint_folder(topology.clone()));
+                    let head = restore_savepoint(&files, savepoint(&self.archive, topology)?, &old.value).await?;
+                    Some(head.as_ref().into())
+                }
+                (Saved::NoneYet, _) => None,
+                // The old head stays, so that the topology stops instead of starting with empty state.
+                (Saved::Missing(_), _) | (Saved::Checkpoint { .. }, None) => continue,
+            };
+            heads.insert(topology.clone(), head);
+        }
+
+        Ok(Restored { cluster: import.finish(heads).await?, report: self.report() })
+    }
+}
+
+fn savepoint(archive: &Reader, topology: &TopologyName) -> Result<SavepointReader, StoreError> {
+    let content = archive.entry(&archive::checkpoint_entry(topology.as_str())).map_err(StoreError::permanent)?;
+    SavepointReader::new(format!("the checkpoint of {topology}"), Box::new(BufReader::new(content)))
+}
+
+fn verify_package(archive: &Reader, id: BlobId) -> io::Result<()> {
+    let mut content = archive.entry(&archive::package_entry(id))?;
+    let mut hash = Sha256::default();
+    let mut buffer = vec![0; 256 << 10];
+    while let length @ 1.. = content.read(&mut buffer)? {
+        hash.update(&buffer[..length]);
+    }
+
+    let is_intact = BlobId::from_bytes(hash.finish()) == id;
+    is_intact.then_some(()).ok_or_else(|| io::Error::other(format!("package {} is damaged", id.short())))
+}
+
+/// The part of [`Store`] that an import needs.
+struct Files(CheckpointFolder);
+
+impl Store for Files {
+    fn get<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Option<Cell>> {
+        Box::pin(std::future::ready(Err(StoreError::permanent("an import reads no cells"))))
+    }
+
+    fn swap<'a>(&'a self, _: &'a str, _: Option<u64>, _: Bytes) -> StoreFuture<'a, Swap> {
+        Box::pin(std::future::ready(Err(StoreError::permanent("an import writes no cells"))))
+    }
+
+    fn put_file<'a>(&'a self, name: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
+        let failed =
+            |error: OfflineError| StoreError::permanent(chain(&error)).with_code(codes::CHECKPOINT_STORE_FAILED);
+        Box::pin(async move { self.0.put(name, data).await.map_err(failed) })
+    }
+}
+
+/// The result of restoring a full backup.
+pub struct Restored {
+    /// The new cluster.
+    pub cluster: EpochStarted,
+    report: Report,
+}
+
+impl View for Restored {
+    fn text(&self, wide: bool) -> String {
+        let EpochStarted { cluster, name, address, missing, .. } = &self.cluster;
+        let missing: String = missing.iter().map(|id| format!("missing package {id}\n")).collect();
+        format!(
+            "created cluster {cluster}, with {name} at {address} as its only master\n{missing}{}",
+            self.report.text(wide)
+        )
+    }
+
+    fn json(&self) -> Value {
+        let mut json = self.cluster.json();
+        json["topologies"] = self.report.json()["topologies"].take();
+        json
+    }
+}
