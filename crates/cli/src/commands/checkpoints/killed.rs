@@ -80,7 +80,8 @@ pub async fn advice(session: &mut Session, name: &str, checkpoints: &Checkpoints
     };
     format!(
         "its last checkpoint is kept for {period}, unless the masters run out of disk space; a plain submit starts empty\n  \
-         to resume: squall savepoint {name} --killed --to {name}.savepoint, then squall submit FILE --from {name}.savepoint\n  \
+         to resume: squall savepoint {name} --killed --to {name}.savepoint\n  \
+         and then:  squall submit FILE --from {name}.savepoint\n  \
          to delete: squall checkpoints {name} --killed --delete\n"
     )
 }

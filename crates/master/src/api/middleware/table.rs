@@ -183,7 +183,19 @@ mod tests {
     #[test]
     fn the_read_role_can_change_nothing() {
         let reading = [
-            "Plan", "List", "Get", "Versions", "Status", "Workers", "Masters", "Watch", "Why", "Logs", "Stats", "Views",
+            "Plan",
+            "List",
+            "Get",
+            "Versions",
+            "Status",
+            "Workers",
+            "Masters",
+            "Watch",
+            "Why",
+            "Logs",
+            "Stats",
+            "Views",
+            "ListKilled",
         ];
         for call in CALLS.iter().filter(|call| call.access == Access::Role(Role::Read)) {
             assert!(reading.iter().any(|name| call.path.ends_with(&format!("/{name}"))), "{}", call.path);
