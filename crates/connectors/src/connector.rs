@@ -164,6 +164,12 @@ pub trait SinkConnector: DeserializeOwned + JsonSchema + Clone + Send + Sync + '
         Commits::Immediately("the sink has no transactions")
     }
 
+    /// Returns `true` if a process that is cut off from the masters never writes to the same target as its successor,
+    /// even without checkpoints.
+    fn is_fenced(&self) -> bool {
+        false
+    }
+
     /// Returns `true` if the sink must have exactly one task.
     fn is_single_task(&self) -> bool {
         false

@@ -56,6 +56,12 @@ mod object;
     feature = "redis"
 ))]
 mod outage;
+#[cfg(any(feature = "postgres", feature = "mqtt", feature = "nats", feature = "redis"))]
+#[cfg_attr(
+    not(any(feature = "postgres", feature = "nats", feature = "redis")),
+    allow(dead_code, reason = "MQTT has no labels")
+)]
+mod ownership;
 #[cfg(any(feature = "kafka", feature = "mqtt", feature = "nats", feature = "redis"))]
 mod pace;
 #[cfg(feature = "s3")]

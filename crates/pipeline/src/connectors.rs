@@ -47,6 +47,7 @@ pub(crate) trait AnySink: Send + Sync {
     fn is_idempotent(&self) -> bool;
     fn can_delete(&self) -> bool;
     fn commits(&self) -> Commits;
+    fn is_fenced(&self) -> bool;
     fn is_single_task(&self) -> bool;
     fn local_path(&self) -> Option<&Path>;
     fn add<'a>(
@@ -146,6 +147,10 @@ impl<T: SinkConnector> AnySink for Erased<T> {
 
     fn commits(&self) -> Commits {
         self.0.commits()
+    }
+
+    fn is_fenced(&self) -> bool {
+        self.0.is_fenced()
     }
 
     fn is_single_task(&self) -> bool {

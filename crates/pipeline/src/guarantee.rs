@@ -65,6 +65,16 @@ impl Pipeline {
         Some(Guarantee { level, reasons: reasons.into_iter().map(str::to_owned).collect() })
     }
 
+    /// Returns `true` if a process that is cut off from the masters does not write to `sink` beside its successor.
+    pub(crate) fn is_fenced(&self, sink: &Component) -> bool {
+        let Kind::Sink { connector, .. } = &sink.kind else { return false };
+
+        // Such a process completes no checkpoint.
+        let awaits_checkpoints =
+            matches!(connector.commits(), Commits::AfterCheckpoints(_)) || self.reading(sink).is_some();
+        connector.is_fenced() || self.has_checkpoints() && awaits_checkpoints
+    }
+
     /// Returns the components whose rows can reach `sink`.
     pub(crate) fn upstream(&self, sink: &Component) -> impl Iterator<Item = &Component> {
         let mut ids: BTreeSet<String> = sink.inputs.iter().map(|input| owner(input).to_owned()).collect();

@@ -4,7 +4,7 @@
 //! number of a chunk, which means nothing to the broker. The receipts of a failed connection are dropped, because MQTT
 //! reuses them for other messages. The broker then delivers those messages again.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::atomic::Ordering::Relaxed;
@@ -26,6 +26,7 @@ use super::{Chunk, Watch};
 use crate::OnLoss;
 use crate::loss::Losses;
 use crate::outage::Fault;
+use crate::ownership::Ownership;
 use crate::reconnect::{Failure, reconnect};
 
 /// The time for which [`Session::read`] waits for a first message.
@@ -37,6 +38,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// A task stops reading at this many unacknowledged messages. With checkpoints, the runtime does not limit them.
 const MAX_UNACKED: usize = 1 << 18;
 
+/// A session that ends sooner may have been taken by another client. It exceeds that client's backoff.
+const TAKEN_WITHIN: Duration = Duration::from_secs(10);
+
 /// One connection of a source task to a broker.
 ///
 /// [`read`](Self::read) runs concurrently with the other methods. After any error, the session is replaced.
@@ -44,6 +48,9 @@ pub(crate) trait Session: Sized + 'static {
     type Options: Send + Sync + 'static;
     /// The data that is needed to acknowledge a message.
     type Receipt: Clone;
+
+    /// Whether the broker closes the session when another process connects for the same task.
+    const IS_EXCLUSIVE: bool = false;
 
     /// Returns the server's name for messages.
     fn server(options: &Self::Options) -> String;
@@ -117,6 +124,8 @@ impl From<Stored> for Position {
 )]
 pub(crate) struct Task {
     pub index: usize,
+    /// `None` outside a cluster.
+    pub ownership: Option<Ownership>,
     pub has_event_time: bool,
     /// Whether an earlier session of this run has connected.
     pub has_connected: AtomicBool,
@@ -141,6 +150,10 @@ impl Task {
 
     pub(crate) fn set_cursor(&self, cursor: &impl Serialize) {
         *self.stored_cursor() = serde_json::to_value(cursor).unwrap_or_default();
+    }
+
+    fn check_ownership(&self) -> Result<(), Fault> {
+        self.ownership.as_ref().map_or(Ok(()), Ownership::check)
     }
 
     /// Applies `on_loss` to the loss of at least `messages` messages. After an error, the task reads no more.
@@ -225,6 +238,27 @@ impl<R: Clone> Unacked<R> {
     }
 }
 
+/// Detects that two processes keep taking an exclusive session from each other.
+///
+/// Neither could then acknowledge anything. A process that has been replaced commits no more rows, so each waits for a
+/// commit before it connects again, and only the owner returns.
+#[derive(Default)]
+struct Contest {
+    /// The committed position when the last session ended, or `None` if the last attempt did not connect.
+    lost_at: Option<u64>,
+    /// The committed position, if the session was lost twice in a row without a commit in between.
+    yields_at: Option<u64>,
+}
+
+impl Contest {
+    /// Records the end of an attempt. `lasted` is `None` if it did not connect, as while the broker restarts.
+    fn record(&mut self, lasted: Option<Duration>, committed: u64) {
+        let was_taken = lasted.is_some_and(|it| it < TAKEN_WITHIN);
+        self.yields_at = self.lost_at.filter(|it| was_taken && *it == committed);
+        self.lost_at = lasted.map(|_| committed);
+    }
+}
+
 pub(super) struct Reader<S: Session> {
     pub options: Arc<S::Options>,
     pub layout: Arc<Layout>,
@@ -233,6 +267,8 @@ pub(super) struct Reader<S: Session> {
     pub control: watch::Receiver<Control>,
     /// The position of the last chunk.
     pub position: RefCell<Position>,
+    /// The position of the last chunk with messages that this run has passed to the task, or 0.
+    pub last_messages: Cell<u64>,
 }
 
 impl<S: Session> Reader<S> {
@@ -260,16 +296,21 @@ impl<S: Session> Reader<S> {
     async fn reconnect(&self) {
         let Shared { task, health, connected, .. } = &*self.shared;
         let mut was_setup = false;
+        let mut contest = Contest::default();
         let attempt = async || {
             let session = tokio::select! {
-                session = Watch::connect(S::connect(&self.options, task)) => session,
+                session = self.connect(contest.yields_at) => session,
                 () = self.stopped() => return Break(()),
             };
+
+            let connected_at = session.is_ok().then(Instant::now);
             let served = match session {
                 Ok(session) => self.serve(session, was_setup).await,
                 Err(fault) => Err(fault),
             };
             connected.store(false, Relaxed);
+            contest.record(connected_at.map(|at| at.elapsed()), self.control.borrow().committed);
+
             let Err(fault) = served.map_err(|fault| task.watch.locate(fault)) else { return Break(()) };
             if task.losses.has_failed() {
                 self.stopped().await;
@@ -285,6 +326,18 @@ impl<S: Session> Reader<S> {
         reconnect(health, MAX_BACKOFF, attempt, async || self.stopped().await).await;
     }
 
+    /// Opens a session, unless another process has the task. `yields_at` is [`Contest::yields_at`].
+    async fn connect(&self, yields_at: Option<u64>) -> Result<S, Fault> {
+        let task = &self.shared.task;
+        task.check_ownership()?;
+
+        if let Some(committed) = yields_at.filter(|it| S::IS_EXCLUSIVE && *it < self.last_messages.get()) {
+            // An error means that the task is gone.
+            let _ = self.control.clone().wait_for(|control| control.committed > committed).await;
+        }
+        Watch::connect(S::connect(&self.options, task)).await
+    }
+
     /// Uses a session until it fails or the task stops.
     async fn serve(&self, session: S, after_setup_error: bool) -> Result<(), Fault> {
         self.shared.connected.store(true, Relaxed);
@@ -294,11 +347,16 @@ impl<S: Session> Reader<S> {
             self.shared.health.clear();
         }
         let (unacked, acked) = (RefCell::new(Unacked::new()), Notify::new());
-        tokio::select! {
-            result = self.read(&session, &unacked, &acked, after_setup_error) => result?,
-            result = self.acknowledge(&session, &unacked, &acked) => result?,
+        let served = tokio::select! {
+            result = self.read(&session, &unacked, &acked, after_setup_error) => result,
+            result = self.acknowledge(&session, &unacked, &acked) => result,
+        };
+
+        // A process that has been replaced still has its connection, and hands its messages to the successor.
+        if served.is_ok() || self.shared.task.check_ownership().is_err() {
+            self.shared.ack_watch.answer(session.close(&unacked.into_inner().all())).await?;
         }
-        session.close(&unacked.into_inner().all()).await
+        served
     }
 
     /// Reads chunks while there is room for them. Returns only with an error.
@@ -332,6 +390,9 @@ impl<S: Session> Reader<S> {
                 unacked.borrow_mut().push(position.chunk, receipts);
                 let chunk = self.with_schemas(chunk).await?;
                 self.shared.queued.fetch_add(count, Relaxed);
+                if count > 0 {
+                    self.last_messages.set(position.chunk);
+                }
                 let decoder = chunk.decoder(self.shared.task.index);
                 self.jobs.submit(chunk.bytes(), move || Event::Records(chunk.decode(decoder), position, count));
             }
@@ -418,6 +479,23 @@ mod tests {
         assert_eq!(position("7"), Position { chunk: 7, cursor: Json::Null });
         let json = r#"{"chunk":7,"cursor":{"name":"a"}}"#;
         assert_eq!(serde_json::to_string(&position(json)).unwrap(), json);
+    }
+
+    #[test]
+    fn only_a_session_that_is_lost_again_at_once_and_without_a_commit_is_yielded() {
+        let yields = |attempts: &[(Option<u64>, u64)]| {
+            let mut contest = Contest::default();
+            for (seconds, committed) in attempts {
+                contest.record(seconds.map(Duration::from_secs), *committed);
+            }
+            contest.yields_at
+        };
+
+        assert_eq!(yields(&[(Some(900), 4), (Some(1), 4)]), Some(4));
+        assert_eq!(yields(&[(Some(1), 4)]), None);
+        assert_eq!(yields(&[(Some(900), 4), (Some(1), 5)]), None);
+        assert_eq!(yields(&[(Some(900), 4), (Some(900), 4)]), None);
+        assert_eq!(yields(&[(Some(900), 4), (None, 4), (Some(1), 4)]), None);
     }
 
     #[test]

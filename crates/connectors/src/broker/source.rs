@@ -1,6 +1,6 @@
 //! Connects the runtime to the [`Reader`] of a source task.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{self, JoinHandle};
@@ -19,6 +19,7 @@ use super::reader::{Control, Event, Position, Reader, Shared};
 use super::{Columns, Session, Task, Watch};
 use crate::connector::OptionError;
 use crate::loss::Losses;
+use crate::ownership::Ownership;
 
 /// The number of records after which a declared field that none of them had is reported.
 const SAMPLE_RECORDS: usize = 1_000;
@@ -98,6 +99,7 @@ impl<S: Session> Source for BrokerSource<S> {
         let new_watch = || Watch::new(S::server(&self.options), context.health());
         let task = Task {
             index: context.task_index(),
+            ownership: Ownership::new(context.fencing(), context.component().as_str(), context.task_index()),
             has_event_time: self.has_event_time,
             has_connected: false.into(),
             cursor: Default::default(),
@@ -141,6 +143,7 @@ impl<S: Session> Source for BrokerSource<S> {
             jobs: open.jobs.take().ok_or("cannot start the source's reader; restart the task")?,
             control: open.control.subscribe(),
             position: RefCell::new(from),
+            last_messages: Cell::new(0),
         };
         let thread = thread::Builder::new().name("broker-reader".to_owned()).spawn(move || {
             runtime.block_on(reader.run());

@@ -85,6 +85,7 @@ impl SinkConnector for AlertmanagerOptions {
             options: options.clone(),
             layout: layout.clone(),
             health: None,
+            request_health: None,
             shared: None,
             resender: JoinSet::new(),
             queue: VecDeque::new(),
@@ -231,6 +232,8 @@ struct AlertmanagerSink {
     options: AlertmanagerOptions,
     layout: Layout,
     health: Option<HealthReporter>,
+    /// The endpoint's reporter, so that a request does not clear the problem of a resend.
+    request_health: Option<HealthReporter>,
     shared: Option<Arc<Mutex<Shared>>>,
     /// Owns the resend task, which ends when the sink is dropped.
     resender: JoinSet<()>,
@@ -247,11 +250,13 @@ impl Sink for AlertmanagerSink {
 
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
         self.health = Some(context.health());
+        self.request_health = Some(context.health());
         Ok(())
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
         let mut endpoint = self.options.endpoint.open()?;
+        endpoint.health.clone_from(&self.request_health);
         let base = endpoint.url.path().trim_end_matches('/').trim_end_matches("/api/v2/alerts").to_owned();
         endpoint.url.set_path(&format!("{base}/api/v2/alerts"));
         let shared = Arc::new(Mutex::new(Shared { endpoint, sent: BTreeMap::new() }));

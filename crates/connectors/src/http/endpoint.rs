@@ -11,7 +11,7 @@ use reqwest::header::{CONTENT_LENGTH, CONTENT_TYPE, DATE, HeaderMap, HeaderName,
 use reqwest::{Body, Certificate, Client, ClientBuilder, Method, StatusCode, Url, redirect};
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::{Secret, SinkError};
+use squall::{HealthReporter, Secret, SinkError};
 use tokio::time::Instant;
 
 use super::upload::{self, Limit};
@@ -72,7 +72,7 @@ impl EndpointOptions {
         let builder = client(&url, headers, self.ca_file.as_deref()).map_err(SinkError::fatal)?;
         let client = builder.build().map_err(SinkError::fatal)?;
         let limit = Limit::new(self.timeout.unwrap_or(DEFAULT_TIMEOUT));
-        Ok(Endpoint { client, url, secrets, limit, not_before: None, server_time: None })
+        Ok(Endpoint { client, url, secrets, limit, not_before: None, server_time: None, health: None })
     }
 }
 
@@ -181,6 +181,8 @@ pub(super) struct Endpoint {
     pub server_time: Option<SystemTime>,
     /// The end of the wait that the server has asked for.
     not_before: Option<Instant>,
+    /// Reports a request that makes no progress, before it times out.
+    pub health: Option<HealthReporter>,
 }
 
 impl Endpoint {
@@ -199,10 +201,13 @@ impl Endpoint {
         let size = request.body.len();
         let (pieces, progress) = upload::track(request.body);
         let response = builder.header(CONTENT_LENGTH, size).body(Body::wrap_stream(pieces)).send();
-        let stalled = |time| {
-            SinkError::retry(format!("cannot send to {host}: no progress for {}", squall::duration::format(time)))
-        };
-        let mut response = self.limit.run(size, progress, response).await.map_err(stalled)?.map_err(failed)?;
+
+        let stalled = |time| format!("cannot send to {host}: no progress for {}", squall::duration::format(time));
+        let report = |time| _ = self.health.as_ref().inspect(|health| health.problem(&stalled(time)));
+        let response = self.limit.run(size, progress, response, report).await;
+        self.health.as_ref().inspect(|health| health.clear());
+
+        let mut response = response.map_err(|time| SinkError::retry(stalled(time)))?.map_err(failed)?;
         let status = response.status();
         self.server_time =
             response.headers().get(DATE).and_then(|it| httpdate::parse_http_date(it.to_str().ok()?).ok());

@@ -8,7 +8,8 @@ use reqwest::Method;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
-    Batching, BoltDeclarer, Column, CommitId, OnError, Rejects, Rows, Secret, Sink, SinkError, TopologyBuilder, Value,
+    Batching, BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Secret, Sink,
+    SinkError, TopologyBuilder, Value,
 };
 use squall_formats::{EncodeOptions, Encoder, write_json};
 use tokio::time::Instant;
@@ -147,6 +148,7 @@ impl SinkConnector for HttpSinkOptions {
         let (plan, max_hold) = (self.plan(input)?, self.max_hold.unwrap_or(DEFAULT_HOLD));
         Ok(topology.sink(id, on_error, move || HttpSink {
             plan: plan.clone(),
+            health: None,
             endpoint: None,
             random: RandomState::new(),
             requests: 0,
@@ -190,6 +192,7 @@ struct Batch {
 
 struct HttpSink {
     plan: Plan,
+    health: Option<HealthReporter>,
     endpoint: Option<Endpoint>,
     random: RandomState,
     requests: u64,
@@ -284,8 +287,14 @@ impl Sink for HttpSink {
         Batching::new(max_rows, MAX_BODY, Duration::from_millis(100))
     }
 
+    fn prepare(&mut self, context: &mut BoltContext<'_>) -> squall::Result {
+        self.health = Some(context.health());
+        Ok(())
+    }
+
     async fn open(&mut self) -> Result<(), SinkError> {
-        self.endpoint = Some(self.plan.endpoint.open()?);
+        let endpoint = self.endpoint.insert(self.plan.endpoint.open()?);
+        endpoint.health.clone_from(&self.health);
         Ok(())
     }
 

@@ -42,11 +42,14 @@ impl Limit {
     }
 
     /// Awaits the response to a body of `size` bytes. The error is the time for which it made no progress.
+    ///
+    /// Calls `on_stall` with that time whenever half of the limit has passed.
     pub async fn run<T>(
         &mut self,
         size: usize,
         Progress(progress): Progress,
         response: impl Future<Output = T>,
+        on_stall: impl Fn(Duration),
     ) -> Result<T, Duration> {
         let mut response = std::pin::pin!(response);
         let longest = self.timeout * MAX_PATIENCE;
@@ -54,6 +57,13 @@ impl Limit {
             let (since, left) = *progress.borrow();
             let is_buffered = left == 0 && size > PIECE;
             let wait = if is_buffered { self.patience } else { self.timeout };
+            let expired = async {
+                sleep_until(since + wait / 2).await;
+                if *progress.borrow() == (since, left) {
+                    on_stall(wait / 2);
+                    sleep_until(since + wait).await;
+                }
+            };
             tokio::select! {
                 biased;
                 response = &mut response => {
@@ -64,7 +74,7 @@ impl Limit {
                     }
                     return Ok(response);
                 }
-                () = sleep_until(since + wait) => {}
+                () = expired => {}
             }
             if *progress.borrow() == (since, left) {
                 if is_buffered {
@@ -97,7 +107,7 @@ mod tests {
             sleep(Duration::from_secs(delay)).await;
             received
         };
-        limit.run(size, progress, link).await.map_err(|wait| wait.as_secs())
+        limit.run(size, progress, link, drop).await.map_err(|wait| wait.as_secs())
     }
 
     #[tokio::test(start_paused = true)]

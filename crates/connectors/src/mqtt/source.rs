@@ -214,6 +214,8 @@ impl Session for Subscriber {
     type Options = MqttSourceOptions;
     type Receipt = PacketId;
 
+    const IS_EXCLUSIVE: bool = true;
+
     fn server(options: &MqttSourceOptions) -> String {
         options.client.server()
     }

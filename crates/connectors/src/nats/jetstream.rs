@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::{Link, STREAM_INFO, closed, failed};
+use super::owners::Owners;
 use super::retention::{Lost, Observation, Progress};
 use super::{NatsSourceOptions, Start};
 use crate::OnLoss;
@@ -57,6 +58,8 @@ pub(super) struct Puller {
     messages: Mutex<async_nats::Subscriber>,
     /// The time before which nothing is pulled.
     hold: Cell<Option<Instant>>,
+    /// `None` outside a cluster.
+    owners: Option<Owners>,
 }
 
 /// Returns the start of a new consumer. One that replaces a deleted consumer continues after the messages already read.
@@ -264,7 +267,11 @@ impl Session for Puller {
         let info = consumer.cached_info();
         let must_wait = task.has_event_time && info.num_ack_pending > 0;
         let hold = Cell::new(must_wait.then(|| Instant::now() + info.config.ack_wait + IDLE));
-        let puller = Self { link, stream, consumer, name, is_filtered, inbox, messages, hold };
+        let owners = match &task.ownership {
+            Some(ownership) => Some(Owners::subscribe(&link.client, ownership, &name).await?),
+            None => None,
+        };
+        let puller = Self { link, stream, consumer, name, is_filtered, inbox, messages, hold, owners };
         if !Box::pin(puller.check_losses(task)).await?.1 {
             task.logger
                 .warn(&format!("to notice messages that expire unread, allow the user to publish to {STREAM_INFO}.>"));
@@ -288,6 +295,10 @@ impl Session for Puller {
     }
 
     async fn backlog(&self, task: &Task) -> Result<Backlog, Fault> {
+        if let Some((owners, ownership)) = self.owners.as_ref().zip(task.ownership.as_ref()) {
+            self.link.guard(owners.announce(&self.link.client, ownership)).await?;
+        }
+
         let (info, _) = Box::pin(self.check_losses(task)).await?;
         Ok(Backlog { unread: info.num_pending, unacked: info.num_ack_pending as u64 })
     }

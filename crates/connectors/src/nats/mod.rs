@@ -2,6 +2,7 @@
 
 mod jetstream;
 mod link;
+mod owners;
 mod retention;
 mod sink;
 mod source;

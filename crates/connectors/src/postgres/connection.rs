@@ -12,6 +12,14 @@ use tokio_util::task::AbortOnDropHandle;
 use super::url::{Role, Url};
 use crate::outage::Fault;
 
+/// Makes the server end a transaction whose client has vanished, because its locks would block the task's successor.
+/// Keepalives cover a client that vanishes in the middle of a statement. A transaction with a marker needs neither,
+/// because its successor ends it. Servers before release 12 lack the last setting.
+pub(super) const END_IF_ABANDONED: &str = "SET LOCAL idle_in_transaction_session_timeout = '10s'; \
+    SET LOCAL tcp_keepalives_idle = 5; SET LOCAL tcp_keepalives_interval = 1; SET LOCAL tcp_keepalives_count = 5; \
+    SELECT pg_catalog.set_config('tcp_user_timeout', '10s', true) \
+    WHERE pg_catalog.current_setting('tcp_user_timeout', true) IS NOT NULL";
+
 /// An open connection. Dropping it closes the socket, which rolls back any open transaction.
 pub(super) struct Connection {
     pub client: Client,

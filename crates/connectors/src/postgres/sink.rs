@@ -1,19 +1,21 @@
 //! The PostgreSQL sink.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{
-    BoltContext, BoltDeclarer, Column, CommitId, DataType, HealthReporter, OnError, Rejects, Rows, Secret, Sink,
-    SinkError, StagedParts, TopologyBuilder, Value,
+    BoltContext, BoltDeclarer, Column, CommitId, DataType, HealthReporter, Logger, OnError, Rejects, Rows, Secret,
+    Sink, SinkError, StagedParts, TopologyBuilder, Value,
 };
-use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Error};
 
-use super::connection::{Connection, describe, is_setup};
+use super::connection::{Connection, END_IF_ABANDONED, describe, is_setup};
+use super::fence::Fence;
 use super::markers::Markers;
 use super::target::{self, TableColumn};
 use super::write::{BEGIN, Writer, Written};
@@ -22,18 +24,11 @@ use crate::columns::{find_column, split_deleted};
 use crate::connector::{Commits, OptionError, SinkConnector};
 use crate::marker::{Marker, StagedRows};
 use crate::outage::{Fault, SLOW, report_if_slow, report_if_stalled, report_open};
+use crate::ownership::Ownership;
 
 /// An output in parts is sent in statements of about this size. The client makes three copies of a statement, and keeps
 /// their buffers.
 const STATEMENT_BYTES: usize = 1 << 20;
-
-/// Makes the server end a transaction whose client has vanished, because its locks would block the task's successor.
-/// Keepalives cover a client that vanishes in the middle of a statement. A transaction with a marker needs neither,
-/// because its successor ends it. Servers before release 12 lack the last setting.
-const END_IF_ABANDONED: &str = "SET LOCAL idle_in_transaction_session_timeout = '10s'; \
-    SET LOCAL tcp_keepalives_idle = 5; SET LOCAL tcp_keepalives_interval = 1; SET LOCAL tcp_keepalives_count = 5; \
-    SELECT pg_catalog.set_config('tcp_user_timeout', '10s', true) \
-    WHERE pg_catalog.current_setting('tcp_user_timeout', true) IS NOT NULL";
 
 /// Appends rows to a PostgreSQL table, or upserts them by key.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
@@ -104,6 +99,10 @@ impl SinkConnector for PostgresSinkOptions {
         }
     }
 
+    fn is_fenced(&self) -> bool {
+        true
+    }
+
     fn add<'a>(
         &self,
         topology: &'a mut TopologyBuilder,
@@ -119,7 +118,9 @@ impl SinkConnector for PostgresSinkOptions {
             input: input.clone(),
             key: key.clone(),
             health: None,
+            logger: None,
             markers: None,
+            ownership: None,
             checked: None,
             session: None,
             rows: Vec::new(),
@@ -136,8 +137,11 @@ struct PostgresSink {
     /// The indexes of the key columns.
     key: Vec<usize>,
     health: Option<HealthReporter>,
+    logger: Option<Logger>,
     /// `None` unless the sink commits after checkpoints.
     markers: Option<Markers>,
+    /// `None` outside a cluster, or if the markers already exclude the task's other owners.
+    ownership: Option<Arc<Ownership>>,
     /// The writer whose marker was read last.
     checked: Option<String>,
     session: Option<Session>,
@@ -155,6 +159,7 @@ struct Session {
     connection: Connection,
     /// The table's columns when the connection was opened.
     columns: Vec<TableColumn>,
+    fence: Option<Fence>,
 }
 
 /// The result of a transaction.
@@ -213,7 +218,27 @@ impl PostgresSink {
                 outage => outage,
             })?;
         }
-        Ok(Session { connection, columns })
+        let fence = self.fence(client).await.map_err(fault)?;
+        Ok(Session { connection, columns, fence })
+    }
+
+    /// Returns the fence for a new connection, if the sink needs one and the server allows it.
+    async fn fence(&self, client: &Client) -> Result<Option<Fence>, Error> {
+        let Some(ownership) = &self.ownership else { return Ok(None) };
+
+        let fence = Fence::new(client, ownership).await?;
+        if let (None, Some(logger)) = (&fence, &self.logger) {
+            logger.warn(
+                "the sink cannot use pg_locks, advisory locks or pg_terminate_backend, so an isolated worker would \
+                 keep writing beside its successor; grant the role access to them, or set `stop_when_isolated`",
+            );
+        }
+        Ok(fence)
+    }
+
+    /// Fails if a later owner of the task has written. The rows are then held, so their sources do not advance.
+    fn check_ownership(&self) -> Result<(), SinkError> {
+        self.ownership.as_deref().map_or(Ok(()), Ownership::check).map_err(|fault| SinkError::retry(fault.message))
     }
 
     /// Returns the writer and the values of staged rows.
@@ -233,7 +258,7 @@ impl PostgresSink {
     /// Writes all parts in the open transaction, or only their deletions. Refused rows are numbered across the parts.
     async fn write_parts(
         &self,
-        Session { connection, columns }: &Session,
+        Session { connection, columns, .. }: &Session,
         output: &mut Output<'_>,
         only_deletions: bool,
     ) -> Result<Written, SinkError> {
@@ -279,7 +304,7 @@ impl PostgresSink {
         staged: &mut Output<'_>,
         was_held: bool,
     ) -> Result<Outcome, SinkError> {
-        let Session { connection, columns } = session;
+        let Session { connection, columns, fence } = session;
         let (client, fail) = (&connection.client, |error| SinkError::retry(self.failure(connection, &error)));
         let marker = self.markers.as_ref().zip(marker);
         if let Some((markers, marker)) = marker {
@@ -292,7 +317,12 @@ impl PostgresSink {
                 return Ok(Outcome::Ended(Written::Rows { refused, suspects: self.suspects, has_suspects: false }));
             }
         } else {
-            client.batch_execute(&format!("{BEGIN}; {END_IF_ABANDONED}")).await.map_err(fail)?;
+            let begin = format!("{BEGIN}; {END_IF_ABANDONED}");
+            match fence {
+                Some(fence) => fence.begin(client, &begin).await.map_err(fail)?,
+                None => client.batch_execute(&begin).await.map_err(fail)?,
+            }
+            self.check_ownership()?;
         }
         if matches!(staged, Output::Parts(_)) && split_deleted(&self.input).1.is_some() {
             // A new row may take a unique value from one that a later part deletes. The second pass finds any refusal.
@@ -323,6 +353,8 @@ impl PostgresSink {
         marker: Option<&Marker>,
         staged: &mut Output<'_>,
     ) -> Result<(Session, Written), SinkError> {
+        self.check_ownership()?;
+
         let mut was_held = self.held_since.is_some();
         loop {
             let session = match session.take() {
@@ -423,6 +455,10 @@ impl Sink for PostgresSink {
         self.health = Some(context.health());
         let uses_markers = self.options.exactly_once && context.has_checkpoints();
         self.markers = uses_markers.then(|| Markers::beside(&self.options.table));
+        self.logger = Some(context.logger());
+
+        let ownership = Ownership::new(context.fencing(), context.component().as_str(), context.task_index());
+        self.ownership = ownership.filter(|_| !uses_markers).map(Arc::new);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use squall_formats::{Field, Fields};
 use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, Type};
 
-use super::connection::{Connection, describe};
+use super::connection::{Connection, END_IF_ABANDONED, describe};
 use super::{check_url, names};
 use crate::connector::{OptionError, TableConnector};
 
@@ -119,7 +119,9 @@ pub fn load_table(options: &PostgresTableOptions) -> Result<Vec<Vec<Value>>, Str
 async fn read(connection: &Connection, select: &str, columns: &[Column]) -> Result<Vec<Vec<Value>>, String> {
     let (client, failed) = (&connection.client, |error| describe(&error));
     let timeout = TIMEOUT.as_millis();
-    let begin = format!("BEGIN READ ONLY; SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = {timeout}");
+    let begin = format!(
+        "BEGIN READ ONLY; SET LOCAL timezone = 'UTC'; SET LOCAL statement_timeout = {timeout}; {END_IF_ABANDONED}"
+    );
     client.batch_execute(&begin).await.map_err(failed)?;
     let mut stream = pin!(client.query_typed_raw(select, std::iter::empty::<(i32, Type)>()).await.map_err(failed)?);
     let (mut rows, mut bytes) = (Vec::new(), 0);

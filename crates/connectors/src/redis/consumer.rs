@@ -15,7 +15,7 @@ use squall_formats::write_json;
 use tokio::time::Instant;
 
 use super::trimming::{EntryId, Loss, Observation, Progress};
-use super::{RedisSourceOptions, Start, failed, refused};
+use super::{RedisSourceOptions, Start, failed, owners, refused};
 use crate::OnLoss;
 use crate::broker::{Backlog, Chunk, IDLE, Session, Task};
 use crate::outage::Fault;
@@ -349,6 +349,10 @@ impl Session for Consumer {
     }
 
     async fn backlog(&self, task: &Task) -> Result<Backlog, Fault> {
+        if let Some(ownership) = &task.ownership {
+            owners::announce(&self.acking, &self.options, &self.name, ownership).await?;
+        }
+
         // The progress must be older than the observation.
         let before = Cursor::load(&self.options, task).and_then(|cursor| cursor.progress);
         let observation = self.observe(&self.acking).await?;

@@ -2,6 +2,7 @@
 
 mod command;
 mod consumer;
+mod owners;
 mod sink;
 mod source;
 mod trimming;

@@ -37,6 +37,11 @@ impl SinkConnector for StdoutOptions {
         Encoder::new(&self.encode, input).err().map(option_error).into_iter().collect()
     }
 
+    /// Each process has its own output.
+    fn is_fenced(&self) -> bool {
+        true
+    }
+
     fn is_single_task(&self) -> bool {
         true
     }

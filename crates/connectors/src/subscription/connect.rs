@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use reqwest::header::{HeaderMap, RETRY_AFTER};
-use reqwest::{Response, StatusCode, Url};
+use reqwest::{ClientBuilder, Response, StatusCode, Url};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{Secret, duration};
@@ -95,6 +95,18 @@ impl Target {
         parse().ok_or_else(|| OptionError::new("url", invalid()))
     }
 
+    /// Makes TCP give up on a silent host after twice the timeout. Server-sent events have no ping of their own.
+    fn with_keepalive(&self, builder: ClientBuilder) -> ClientBuilder {
+        // The system counts in whole seconds.
+        let second = Duration::from_secs(1);
+        let idle = self.timeout().max(second);
+
+        // On Linux, this limit replaces the number of probes.
+        #[cfg(target_os = "linux")]
+        let builder = builder.tcp_user_timeout(idle * 2);
+        builder.tcp_keepalive(idle).tcp_keepalive_interval((idle / 5).max(second)).tcp_keepalive_retries(5)
+    }
+
     /// Sends a GET request. Returns the server's `HOST:PORT`, and its response if that has the `expected` status.
     ///
     /// Each call reads the secrets and certificates again, so that it uses rotated ones.
@@ -119,7 +131,8 @@ impl Target {
                 ..Fault::outage(format!("cannot connect to {host}: {cause}"))
             }
         };
-        let request = builder.http1_only().build().map_err(failed)?.get(url).headers(headers).send();
+        let request =
+            self.with_keepalive(builder).http1_only().build().map_err(failed)?.get(url).headers(headers).send();
         let response = tokio::time::timeout(self.timeout(), request).await;
         let response = response.map_err(|_| Fault::no_answer(&host, self.timeout()))?.map_err(failed)?;
         if response.status() == expected {

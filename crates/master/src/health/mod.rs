@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod checkpoints;
 pub(crate) mod components;
 pub(crate) mod dropped;
+mod isolated;
 pub(crate) mod issues;
 pub(crate) mod progress;
 pub(crate) mod shortfall;
@@ -68,6 +69,7 @@ pub(crate) fn topology_issues(
         }
     }
     concerns.extend(view.blocked.iter().filter(|it| is_selected(it.topology.as_str())).map(blocked));
+    concerns.extend(isolated::concerns(state, view, now, only));
     concerns.extend(recent(state, now, only));
     concerns
 }

@@ -182,6 +182,10 @@ impl AnySink for Channel {
         &[]
     }
 
+    fn is_fenced(&self) -> bool {
+        true
+    }
+
     fn is_idempotent(&self) -> bool {
         false
     }

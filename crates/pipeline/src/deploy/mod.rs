@@ -159,8 +159,12 @@ impl Pipeline {
         let mut topology = parsed.build(portable.parallelism, Target::Cluster)?.topology().clone();
         topology.config.insert(CONFIG_KEY.to_owned(), serde_json::json!(portable));
         topology.config.insert(OUTLINE_KEY.to_owned(), self.columns_setting());
-        let guarantees: BTreeMap<_, _> =
-            self.components.iter().filter_map(|it| Some((&it.id, self.guarantee(it)?))).collect();
+        let guarantees = self.components.iter().filter_map(|sink| {
+            let mut guarantee = serde_json::json!(self.guarantee(sink)?);
+            guarantee["fenced"] = self.is_fenced(sink).into();
+            Some((&sink.id, guarantee))
+        });
+        let guarantees: BTreeMap<_, _> = guarantees.collect();
         topology.config.insert(squall::GUARANTEES_SETTING.to_owned(), serde_json::json!(guarantees));
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));

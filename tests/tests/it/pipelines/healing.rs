@@ -11,6 +11,7 @@ use squall_tests::whole::{Signal, SlotProcess, Whole};
 
 use super::bridge::Forwarder;
 use super::cdc::pgbench;
+use super::isolation::await_replaced;
 
 const FILE: &str = r#"
 name = "sales"
@@ -138,6 +139,11 @@ async fn a_successor_takes_the_replication_slot_from_a_process_that_is_cut_off()
     // The slot's process keeps running, and keeps its session alive.
     let slot = cluster.running(pgbench::NAME).await.pop_first().unwrap();
     cluster.pause(&slot.worker);
+    pgbench::await_progress(&postgres, &postgres, || pgbench::status(&cluster));
+
+    // The old process learns of its successor, and leaves the slot alone while that one reconnects.
+    await_replaced(&cluster, &slot.worker, 1);
+    postgres.psql("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots");
     pgbench::await_progress(&postgres, &postgres, || pgbench::status(&cluster));
 
     drop(load);

@@ -5,6 +5,7 @@ mod cdc;
 mod finished;
 mod healing;
 mod idle;
+mod isolation;
 mod money;
 mod operations;
 mod proof;

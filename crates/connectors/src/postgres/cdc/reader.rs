@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use squall::metrics::Text;
-use squall::{Fencing, HealthReporter, Logger, RecordBatch, SpoutWaker};
+use squall::{HealthReporter, Logger, RecordBatch, SpoutWaker};
 use squall_types::Backoff;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -31,6 +31,7 @@ use super::wire::{Client, Error, NO_PRIVILEGE, literal, number};
 use crate::backoff::jittered;
 use crate::io_thread::Stop;
 use crate::outage::{Fault, SLOW, report_if_slow};
+use crate::ownership::Ownership;
 use crate::postgres::names::quote;
 
 /// The interval at which the server is told the confirmed position.
@@ -66,7 +67,8 @@ pub(super) struct Link {
     /// Whether the server has asked for a status. A server that shuts down does so until all its log is confirmed.
     pub is_awaited: AtomicBool,
     pub waker: SpoutWaker,
-    pub fencing: Fencing,
+    /// `None` outside a cluster.
+    pub ownership: Option<Ownership>,
     pub health: HealthReporter,
     pub logger: Logger,
     pub gauges: Gauges,
@@ -189,7 +191,7 @@ impl Reader {
     /// Retries even after an error of the setup, which an operator can correct while a cluster's task runs.
     async fn reconnect(&mut self, open: &mut Option<Client>) -> Infallible {
         loop {
-            let fault = match connect(&self.plan.url, self.plan.password.as_ref(), Mode::Replication).await {
+            let fault = match self.connect().await {
                 Ok(client) => {
                     let client = open.insert(client);
                     let Err(Fault { message, is_setup }) = self.read(client).await;
@@ -215,6 +217,12 @@ impl Reader {
             tracing::debug!(?delay, cause = fault.message, "reconnecting to PostgreSQL");
             sleep(delay).await;
         }
+    }
+
+    /// Connects, unless a later owner has been seen. That one would lose the slot whenever it has to reconnect.
+    async fn connect(&self) -> Result<Client, Fault> {
+        self.link.ownership.as_ref().map_or(Ok(()), Ownership::check)?;
+        connect(&self.plan.url, self.plan.password.as_ref(), Mode::Replication).await
     }
 
     async fn read(&mut self, client: &mut Client) -> Result<Infallible, Fault> {
@@ -267,7 +275,9 @@ impl Reader {
                 false => format!("squall_run_{process}"),
             };
 
-            take_over(client, &link.fencing, &slot).await?;
+            if let Some(ownership) = &link.ownership {
+                take_over(client, ownership, &slot).await?;
+            }
             self.created.set_session(client).await?;
             Object::Slot(&slot).hold(client).await?;
             Object::Publication(&publication.name).hold(client).await?;

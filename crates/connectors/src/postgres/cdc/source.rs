@@ -12,6 +12,7 @@ use super::reader::{Chunk, Link, Reader};
 use super::watcher::Gauges;
 use crate::connector::{EPHEMERAL_SETTING, LEFT_BEHIND};
 use crate::io_thread::IoThread;
+use crate::ownership::Ownership;
 
 /// The batches that may wait for the task.
 const QUEUE: usize = 8;
@@ -68,7 +69,8 @@ impl Source for CdcSource {
             read: AtomicU64::new(0),
             is_awaited: AtomicBool::new(false),
             waker: context.waker(),
-            fencing: context.fencing(),
+            // The slot identifies the reader, because an update can rename a source and keep its slot.
+            ownership: Ownership::new(context.fencing(), "", 0),
             health: context.health(),
             logger: context.logger(),
             gauges: Gauges {

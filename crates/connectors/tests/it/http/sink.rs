@@ -53,6 +53,16 @@ fn job(port: &Port, fields: Value, options: Value) -> Job {
 }
 
 #[test]
+fn a_silent_server_is_reported_before_the_request_times_out() {
+    let port = Port::reserve();
+    let _silent = std::net::TcpListener::bind(port.address()).unwrap();
+    let mut job = job(&port, json!({ "id": "int" }), json!({ "timeout": "4s" }));
+    job.feed(&id_lines(0..1));
+    job.start();
+    job.wait_until("the stall to be reported", |job| job.log().contains("no progress for 2s"));
+}
+
+#[test]
 fn rows_wait_for_a_dead_server_and_are_retried_with_the_same_key() {
     let port = Port::reserve();
     let mut job = job(&port, json!({ "id": "int" }), json!({ "batch_size": 40, "headers": { "X-Token": "t" } }));

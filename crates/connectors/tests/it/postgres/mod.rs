@@ -36,6 +36,7 @@ fn sink_and_tables() {
         table::loads_every_type,
         table::decimals_dates_and_lists_are_written_and_loaded,
         table::errors_name_their_cause,
+        table::a_load_that_is_cut_off_releases_its_locks,
     );
     tls::sslmode_decides_what_is_verified(&server);
 }

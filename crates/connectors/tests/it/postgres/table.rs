@@ -1,5 +1,9 @@
 //! Cases for lookup tables.
 
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
+
 use serde_json::json;
 use squall::{Timestamp, Value};
 use squall_connectors::postgres::load_table;
@@ -9,6 +13,38 @@ use crate::job::{Job, with};
 
 pub fn load(url: &str, options: serde_json::Value) -> Result<Vec<Vec<Value>>, String> {
     load_table(&serde_json::from_value(with(json!({ "url": url }), options)).unwrap())
+}
+
+pub fn a_load_that_is_cut_off_releases_its_locks(server: &Postgres) {
+    server.psql("CREATE TABLE abandoned (id int)");
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("postgres://postgres@{}/postgres?sslmode=disable", listener.local_addr().unwrap());
+
+    thread::scope(|scope| {
+        let loading = scope.spawn(|| load(&url, json!({ "table": "abandoned", "fields": { "id": "int" } })));
+        let (client, _) = listener.accept().unwrap();
+        let upstream = TcpStream::connect(server.address()).unwrap();
+        let mut answers = (upstream.try_clone().unwrap(), client.try_clone().unwrap());
+        scope.spawn(move || io::copy(&mut answers.0, &mut answers.1));
+
+        // Forward all requests before the commit, and then keep the connection open.
+        let mut buffer = [0; 4_096];
+        loop {
+            let length = (&client).read(&mut buffer).unwrap();
+            if length == 0 || buffer[..length].ends_with(b"COMMIT\0") {
+                break;
+            }
+            (&upstream).write_all(&buffer[..length]).unwrap();
+        }
+
+        let dropped = server.try_psql("SET lock_timeout = '100s'; DROP TABLE abandoned");
+        for socket in [client, upstream] {
+            // The other end may have closed it.
+            let _ = socket.shutdown(Shutdown::Both);
+        }
+        dropped.unwrap();
+        assert!(loading.join().unwrap().is_err());
+    });
 }
 
 pub fn loads_every_type(server: &Postgres) {
