@@ -201,7 +201,7 @@ async fn other_sinks_are_amber_unless_the_pipeline_stops_when_isolated() {
         assert!(warning.to_string().contains(part), "{warning}");
     }
 
-    cluster.json(&["forget", OLD]).unwrap();
+    wait_for("the master to drop the worker's connection", || cluster.json(&["forget", OLD]));
     assert!(warnings().is_empty());
 }
 
@@ -241,8 +241,8 @@ async fn labels_that_a_pooler_keeps_block_no_later_owner() {
     assert!((1..=4).contains(&labels.parse().unwrap()), "{labels}");
 
     // A role without access to the locks still writes.
-    postgres.psql("CREATE ROLE restricted LOGIN; REVOKE SELECT ON pg_locks FROM PUBLIC");
-    let sink = table(&postgres, &postgres.url().replace("//postgres", "//restricted"), "restricted");
+    postgres.psql("CREATE ROLE restricted LOGIN PASSWORD 'secret'; REVOKE SELECT ON pg_locks FROM PUBLIC");
+    let sink = table(&postgres, &postgres.url().replace("//postgres", "//restricted:secret"), "restricted");
     cluster.json(&["submit", &pipeline(&cluster, "restricted", "slots = 1", &source, &sink)]).unwrap();
     await_ids(&cluster, &postgres, "restricted", input.end);
 }
