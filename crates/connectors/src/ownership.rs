@@ -1,7 +1,8 @@
 //! Tells a task on a cluster that another process has replaced it.
 //!
 //! A process that is cut off from the masters keeps running, and only the servers that it shares with its successor
-//! can tell it so. Each owner of a task therefore shows its assignment version on the server, and looks for a higher one.
+//! can tell it so. Each owner of a task therefore shows its assignment version on the server, and looks for a higher
+//! one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

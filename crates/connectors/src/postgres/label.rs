@@ -29,12 +29,12 @@ impl Label {
         // A recovery of the masters makes versions too large for the key. Hashing their high bits keeps the order of
         // all labels that are compared.
         let hash = xxh3_64_with_seed(format!("{purpose} {}", version & !VERSION_MASK).as_bytes(), id) >> 1;
-        Self { key: (hash & !VERSION_MASK | version & VERSION_MASK).cast_signed(), version }
+        Self { key: ((hash & !VERSION_MASK) | (version & VERSION_MASK)).cast_signed(), version }
     }
 
     /// Returns the version of the owner whose label has `key`.
     pub(super) fn version_of(self, key: i64) -> u64 {
-        self.version & !VERSION_MASK | key.cast_unsigned() & VERSION_MASK
+        (self.version & !VERSION_MASK) | (key.cast_unsigned() & VERSION_MASK)
     }
 
     /// Returns the condition on `pg_locks` for the labels of all owners.
