@@ -207,6 +207,20 @@ impl Whole {
         command
     }
 
+    /// Stores a secret that a pipeline may read.
+    ///
+    /// # Panics
+    /// If the masters refuse it.
+    pub fn set_secret(&self, name: &str, pipeline: &str, value: &str) {
+        let path = self.dir.path().join(format!("secret-{name}"));
+        std::fs::write(&path, value).expect("the folder can be written");
+
+        let mut command = self.verb(&["secrets", "set", name, "--for", pipeline]);
+        let output = command.stdin(std::fs::File::open(path).expect("it was written")).output();
+        let output = output.expect("squall can be run");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+
     /// Starts a CLI command in the background, with its output in the file `said`. Dropping the result kills it.
     ///
     /// # Panics

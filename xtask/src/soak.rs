@@ -10,17 +10,19 @@ use crate::{api, chaos, deploy, install, release, sim, tools, upgrade};
 pub enum Step {
     /// Five minutes of faults on a real cluster, from a fresh seed.
     Chaos,
-    /// Fifty kills, freezes and partitions of a topology whose output must be exactly once.
+    /// Kills, partitions and silent faults under a topology whose output must be exactly once.
     Checkpoints,
-    /// Thirty kills of slots, connections and the server while `postgres-cdc` follows pgbench.
+    /// Kills and silent faults while `postgres-cdc` follows pgbench.
     Cdc,
+    /// Silent faults in a cluster with TLS, whose checkpoints and output are in S3.
+    S3,
     /// Deaths at the other steps of migrations and upgrades, and further network faults.
     Faults,
     /// Histories of five masters under faults, which must be linearizable.
     Histories,
-    /// A tenfold step in load and a hot key, on real processes.
+    /// A tenfold step in load and a hot key on real processes, and silent faults while pipelines scale.
     Scaling,
-    /// Kills, quotas and a truncated log of a Kafka broker under the Kafka connector.
+    /// Kills, quotas and a truncated log of one Kafka broker, and silent faults with three brokers.
     Kafka,
     /// A million files in a followed folder.
     Files,
@@ -69,7 +71,11 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         }
     }
     let on_hosts = [
-        (Step::Checkpoints, "checkpoints", &["pipelines::soak::"][..]),
+        (Step::Checkpoints, "checkpoints", &["pipelines::soak::checkpoints::"][..]),
+        (Step::Cdc, "cdc", &["pipelines::cdc::soak::"]),
+        (Step::S3, "s3", &["pipelines::soak::s3::"]),
+        (Step::Kafka, "kafka on hosts", &["pipelines::soak::kafka::"]),
+        (Step::Scaling, "scaling on hosts", &["pipelines::soak::scaling::"]),
         (Step::Faults, "faults", &["moves::soak::", "upgrades::soak::", "cables::soak::"]),
     ];
     for (_, name, filters) in on_hosts.into_iter().filter(|(step, ..)| wanted(*step)) {
@@ -78,9 +84,6 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         } else {
             steps.skip(name, tools::NEEDS_ROOT);
         }
-    }
-    if wanted(Step::Cdc) {
-        steps.run("cdc", || cluster_tests("pipelines::cdc::soak::"));
     }
     if wanted(Step::Histories) {
         steps.run("histories", || cluster_tests("processes::histories::soak::"));

@@ -1,4 +1,4 @@
-//! A Kafka broker.
+//! A Kafka broker, alone or in a cluster.
 
 use std::ffi::OsStr;
 use std::fmt::Debug;
@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaResult;
+use rdkafka::metadata::MetadataTopic;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -34,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Admin = AdminClient<DefaultClientContext>;
 
-/// A single Kafka broker that does not create topics on demand. Dropping it stops the broker and deletes its data.
+/// A Kafka broker that does not create topics on demand. Dropping it stops the broker and deletes its data.
 ///
 /// It has three listeners: plain text, TLS with a client certificate, and SASL over TLS.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub struct Kafka {
     tls: Port,
     sasl: Port,
     controller: Port,
+    /// The plain-text addresses of all brokers of its cluster.
+    cluster: Vec<String>,
     dir: TempDir,
 }
 
@@ -58,19 +61,41 @@ impl Kafka {
 
     /// Starts a broker and waits until it answers. Installs Java, Kafka and `kcat` if they are missing.
     pub fn start() -> Self {
+        let [broker] = Self::start_cluster();
+        broker
+    }
+
+    /// Starts a cluster in which each broker is also a controller, and has a replica of every partition.
+    pub fn start_cluster<const N: usize>() -> [Self; N] {
+        let mut brokers: [Self; N] = std::array::from_fn(|_| Self::reserve());
+        let cluster: Vec<_> = brokers.iter().map(Self::address).collect();
+        let voters: Vec<_> = (1..).zip(&brokers).map(|(id, it)| format!("{id}@{}", it.controller.address())).collect();
+
+        // No broker answers before a majority runs.
+        for (id, broker) in (1..).zip(&mut brokers) {
+            broker.cluster.clone_from(&cluster);
+            broker.initialize(id, &voters.join(","));
+            broker.spawn();
+        }
+        brokers.iter_mut().for_each(Self::wait_until_ready);
+        brokers
+    }
+
+    fn reserve() -> Self {
         let class_path = install::kafka();
         let dir = tempfile::Builder::new().prefix("squall-kafka-").tempdir().expect("create a data directory");
         let certificates = Certificates::create(dir.path());
         let [plain, tls, sasl, controller] = std::array::from_fn(|_| Port::reserve());
-        let mut broker = Self { process: None, class_path, certificates, plain, tls, sasl, controller, dir };
-        broker.initialize();
-        broker.restart();
-        broker
+        Self { process: None, class_path, certificates, plain, tls, sasl, controller, cluster: Vec::new(), dir }
     }
 
-    fn initialize(&self) {
+    fn initialize(&self, id: u32, voters: &str) {
         let settings = format!(
             include_str!("kafka.properties"),
+            id = id,
+            voters = voters,
+            brokers = self.cluster.len(),
+            majority = self.cluster.len() / 2 + 1,
             plain = self.plain.address(),
             tls = self.tls.address(),
             sasl = self.sasl.address(),
@@ -95,8 +120,13 @@ impl Kafka {
         java
     }
 
-    /// Returns the address of the plain-text listener.
+    /// Returns the addresses of the plain-text listeners of the whole cluster, separated by commas.
     pub fn brokers(&self) -> String {
+        self.cluster.join(",")
+    }
+
+    /// Returns the address of this broker's plain-text listener.
+    pub fn address(&self) -> String {
         self.plain.address()
     }
 
@@ -133,7 +163,7 @@ impl Kafka {
 
     /// Creates a topic with settings such as `("cleanup.policy", "compact")`.
     pub fn create_topic_with(&self, topic: &str, partitions: usize, settings: &[(&str, &str)]) {
-        let mut new = NewTopic::new(topic, partitions as i32, TopicReplication::Fixed(1));
+        let mut new = NewTopic::new(topic, partitions as i32, TopicReplication::Fixed(self.cluster.len() as i32));
         new.config = settings.to_vec();
         let admin = self.admin();
         all_succeed(complete(admin.create_topics([&new], &AdminOptions::new())));
@@ -206,16 +236,37 @@ impl Kafka {
     /// Kills the broker if it is running, and starts it with the same ports and data.
     pub fn restart(&mut self) {
         self.kill();
+        self.spawn();
+        self.wait_until_ready();
+    }
+
+    fn spawn(&mut self) {
         let log = self.dir.path().join("log");
-        let mut process = Process::start(self.java("kafka.Kafka").arg("server.properties"), &log, Signal::KILL);
+        self.process = Some(Process::start(self.java("kafka.Kafka").arg("server.properties"), &log, Signal::KILL));
+    }
+
+    fn wait_until_ready(&mut self) {
         let admin = self.admin();
-        process.wait_until_ready("Kafka", || {
+        let brokers = self.cluster.len();
+
+        self.process.as_mut().expect("the broker is running").wait_until_ready("Kafka", || {
             let metadata = admin.inner().fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
-            let mut partitions = metadata.topics().iter().flat_map(rdkafka::metadata::MetadataTopic::partitions);
-            let ready = !metadata.brokers().is_empty() && partitions.all(|partition| partition.leader() >= 0);
+            let mut partitions = metadata.topics().iter().flat_map(MetadataTopic::partitions);
+            let ready = metadata.brokers().len() == brokers && partitions.all(|partition| partition.leader() >= 0);
             if ready { Ok(()) } else { Err("a partition has no leader".to_owned()) }
         });
-        self.process = Some(process);
+    }
+
+    /// Waits until this broker reports that every partition has exactly `count` replicas in sync.
+    pub fn wait_for_replicas(&self, count: usize) {
+        wait_for(&format!("{count} replicas in sync"), || {
+            // A client that has learned of a frozen broker may keep asking it.
+            let admin: Admin = ClientConfig::new().set("bootstrap.servers", self.address()).create().expect("a client");
+            let metadata = admin.inner().fetch_metadata(None, REQUEST_TIMEOUT).map_err(|error| error.to_string())?;
+
+            let differs = |topic: &&MetadataTopic| topic.partitions().iter().any(|it| it.isr().len() != count);
+            metadata.topics().iter().find(differs).map_or(Ok(()), |topic| Err(format!("{} differs", topic.name())))
+        });
     }
 
     /// Suspends the broker. Its connections stay open, but it answers nothing until [`resume`](Self::resume).

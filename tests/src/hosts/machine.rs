@@ -85,12 +85,17 @@ impl Machine {
 
     /// Translates a pid inside the machine to the pid outside. Returns 0 if there is no such process.
     pub fn outer(&self, inner: i32) -> i32 {
+        self.processes().into_iter().find(|pid| inner_of(*pid) == Some(inner)).unwrap_or(0)
+    }
+
+    /// Returns the pids of the machine's processes apart from init, as seen from outside.
+    pub fn processes(&self) -> Vec<i32> {
         let namespace = |pid: &str| std::fs::read_link(Path::new("/proc").join(pid).join("ns/pid")).ok();
         let own = namespace(&self.init.to_string());
         let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
         let names = all.filter_map(|it| it.file_name().into_string().ok());
         let of_here = names.filter(|it| it.starts_with(|c: char| c.is_ascii_digit()) && namespace(it) == own);
-        of_here.filter(|it| inner_of(it) == Some(inner)).find_map(|it| it.parse().ok()).unwrap_or(0)
+        of_here.filter_map(|it| it.parse().ok()).filter(|pid| *pid != self.init).collect()
     }
 
     /// Kills all of the machine's processes at once, like a power cut, and waits for the machine to exit.
@@ -105,8 +110,8 @@ impl Machine {
 }
 
 /// Returns a process's pid in its innermost namespace.
-fn inner_of(pid: &str) -> Option<i32> {
-    let status = std::fs::read_to_string(Path::new("/proc").join(pid).join("status")).ok()?;
+fn inner_of(pid: i32) -> Option<i32> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
     line.split_whitespace().next_back()?.parse().ok()
 }

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::start::{member, ready_line};
-use super::{Member, SlotProcess, Whole, binary, cleared, kill};
+use super::{Certs, Member, SlotProcess, Whole, binary, cleared, kill};
 use crate::hosts::{Hosts, address};
 
 /// Hosts, and the daemons that run on them.
@@ -106,17 +106,40 @@ impl Whole {
     /// # Panics
     /// If the daemons do not start, or virtual hosts are unavailable.
     pub fn of_program_on_hosts(program: PathBuf, dir: TempDir, hosts: &[&[&str]], disks: &[(&str, u32)]) -> Self {
+        Self::start_on_hosts(program, dir, hosts, disks, None)
+    }
+
+    /// Like `on_hosts`, but with TLS.
+    ///
+    /// # Panics
+    /// If the daemons do not start, or virtual hosts are unavailable.
+    pub fn secured_on_hosts(hosts: &[&[&str]], disks: &[(&str, u32)]) -> Self {
+        let dir = tempfile::tempdir().expect("there is room for a folder");
+        let certs = Certs::init(&dir.path().join("certs"));
+        certs.issue("user", "ann", &["--role", "admin"]);
+
+        Self::start_on_hosts(binary::squall(), dir, hosts, disks, Some(&certs))
+    }
+
+    fn start_on_hosts(
+        program: PathBuf,
+        dir: TempDir,
+        hosts: &[&[&str]],
+        disks: &[(&str, u32)],
+        certs: Option<&Certs>,
+    ) -> Self {
         let disks: Vec<(PathBuf, u32)> = disks.iter().map(|(name, mib)| (dir.path().join(name), *mib)).collect();
         let count = u8::try_from(hosts.len()).expect("a few");
         let hosted = Hosts::start(count, &disks).unwrap_or_else(|why| panic!("there can be no hosts here. {why}"));
-        let mut on = Hosted { program, hosts: hosted, daemons: placed(hosts, dir.path()) };
+        let mut on = Hosted { program, hosts: hosted, daemons: placed(hosts, dir.path(), certs) };
         let names: Vec<_> = on.daemons.keys().cloned().collect();
         for name in &names {
             on.start(name, dir.path(), Stdio::piped());
         }
         let entered = on.daemons.values_mut().filter_map(|it| it.entered.as_mut());
         let members: Vec<Member> = entered.map(|it| member(&ready_line(it, dir.path()))).collect();
-        Self { up: Vec::new(), dir, members, shown: Vec::new(), on: Some(on) }
+        let shown = certs.map(|it| it.flags("--", "ann")).unwrap_or_default();
+        Self { up: Vec::new(), dir, members, shown, on: Some(on) }
     }
 
     /// Returns the cluster's virtual hosts.
@@ -166,6 +189,16 @@ impl Whole {
         for name in on.names_on(host) {
             on.start(&name, self.dir.path(), Stdio::null());
         }
+    }
+
+    /// Sends SIGSTOP or SIGCONT to every process of a host. Its kernel keeps their connections open.
+    ///
+    /// # Panics
+    /// If the cluster does not run on virtual hosts.
+    pub fn signal_host(&self, host: u8, which: Signal) {
+        let on = self.on.as_ref().expect("it runs on hosts");
+        on.hosts.machine(host).processes().into_iter().for_each(|pid| signal(pid, which));
+        on.names_on(host).iter().for_each(|name| on.signal_entered(name, which));
     }
 
     /// Kills a daemon (SIGKILL) and waits for it to exit. Its slots keep running.
@@ -219,8 +252,8 @@ fn signal(pid: i32, signal: Signal) {
     }
 }
 
-/// Assigns each daemon its name, host and arguments.
-fn placed(hosts: &[&[&str]], dir: &Path) -> BTreeMap<String, Placed> {
+/// Assigns each daemon its name, host and arguments. With `certs`, also issues its certificate.
+fn placed(hosts: &[&[&str]], dir: &Path, certs: Option<&Certs>) -> BTreeMap<String, Placed> {
     let roles = (1u8..).zip(hosts).flat_map(|(host, roles)| roles.iter().map(move |role| (host, *role)));
     let (mut counts, mut who) = (BTreeMap::<&str, u32>::new(), Vec::new());
     for (host, role) in roles {
@@ -235,9 +268,18 @@ fn placed(hosts: &[&[&str]], dir: &Path) -> BTreeMap<String, Placed> {
         let data_dir = dir.join(name).display().to_string();
         let listen = at(role, host);
         let settings = [("--name", name), ("--listen", &listen), ("--masters", &masters), ("--data-dir", &data_dir)];
-        let settings = settings.into_iter().chain([("--http-listen", ""), ("--insecure", "true")]);
+        let settings = settings.into_iter().chain([("--http-listen", "")]);
+        let security = match certs {
+            Some(certs) => {
+                certs.issue(role, name, &["--host", &address(host)]);
+                certs.flags("--tls-", name)
+            }
+            None => vec!["--insecure".to_owned(), "true".to_owned()],
+        };
+
         let head = ["-o", "json", role].map(str::to_owned);
-        head.into_iter().chain(settings.flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()])).collect()
+        let settings = settings.flat_map(|(flag, value)| [flag.to_owned(), value.to_owned()]);
+        head.into_iter().chain(settings).chain(security).collect()
     };
     who.iter()
         .map(|(name, role, host)| {

@@ -124,8 +124,16 @@ impl<'a> Proof<'a> {
         self.sent = ids.end;
         let query = format!("SELECT count(*) > 0 FROM proof_raw WHERE id >= {}", ids.start);
         let has_arrived =
-            || if self.postgres.psql(&query) == "t" { Ok(()) } else { Err(Status(cluster, String::new())) };
+            || if self.postgres.psql(&query) == "t" { Ok(()) } else { Err(Status::of(cluster, NAME, "")) };
         wait_for("a commit of the new records", has_arrived);
+    }
+
+    /// Waits until all records are committed. Each partition has some, so no task can be stuck.
+    pub fn await_all(&self, cluster: &Whole) {
+        let query = format!("SELECT count(*) >= {} FROM proof_raw", self.sent);
+        let has_arrived =
+            || if self.postgres.psql(&query) == "t" { Ok(()) } else { Err(Status::of(cluster, NAME, "")) };
+        wait_for("a commit of all records", has_arrived);
     }
 
     /// Closes all windows, and waits until every output equals the result of a run without faults.
@@ -164,14 +172,25 @@ impl<'a> Proof<'a> {
 }
 
 /// A message with the cluster's status and logs, which are fetched only if it is displayed.
-struct Status<'a>(&'a Whole, String);
+pub struct Status<'a> {
+    cluster: &'a Whole,
+    topology: &'a str,
+    message: String,
+}
+
+impl<'a> Status<'a> {
+    pub fn of(cluster: &'a Whole, topology: &'a str, message: impl Into<String>) -> Self {
+        Self { cluster, topology, message: message.into() }
+    }
+}
 
 impl std::fmt::Display for Status<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let output = |line: &[&str]| String::from_utf8_lossy(&self.0.squall(line).stdout).into_owned();
-        let logs = output(&["logs", NAME]);
+        let output = |line: &[&str]| String::from_utf8_lossy(&self.cluster.squall(line).stdout).into_owned();
+        let logs = output(&["logs", self.topology]);
         let last: Vec<_> = logs.lines().rev().take(60).collect();
-        write!(f, "{}\n{}\nlogs, newest first:\n{}", self.1, output(&["status"]), last.join("\n"))
+        let events = output(&["events", "--tail", "30", "-o", "table"]);
+        write!(f, "{}\n{}\n{events}\nlogs, newest first:\n{}", self.message, output(&["status"]), last.join("\n"))
     }
 }
 
@@ -185,7 +204,8 @@ fn assert_becomes(output: &str, cluster: &Whole, expected: impl Iterator<Item = 
             assert!(!std::mem::replace(seen, true), "{output} has the row {line} twice");
         }
         let missing: Vec<_> = seen.iter().filter(|(_, seen)| !**seen).map(|(line, _)| line).collect();
-        let describe = |first| Status(cluster, format!("{} rows are missing, such as {first}", missing.len()));
+        let describe =
+            |first| Status::of(cluster, NAME, format!("{} rows are missing, such as {first}", missing.len()));
         missing.first().map(describe).map_or(Ok(()), Err)
     });
 }

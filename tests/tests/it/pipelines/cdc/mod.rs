@@ -39,7 +39,9 @@ impl<'a> Database<'a> {
     /// Waits until a query returns `true`. `context` describes the topology if it never does.
     #[track_caller]
     pub fn wait_until(&self, query: &str, context: impl Fn() -> String) {
-        wait_for(query, || if self.psql(query) == "t" { Ok(()) } else { Err(context()) });
+        // The description can be slow to get, so only a failure fetches it.
+        let describe = || std::fmt::from_fn(|f| f.write_str(&context()));
+        wait_for(query, || if self.psql(query) == "t" { Ok(()) } else { Err(describe()) });
     }
 }
 

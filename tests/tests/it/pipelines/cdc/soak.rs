@@ -1,41 +1,74 @@
-//! The pgbench example on a cluster, while slots, the source's connections and its server are killed.
-//!
-//! `SQUALL_SOAK_FAULTS` sets the number of faults.
+//! The pgbench example on a cluster, under silent faults and kills of slots, connections and the source's server.
 
 use squall_test_servers::Postgres;
-use squall_tests::whole::{Whole, kill};
+use squall_tests::whole::kill;
 
 use super::pgbench::{Load, NAME, await_progress, create, status, submit, verify};
+use crate::pipelines::soak::field::Field;
+use crate::pipelines::soak::schedule;
+use crate::pipelines::soak::silent::Silent;
 
 const RATE: u32 = 500;
 
 /// One transaction that is far larger than the source's queue, so that faults also fall inside one.
 const LARGE: &str = "UPDATE pgbench_accounts SET abalance = abalance + 1";
 
-#[tokio::test]
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    KillSlot,
+    KillConnection,
+    KillServer,
+    Silent(Silent),
+}
+
+#[test]
 #[ignore = "soak"]
-async fn the_report_equals_the_batch_query_after_many_kills() {
-    let faults: usize = std::env::var("SQUALL_SOAK_FAULTS").map_or(30, |it| it.parse().unwrap());
-    let (mut source, target, cluster) = (Postgres::start(), Postgres::start(), Whole::start(1, 3));
+fn the_report_continues_and_equals_the_batch_query_through_mixed_faults() {
+    let mut source = Postgres::start();
+    let target = Postgres::start();
+    let mut field = Field::start(&[NAME], &[source.address(), target.address()], schedule::seeded());
     let urls = create(&source, &target);
     let mut load = Load::start(&source, RATE);
-    submit(&cluster, &urls, str::to_owned);
-    for fault in 0..faults {
-        // The first fault comes during the snapshot.
-        let slots = cluster.running(NAME).await;
-        if fault % 2 == 1 {
+
+    // These workers may read no secrets from files.
+    let inline =
+        |file: &str, name, url| file.replace(&format!("{{ env = \"SQUALL_SECRET_{name}\" }}"), &format!("'{url}'"));
+    submit(&field.cluster, &urls, |file| inline(&inline(file, "BANK", &urls[0]), "REPORTS", &urls[1]));
+
+    // The first fault comes during the snapshot.
+    field.settle();
+    kill(field.any_slot());
+    await_progress(&source, &target, || status(&field.cluster));
+
+    let kills = [Fault::KillSlot, Fault::KillConnection, Fault::KillServer];
+    let kinds = kills.into_iter().chain(Silent::ALL.map(Fault::Silent));
+    for fault in schedule::faults(kinds, 2, &mut field.rng) {
+        field.settle();
+        await_progress(&source, &target, || status(&field.cluster));
+        if field.rng.percent(50) {
+            println!("a large transaction is being read");
             source.try_psql_at(&urls[0], LARGE).unwrap();
         }
-        match fault % 3 {
-            0 => kill(slots.iter().cycle().nth(fault / 3).unwrap().pid),
-            1 => _ = source.psql("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots"),
-            _ => {
+
+        match fault {
+            Fault::Silent(silent) => {
+                let component = *field.rng.pick(&["accounts", "accounts", "reports"]);
+                let node = field.node_of(NAME, &[component]);
+                silent.inject(&mut field, node, |cluster| await_progress(&source, &target, || status(cluster)));
+                continue;
+            }
+            Fault::KillSlot => kill(field.any_slot()),
+            Fault::KillConnection => {
+                _ = source.psql("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots")
+            }
+            Fault::KillServer => {
                 source.restart();
                 load = Load::start(&source, RATE);
             }
         }
-        await_progress(&source, &target, || status(&cluster));
+        field.measure(fault, |field| await_progress(&source, &target, || status(&field.cluster)));
     }
+
     drop(load);
-    verify(&source, &target, || status(&cluster));
+    verify(&source, &target, || status(&field.cluster));
 }

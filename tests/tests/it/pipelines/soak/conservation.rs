@@ -13,6 +13,8 @@ use squall_test_servers::{Kafka, wait_for};
 use squall_tests::whole::Whole;
 use squall_types::Timestamp;
 
+use crate::pipelines::proof::Status;
+
 pub const NAME: &str = "conservation";
 /// The `idle_after` of both sources.
 pub const IDLE_AFTER: Duration = Duration::from_secs(3);
@@ -202,7 +204,8 @@ impl<'a> Conservation<'a> {
     fn wait_for_ids(&self, cluster: &Whole, sink: &str, expected: &BTreeSet<u64>, id: impl Fn(&Value) -> Option<u64>) {
         wait_for(&format!("all rows in `{sink}`"), || {
             let missing = self.missing_ids(sink, expected, &id);
-            let describe = |first| format!("{} rows are missing, such as {first}\n{}", missing.len(), status(cluster));
+            let describe =
+                |first| Status::of(cluster, NAME, format!("{} rows are missing, such as {first}", missing.len()));
             missing.first().map(describe).map_or(Ok(()), Err)
         });
     }
