@@ -22,6 +22,8 @@ pub mod metrics;
 mod node;
 pub mod offline;
 mod pipelines;
+#[cfg(feature = "simulation")]
+mod simulated;
 mod soft_state;
 mod stores;
 #[cfg(test)]
@@ -37,5 +39,7 @@ pub use injected_bugs::InjectedBug;
 pub use key_file::KeyFile;
 pub use node::{Node, Secured, run};
 pub use pipelines::protocol as compile;
+#[cfg(feature = "simulation")]
+pub use simulated::SlotEvidence;
 use squall_daemon::{certs, http};
 pub use stores::blobs;

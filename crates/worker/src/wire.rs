@@ -249,7 +249,7 @@ pub fn report(report: &Report, certificate: Option<Fingerprint>) -> v1::SlotRepo
 }
 
 /// Converts a health issue for the masters.
-pub(crate) fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
+pub fn concern(worker: &WorkerName, concern: &HealthIssue) -> v1::Concern {
     v1::Concern {
         health: v1::Health::Amber.into(),
         subject: format!("worker {worker}"),

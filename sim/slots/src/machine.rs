@@ -95,6 +95,21 @@ impl Machine {
         Some((registration, core.reports(now).iter().map(|report| wire::report(report, None)).collect()))
     }
 
+    /// Returns the daemon's health issues.
+    pub fn issues(&self) -> Vec<v1::Concern> {
+        self.core.iter().flat_map(Core::health_issues).map(|issue| wire::concern(&self.name, &issue)).collect()
+    }
+
+    /// Returns the new metrics of the slots.
+    pub fn take_stats(&self) -> Vec<v1::SlotStats> {
+        let stats = |(number, all): (&u16, &Vec<Process>)| {
+            let process = all.last()?;
+            let slot = Some(v1::Slot { worker: self.name.to_string(), number: (*number).into() });
+            Some(v1::SlotStats { slot, incarnation: process.incarnation.get(), ..process.take_stats()? })
+        };
+        self.processes.iter().filter_map(stats).collect()
+    }
+
     /// Returns the daemon's address.
     pub fn address(&self) -> String {
         format!("{}:7500", self.name)

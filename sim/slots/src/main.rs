@@ -24,6 +24,7 @@ mod plant;
 mod process;
 mod random;
 mod slow;
+mod story;
 mod topology;
 mod world;
 
@@ -36,7 +37,8 @@ use tokio::time::Instant;
 use cli::{Cli, Command};
 use many::Report;
 use plant::Bug;
-use world::{Guarantee, Outcome, World};
+use story::Story;
+use world::{Outcome, Scenario, World};
 
 /// Simulates workers and slots.
 #[derive(Parser)]
@@ -46,15 +48,19 @@ struct Args {
     /// With `run`: simulate only the topology with checkpoints.
     #[arg(long, global = true)]
     checkpoints: bool,
+    /// With `run`: simulate only this story.
+    #[arg(long, global = true, conflicts_with = "checkpoints")]
+    story: Option<Story>,
 }
 
 fn main() -> ExitCode {
-    let Args { cli, checkpoints } = Args::parse();
+    let Args { cli, checkpoints, story } = Args::parse();
+    let only = story.map(Scenario::Story).or(checkpoints.then_some(Scenario::Checkpoints));
+
     let holds = match cli.command {
-        Command::Run { seed, trace, plant } if checkpoints => {
-            print(seed, trace, &run(seed, plant, Guarantee::Checkpoints))
+        Command::Run { seed, trace, plant } => {
+            print(seed, trace, &only.map_or_else(|| simulate(seed, plant), |scenario| run(seed, plant, scenario)))
         }
-        Command::Run { seed, trace, plant } => print(seed, trace, &simulate(seed, plant)),
         Command::Many { from, seeds } => many::many(from, seeds),
         Command::Hunt { bug, seeds } => many::hunt(bug, seeds),
     };
@@ -72,21 +78,30 @@ fn print(seed: u64, trace: bool, outcome: &Outcome) -> bool {
 }
 
 fn simulate(seed: u64, plant: Bug) -> Outcome {
-    let mut outcome = run(seed, plant, Guarantee::Ledger);
+    let mut outcome = run(seed, plant, Scenario::Ledger);
     outcome.violation = outcome.violation.or_else(|| with_simulated_time(seed, slow::run(seed)));
-    if outcome.violation.is_none() && plant == Bug::None {
-        let Outcome { trace, faults, violation, .. } = run(seed, plant, Guarantee::Checkpoints);
-        outcome.trace += &format!("with checkpoints:\n{trace}");
+
+    let story = Story::of(seed);
+    for (scenario, name) in
+        [(Scenario::Checkpoints, "with checkpoints".to_owned()), (Scenario::Story(story), format!("{story:?}"))]
+    {
+        if outcome.violation.is_some() || plant != Bug::None {
+            break;
+        }
+
+        let Outcome { trace, faults, decisions, violation, .. } = run(seed, plant, scenario);
+        outcome.trace += &format!("{name}:\n{trace}");
         outcome.faults += faults;
-        outcome.violation = violation.map(|violation| format!("with checkpoints: {violation}"));
+        outcome.decisions.extend(decisions);
+        outcome.violation = violation.map(|violation| format!("{name}: {violation}"));
     }
     outcome
 }
 
-fn run(seed: u64, plant: Bug, guarantee: Guarantee) -> Outcome {
+fn run(seed: u64, plant: Bug, scenario: Scenario) -> Outcome {
     with_simulated_time(seed, async move {
         let began = Instant::now();
-        World::new(seed, plant, guarantee, began).run(began).await
+        World::new(seed, plant, scenario, began).run(began).await
     })
 }
 

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::fault::{CrashPoint, Kind};
 use crate::plant::Bug;
+use crate::story::Decision;
 use crate::world::Outcome;
 
-/// In a run of at least this many seeds, every kind of fault must occur.
+/// In a run of at least this many seeds, every kind of fault and of decision must occur.
 const ENOUGH: usize = 50;
 
 /// The result of one seed, which its process prints as a line of JSON.
@@ -24,6 +25,8 @@ pub struct Report {
     pub kinds: Vec<String>,
     /// The crash during a migration or upgrade, if one occurred.
     pub crash_point: Option<String>,
+    /// The kinds of decision that the leader made from metrics.
+    pub decisions: BTreeSet<String>,
     /// The number of faults.
     pub faults: usize,
     /// The numbers of emitted, acked and failed roots.
@@ -36,7 +39,8 @@ impl Report {
         let kinds = outcome.kinds.iter().map(|kind| format!("{kind:?}")).collect();
         let crash_point = outcome.crash_point.map(|it| it.to_string());
         let Outcome { faults, roots, violation, .. } = outcome;
-        Self { seed, kinds, crash_point, faults: *faults, roots: *roots, violation: violation.clone() }
+        let decisions = Decision::names(&outcome.decisions);
+        Self { seed, kinds, crash_point, decisions, faults: *faults, roots: *roots, violation: violation.clone() }
     }
 
     /// Encodes the report as one line.
@@ -50,6 +54,7 @@ impl Report {
             seed,
             kinds: Vec::new(),
             crash_point: None,
+            decisions: BTreeSet::new(),
             faults: 0,
             roots: (0, 0, 0),
             violation: Some(format!("it ended without a word: {}", words.join(" "))),
@@ -119,7 +124,7 @@ pub fn hunt(bug: Option<Bug>, seeds: u64) -> bool {
     found
 }
 
-/// Describes the violations, and the kinds of fault that never occurred.
+/// Describes the violations, and the kinds of fault and of decision that never occurred.
 fn judge(reports: &[Report]) -> Vec<String> {
     let broken = reports.iter().filter_map(|it| Some(format!("seed {}: {}", it.seed, it.violation.as_ref()?)));
     let mut wrong: Vec<_> = broken.collect();
@@ -129,6 +134,10 @@ fn judge(reports: &[Report]) -> Vec<String> {
         let strikes: BTreeSet<String> = reports.iter().map(|it| CrashPoint::of(it.seed).to_string()).collect();
         let was_hit = |strike: &String| reports.iter().any(|it| it.crash_point.as_ref() == Some(strike));
         wrong.extend(strikes.iter().filter(|it| !was_hit(it)).map(|it| format!("no seed had {it}")));
+
+        let was_made = |decision: &String| reports.iter().any(|it| it.decisions.contains(decision));
+        let missing = Decision::names(&Decision::ALL).into_iter().filter(|it| !was_made(it));
+        wrong.extend(missing.map(|it| format!("no seed had the decision {it}")));
     }
     wrong
 }

@@ -4,8 +4,9 @@
 
 use squall_control::detector;
 use squall_control::leader::planning::{PlanRequest, place_standby};
-use squall_control::leader::{Action, Assessments, Context, Event, Leader, Probe, Proposal, Settings};
+use squall_control::leader::{Action, Context, Event, Leader, Probe, Proposal, Settings};
 use squall_control::{Command, Envelope, Line, RaftMember, Registration, Seed, State, Supported, Upgrade};
+use squall_master::SlotEvidence;
 use squall_proto::v1;
 use squall_types::cluster::{ClusterId, RaftId, RequestId, SlotId, UnixMillis, WorkerName};
 use tokio::time::Instant;
@@ -24,6 +25,8 @@ pub struct Masters {
     requests: u128,
     /// The leader, and the start of its term.
     term: Option<(Leader, Instant)>,
+    /// The metrics and issues that the leader has received.
+    evidence: SlotEvidence,
     /// Whether each leader gets the injected bug that treats unreachable workers as dead.
     treats_unreachable_as_dead: bool,
 }
@@ -35,8 +38,14 @@ impl Masters {
             RaftMember { name: "m".parse().expect("a valid name"), address: Line::lossy("m:7400"), voter: true };
         let members = RaftId::new(1).map(|id| (id, member)).into_iter().collect();
         let state = State::new(Seed { cluster, at, level: Supported::NEWEST, members });
-        let mut masters =
-            Self { state, began: (Instant::now(), at), requests: 0, term: None, treats_unreachable_as_dead };
+        let mut masters = Self {
+            state,
+            began: (Instant::now(), at),
+            requests: 0,
+            term: None,
+            evidence: SlotEvidence::default(),
+            treats_unreachable_as_dead,
+        };
         masters.elect();
         masters
     }
@@ -45,7 +54,7 @@ impl Masters {
         &self.state
     }
 
-    fn cluster_time(&self) -> UnixMillis {
+    pub fn cluster_time(&self) -> UnixMillis {
         self.began.1.plus(self.began.0.elapsed())
     }
 
@@ -57,6 +66,7 @@ impl Masters {
             leader.treat_unreachable_as_dead();
         }
         self.term = Some((leader, Instant::now()));
+        self.evidence = SlotEvidence::default();
     }
 
     pub fn lose_leader(&mut self) {
@@ -88,8 +98,7 @@ impl Masters {
 
     /// Starts an upgrade, if there is a leader and the new version can be placed.
     pub fn upgrade(&mut self, mut upgrade: Upgrade) {
-        let Some((leader, began)) = &self.term else { return };
-        let cx = Context { state: &self.state, now: began.elapsed(), cluster_time: self.cluster_time() };
+        let Some((leader, cx)) = self.leader() else { return };
         if let Ok(placement) = place_standby(cx.state, &leader.workers(cx), &upgrade, cx.cluster_time) {
             upgrade.assignment = Some(placement.assignment);
             self.apply(Command::Upgrade(Box::new(upgrade)));
@@ -99,6 +108,20 @@ impl Masters {
     /// Returns `true` if the leader knows where to probe a slot's process.
     pub fn knows_address(&self, slot: &SlotId) -> bool {
         self.term.as_ref().is_some_and(|(leader, _)| leader.reports().address(&slot.worker, slot.number).is_some())
+    }
+
+    /// Gives the leader a worker's health issues, and the new metrics of its slots.
+    pub fn observe(&mut self, worker: &WorkerName, issues: Vec<v1::Concern>, stats: Vec<v1::SlotStats>) {
+        let Some((leader, _)) = &self.term else { return };
+
+        self.evidence.set_issues(leader, worker, issues);
+        stats.into_iter().for_each(|stats| self.evidence.add_stats(leader, worker, stats));
+    }
+
+    /// Returns the leader and its context.
+    fn leader(&self) -> Option<(&Leader, Context<'_>)> {
+        let (leader, began) = self.term.as_ref()?;
+        Some((leader, Context { state: &self.state, now: began.elapsed(), cluster_time: self.cluster_time() }))
     }
 
     /// Passes events to the leader, and commits its commands until it has no more actions.
@@ -119,10 +142,19 @@ impl Masters {
                     Action::Plan(request) => outputs.push(Output::Plan(request)),
                     Action::Record(command) => _ = self.apply(command),
                     Action::Propose(proposal) => events.push(self.commit(proposal)),
-                    // Simulated slots send no metrics. Without them, no trial fails and no topology gives up its slots.
-                    Action::Assess(_) => events.push(Event::Assessed(Assessments::default())),
-                    Action::CollectResults(_) => events.push(Event::ResultsCollected(None)),
-                    Action::Measure | Action::Forget(_) | Action::PlanEnded(_) | Action::PlannerStatus(_) => {}
+                    Action::Assess(names) => {
+                        let assessments = self.leader().map(|(leader, cx)| self.evidence.assess(leader, cx, &names));
+                        events.extend(assessments.map(Event::Assessed));
+                    }
+                    Action::Measure => {
+                        if let Some((diagnoses, samples)) = self.leader().map(|(it, cx)| self.evidence.measure(it, cx))
+                        {
+                            events.extend([Event::Diagnosed(diagnoses), Event::Measured(samples)]);
+                        }
+                    }
+                    // The simulated topologies have no views.
+                    Action::CollectResults(_) => events.push(Event::ResultsCollected(Some(Vec::new()))),
+                    Action::Forget(_) | Action::PlanEnded(_) | Action::PlannerStatus(_) => {}
                 }
             }
         }

@@ -10,8 +10,29 @@ use squall_types::topology::Checked;
 
 use crate::masters::Masters;
 
-/// The package of a version that keeps crashing.
-pub const CRASHES: BlobId = BlobId::from_bytes([0xCC; 32]);
+/// The defect of a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    /// Its processes keep crashing.
+    Crashes,
+    /// Its source rejects every record.
+    Rejects,
+    /// Its sink commits nothing.
+    Stalls,
+}
+
+impl Flaw {
+    const ALL: [Self; 3] = [Self::Crashes, Self::Rejects, Self::Stalls];
+
+    /// Returns the defect of a package, if it has one.
+    pub fn of(package: BlobId) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.package() == package)
+    }
+
+    const fn package(self) -> BlobId {
+        BlobId::from_bytes([0xCC + self as u8; 32])
+    }
+}
 
 /// An operator and its topology.
 pub struct Operator {
@@ -25,7 +46,7 @@ impl Operator {
     /// Submits the topology.
     pub fn new(checked: &Checked, masters: &mut Masters) -> Self {
         let mut operator = Self { name: "oracle".parse().expect("legal"), checked: checked.clone(), packages: 0 };
-        store(masters, CRASHES);
+        Flaw::ALL.into_iter().for_each(|flaw| store(masters, flaw.package()));
         let submit = Submit { update: false, ..operator.next_version(masters) };
         assert!(masters.apply(Command::Submit(Box::new(submit))), "the first submission was refused");
         operator
@@ -92,14 +113,14 @@ impl Operator {
         masters.apply(Command::Rebalance(rebalance));
     }
 
-    /// Starts an upgrade with this standby period, optionally to a version that crashes.
-    pub fn upgrade(&mut self, masters: &mut Masters, crashes: bool, standby_period: Duration) {
+    /// Starts an upgrade with this standby period, optionally to a version with a defect.
+    pub fn upgrade(&mut self, masters: &mut Masters, flaw: Option<Flaw>, standby_period: Duration) {
         if masters.state().standby(&self.name).is_some() {
             return;
         }
         let mut submit = self.next_version(masters);
-        if crashes {
-            submit.package = Some(CRASHES);
+        if let Some(flaw) = flaw {
+            submit.package = Some(flaw.package());
         }
         masters.upgrade(Upgrade {
             name: self.name.clone(),

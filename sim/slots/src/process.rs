@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::checkpoints::{self, Audit};
 use crate::lines::Lines;
-use crate::operator::CRASHES;
+use crate::operator::Flaw;
 use crate::oracle::{Oracle, Process as Number};
 use crate::topology::{Reporter, program};
 
@@ -76,6 +76,9 @@ pub struct Parts {
     pub epoch: (Timestamp, Instant),
 }
 
+/// The latest metrics of a process, until its daemon takes them.
+type UnsentStats = Rc<RefCell<Option<v1::SlotStats>>>;
+
 /// A simulated slot process.
 pub struct Process {
     pub number: Number,
@@ -87,6 +90,7 @@ pub struct Process {
     lines: Lines,
     commands: mpsc::UnboundedSender<ProcessCommand>,
     seen: Rc<RefCell<ProcessStatus>>,
+    stats: UnsentStats,
     task: JoinHandle<()>,
 }
 
@@ -99,14 +103,28 @@ impl Process {
         let seen = Rc::new(RefCell::new(ProcessStatus::default()));
         let (oracle, lines, incarnation) = (parts.oracle.clone(), parts.lines.clone(), parts.incarnation);
         let controller = SlotController::default();
-        let host = Host { parts, number, address: address.clone(), seen: seen.clone(), controller, spouts_end: false };
+        let stats = UnsentStats::default();
+        let host = Host {
+            parts,
+            number,
+            address: address.clone(),
+            seen: seen.clone(),
+            stats: stats.clone(),
+            controller,
+            spouts_end: false,
+        };
         let task = tokio::task::spawn_local(host.run(orders));
-        Self { number, incarnation, address, hung: false, oracle, lines, commands, seen, task }
+        Self { number, incarnation, address, hung: false, oracle, lines, commands, seen, stats, task }
     }
 
     /// Sends a command. A process that has exited ignores it.
     pub fn send_command(&self, command: ProcessCommand) {
         let _ = self.commands.send(command);
+    }
+
+    /// Returns the metrics that the process has produced since the last call. Only one with checkpoints has any.
+    pub fn take_stats(&self) -> Option<v1::SlotStats> {
+        self.stats.take().filter(|_| !self.hung)
     }
 
     pub fn seen(&self) -> ProcessStatus {
@@ -128,6 +146,7 @@ struct Host {
     number: Number,
     address: String,
     seen: Rc<RefCell<ProcessStatus>>,
+    stats: UnsentStats,
     controller: SlotController,
     /// Whether to end the spouts as soon as they have started.
     spouts_end: bool,
@@ -158,7 +177,9 @@ impl Host {
                 },
                 _ = sample_times.tick() => false,
                 _ = reports.tick() => {
-                    self.seen.borrow_mut().checkpoints = self.controller.generation_stats().and_then(|it| it.checkpoints);
+                    let stats = self.controller.generation_stats();
+                    self.seen.borrow_mut().checkpoints = stats.as_ref().and_then(|it| it.checkpoints.clone());
+                    self.stats.replace(stats);
                     false
                 }
             };
@@ -177,7 +198,7 @@ impl Host {
     /// Handles a command, and returns `true` if the process must exit.
     fn take(&mut self, command: ProcessCommand) -> bool {
         match command {
-            ProcessCommand::Order(_) if self.parts.package == CRASHES => return true,
+            ProcessCommand::Order(_) if Flaw::of(self.parts.package) == Some(Flaw::Crashes) => return true,
             ProcessCommand::Order(orders) => self.apply_orders(*orders),
             ProcessCommand::EndSpouts => self.spouts_end = true,
             ProcessCommand::KillTask(which) => self.kill_task(which),
@@ -205,7 +226,7 @@ impl Host {
         if let Some(audit) = &self.parts.audit {
             if is_first {
                 let (options, membership) = self.membership(&identity, placement.clone());
-                let program = checkpoints::program(audit, &self.parts.slot, &description);
+                let program = checkpoints::program(audit, &self.parts.slot, &description, Flaw::of(self.parts.package));
                 let (address, version) = (self.address.clone(), identity.program.version);
                 let fingerprint = format!("{version}:{}", identity.program.shape);
                 let setup = Setup { program, options, membership, address, version, fingerprint };

@@ -7,6 +7,7 @@
 
 mod checkpoints;
 mod control_plane;
+mod decisions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -19,16 +20,18 @@ use squall_proto::v1;
 use squall_types::cluster::{ClusterId, Revision, SlotId, UnixMillis, WorkerName};
 use tokio::time::Instant;
 
+use self::decisions::Script;
 use crate::checkpoints::Audit;
-use crate::fault::{CrashPoint, Fault, HEALED, Kind, TimedCrash, scenario, timed_crash};
+use crate::fault::{CrashPoint, FROM, Fault, HEALED, Kind, TimedCrash, scenario, timed_crash};
 use crate::lines::Lines;
 use crate::machine::{Common, EPOCH_MS, Machine, SLOTS};
 use crate::masters::Masters;
-use crate::operator::{Moment, Operator};
+use crate::operator::{Flaw, Moment, Operator};
 use crate::oracle::Oracle;
 use crate::plant::Bug;
 use crate::process::{ProcessCommand, ProcessStatus};
 use crate::random::SeededRng;
+use crate::story::{Decision, Story};
 use crate::topology::{Reporter, program};
 
 /// The duration of a step.
@@ -44,11 +47,13 @@ const NORMAL_LATENCY: Duration = Duration::from_millis(3);
 /// The highest latency of a slow network.
 const SLOW_LATENCY: Duration = Duration::from_millis(120);
 
-/// Selects the topology and its invariants.
+/// Selects the topology, its faults and its invariants.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Guarantee {
+pub enum Scenario {
     Ledger,
     Checkpoints,
+    /// The topology with checkpoints, with a story instead of random faults.
+    Story(Story),
 }
 
 /// The result of one seed.
@@ -58,6 +63,7 @@ pub struct Outcome {
     /// The crash during a migration or upgrade, if one occurred.
     pub crash_point: Option<CrashPoint>,
     pub faults: usize,
+    pub decisions: Vec<Decision>,
     pub roots: (u64, u64, u64),
     pub violation: Option<String>,
 }
@@ -67,6 +73,10 @@ pub struct World {
     oracle: Oracle,
     /// The store and the sink's target, if the topology has checkpoints.
     audit: Option<Audit>,
+    script: Option<Script>,
+    decisions: Vec<Decision>,
+    /// Whether the latest upgrade was rolled back.
+    is_undone: bool,
     lines: Lines,
     random: SeededRng,
     machines: Vec<Machine>,
@@ -103,12 +113,13 @@ pub struct World {
 
 impl World {
     /// Creates a seed's world.
-    pub fn new(seed: u64, plant: Bug, guarantee: Guarantee, began: Instant) -> Self {
+    pub fn new(seed: u64, plant: Bug, which: Scenario, began: Instant) -> Self {
         let (oracle, random) = (Oracle::default(), SeededRng::new(seed));
         squall_engine::planted::plant(plant.in_slots());
         let lines = Lines::new(&oracle, random.roll());
         let planted = plant.in_workers();
-        let audit = (guarantee == Guarantee::Checkpoints).then(|| Audit::new(&oracle, &random, began));
+        let story = if let Scenario::Story(story) = which { Some(story) } else { None };
+        let audit = (which != Scenario::Ledger).then(|| Audit::new(&oracle, &random, began, story));
         let common = Common {
             oracle: oracle.clone(),
             audit: audit.clone(),
@@ -125,9 +136,13 @@ impl World {
         };
         let mut masters = Masters::new(cluster(), UnixMillis::new(EPOCH_MS), plant == Bug::CutOffMoved);
         let operator = Operator::new(&described, &mut masters);
+        let begins = || Duration::from_millis(FROM) + STEP * u32::try_from(random.below(1_000)).unwrap_or(0);
         Self {
-            faults: scenario(&random),
-            timed_crash: Some(timed_crash(seed, &random)),
+            faults: if story.is_none() { scenario(&random) } else { Vec::new() },
+            timed_crash: story.is_none().then(|| timed_crash(seed, &random)),
+            script: story.map(|story| Script { story, begins: begins(), sick: None }),
+            decisions: Vec::new(),
+            is_undone: false,
             crash_point: None,
             machines: (0..count).map(machine).collect(),
             oracle,
@@ -170,8 +185,8 @@ impl World {
         if let Some(what) = &violation {
             self.note(now, format_args!("violated: {what}"));
         }
-        let (trace, kinds, crash_point) = (std::mem::take(&mut self.trace), self.kinds, self.crash_point);
-        Outcome { trace, kinds, crash_point, faults, roots, violation }
+        let Self { trace, kinds, crash_point, decisions, .. } = self;
+        Outcome { trace, kinds, crash_point, faults, decisions, roots, violation }
     }
 
     fn note(&mut self, at: Duration, what: std::fmt::Arguments<'_>) {
@@ -379,7 +394,7 @@ impl World {
         if self.audit.is_some() {
             self.operator.rescale(self.random.roll());
         }
-        self.operator.upgrade(&mut self.masters, crashes, standby_period);
+        self.operator.upgrade(&mut self.masters, crashes.then_some(Flaw::Crashes), standby_period);
     }
 
     fn kill_task(&self, machine: usize, slot: u16, which: u64) {

@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use squall::store::MemoryStore;
+use squall::store::{Cell, MemoryStore};
 use squall_types::cluster::{SlotId, WorkerName};
 use tokio::time::Instant;
 
 use crate::fault::{FROM, HEALED};
 use crate::oracle::Oracle;
 use crate::random::SeededRng;
+use crate::story::Story;
 use topology::{Row, expected};
 pub use topology::{checked, program};
 
@@ -103,6 +104,10 @@ struct State {
     triggered: Vec<(SlotId, Trap)>,
     /// The workers that cannot reach the store.
     offline: BTreeSet<WorkerName>,
+    /// The workers that cannot reach the sink's server.
+    cut_from_server: BTreeSet<WorkerName>,
+    /// A copy of the masters' cell that tells a new version whether it may commit rejected records.
+    trial: Option<Cell>,
     /// The rows that are still to be committed.
     missing: BTreeSet<Row>,
     /// The last checkpoint that each sink task has committed, by lineage.
@@ -117,13 +122,15 @@ pub struct Audit {
     /// True if the store does not depend on the masters, like S3.
     is_external: bool,
     began: Instant,
+    story: Option<Story>,
     state: Arc<Mutex<State>>,
 }
 
 impl Audit {
-    pub fn new(oracle: &Oracle, random: &SeededRng, began: Instant) -> Self {
-        let state = Arc::new(Mutex::new(State { traps: Trap::all(random), missing: expected(), ..State::default() }));
-        Self { oracle: oracle.clone(), store: Arc::default(), is_external: random.below(2) == 0, began, state }
+    pub fn new(oracle: &Oracle, random: &SeededRng, began: Instant, story: Option<Story>) -> Self {
+        let traps = if story.is_none() { Trap::all(random) } else { Vec::new() };
+        let state = Arc::new(Mutex::new(State { traps, missing: expected(story), ..State::default() }));
+        Self { oracle: oracle.clone(), store: Arc::default(), is_external: random.below(2) == 0, began, story, state }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -135,6 +142,16 @@ impl Audit {
         if !self.is_external {
             self.state().offline = workers;
         }
+    }
+
+    /// Sets the workers that cannot reach the sink's server.
+    pub fn cut_from_server(&self, workers: impl IntoIterator<Item = WorkerName>) {
+        self.state().cut_from_server = workers.into_iter().collect();
+    }
+
+    /// Makes the leader's latest announcement of a trial readable.
+    pub fn set_trial(&self, value: Option<&[u8]>) {
+        self.state().trial = value.map(|value| Cell::new(1, value.to_vec().into()));
     }
 
     /// Returns the traps that were triggered since the last call, each with the slot that triggered it.
@@ -174,18 +191,23 @@ impl Audit {
         }
         *last = checkpoint;
         if let Some(row) = rows.iter().find(|row| !state.missing.remove(row)) {
-            let fault =
-                if expected().contains(row) { "twice" } else { "although a run without faults has no such row" };
+            let fault = if expected(self.story).contains(row) {
+                "twice"
+            } else {
+                "although a run without faults has no such row"
+            };
             self.oracle.violated(format!("checkpoint {checkpoint} commits {row:?} {fault}"));
         }
     }
 
     /// Describes the work that is left, if there is any.
     pub fn unfinished(&self) -> Option<String> {
+        self.uncommitted().or_else(|| store::leftovers(&self.store))
+    }
+
+    /// Describes the rows that are not committed, if there are any.
+    pub fn uncommitted(&self) -> Option<String> {
         let state = self.state();
-        match state.missing.first() {
-            Some(row) => Some(format!("{} rows are not committed, such as {row:?}", state.missing.len())),
-            None => store::leftovers(&self.store),
-        }
+        state.missing.first().map(|row| format!("{} rows are not committed, such as {row:?}", state.missing.len()))
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use squall::store::{Bytes, Cell, MemoryStore, Store, StoreError, StoreFuture, Swap};
 use squall_types::cluster::SlotId;
+use squall_types::cluster::checkpoint_files::TRIAL_KEY;
 
 use super::{Audit, Point};
 
@@ -46,6 +47,9 @@ impl Store for Remote {
     fn get<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<Cell>> {
         Box::pin(async move {
             self.travel(None).await?;
+            if key == TRIAL_KEY {
+                return Ok(self.audit.state().trial.clone());
+            }
             self.audit.store.get(key).await
         })
     }

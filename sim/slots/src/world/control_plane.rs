@@ -69,6 +69,7 @@ impl World {
         self.unseen = self.masters.state().revision().next();
         for event in events {
             self.note(now, format_args!("{}", event.what));
+            self.check_decision(&event.what);
             match event.what {
                 EventKind::TopologyUpgrading { to: Some(UpgradeStep::Switch), .. } => self.oracle.switches(),
                 EventKind::TopologyUpgrading { to: Some(UpgradeStep::Undo(_)), ran_ms: Some(_), version, .. } => {
@@ -102,6 +103,7 @@ impl World {
             let (worker, is_reachable) = (machine.name.clone(), self.reaches_leader(&machine.name));
             let Some((registration, reports)) = machine.heartbeat(now).filter(|_| is_reachable) else {
                 self.streams.remove(&worker);
+                self.masters.observe(&worker, Vec::new(), Vec::new());
                 // The leader sees a connection close only if it can reach the worker.
                 if is_reachable && self.connected.remove(&worker) {
                     events.push(Event::Disconnected(worker));
@@ -109,7 +111,10 @@ impl World {
                 continue;
             };
             self.masters.register(&worker, &registration);
-            let (slots, witnessed) = (reports.iter().filter_map(squall_master::slot_report).collect(), Vec::new());
+            self.masters.observe(&worker, machine.issues(), machine.take_stats());
+
+            let slots = reports.iter().filter_map(squall_master::slot_report).collect();
+            let witnessed = self.witnessed_by(&worker, now);
             self.connected.insert(worker.clone());
             events.push(match self.streams.contains_key(&worker) {
                 true => Event::Heartbeat { worker, slots, witnessed, leaving: false },
