@@ -52,7 +52,7 @@ fn the_report_continues_and_equals_the_batch_query_through_mixed_faults() {
 
         match fault {
             Fault::Silent(silent) => {
-                let component = *field.rng.pick(&["accounts", "accounts", "reports"]);
+                let component = *field.rng.pick(&["accounts.source", "accounts.source", "reports"]);
                 let node = field.node_of(NAME, &[component]);
                 silent.inject(&mut field, node, |cluster| await_progress(&source, &target, || status(cluster)));
                 continue;

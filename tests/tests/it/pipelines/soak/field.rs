@@ -112,7 +112,10 @@ impl Field {
     fn await_workers(&self) {
         wait_for("three open workers", || {
             let workers = self.cluster.json(&["workers"])?;
-            let is_open = |index: &usize| workers["workers"][index]["state"] == "alive";
+            let is_open = |index: &usize| {
+                let worker = &workers["workers"][index];
+                worker["state"] == "alive" && worker["quarantined_until"].is_null()
+            };
             let Some(index) = (0..NODES.len()).find(|it| !is_open(it)) else { return Ok(()) };
 
             self.cluster.json(&["undrain", &NODES[index].worker()])?;
