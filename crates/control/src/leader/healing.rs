@@ -1,6 +1,6 @@
 //! Moves a topology off a live worker on which it makes no progress.
 //!
-//! A move is a failover, and also an experiment: if the topology is still stuck afterwards, the fault was not the
+//! A move is a failover, and also an experiment: if the topology still has the fault afterwards, it was not the
 //! worker's, and the leader backs off. The worker is quarantined first, so that the planner chooses another one.
 //!
 //! Invariants:
@@ -9,6 +9,7 @@
 //! - an unreachable server moves one topology at a time, until a move has shown that the worker is at fault.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 use std::time::Duration;
 
 use squall_types::cluster::{SlotId, TopologyName, WorkerName};
@@ -160,6 +161,9 @@ impl Healer {
                 if moving.fault == Fault::Server {
                     self.confirmed.insert(moving.from, cx.now);
                 }
+            } else if self.is_stuck(&name, cx.now) && has_left && moving.is_replaced_in(diagnoses.get(&name)) {
+                // A second fault struck before the move had settled. It says nothing against the move.
+                self.suspects.remove(&moving.from);
             } else if self.is_stuck(&name, cx.now) {
                 self.back_off(cx.now, &name, &moving, diagnoses);
                 doubted.insert(moving.from.clone());
@@ -312,6 +316,12 @@ impl Healer {
 type Links = BTreeMap<WorkerName, BTreeSet<WorkerName>>;
 
 impl Move {
+    /// Returns `true` if the topology now has only faults of other kinds than the one that it left.
+    fn is_replaced_in(&self, diagnosis: Option<&Diagnosis>) -> bool {
+        let differs = |symptom: &Symptom| discriminant(&symptom.fault) != discriminant(&self.fault);
+        diagnosis.is_some_and(|it| it.symptoms.iter().all(differs))
+    }
+
     /// Returns the slots that the topology has not left yet.
     fn remaining(&self, state: &State, name: &TopologyName) -> impl Iterator<Item = &SlotId> {
         self.slots.iter().filter(move |slot| state.slots().get(*slot) == Some(name))

@@ -95,6 +95,19 @@ fn a_dead_server_causes_few_moves_and_leaves_no_worker_in_quarantine() {
 }
 
 #[test]
+fn another_kind_of_fault_right_after_a_move_is_healed_too() {
+    let mut cluster = running_on(&["w1", "w2", "w3", "w4", "w5"], &["w1"], 1);
+    cluster.suffer(18, &STUCK, |own, _| (own == "w1").then_some(Fault::Disk));
+    let second = cluster.topology("t0").slots().next().unwrap().worker.to_string();
+    assert_ne!(second, "w1");
+
+    cluster.suffer(20, &STUCK, |own, _| (own == second).then_some(Fault::Server));
+    assert_eq!(cluster.load(&second), 0);
+    assert_eq!(cluster.quarantined(), ["w1", &second]);
+    assert_eq!(cluster.count_events(|event| matches!(event, EventKind::Audited(Audit::HealingFailed { .. }))), 0);
+}
+
+#[test]
 fn a_topology_leaves_the_sick_end_of_a_link_whichever_is_tried_first() {
     for sick in ["w1", "w2"] {
         let mut cluster = running_on(&THREE, &["w1", "w2"], 1);
