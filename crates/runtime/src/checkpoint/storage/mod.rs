@@ -13,6 +13,7 @@ mod run_tests;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod watched;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
+pub(crate) use watched::Watched;
 
 use crate::store::{Store, StoreError};
 
@@ -74,6 +76,14 @@ impl Storage {
     #[must_use]
     pub(crate) fn keeping_output(self) -> Self {
         Self { keeps_output: true, ..self }
+    }
+
+    /// Starts to record whether the external store answers. Returns `None` if there is no such store.
+    pub(crate) fn watch_external(&mut self) -> Option<Arc<Watched>> {
+        let external = self.setup.external.as_mut()?;
+        let watched = Arc::new(Watched::new(external));
+        external.store = watched.clone();
+        Some(watched)
     }
 
     /// Returns the trial of a topology version, or `None` if it is not on trial.

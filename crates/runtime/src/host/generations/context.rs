@@ -1,8 +1,10 @@
 //! The data that all generations of a slot process share.
 
+use std::sync::Arc;
+
 use squall_types::cluster::TopologyVersion;
 
-use crate::checkpoint::storage::Storage;
+use crate::checkpoint::storage::{Storage, Watched};
 use crate::health::Health;
 use crate::{Membership, Options, Program};
 
@@ -26,5 +28,7 @@ pub struct Setup {
 pub(super) struct Context {
     pub setup: Setup,
     pub storage: Storage,
+    /// The external store of `storage`, if it has one.
+    pub external: Option<Arc<Watched>>,
     pub health: Health,
 }

@@ -58,7 +58,9 @@ pub(super) struct Generations {
 impl Generations {
     pub(super) fn new(setup: Setup, wanted: Wanted, health: Health) -> Self {
         let (gate, sessions) = Gate::new(setup.membership.identity(), setup.fingerprint.clone());
-        let context = Rc::new(Context { storage: setup.program.checkpoint_storage().keeping_output(), setup, health });
+        let mut storage = setup.program.checkpoint_storage().keeping_output();
+        let external = storage.watch_external();
+        let context = Rc::new(Context { setup, storage, external, health });
         let ((orders, ordered), (status, watched)) = (watch::channel(None), watch::channel(Status::default()));
         let lead = Box::pin(Lead { context: context.clone(), gate: gate.clone(), status }.run(ordered));
         let member = Member::new(context.clone(), gate.clone(), sessions);
@@ -123,7 +125,7 @@ impl Generations {
         }
     }
 
-    /// Fills in the coordinator's part of a heartbeat. Returns its issues.
+    /// Fills in the coordinator's part of a heartbeat. Returns its issues, and that of a silent store.
     pub(super) fn report(&self, beat: &mut internal::Beat) -> Vec<Issue> {
         let status = self.status.borrow();
         let failures = status.failures();
@@ -133,7 +135,10 @@ impl Generations {
         if let Some(failure) = failures.last.filter(|_| beat.text.is_empty() && !self.stopping) {
             beat.text = format!("rolled back: {}", failure.brief());
         }
-        status.warnings()
+
+        let mut issues = status.warnings();
+        issues.extend(self.context.external.as_ref().and_then(|store| store.issue()));
+        issues
     }
 
     pub(super) fn stats(&self) -> v1::SlotStats {
