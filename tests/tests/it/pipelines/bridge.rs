@@ -20,6 +20,11 @@ impl Forwarder {
         Self(command.spawn().unwrap())
     }
 
+    /// Panics if the process has exited, because that would look like a fault of its host.
+    pub fn assert_runs(&mut self) {
+        assert_eq!(self.0.try_wait().unwrap(), None, "a forwarder has exited");
+    }
+
     /// Signals the process. While it is stopped, its connections stay open and carry nothing.
     pub fn signal(&self, which: Signal) {
         signal(self.0.id().cast_signed(), which);

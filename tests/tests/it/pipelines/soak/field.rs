@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::time::Instant;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use squall_test_servers::wait_for;
@@ -18,6 +19,9 @@ pub const NODES: [Node; 3] = [Node(1), Node(2), Node(3)];
 
 const HOSTS: [&[&str]; 6] = [&["worker"], &["worker"], &["worker"], &["master"], &["master"], &["master"]];
 const DISKS: [(&str, u32); 3] = [("worker-1", 700), ("worker-2", 700), ("worker-3", 700)];
+
+/// The time in which the leader concludes that a healing move has helped. No event reports that.
+const JUDGEMENT: Duration = Duration::from_secs(12);
 
 /// A worker and a master that share a machine's fate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,6 +191,8 @@ impl Field {
 
     /// Runs `strike`, which starts a fault and waits for new output, and reports the time that it took.
     pub fn measure(&mut self, kind: impl Debug, strike: impl FnOnce(&mut Self)) {
+        self.bridges.values_mut().flatten().for_each(Forwarder::assert_runs);
+
         let began = Instant::now();
         strike(self);
         let resumed_after = began.elapsed();
@@ -195,5 +201,10 @@ impl Field {
         let healing_moves = moves.iter().filter(|it| **it > self.last_move).count();
         self.last_move = moves.into_iter().fold(self.last_move, u64::max);
         self.report.add(format!("{kind:?}"), Recovery { resumed_after, healing_moves });
+
+        // Otherwise the next fault could look like a failure of this move, and suspend healing.
+        if healing_moves > 0 {
+            sleep(JUDGEMENT);
+        }
     }
 }

@@ -11,9 +11,8 @@ use super::unique::{CONNECTORS, Unique};
 const NARROW: &str = "narrow";
 const WIDE: &str = "wide";
 
-/// A surge keeps at least this many rows waiting, so it overloads a machine of any speed.
-const BACKLOG: usize = 1_000;
-const WEIGHT: u32 = 2_000;
+/// The weight of the rows of a surge.
+const WEIGHT: u32 = 1_000;
 
 fn scaling(range: &str) -> String {
     format!("scaling = {{ ranges = {{ rows = '{range}', firsts = '{range}' }}, window = '6s', shrink_after = '5s' }}")
@@ -40,9 +39,15 @@ fn surge(cluster: &Whole, narrow: &mut Unique<'_>) {
     // On a machine without idle cores, the previous step gained nothing, and so put growth on hold.
     cluster.json(&["autoscale", NARROW, "--resume"]).unwrap();
 
+    // The backlog doubles whenever it runs out, so it overloads a machine of any speed, but not for long.
+    let mut backlog = 16;
     let feed = || {
-        if narrow.missing() < BACKLOG {
-            narrow.send(BACKLOG, WEIGHT);
+        let missing = narrow.missing();
+        if missing == 0 {
+            backlog *= 2;
+        }
+        if missing <= backlog {
+            narrow.send(backlog, WEIGHT);
         }
     };
     await_source(cluster, NARROW, |executors| executors > 1, feed);
