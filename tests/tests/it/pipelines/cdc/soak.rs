@@ -45,8 +45,10 @@ fn the_report_continues_and_equals_the_batch_query_through_mixed_faults() {
     for fault in schedule::faults(kinds, 2, &mut field.rng) {
         field.settle();
         await_progress(&source, &target, || status(&field.cluster));
-        if field.rng.percent(50) {
-            println!("a large transaction is being read");
+
+        let is_large = field.rng.percent(25);
+        field.circumstance = if is_large { " (large)" } else { "" };
+        if is_large {
             source.try_psql_at(&urls[0], LARGE).unwrap();
         }
 

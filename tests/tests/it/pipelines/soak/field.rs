@@ -53,6 +53,8 @@ impl Node {
 pub struct Field {
     pub cluster: Whole,
     pub rng: Rng,
+    /// A suffix for the names of the next faults, which the report then lists separately.
+    pub circumstance: &'static str,
     topologies: Vec<&'static str>,
     /// The loopback addresses of the servers.
     servers: Vec<String>,
@@ -78,6 +80,7 @@ impl Field {
         let mut field = Self {
             cluster,
             rng,
+            circumstance: "",
             topologies: topologies.to_vec(),
             servers: servers.to_vec(),
             bridges: BTreeMap::new(),
@@ -200,7 +203,7 @@ impl Field {
         let moves = self.healing_moves();
         let healing_moves = moves.iter().filter(|it| **it > self.last_move).count();
         self.last_move = moves.into_iter().fold(self.last_move, u64::max);
-        self.report.add(format!("{kind:?}"), Recovery { resumed_after, healing_moves });
+        self.report.add(format!("{kind:?}{}", self.circumstance), Recovery { resumed_after, healing_moves });
 
         // Otherwise the next fault could look like a failure of this move, and suspend healing.
         if healing_moves > 0 {

@@ -61,14 +61,14 @@ impl Report {
 
 impl Drop for Report {
     fn drop(&mut self) {
-        println!("{:<20} {:>6} {:>8} {:>8} {:>14}", "time to resume", "faults", "median", "longest", "healing moves");
+        println!("{:<26} {:>6} {:>8} {:>8} {:>14}", "time to resume", "faults", "median", "longest", "healing moves");
 
         for (kind, all) in &mut self.0 {
             all.sort_by_key(|it| it.resumed_after);
             let median = all[all.len() / 2].resumed_after;
             let longest = all[all.len() - 1].resumed_after;
             let moves: usize = all.iter().map(|it| it.healing_moves).sum();
-            println!("{kind:<20} {:>6} {median:>8.1?} {longest:>8.1?} {moves:>14}", all.len());
+            println!("{kind:<26} {:>6} {median:>8.1?} {longest:>8.1?} {moves:>14}", all.len());
         }
     }
 }
