@@ -1,19 +1,10 @@
-//! Tests that the leader makes each of the decisions that depend on metrics.
+//! Tests that the leader heals, fails a trial and scales. A run of many seeds plays the other stories too.
 
 use std::process::Command;
 
 #[test]
-fn each_story_leads_to_its_decisions() {
-    let stories = [
-        ("cut-from-server", "Healed"),
-        ("cut-from-workers", "Healed"),
-        ("dead-server", "HealingFailed"),
-        ("second-sick-worker", "Healed"),
-        ("good-update", "TrialPassed"),
-        ("rejecting-update", "TrialFailed"),
-        ("stalling-update", "TrialFailed"),
-        ("surge", "Shrank"),
-    ];
+fn stories_lead_to_their_decisions() {
+    let stories = [("dead-server", "HealingFailed"), ("rejecting-update", "TrialFailed"), ("surge", "Shrank")];
 
     for (story, decision) in stories {
         let mut command = Command::new(env!("CARGO_BIN_EXE_squall-sim-slots"));
