@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
@@ -73,6 +74,8 @@ pub struct Pool {
     pub(crate) flushes: Workers,
     pub(crate) small_merges: Workers,
     pub(crate) large_merges: Workers,
+    #[cfg(test)]
+    pub(crate) faults: crate::tests::WriteFaults,
 }
 
 impl Pool {
@@ -92,6 +95,8 @@ impl Pool {
             flushes,
             small_merges,
             large_merges,
+            #[cfg(test)]
+            faults: Default::default(),
         })
     }
 
@@ -216,6 +221,15 @@ impl Pool {
         };
         let name = format!("{prefix:016x}-{}", self.files.fetch_add(1, Ordering::Relaxed));
         Ok((File::create_new(self.path(&name))?, Some(name)))
+    }
+
+    /// Writes to one of the pool's files. After an error, the file may have some of the bytes.
+    pub(crate) fn write_at(&self, file: &File, bytes: &[u8], offset: usize) -> Result<(), StoredError> {
+        let failed = |error| self.io_error("write", &error);
+        #[cfg(test)]
+        self.faults.interrupt(file, bytes, offset as u64).map_err(failed)?;
+
+        file.write_all_at(bytes, offset as u64).map_err(failed)
     }
 
     /// Opens a kept file. The name comes from a checkpoint, so it is checked first.

@@ -1,7 +1,6 @@
 //! A segment's file that is still being downloaded, in pieces and in any order.
 
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
@@ -80,7 +79,7 @@ impl Download {
         if start + bytes.len() != self.ends[number] {
             return Err(StoredError::damaged());
         }
-        file.write_all_at(bytes, start as u64).map_err(|error| pool.io_error("write", &error))?;
+        pool.write_at(file, bytes, start)?;
         let mut progress = self.progress();
         if self.missing_bytes() == bytes.len() {
             file.set_len(self.start(self.ends.len()) as u64).map_err(|error| pool.io_error("write", &error))?;

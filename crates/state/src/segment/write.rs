@@ -1,6 +1,5 @@
 //! Creates segments, from entries or from the bytes in a checkpoint.
 
-use std::io::Write as _;
 use std::sync::Arc;
 
 use super::index::{Index, checksum, filter_hash};
@@ -51,8 +50,8 @@ impl Output {
     }
 
     fn flush(&mut self) -> Result {
-        if let Some(local) = &mut self.file {
-            local.file.write_all(&self.buffer).map_err(|error| self.pool.io_error("write", &error))?;
+        if let Some(local) = &self.file {
+            self.pool.write_at(&local.file, &self.buffer, self.bytes - self.buffer.len())?;
             self.buffer.clear();
             // The buffer may have held much of the segment before that moved to the file.
             self.buffer.shrink_to(4 * WRITE_BYTES);

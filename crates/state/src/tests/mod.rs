@@ -1,5 +1,7 @@
 //! Compares the store with ordered collections under random writes, checkpoints, crashes, moves and rescales.
 
+mod faults;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::path::Path;
@@ -12,6 +14,7 @@ use squall_engine::state::TimeDomain;
 use squall_types::{KeyGroup, Timestamp, Value};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+pub(crate) use self::faults::WriteFaults;
 use crate::*;
 
 const GROUPS: u16 = 6;
