@@ -89,6 +89,8 @@ impl Evidence<'_> {
 
             if issue.code.parse() == Ok(DISK_FULL) && text.starts_with(':') {
                 faults.push(full_disk());
+            } else if issue.code.parse() == Ok(codes::CHECKPOINT_STORE_FAILED) && topology.has_checkpoints() {
+                faults.extend(text.strip_prefix(": ").map(|cause| (Fault::Server, printable(cause))));
             } else if issue.code.parse() == Ok(codes::SLOT_UNREACHED) && text.starts_with(' ') {
                 // The text lists each peer as `WORKER/NUMBER at ADDRESS (CAUSE)`.
                 faults.extend(text.split(' ').filter_map(|word| self.broken_link(topology, slot, word)));
@@ -195,6 +197,17 @@ mod tests {
         assert_eq!(faults(None, "the checkpoint store"), []);
 
         assert_eq!(faults(Some((DISK_FULL, "slot 0 of words: the topology is paused")), ""), [Fault::Disk]);
+    }
+
+    #[test]
+    fn a_silent_checkpoint_store_is_a_server_that_the_worker_cannot_reach() {
+        let with_checkpoints =
+            |description: &mut serde_json::Value| description["checkpoints"] = json!({ "interval": "1s" });
+        let issue = Some((codes::CHECKPOINT_STORE_FAILED, "slot 0 of words: no answer"));
+
+        let symptom = Symptom { worker: worker("a"), fault: Fault::Server, cause: "no answer".to_owned() };
+        assert_eq!(diagnose(with_checkpoints, issue, v1::SlotStats::default()).symptoms, [symptom]);
+        assert_eq!(faults(issue, ""), []);
     }
 
     #[test]

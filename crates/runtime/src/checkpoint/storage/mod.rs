@@ -14,6 +14,7 @@ mod run_tests;
 mod shared;
 #[cfg(test)]
 mod tests;
+mod watched;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
 pub use restore::restore_savepoint;
+pub(crate) use watched::Watched;
 
 use crate::store::{Store, StoreError};
 
@@ -76,6 +78,14 @@ impl Storage {
     #[must_use]
     pub(crate) fn keeping_output(self) -> Self {
         Self { keeps_output: true, ..self }
+    }
+
+    /// Starts to record whether the external store answers. Returns `None` if there is no such store.
+    pub(crate) fn watch_external(&mut self) -> Option<Arc<Watched>> {
+        let external = self.setup.external.as_mut()?;
+        let watched = Arc::new(Watched::new(external));
+        external.store = watched.clone();
+        Some(watched)
     }
 
     /// Returns the trial of a topology version, or `None` if it is not on trial.
