@@ -104,7 +104,7 @@ impl fmt::Display for Reason {
             Self::Left(worker) => write!(f, "{worker} has left"),
             Self::Forgotten(worker) => write!(f, "{worker} is no longer registered"),
             Self::Drained(worker) => write!(f, "{worker} is being drained"),
-            Self::SlotLost(slot) => write!(f, "the process in {slot} and its worker's daemon are both unreachable"),
+            Self::SlotLost(slot) => write!(f, "the process in {slot} is unreachable or stuck"),
             Self::SlotKept(slot) => write!(f, "{slot} is held by a process from an earlier cluster epoch"),
             Self::SlotGone(slot) => write!(f, "{} no longer has slot {}", slot.worker, slot.number),
             Self::SlotTaken(slot) => write!(f, "{slot} is held by another topology"),
