@@ -45,14 +45,16 @@ pub struct RecoverArgs {
 /// Creates the data directory of a cluster's first master from a backup.
 pub fn restore(args: &RestoreArgs, output: Output) -> Result<ExitCode, CliError> {
     let backup = on_runtime(Backup::open(&args.file, &args.bucket))?;
+    let secrets = args.secrets.read()?;
     if args.dry_run {
-        show(&backup.into_full(&args.file)?.report(), output)?;
+        let backup = backup.into_full(&args.file)?;
+        backup.check_key(&secrets)?;
+        show(&backup.report(), output)?;
         eprintln!("dry run: the backup is intact, and nothing was changed");
         return Ok(ExitCode::SUCCESS);
     }
 
     let config = offline_master(&args.daemon)?;
-    let secrets = args.secrets.read()?;
     let origin = format!("restore of {} to {}", args.file.display(), config.data_dir.display());
     with(&config, &origin, async |offline| {
         match &backup {

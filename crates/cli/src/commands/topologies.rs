@@ -256,7 +256,7 @@ impl View for Described {
         let beside = it.beside.as_ref().filter(|beside| !beside.slots.is_empty());
         let beside = beside.map(|it| format!("standby version {}:\n{}", it.version, processes(&it.slots)));
         text + &views::concerns(&it.concerns)
-            + &executors(&it.executors, it.moving)
+            + &executors(&it.executors, it.moving || summary.state() == v1::TopologyState::Restored)
             + &processes(&it.slots)
             + &beside.unwrap_or_default()
             + &listeners::text(self.1.as_deref().unwrap_or_default())
@@ -334,6 +334,7 @@ pub async fn activate(args: &ActivateArgs, session: &mut Session) -> Result<Exit
     }
     for name in &names {
         wait::placed(session, &args.wait, name, Some(v1::TopologyState::Active)).await?;
+        wait::working(session, &args.wait, name, 0).await?;
     }
 
     let what = match &args.name {
@@ -445,6 +446,8 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
     wait::gone(session, &args.wait, &args.name).await?;
     let what = if args.wait.wait {
         "gone"
+    } else if discards_output {
+        "killed"
     } else {
         "killed; it stops when in-flight rows finish or the wait time expires, and any last checkpoint is committed"
     };

@@ -61,6 +61,11 @@ impl DoneMarker {
         }
     }
 
+    /// Returns `true` if this checkpoint or a later one has finished a file.
+    pub fn is_reached(&self) -> io::Result<bool> {
+        Ok(self.existing()?.iter().any(|(number, _)| *number >= self.checkpoint))
+    }
+
     /// Creates the marker durably, and deletes those of earlier checkpoints.
     pub fn create(&self) -> io::Result<()> {
         create_folder(parent(&self.path))?;

@@ -138,20 +138,25 @@ pub(super) fn recover(id: &CommitId, patch: &Patch, warn: Warn<'_>) -> Result<()
     if patch.has_successor { Ok(()) } else { finish(path, &marker).map_err(io) }
 }
 
-/// Finishes the file of a committed patch, if the topology that wrote it was lost before it did so.
-pub(super) fn finish_abandoned(patch: &Patch) -> io::Result<()> {
+/// Finishes the file of a committed patch, if the topology that wrote it was lost before it did so. Fails if committed
+/// rows are lost.
+pub(super) fn finish_abandoned(id: &CommitId, patch: &Patch) -> io::Result<()> {
     let hidden = &patch.path;
+    let marker = DoneMarker::new(hidden, id);
     let mut output = match File::options().read(true).append(true).open(hidden).and_then(Output::new) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return if marker.is_reached()? { Ok(()) } else { finish(hidden, &marker) };
+        }
         output => output?,
     };
+    if output.length < patch.end() && !marker.is_reached()? {
+        return Err(lost("the file was truncated", &marker));
+    }
 
     // A later commit may have been interrupted.
     let is_csv = hidden.extension().is_some_and(|it| it == "csv");
     output.cut_torn_tail(patch.end().min(output.length), is_csv)?;
-
-    fs::rename(hidden, finished_path(hidden))?;
-    sync_parent(hidden)
+    finish(hidden, &marker)
 }
 
 /// Opens a file under its hidden or its finished name.
@@ -231,10 +236,17 @@ mod tests {
         let second = two_rows(&mut lost, 1);
         fs::write(&second.path, "n\n1\n2\n3\n4").unwrap();
 
+        let id = CommitId::new("a", "out", 0, 2);
         for _ in 0..2 {
-            finish_abandoned(&second).unwrap();
+            finish_abandoned(&id, &second).unwrap();
             assert_eq!(files(folder.path()), [("n\n1\n2\n3\n".to_owned(), false)]);
         }
+
+        // Only the marker tells a file that a reader has taken from a lost one.
+        fs::remove_file(finished_path(&second.path)).unwrap();
+        finish_abandoned(&id, &second).unwrap();
+        fs::remove_dir_all(folder.path().join(".squall")).unwrap();
+        assert!(finish_abandoned(&id, &second).unwrap_err().to_string().contains("committed rows are missing"));
     }
 
     #[test]

@@ -386,9 +386,9 @@ impl Sink for FileSink {
         }
     }
 
-    async fn finish_abandoned(&mut self, _: CommitId, patch: &Option<Patch>) -> Result<(), SinkError> {
+    async fn finish_abandoned(&mut self, id: CommitId, patch: &Option<Patch>) -> Result<(), SinkError> {
         let Some(patch) = patch.as_ref().filter(|patch| patch.is_segment) else { return Ok(()) };
-        super::segments::finish_abandoned(patch).map_err(|error| io_error(&patch.path, &error))
+        super::segments::finish_abandoned(&id, patch).map_err(|error| io_error(&patch.path, &error))
     }
 
     async fn finish(&mut self) -> Result<(), SinkError> {

@@ -87,20 +87,28 @@ impl<T: Target> Journal<'_, T> {
         }
         let unfinished = entries.rsplit(|entry| entry.1 == Kind::Done).next().unwrap_or_default();
         let earlier: Vec<Entry> = unfinished.iter().copied().filter(|entry| entry.0 < checkpoint).collect();
-        if earlier.len() != expected {
-            let folder = self.place(&self.folder());
-            return Err(self.lost(&format!("{folder} has {} `.rows` files instead of {expected}", earlier.len())));
-        }
+        self.check_count(earlier.len(), expected)?;
         self.read(&earlier).await.map(Some)
     }
 
-    /// Returns all rows of the segment that was open at this checkpoint, or none if that segment was finished.
-    pub(super) async fn load_abandoned(&self) -> Result<Partitions, SinkError> {
+    /// Returns all rows of the segment that was open at this checkpoint, or none if that segment was finished. The
+    /// rows up to this checkpoint must be in `expected` entries.
+    pub(super) async fn load_abandoned(&self, expected: usize) -> Result<Partitions, SinkError> {
         let entries = self.entries().await?;
         if entries.iter().any(|(checkpoint, kind)| *kind == Kind::Done && *checkpoint >= self.marker.checkpoint) {
             return Ok(Partitions::new());
         }
-        self.read(entries.rsplit(|entry| entry.1 == Kind::Done).next().unwrap_or_default()).await
+
+        let unfinished = entries.rsplit(|entry| entry.1 == Kind::Done).next().unwrap_or_default();
+        self.check_count(unfinished.iter().filter(|entry| entry.0 <= self.marker.checkpoint).count(), expected)?;
+        self.read(unfinished).await
+    }
+
+    fn check_count(&self, found: usize, expected: usize) -> Result<(), SinkError> {
+        if found == expected {
+            return Ok(());
+        }
+        Err(self.lost(&format!("{} has {found} `.rows` files instead of {expected}", self.place(&self.folder()))))
     }
 
     async fn read(&self, entries: &[Entry]) -> Result<Partitions, SinkError> {

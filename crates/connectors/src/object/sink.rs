@@ -369,7 +369,8 @@ impl<T: Target> Sink for ObjectSink<T> {
         let output = self.output.at(&batch.location);
 
         // The journal stays as it is, so a repeated call writes the same files.
-        let rows = Journal { output: &output, marker: &Marker::new(&id) }.load_abandoned().await?;
+        let entries = batch.earlier_entries + usize::from(!batch.rows.is_empty());
+        let rows = Journal { output: &output, marker: &Marker::new(&id) }.load_abandoned(entries).await?;
         output.write_files(&batch.name, &batch.format, &rows, &mut BTreeSet::new()).await
     }
 
@@ -481,6 +482,9 @@ mod tests {
         commit(&mut lost, 6, &next).await.unwrap();
         finish().await.unwrap();
         assert_eq!(files(folder.path()), ["n\n1\n2\n3\n4\n"]);
+
+        fs::remove_dir_all(folder.path().join(".squall")).unwrap();
+        assert!(finish().await.unwrap_err().to_string().contains("cannot recover committed rows"));
     }
 
     #[tokio::test]

@@ -105,8 +105,7 @@ impl Node {
         let limits = Limits { in_flight: config.limits.in_flight as usize, message };
         let middleware = Arc::new(Middleware::new(is_ready.clone(), security, limits, metrics.clone()));
         let mut monitoring = monitoring.bind(config.http.listen).await?;
-        let tls = secured.certificate.is_some();
-        let dashboard = monitoring.as_mut().map(|bound| bound.add_dashboard(&config, tls, &middleware));
+        let dashboard = monitoring.as_mut().map(|bound| bound.add_dashboard(&config, security.tls, &middleware));
         let supported = config.supported();
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::NotServing).await;

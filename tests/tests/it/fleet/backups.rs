@@ -68,6 +68,8 @@ fn a_restored_cluster_touches_nothing_until_it_is_activated_and_then_misses_no_r
     old.run("masters backup --full full.tar").expect(1, "exists");
     let report = old.run("masters restore full.tar --dry-run").expect(0, "sales: starts from checkpoint");
     assert!(report.contains("replaces the one with its key") && report.contains("sink log: writes"), "{report}");
+    old.write("wrong.key", &squall_daemon::SealingKey::new([1; 32]).reveal());
+    old.run("masters restore full.tar --dry-run --recovery-key wrong.key").expect(1, "another cluster");
 
     // A drill: the original still runs, and the copy takes edits.
     let backup = old.path("full.tar");

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use squall_control::{Deployed, Lifecycle, State};
+use squall_control::{Deployed, State};
 use squall_proto::live::PIPELINE_SETTING;
 use squall_types::cluster::TopologyName;
 
@@ -34,7 +34,7 @@ struct TopologyReport {
     /// The topology's state when the backup was taken.
     was: String,
     start: String,
-    /// The time from which output is written again. `None` if none is, or all.
+    /// The time from which output is written again. `None` unless the topology starts from a checkpoint.
     repeats_since: Option<String>,
     /// The sources that need attention.
     sources: BTreeMap<String, String>,
@@ -45,6 +45,8 @@ struct TopologyReport {
 enum Repeats {
     Nothing,
     Since(String),
+    /// Everything after the source positions in the backup, whose time is unknown.
+    SincePositions,
     Everything,
 }
 
@@ -53,26 +55,25 @@ type Endpoint = (String, toml::Table);
 
 impl Report {
     pub(super) fn new(state: &State, checkpoints: &BTreeMap<TopologyName, Saved>) -> Self {
-        let as_of = utc(state.now().get());
-        let topologies = state.topologies().iter().map(|(name, it)| describe(it, checkpoints.get(name), &as_of));
-        Self { topologies: topologies.collect(), as_of }
+        let topologies = state.topologies().iter().map(|(name, it)| describe(it, checkpoints.get(name)));
+        Self { topologies: topologies.collect(), as_of: utc(state.now().get()) }
     }
 }
 
-fn describe(topology: &Deployed, saved: Option<&Saved>, as_of: &str) -> TopologyReport {
-    let (start, repeats) = start(topology, saved, as_of);
+fn describe(topology: &Deployed, saved: Option<&Saved>) -> TopologyReport {
+    let (start, repeats) = start(topology, saved);
     let (sources, sinks) = endpoints(topology);
 
     let sinks = sinks.iter().map(|(name, options)| (name.clone(), sink_effect(options, &repeats)));
     let since = match &repeats {
         Repeats::Since(time) => Some(time.clone()),
-        Repeats::Nothing | Repeats::Everything => None,
+        Repeats::Nothing | Repeats::SincePositions | Repeats::Everything => None,
     };
     let note = |(name, options): &Endpoint| Some((name.clone(), source_note(options, since.as_deref()?)?));
 
     TopologyReport {
         name: topology.name().to_string(),
-        was: topology.lifecycle().phase().to_string(),
+        was: if topology.is_restored() { "restored".to_owned() } else { topology.lifecycle().phase().to_string() },
         start,
         sources: sources.iter().filter_map(note).collect(),
         sinks: sinks.collect(),
@@ -80,7 +81,7 @@ fn describe(topology: &Deployed, saved: Option<&Saved>, as_of: &str) -> Topology
     }
 }
 
-fn start(topology: &Deployed, saved: Option<&Saved>, as_of: &str) -> (String, Repeats) {
+fn start(topology: &Deployed, saved: Option<&Saved>) -> (String, Repeats) {
     if topology.is_finished() {
         return ("has finished, and does not run again".to_owned(), Repeats::Nothing);
     }
@@ -101,7 +102,7 @@ fn start(topology: &Deployed, saved: Option<&Saved>, as_of: &str) -> (String, Re
         }
         (None, None) => {
             let start = "has no checkpoints, so its sources continue from their saved positions and any state is empty";
-            (start.to_owned(), Repeats::Since(as_of.to_owned()))
+            (start.to_owned(), Repeats::SincePositions)
         }
     }
 }
@@ -132,6 +133,7 @@ fn sink_effect(options: &toml::Table, repeats: &Repeats) -> String {
     let rows = match repeats {
         Repeats::Nothing => return "the restore repeats no output".to_owned(),
         Repeats::Since(time) => format!("its output since {time}"),
+        Repeats::SincePositions => "its output since those positions".to_owned(),
         Repeats::Everything => "all its output".to_owned(),
     };
 
@@ -149,8 +151,7 @@ fn source_note(options: &toml::Table, since: &str) -> Option<String> {
     match type_of(options)? {
         kind if REWINDABLE.contains(&kind) => None,
         "postgres-cdc" => Some(
-            "stops if its replication slot has moved on; set `slot` to a new name to reload the tables, and compare the \
-             targets afterwards"
+            "stops if the original has read on; then kill the pipeline, empty its targets, and apply it again"
                 .to_owned(),
         ),
         _ => Some(format!("may not get the messages since {since} again; they are then missing from any state")),
@@ -161,11 +162,7 @@ impl View for Report {
     fn text(&self, _: bool) -> String {
         let mut lines = vec![format!("the backup is as of {}", self.as_of)];
         for it in &self.topologies {
-            let was = if it.was == Lifecycle::Active.phase().to_string() {
-                String::new()
-            } else {
-                format!(" (was {})", it.was)
-            };
+            let was = if it.was == "active" { String::new() } else { format!(" (was {})", it.was) };
             lines.push(String::new());
             lines.push(format!("{}{was}: {}", it.name, it.start));
             lines.extend(it.sources.iter().map(|(name, note)| format!("  source {name}: {note}")));
@@ -205,6 +202,6 @@ mod tests {
 
         assert_eq!(note("kafka"), None);
         assert!(note("mqtt").unwrap().contains("since noon"));
-        assert!(note("postgres-cdc").unwrap().contains("`slot`"));
+        assert!(note("postgres-cdc").unwrap().contains("empty its targets"));
     }
 }

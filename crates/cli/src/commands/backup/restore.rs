@@ -19,6 +19,7 @@ use squall_types::codes;
 use super::archive::{self, Outcome, Reader};
 use super::report::{Report, Saved};
 use super::{BucketArgs, full, temporary_folder};
+use crate::commands::views;
 use crate::error::CliError;
 use crate::output::View;
 
@@ -48,9 +49,12 @@ impl SecretsArgs {
             return Ok(if self.without_secrets { Secrets::Discard } else { Secrets::Keep(None) });
         };
 
-        let source = io::Error::other("not a recovery key");
-        let key = SealingKey::parse(&crate::file::read_text(path)?);
-        key.map(|key| Secrets::Keep(Some(key))).ok_or(CliError::File { what: "read", path: path.clone(), source })
+        let key = SealingKey::parse(&crate::file::read_text(path)?).ok_or_else(|| CliError::Unusable {
+            code: codes::COMMAND_FILE,
+            what: format!("{} is not a recovery key", path.display()),
+            next: "pass the original cluster's recovery.key, or secrets.key from one of its masters".to_owned(),
+        })?;
+        Ok(Secrets::Keep(Some(key)))
     }
 }
 
@@ -105,9 +109,8 @@ impl Backup {
             Self::Plain(_) => Err(CliError::Unusable {
                 code: codes::NOT_A_BACKUP,
                 what: format!("{} is not a full backup", name.display()),
-                next:
-                    "use one that `squall masters backup --full` wrote; `squall masters restore` also takes a plain one"
-                        .to_owned(),
+                next: "use a file that `squall masters backup --full` wrote; if it is compressed, decompress it"
+                    .to_owned(),
             }),
         }
     }
@@ -148,6 +151,21 @@ impl FullBackup {
     /// Returns the ID and the size of each package in the archive.
     fn packages(&self) -> impl Iterator<Item = (BlobId, u64)> {
         self.state.blobs().keys().filter_map(|id| Some((*id, self.archive.size(&archive::package_entry(*id))?)))
+    }
+
+    /// Checks the recovery key, and warns if the backup needs one and none is given.
+    pub fn check_key(&self, secrets: &Secrets) -> Result<(), CliError> {
+        let count = self.state.secrets().len();
+        match secrets {
+            Secrets::Keep(None) if count > 0 => {
+                views::warn(&[format!("the backup has {count} secret(s); pass --recovery-key to check their key")]);
+                Ok(())
+            }
+            Secrets::Keep(Some(key)) if count > 0 && self.state.secret_key().is_some_and(|id| id.0 != key.id()) => {
+                Err(OfflineError::NeedsRecoveryKey { secrets: count }.into())
+            }
+            Secrets::Keep(_) | Secrets::Discard => Ok(()),
+        }
     }
 
     /// Describes how each topology will start.

@@ -17,7 +17,7 @@ use squall_types::topology::{CheckpointStore, Topology};
 use super::killed;
 use super::masters::MastersStore;
 use crate::client::{Client, Session};
-use crate::error::{CliError, PipelineError};
+use crate::error::CliError;
 
 /// Selects the checkpoints of a topology on the cluster, or those of a local run.
 #[derive(clap::Args)]
@@ -55,8 +55,11 @@ pub(super) struct Source {
 
 impl SourceArgs {
     pub(super) fn name(&self) -> Result<&str, CliError> {
-        let missing = || PipelineError::WrongOption("give the name of the killed topology").into();
-        self.name.as_deref().ok_or_else(missing)
+        self.name.as_deref().ok_or_else(|| CliError::Unusable {
+            code: codes::NO_CHECKPOINT,
+            what: "this command needs the name of the killed topology".to_owned(),
+            next: "list them with `squall checkpoints --killed`".to_owned(),
+        })
     }
 
     pub(super) async fn open(&self, session: &mut Session) -> Result<Source, CliError> {

@@ -11,6 +11,20 @@ use super::wire::Error;
 /// The next step after any error that leaves the source without some changes.
 pub(super) const RELOAD: &str = "to load the tables again, set `slot` to a new name, and drop the old slot";
 
+/// The next step if a run has committed changes after the restored checkpoint. A reload would send the targets only the
+/// difference from that checkpoint, and leave the rows that the run has written since.
+const REBUILD: &str = "to rebuild the targets, empty them, and start the topology again without its state";
+
+/// Returns the error for a checkpoint at `lsn`, if its slot has already confirmed a later position.
+pub(super) fn behind_slot(slot: &str, confirmed: u64, lsn: u64) -> String {
+    format!(
+        "the replication slot `{slot}` is at {}, but the checkpoint or savepoint is older, at {}, so the targets can have \
+         changes that the state lacks; {REBUILD}",
+        format_lsn(confirmed),
+        format_lsn(lsn)
+    )
+}
+
 /// Parses a log sequence number such as `16/B374D848`.
 pub(super) fn parse_lsn(text: &str) -> Result<u64, Error> {
     let half = |text| u32::from_str_radix(text, 16).ok().map(u64::from);
@@ -128,10 +142,7 @@ impl Position {
             Some(Slot { is_lost: true, .. }) => {
                 format!("the replication slot `{slot}` is lost, for example because of max_slot_wal_keep_size")
             }
-            Some(Slot { confirmed, .. }) if confirmed > self.lsn => format!(
-                "the replication slot `{slot}` is at {}, but the checkpoint or savepoint is older, at {lsn}",
-                format_lsn(confirmed)
-            ),
+            Some(Slot { confirmed, .. }) if confirmed > self.lsn => return Err(behind_slot(slot, confirmed, self.lsn)),
             Some(_) if server.lsn < self.lsn => format!("the server's log ends before the checkpoint, at {lsn}"),
             Some(_) => return Ok(()),
         };

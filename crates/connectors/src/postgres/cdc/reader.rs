@@ -293,6 +293,8 @@ impl Reader {
             if resumes {
                 let server = Server { system: &system, lsn: parse_lsn(&lsn)?, slot: state };
                 position.check_log(&server).map_err(Fault::setup)?;
+            } else if link.is_durable && position.system == system {
+                slot::check_not_ahead(client, &position.slot, self.restored).await?;
             }
 
             let tables = publication.ensure(client, plan, &mut self.created).await?;

@@ -2,7 +2,7 @@
 
 use squall::HealthReporter;
 
-use super::position::{Slot, parse_lsn};
+use super::position::{Slot, behind_slot, parse_lsn};
 use super::wire::{Client, Error, literal};
 use crate::outage::{Fault, SLOW, report_if_slow};
 
@@ -28,6 +28,19 @@ pub(super) async fn read(client: &mut Client, name: &str) -> Result<Option<Slot>
         )));
     }
     Ok(Some(Slot { confirmed: parse_lsn(&confirmed)?, is_lost: is_lost == "t" }))
+}
+
+/// Fails if the slot of a checkpoint at `lsn` still exists, and has confirmed a later position.
+pub(super) async fn check_not_ahead(client: &mut Client, name: &str, lsn: u64) -> Result<(), Fault> {
+    let query = format!(
+        "SELECT coalesce(confirmed_flush_lsn, '0/0') FROM pg_replication_slots \
+         WHERE slot_name = {} AND database = current_database()",
+        literal(name)
+    );
+    let Some([confirmed]) = client.query(&query).await?.pop() else { return Ok(()) };
+
+    let confirmed = parse_lsn(&confirmed)?;
+    if confirmed > lsn { Err(Fault::setup(behind_slot(name, confirmed, lsn))) } else { Ok(()) }
 }
 
 /// Creates a slot with the given options of the command, and returns its first position.

@@ -404,7 +404,9 @@ impl Topologies for TopologiesService {
 
         let topology = self.latest(name.as_str(), false, |_, it| it.clone()).await?.into_inner();
         if topology.is_restored() {
-            return Err(Fault::field("name", format!("{name} was restored and has no processes; activate it")).into());
+            let cause = format!("{name} was restored from a backup, and has no processes");
+            let next_step = format!("squall activate {name}");
+            return Err(Fault::new(tonic::Code::FailedPrecondition, codes::BAD_REQUEST, cause, next_step).into());
         }
         if topology.is_finished() {
             return Err(Fault::field("name", format!("{name} has finished; kill it and submit it again")).into());

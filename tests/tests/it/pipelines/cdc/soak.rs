@@ -61,7 +61,7 @@ fn the_report_continues_and_equals_the_batch_query_through_mixed_faults() {
             }
             Fault::KillSlot => kill(field.any_slot()),
             Fault::KillConnection => {
-                _ = source.psql("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots")
+                _ = source.psql("SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots");
             }
             Fault::KillServer => {
                 source.restart();

@@ -203,6 +203,12 @@ pub fn a_gap_in_the_log_is_an_error(server: &Postgres) {
     run.start();
     run.assert_fails("the checkpoint or savepoint is older");
 
+    // A reload would leave the rows in the targets that were written after the checkpoint.
+    run.edit("table = \"t\"", "table = \"t\"\nslot = \"after_gap\"");
+    run.start();
+    run.assert_fails("to rebuild the targets");
+    run.edit("\nslot = \"after_gap\"", "");
+
     drop_slot(&database, "squall_copy_gaps");
     run.start();
     run.assert_fails("`squall_copy_gaps` no longer exists");

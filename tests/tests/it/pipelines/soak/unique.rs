@@ -102,7 +102,7 @@ impl<'a> Unique<'a> {
                 kafka.kcat(&["-P", "-t", &format!("{}-in", self.name), "-X", spread], lines);
             }
             Ends::S3 { input, .. } => {
-                File::options().append(true).open(input).unwrap().write_all(lines.as_bytes()).unwrap()
+                File::options().append(true).open(input).unwrap().write_all(lines.as_bytes()).unwrap();
             }
         }
     }
