@@ -432,7 +432,11 @@ pub async fn kill(args: &KillArgs, session: &mut Session) -> Result<ExitCode, Cl
         let request = request.clone();
         async move { TopologiesClient::new(link).kill(request).await }
     };
-    let checkpoints = checkpoints_of(session, &args.name).await?;
+    let checkpoints = match checkpoints_of(session, &args.name).await {
+        // Only a forced kill depends on the answer, for its warning. Otherwise the kill reports its own error.
+        Err(_) if wait_ms != Some(0) => None,
+        found => found?,
+    };
     let discards_output = wait_ms == Some(0) && checkpoints.is_some();
     let left_behind = left_behind::warnings(session, &args.name).await;
     let applied = session.client.change(call).await?;

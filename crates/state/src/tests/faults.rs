@@ -321,10 +321,11 @@ fn a_crash_during_a_flush_or_a_merge_leaves_the_last_checkpoint_restorable() {
 
 #[test]
 fn a_crash_during_a_download_leaves_no_file_that_opens_before_it_is_complete() {
-    let saved = stopped_process(tempfile::tempdir().unwrap().path());
+    // The checkpoint has one run, because a merge would wait for the download.
+    let saved = checkpoint(tempfile::tempdir().unwrap().path());
     let folder = tempfile::tempdir().unwrap();
     let (wake, _woken) = channel();
-    let (mut task, sources) = downloading(&pool(MEMORY, folder.path(), true), &saved, &wake);
+    let (mut task, sources) = downloading(&pool(1 << 30, folder.path(), true), &saved, &wake);
 
     // This checkpoint names the files that are being downloaded.
     let (saved, _) = task.save();

@@ -48,7 +48,7 @@ impl World {
                 audit.cut_from_server(self.sick().cloned().into_iter().chain([second]));
             }
             Story::SecondSickWorker if elapsed == SECOND_FAULT + OUTAGE / 2 => {
-                audit.cut_from_server(self.sick().cloned())
+                audit.cut_from_server(self.sick().cloned());
             }
             _ => {}
         }
