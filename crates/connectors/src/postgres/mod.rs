@@ -4,7 +4,7 @@
 //!
 //! A pooler may run each transaction of a sink or table on another server connection, so no prepared statement,
 //! setting or lock may outlive its transaction. Use the client's `*_typed` methods, which prepare no named statement.
-//! The one exception is the label of a sink's [fence].
+//! The one exception is the label of a sink's fence.
 
 mod cdc;
 mod connection;
