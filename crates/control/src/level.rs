@@ -26,6 +26,9 @@ impl Supported {
     /// The first level at which the leader moves stuck topologies.
     pub const HEALING: FeatureLevel = FeatureLevel::new(9);
 
+    /// The first level at which masters compare the layouts of keyed state.
+    pub const STATE_LAYOUTS: FeatureLevel = FeatureLevel::new(9);
+
     /// The first level at which an assignment without executors marks a topology as finished.
     pub const FINISHED: FeatureLevel = FeatureLevel::new(8);
 

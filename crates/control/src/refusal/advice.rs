@@ -40,9 +40,10 @@ impl Refusal {
             Self::Upgrading { .. } => codes::UPGRADE_UNDER_WAY,
             Self::NoRoomForStandby { .. } => codes::NO_ROOM_BESIDE,
             Self::ClusterChanged { .. } => codes::STALE_ASSIGNMENT,
-            Self::StateUnreadable { .. } | Self::KeyingChanged { .. } | Self::TableUnreadable { .. } => {
-                codes::STATE_UNREADABLE
-            }
+            Self::StateUnreadable { .. }
+            | Self::LayoutUnreadable { .. }
+            | Self::KeyingChanged { .. }
+            | Self::TableUnreadable { .. } => codes::STATE_UNREADABLE,
         }
     }
 
@@ -97,7 +98,7 @@ impl Refusal {
             Self::Registry(refusal) => refusal.next_step(),
             Self::CellChanged(_) => "read the cell again, then retry",
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
-            Self::StateUnreadable { .. } | Self::KeyingChanged { .. } => {
+            Self::StateUnreadable { .. } | Self::LayoutUnreadable { .. } | Self::KeyingChanged { .. } => {
                 "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \
                  empty targets; a renamed component would start empty, and overwrite totals with wrong ones"
             }
@@ -136,6 +137,7 @@ impl Refusal {
             | Self::NameTaken(_)
             | Self::KeyGroupsChanged { .. }
             | Self::StateUnreadable { .. }
+            | Self::LayoutUnreadable { .. }
             | Self::KeyingChanged { .. }
             | Self::TableUnreadable { .. }
             | Self::Unreadable { .. }

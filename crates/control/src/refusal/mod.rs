@@ -7,7 +7,7 @@ use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, FeatureLevel, MasterName, RaftId, Revision, SlotId, TopologyName,
     TopologyVersion, UnixMillis, WorkerIncarnation, WorkerName,
 };
-use squall_types::topology::StateFormat;
+use squall_types::topology::{LayoutMismatch, StateFormat};
 use squall_types::{Code, ComponentId};
 
 use crate::registry::RegistryRefusal;
@@ -331,6 +331,16 @@ pub enum Refusal {
     /// The registry refused a change.
     #[error(transparent)]
     Registry(#[from] RegistryRefusal),
+    /// The target of an update or rollback gives a component's keyed state another meaning.
+    #[error("component {component:?} of topology {name} cannot keep its state: {mismatch}")]
+    LayoutUnreadable {
+        /// The topology.
+        name: TopologyName,
+        /// The component.
+        component: ComponentId,
+        /// The difference.
+        mismatch: LayoutMismatch,
+    },
 }
 
 /// The reason an assignment is invalid.

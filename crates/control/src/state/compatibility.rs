@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use squall_types::cluster::TopologyName;
+use squall_types::cluster::{FeatureLevel, TopologyName};
 use squall_types::topology::{Checked, Component, Entry, Keying, StateFormat};
 
-use crate::Refusal;
+use crate::{Refusal, Supported};
 
 /// Checks that the new version can read the old version's keyed state, as far as their descriptions show.
 ///
-/// `allows_additions` accepts the [earlier versions](Component::additions_since) that a component lists.
+/// All replicas must decide alike, so a rule applies only from the feature `level` at which every master knows it.
 ///
 /// # Errors
-/// Fails if the key groups, a component's keying, a state version or a table's entry type are incompatible.
-pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, allows_additions: bool) -> Result<(), Refusal> {
+/// Fails if the key groups, a component's keying, a state layout or version, or a table's entry type are incompatible.
+pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, level: FeatureLevel) -> Result<(), Refusal> {
     let (current, asked) = (old.topology().key_groups, new.topology().key_groups);
     if current != asked {
         return Err(Refusal::KeyGroupsChanged { name: name.clone(), current, asked });
@@ -28,7 +28,12 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, allows_addi
         if before != after {
             return Err(Refusal::KeyingChanged { name: name.clone(), component: component.id.clone() });
         }
-        let is_extended = allows_additions && new.component(at).additions_since(component.state.version).is_some();
+
+        let layout = component.state_layout().filter(|_| level >= Supported::STATE_LAYOUTS);
+        let additions = new.component(at).takes_over(component.state.version, layout.as_ref()).map_err(|mismatch| {
+            Refusal::LayoutUnreadable { name: name.clone(), component: component.id.clone(), mismatch }
+        })?;
+        let is_extended = additions.is_some() && level >= Supported::FINISHED;
         check_readable(name, component, new.component(at), is_extended)?;
     }
     Ok(())

@@ -210,9 +210,7 @@ impl State {
             return Err(Refusal::ClusterChanged { name: name.clone() });
         }
         let shape = version.shape(name, &BTreeMap::new())?;
-        // Allow additions only from this level on, because older masters refuse them and all replicas must decide
-        // alike.
-        takes_over(name, deployed.shape.checked(), shape.checked(), self.level >= Supported::FINISHED)?;
+        takes_over(name, deployed.shape.checked(), shape.checked(), self.level)?;
         Ok(Deployed {
             shape: Arc::new(shape),
             lifecycle: if inactive { deployed.lifecycle.deactivated() } else { deployed.lifecycle },

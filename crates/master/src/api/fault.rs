@@ -130,6 +130,7 @@ fn grpc_code(refusal: &Refusal) -> tonic::Code {
         | Refusal::Upgrading { .. }
         | Refusal::NoRoomForStandby { .. }
         | Refusal::StateUnreadable { .. }
+        | Refusal::LayoutUnreadable { .. }
         | Refusal::TableUnreadable { .. }
         | Refusal::KeyingChanged { .. }
         | Refusal::WaitNotOver { .. }

@@ -9,6 +9,7 @@ mod describe;
 mod event_time;
 mod graph;
 mod keying;
+mod layout;
 mod local;
 mod model;
 mod names;
@@ -26,6 +27,7 @@ pub use checked::{Checked, InputRef, Source};
 pub use checkpoint_store::CheckpointStore;
 pub use checkpoints::Checkpoints;
 pub use keying::{Keying, NotKeyed};
+pub use layout::{LayoutMismatch, LayoutPart, LayoutValue, STATE_LAYOUT_SETTING, StateLayout};
 pub use model::{
     BARRIERS_SETTING, Component, Config, Delivery, EARLIER_STATE_SETTING, Execution, Fields, GUARANTEES_SETTING,
     Grouping, Input, Kind, Resources, SAME_KEY_SETTING, StateFormat, StreamDecl, Topology,

@@ -188,7 +188,8 @@ pub struct Component {
 /// The setting in which a bolt lists the earlier state versions that it can read. It maps each version to a description
 /// of the parts that state of that version lacks.
 ///
-/// The range in [`StateFormat`] cannot express this, because the state versions of a query's bolts are hashes.
+/// It applies to state that has no [`StateLayout`](super::StateLayout). The range in [`StateFormat`] cannot express this,
+/// because the state versions of a query's bolts are hashes.
 pub const EARLIER_STATE_SETTING: &str = "squall.earlier_state";
 
 /// The setting in which a bolt names an input whose rows are already partitioned by the bolt's key.

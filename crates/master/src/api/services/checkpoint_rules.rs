@@ -43,7 +43,7 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
     // Check only submitted versions. A rollback must stay possible from a version that never wrote a checkpoint, and
     // slots check the state that they restore in any case.
     if new.topology().checkpoints.is_some() && matches!(to, Target::Submitted(_)) {
-        squall_control::takes_over(name, old.shape().checked(), &new, true)?;
+        squall_control::takes_over(name, old.shape().checked(), &new, state.level())?;
     }
     Ok(())
 }
@@ -56,13 +56,20 @@ fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
         && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
 }
 
-/// Describes the aggregates and columns that `new` adds to the state of `old`, if it adds any.
-fn additions(old: &Checked, new: &Checked) -> Option<String> {
-    let added = old.components().iter().filter_map(|old| {
-        let added = new.component(new.index_of(&old.id)?).additions_since(old.state.version)?;
-        Some(format!("{} keeps its state, and starts {added} from the update", old.id))
+/// Describes the ways in which `new` extends or converts the state of `old`, so that `old` cannot read it again.
+fn extensions(old: &Checked, new: &Checked) -> Option<String> {
+    let changes = old.components().iter().filter_map(|old| {
+        let new = new.component(new.index_of(&old.id)?);
+        let added = new.takes_over(old.state.version, old.state_layout().as_ref()).ok()??;
+
+        if added.is_empty() {
+            (new.state.version != old.state.version).then(|| format!("{} converts its state to a new format", old.id))
+        } else {
+            Some(format!("{} keeps its state, and starts {added} from the update", old.id))
+        }
     });
-    added.reduce(|a, b| format!("{a}; {b}"))
+
+    changes.reduce(|a, b| format!("{a}; {b}"))
 }
 
 /// Returns a warning if one of the two versions cannot read the other's checkpoints. In that case, the old version must
@@ -79,9 +86,9 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
             "that version was built with Squall 0.2, and cannot start if the current one has committed a checkpoint";
         return Some(warning.to_owned());
     }
-    if let Some(added) = additions(old.shape().checked(), &new) {
+    if let Some(changes) = extensions(old.shape().checked(), &new) {
         return Some(format!(
-            "{added}; this update cannot be rolled back, because version {} cannot read the extended state; run squall \
+            "{changes}; this update cannot be rolled back, because version {} cannot read the new state; run squall \
              savepoint {name} first",
             old.current().version
         ));

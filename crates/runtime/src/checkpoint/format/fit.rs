@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::cluster::checkpoint_files::STORED_FORM;
 use squall_types::codes;
-use squall_types::topology::{Checked, Entry, Form, Keying, StateFormat, Tables};
+use squall_types::topology::{Checked, Entry, Form, Keying, StateFormat, StateLayout, Tables};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Manifest, TaskEntry};
@@ -20,6 +20,8 @@ pub(super) struct ComponentEntry {
     key: Key,
     format: StateFormat,
     pub tables: Tables,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    layout: Option<StateLayout>,
 }
 
 /// The grouping of a component's inputs, with the number of key fields.
@@ -64,6 +66,7 @@ impl ComponentEntry {
             },
             format: component.state,
             tables,
+            layout: component.state_layout(),
         }
     }
 
@@ -76,7 +79,7 @@ impl ComponentEntry {
     }
 
     /// Returns the reason why `new` cannot read the state that this component saved. `is_extended` is `true` if `new`
-    /// lists the saved state version as an earlier one.
+    /// takes that state over whatever its version.
     fn conflict(&self, new: &Self, saved: &[TaskEntry], is_extended: bool) -> Option<String> {
         if self.key != new.key {
             return Some("its inputs are grouped by a different key".to_owned());
@@ -151,8 +154,12 @@ impl Manifest {
     fn check_component(&self, old: &ComponentEntry, topology: &Checked, index: usize) -> Result<(), StoreError> {
         let (before, now) = (self.key_groups, topology.topology().key_groups);
         let regrouped = (before != now).then(|| format!("it has {before} key groups, but the topology has {now}"));
-        let is_extended = topology.component(index).additions_since(old.format.version).is_some();
-        let conflict = old.conflict(&ComponentEntry::of(topology, index), self.tasks_of(&old.name), is_extended);
+        let new = ComponentEntry::of(topology, index);
+        let conflict = match topology.component(index).takes_over(old.format.version, old.layout.as_ref()) {
+            Ok(additions) => old.conflict(&new, self.tasks_of(&old.name), additions.is_some()),
+            Err(mismatch) => Some(mismatch.to_string()),
+        };
+
         regrouped.or(conflict).map_or(Ok(()), |reason| {
             let message = format!("bolt {:?} cannot restore checkpoint {}: {reason}", old.name, self.id.number);
             Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
