@@ -15,5 +15,7 @@ pub use expr::call::function_names;
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
 pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};
+#[doc(hidden)]
+pub use plan::physical;
 pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_proctime};
 pub use sqlparser;

@@ -143,14 +143,30 @@ impl Accumulator {
         }
     }
 
-    /// Returns `true` if the state has the same kind as `other`, so that they could belong to the same aggregate.
+    /// Returns the kind of the state. States of one kind could belong to the same aggregate. Layouts store these names.
+    #[doc(hidden)]
+    pub fn kind(&self) -> &'static str {
+        match self.0 {
+            State::Count(_) => "count",
+            State::IntSum { .. } => "int sum",
+            // Release 0.2.0 kept sums of decimals as floats.
+            State::FloatSum { .. } | State::DecimalSum { .. } => "sum",
+            State::Min(_) => "min",
+            State::Max(_) => "max",
+            State::Moments { .. } => "moments",
+            State::Distinct(_) | State::Paged(_) => "set",
+            State::Cardinality(_) => "cardinality",
+            State::Digest(_) => "digest",
+            State::Bits(..) => "bits",
+            State::Pick { .. } => "pick",
+            State::Items(_) => "items",
+            State::Pairs(_) => "pairs",
+        }
+    }
+
+    /// Returns `true` if the state has the same kind as `other`.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
-        // Release 0.2.0 kept sums of decimals as floats.
-        let is_sum = |it: &Self| matches!(it.0, State::FloatSum { .. } | State::DecimalSum { .. });
-        let is_set = |it: &Self| matches!(it.0, State::Distinct(_) | State::Paged(_));
-        std::mem::discriminant(&self.0) == std::mem::discriminant(&other.0)
-            || (is_sum(self) && is_sum(other))
-            || (is_set(self) && is_set(other))
+        self.kind() == other.kind()
     }
 
     /// Returns an upper bound on the memory that an update with `value` retains.

@@ -21,6 +21,16 @@ pub struct DecimalSum {
 }
 
 impl DecimalSum {
+    /// Continues the sum in an accumulator. Returns `None` unless that is a sum of decimals which has not overflowed.
+    #[doc(hidden)]
+    pub fn resume(accumulator: &Accumulator) -> Option<Self> {
+        let State::DecimalSum { sum, count } = &accumulator.0 else { return None };
+        let mut resumed = Self::default();
+        resumed.add(sum, 1);
+
+        (!sum.is_null()).then_some(Self { count: *count, ..resumed })
+    }
+
     /// Adds a term `copies` times. That number may be negative. Nulls are ignored.
     pub fn add(&mut self, term: &Value, copies: i64) {
         match Decimal::from_value(term).filter(|_| !decimal::is_beyond(term)) {

@@ -260,6 +260,12 @@ impl Aggregate {
         Accumulator(if self.distinct { State::Distinct(ValueSet::default()) } else { self.function.start() })
     }
 
+    /// Returns the [kind](Accumulator::kind) of the aggregate's state.
+    #[doc(hidden)]
+    pub fn state_kind(&self) -> &'static str {
+        self.start().kind()
+    }
+
     /// Converts the state that an earlier release has kept for this aggregate. Call it before an update.
     #[inline]
     pub fn upgrade(&self, accumulator: &mut Accumulator) {

@@ -66,6 +66,12 @@ impl Accumulator {
         }
     }
 
+    /// Returns the total and the number of terms, if this is a sum of floats.
+    #[doc(hidden)]
+    pub fn float_sum(&self) -> Option<(f64, i64)> {
+        if let State::FloatSum { sum, count } = self.0 { Some((sum, count)) } else { None }
+    }
+
     /// Replaces the total of a sum of floats, and changes its number of terms.
     pub fn set_float_sum(&mut self, total: f64, added: i64) {
         if let State::FloatSum { sum, count } = &mut self.0 {

@@ -5,8 +5,8 @@ use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
 use super::clauses::{self, positional, unsupported};
+use super::physical::{Item, SortOrder};
 use super::planner::error;
-use super::stage::{Item, SortOrder};
 use crate::aggregate::{Aggregate, Collect, Function, Order};
 use crate::{Environment, Scope, SqlError};
 

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::{Location, Span};
 
-use super::stage::Limit;
+use super::physical::Limit;
 use crate::SqlError;
 
 /// The supported clauses of a `SELECT`.

@@ -6,9 +6,9 @@ use squall_types::{Column, DataType};
 use super::clauses::{self, positional};
 use super::desugar::{as_call, expr_of};
 use super::from::Rows;
+use super::nodes::{Kind, WATERMARK};
 use super::planner::{Planner, error};
 use super::relation::{Field, Relation, Visibility, as_name, defined_name, refers_to};
-use super::tree::{Kind, WATERMARK};
 use super::walk;
 
 const WATERMARK_QUALIFIER: &str = "squall";

@@ -9,10 +9,10 @@ use squall_types::{Column, DataType, Value};
 use super::clauses::{self, Select, function_name, positional, unparenthesized};
 use super::entries::{Entry, with_aliases};
 use super::from::Rows;
+use super::nodes::{GroupBy, Grouping, Kind, Operand, Plan, WINDOW_COLUMNS};
+use super::physical::{Aggregate, Item};
 use super::planner::{Planner, error};
 use super::relation::{Relation, as_aggregate, as_name, is_over, refuse_over, span_of};
-use super::stage::{Aggregate, Item};
-use super::tree::{Aggregation, Grouping, Kind, Operand, Plan, WINDOW_COLUMNS};
 use super::windowing::Windowing;
 use super::{calls, rules, walk};
 use crate::{Environment, Scope, SqlError};
@@ -85,7 +85,7 @@ impl Groups<'_> {
         let unwindowed = if self.is_distinct { Grouping::All } else { Grouping::Running };
         let grouping = self.windowing.map_or(unwindowed, |it| Grouping::Window(it.window, it.time));
         let aggregate = |keys| {
-            let aggregation = Aggregation { keys, calls: self.aggregates.clone(), grouping };
+            let aggregation = GroupBy { keys, calls: self.aggregates.clone(), grouping };
             match grouping {
                 Grouping::Running | Grouping::All if is_nested || self.sets.len() > 1 => {
                     rules::aggregate(input.clone(), aggregation)

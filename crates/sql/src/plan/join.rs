@@ -5,11 +5,11 @@ use sqlparser::tokenizer::Span;
 
 use super::clauses::{idents, unparenthesized, unsupported};
 use super::from::{Factor, Place, Rows};
+use super::nodes::{self, Kind, Plan, Strategy};
+use super::physical::{Item, JoinKind};
 use super::planner::{Branch, Planner, error};
 use super::predicate::{Predicate, conjuncts, template};
 use super::relation::{Field, Relation, Visibility, as_name};
-use super::stage::{Item, JoinKind};
-use super::tree::{self, Kind, Plan, Strategy};
 use super::{rules, subquery, temporal};
 use crate::syntax::{ASOF_JOIN, NOW};
 use crate::{Scope, SqlError};
@@ -45,7 +45,7 @@ fn right_join(left: Plan, right: Plan, predicates: &[Predicate]) -> Plan {
     let (width, other) = (left.width(), right.width());
     let swapped = |column: usize| column.checked_sub(width).unwrap_or(other + column);
     let predicates = predicates.iter().map(|predicate| predicate.remap(&swapped)).collect();
-    tree::select(rules::join(right, left, JoinKind::Left, predicates), (0..width + other).map(swapped))
+    nodes::select(rules::join(right, left, JoinKind::Left, predicates), (0..width + other).map(swapped))
 }
 
 /// Puts one column for each name in `USING` first. The two columns behind it then need a qualifier.
@@ -139,10 +139,10 @@ impl Planner<'_> {
             (None, None) => rules::join(left, right.plan, kind, predicates),
         };
         match &plan.kind {
-            Kind::Join(.., tree::Join { strategy: Strategy::Interval { lower, upper, .. }, .. }) if lower > upper => {
+            Kind::Join(.., nodes::Join { strategy: Strategy::Interval { lower, upper, .. }, .. }) if lower > upper => {
                 self.report(error("no rows can match: the join's time range is empty", span));
             }
-            Kind::Join(.., tree::Join { strategy: Strategy::Lookup | Strategy::Interval { .. }, .. }) => {}
+            Kind::Join(.., nodes::Join { strategy: Strategy::Lookup | Strategy::Interval { .. }, .. }) => {}
             _ => rows.is_nested = true,
         }
         rows.set_plan(self.within_limit(plan, span)?);

@@ -1,29 +1,34 @@
-//! The query planner: checks a `SELECT` against a [`Catalog`] and splits it into stages.
+//! The query planner: checks a `SELECT` against a [`Catalog`] and splits it into bolts.
 //!
-//! The binder turns the syntax into a relational `tree`, and applies the `rules` as it adds each node. `lower` then
-//! turns the tree into stages. The planner only describes the work. The `squall-operators` crate runs each stage as a bolt.
+//! The binder turns the syntax into a tree of logical `nodes`, and applies the logical `rules` as it adds each one. The
+//! tree is then lowered to physical nodes, which the physical rules adapt to the query's readers. The planner only
+//! describes the work. The `squall-operators` crate runs each physical node as a bolt.
 
 mod calls;
-mod changes;
+mod changelog;
 mod clauses;
 mod context;
+mod corrections;
 mod desugar;
 mod dialects;
 mod entries;
 mod expand;
 mod explain;
+mod frames;
 mod from;
 mod group;
 mod join;
-mod lower;
+mod legacy;
 mod names;
+mod nodes;
 mod over;
+#[doc(hidden)]
+pub mod physical;
 mod planner;
 mod predicate;
 mod proctime;
 mod query;
 mod relation;
-mod retraction;
 mod rules;
 mod schema;
 mod select;
@@ -32,7 +37,7 @@ pub mod stage;
 mod subquery;
 mod supported;
 mod temporal;
-mod tree;
+mod transform;
 mod walk;
 mod window;
 mod windowing;
@@ -40,13 +45,14 @@ mod windowing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
+use std::sync::OnceLock;
 
 pub use proctime::uses_proctime;
 pub use schema::{Catalog, StreamSchema};
 
 use crate::{Expr, SqlError};
+use physical::{Demand, PhysicalPlan, Step};
 use planner::Planner;
-use stage::{Stage, StageInput, Step};
 
 /// A name and its byte range in a query.
 type Mention = (String, Option<Range<usize>>);
@@ -87,7 +93,10 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
 /// A planned query.
 #[derive(Clone)]
 pub struct Query {
-    stages: Vec<Stage>,
+    /// The nodes before they are adapted to the query's readers. Their rows have no weights yet.
+    plan: PhysicalPlan,
+    #[expect(deprecated, reason = "this caches the deprecated description")]
+    stages: OnceLock<Vec<stage::Stage>>,
     output: StreamSchema,
     /// The input streams, each with the columns that the query reads.
     streams: BTreeMap<String, BTreeSet<usize>>,
@@ -104,8 +113,50 @@ impl Query {
     }
 
     /// Returns the stages, each after its inputs. The last one emits the results.
-    pub fn stages(&self) -> &[Stage] {
-        &self.stages
+    #[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
+    #[expect(deprecated, reason = "this returns the deprecated description")]
+    pub fn stages(&self) -> &[stage::Stage] {
+        self.stages.get_or_init(|| {
+            let mut plan = self.plan.clone();
+            rules::add_weights(&mut plan);
+            plan.nodes.iter().map(stage::Stage::describe).collect()
+        })
+    }
+
+    /// Returns the nodes before they are adapted to the query's readers. Their rows have no weights yet.
+    #[doc(hidden)]
+    pub fn lowered(&self) -> &PhysicalPlan {
+        &self.plan
+    }
+
+    /// Returns the plan that runs the query for readers with this demand.
+    #[doc(hidden)]
+    pub fn physical(&self, demand: Demand) -> PhysicalPlan {
+        let mut plan = self.plan.clone();
+        rules::choose_emit(&mut plan, demand);
+        rules::combine(&mut plan);
+        rules::add_weights(&mut plan);
+
+        plan
+    }
+
+    /// Returns the same query, in which a window that gets more rows after idleness has closed it replaces its result.
+    /// `retracts` tells whether an input stream comes from such a query, although the catalog lists it as append-only.
+    ///
+    /// A result that only appended now [has changes](StreamSchema::has_changes). Returns `None` if results would have
+    /// to be removed from another window, a join with a time bound, `OVER` by time or a user-defined function.
+    pub fn with_retractions(&self, retracts: impl Fn(&str) -> bool) -> Option<Self> {
+        let mut query = Self { stages: OnceLock::new(), ..self.clone() };
+
+        if rules::retract_windows(&mut query.plan, retracts)? {
+            let output = &mut query.output;
+            let keys = std::mem::take(&mut output.row_keys);
+            output.set_changelog(&query.plan.nodes.last()?.output, keys);
+            output.event_time = None;
+            output.window.clear();
+        }
+
+        Some(query)
     }
 
     /// Returns the names of the streams that the query reads.
@@ -135,7 +186,7 @@ impl Query {
 
     /// Returns `true` if the query has keyed state: it aggregates, ranks or joins two streams.
     pub fn is_stateful(&self) -> bool {
-        self.stages.iter().any(|stage| stage.keys > 0)
+        self.plan.nodes.iter().any(|node| node.keys > 0)
     }
 
     /// Returns `true` if the results are in the order of each input split.
@@ -151,10 +202,9 @@ impl Query {
     /// Returns a condition on the rows of the stream `input`. The query ignores rows for which it is `Ok(false)`, so a
     /// source may drop them early.
     pub fn filter(&self, input: &str) -> Option<Expr> {
-        let input = StageInput::Stream(input.to_owned());
-        let readers: Vec<_> = self.stages.iter().filter(|stage| stage.inputs.contains(&input)).collect();
+        let readers: Vec<_> = self.plan.nodes.iter().filter(|node| node.reads_stream(input)).collect();
         match readers.as_slice() {
-            [stage] => match stage.transform.steps.first() {
+            [node] => match node.transform.steps.first() {
                 Some(Step::Filter(condition)) if condition.batch_functions().next().is_none() => {
                     Some(condition.clone())
                 }
@@ -167,7 +217,7 @@ impl Query {
 
 impl fmt::Debug for Query {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let stages: Vec<_> = self.stages.iter().map(|stage| stage.role).collect();
+        let stages: Vec<_> = self.plan.nodes.iter().map(|node| node.role).collect();
         f.debug_struct("Query").field("stages", &stages).field("output", &self.output).finish_non_exhaustive()
     }
 }

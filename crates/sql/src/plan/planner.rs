@@ -1,19 +1,20 @@
 //! The binder's state, and the last step from a tree to a [`Query`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use squall_types::{Column, DataType, Value};
 
+use super::nodes::{Kind, Lowered, Operator, PhysicalNode, Plan, lower, record_used_columns, unique_names};
 use super::predicate::Predicate;
 use super::relation::Relation;
-use super::stage::{Item, Operator, Stage, user_functions};
-use super::tree::{Kind, Plan, unique_names};
-use super::{Catalog, Query, StreamSchema, explain, lower};
+use super::transform::{Item, user_functions};
+use super::{Catalog, Query, StreamSchema, explain, rules};
 use crate::SqlError;
 
-/// The most stages in a query. Each one is a bolt.
-const MAX_STAGES: usize = 100;
+/// The most physical nodes in a query. Each one is a bolt.
+const MAX_NODES: usize = 100;
 /// The deepest tree. Rules and lowering recurse over it.
 const MAX_DEPTH: usize = 200;
 
@@ -177,49 +178,58 @@ impl<'a> Planner<'a> {
     }
 
     fn lower(&mut self, branch: &Branch) -> Option<Query> {
-        let (plan, names) = (&without_intervals(&branch.plan), self.field_names(branch));
+        let tree = without_intervals(&branch.plan);
+        let names = self.field_names(branch);
         self.errors.is_empty().then_some(())?;
-        let lower::Lowered { mut stages, update_key, lineage, errors } =
-            lower::lower(plan, names.clone(), &self.catalog.env);
+
+        let Lowered { mut plan, lineage, errors } = lower(&tree, names.clone(), &self.catalog.env);
         errors.into_iter().for_each(|error| self.report(SqlError { span: Some(branch.span), ..error }));
-        if stages.len() > MAX_STAGES {
-            let message = format!("the query needs {} bolts, but the limit is {MAX_STAGES}", stages.len());
+        if plan.nodes.len() > MAX_NODES {
+            let message = format!("the query needs {} bolts, but the limit is {MAX_NODES}", plan.nodes.len());
             self.report(error(message, branch.span).help("split it into several queries"));
         }
         if self.streams.is_empty() {
             self.report(error("the query reads no stream", branch.span).help("add a FROM clause with a stream"));
         }
-        stages.iter_mut().for_each(|stage| lower::describe_join(stage, &self.streams, self.catalog));
-        let last = stages.last()?;
-        let is_running = matches!(last.operator, Operator::Group(_));
-        let calls = user_functions(&last.transform.steps, &last.transform.items);
-        let (has_changes, times) = (plan.updates && update_key.is_none(), || plan.times.iter().enumerate());
-        let output = StreamSchema {
-            event_time: plan.times.iter().position(|time| time.is_event_time()),
-            window: times().filter_map(|(at, time)| Some((at, time.window?))).collect(),
-            local: times().filter_map(|(at, time)| time.local.then_some(at)).collect(),
-            columns: names.into_iter().zip(&plan.columns).map(|(name, it)| Column::new(name, it.data_type)).collect(),
-            arrival_time: None,
-            version_time: None,
-            keys: if has_changes { plan.keys.clone() } else { Vec::new() },
-            row_keys: if plan.updates || stages.iter().any(Stage::can_expire) { Vec::new() } else { plan.keys.clone() },
-            unrepeatable_call: calls.into_iter().next().filter(|_| is_running),
-            lineage: if has_changes || update_key.is_some() { lineage } else { 0 },
-            has_having: update_key.is_some() && !last.transform.steps.is_empty(),
-            has_changes,
-            update_key,
-        };
-        let (streams, tables, timed_by_arrival) =
-            (self.streams.clone(), self.tables.clone(), self.timed_by_arrival.clone());
-        let explanation = explain::explain(plan, &stages);
+
+        rules::skip_shuffles(&mut plan);
+        plan.nodes.iter_mut().for_each(|node| record_used_columns(node, &self.streams, self.catalog));
+
         Some(Query {
-            stages,
-            output,
-            streams,
-            tables,
-            timed_by_arrival,
+            output: output_schema(&tree, names, &plan.nodes, lineage)?,
+            explanation: explain::explain(&tree, &plan),
+            plan,
+            stages: OnceLock::new(),
+            streams: self.streams.clone(),
+            tables: self.tables.clone(),
+            timed_by_arrival: self.timed_by_arrival.clone(),
             ignores_order: self.ignores_order,
-            explanation,
         })
     }
+}
+
+/// Returns the schema of the results of `tree`, which `nodes` compute.
+fn output_schema(tree: &Plan, names: Vec<String>, nodes: &[PhysicalNode], lineage: u32) -> Option<StreamSchema> {
+    let last = nodes.last()?;
+    let times = || tree.times.iter().enumerate();
+
+    // A batch function's results are stored, so only the aggregate itself would repeat a call.
+    let repeats_calls = last.output.is_upsert() && matches!(last.operator, Operator::Aggregate(_));
+    let calls = user_functions(&last.transform.steps, &last.transform.items);
+    // A row that was forgotten can be emitted again.
+    let has_row_keys = !tree.updates && !nodes.iter().any(PhysicalNode::always_expires);
+
+    let mut schema = StreamSchema {
+        columns: names.into_iter().zip(&tree.columns).map(|(name, it)| Column::new(name, it.data_type)).collect(),
+        event_time: tree.times.iter().position(|time| time.is_event_time()),
+        window: times().filter_map(|(at, time)| Some((at, time.window?))).collect(),
+        local: times().filter_map(|(at, time)| time.local.then_some(at)).collect(),
+        row_keys: if has_row_keys { tree.keys.clone() } else { Vec::new() },
+        unrepeatable_call: calls.into_iter().next().filter(|_| repeats_calls),
+        lineage: if last.output.is_append() { 0 } else { lineage },
+        ..StreamSchema::default()
+    };
+    schema.set_changelog(&last.output, tree.keys.clone());
+
+    Some(schema)
 }

@@ -6,11 +6,11 @@ use squall_types::{Column, DataType, Value};
 
 use super::calls::sort_order;
 use super::clauses::{Tail, unparenthesized, unsupported};
+use super::nodes::{self, GroupBy, Grouping, Kind, Operand, Plan};
+use super::physical::{Item, SortOrder, Step};
 use super::planner::{Branch, Output, Planner, error};
 use super::predicate::template;
 use super::relation::{Relation, defined_name, refers_to};
-use super::stage::{Item, SortOrder, Step};
-use super::tree::{self, Aggregation, Grouping, Kind, Operand, Plan};
 use super::{calls, rules};
 use crate::SqlError;
 use crate::expr::types::common_type;
@@ -268,20 +268,20 @@ fn compare_sets(plans: Vec<Plan>, intersects: bool, is_all: bool) -> Result<Plan
                 Column::new(name, DataType::Bool),
             )
         };
-        tree::append(plan, ["in_first", "in_second"].into_iter().enumerate().map(flag))
+        nodes::append(plan, ["in_first", "in_second"].into_iter().enumerate().map(flag))
     };
     let both = Kind::Union(plans.into_iter().enumerate().map(tag).collect()).plan();
     let keys = (0..width).map(|column| Operand::of_column(&both, column)).collect();
     let count = |column| (calls::count(), Operand { data_type: DataType::Int, ..Operand::of_column(&both, column) });
-    let aggregation = Aggregation { keys, calls: vec![count(width), count(width + 1)], grouping: Grouping::All };
+    let aggregation = GroupBy { keys, calls: vec![count(width), count(width + 1)], grouping: Grouping::All };
     let counted = rules::aggregate(both, aggregation);
     let counts = [counted.typed(width), counted.typed(width + 1)];
     let plan = if is_all {
         let copies = template(if intersects { "least(c0, c1)" } else { "c0 - c1" }, &counts)?;
-        let counted = tree::append(counted, [(copies.into(), Column::new("copies", DataType::Int))]);
+        let counted = nodes::append(counted, [(copies.into(), Column::new("copies", DataType::Int))]);
         Kind::Extend(counted, Step::Repeat(width + 2), Vec::new())
     } else {
         Kind::Filter(counted, vec![template(if intersects { "c0 > 0 AND c1 > 0" } else { "c1 = 0" }, &counts)?])
     };
-    Ok(tree::select(plan.plan(), 0..width))
+    Ok(nodes::select(plan.plan(), 0..width))
 }

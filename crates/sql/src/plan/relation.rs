@@ -8,8 +8,8 @@ use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, nearest};
 
 use super::clauses::function_name;
+use super::nodes::{Time, WINDOW_COLUMNS};
 use super::planner::error;
-use super::tree::{Time, WINDOW_COLUMNS};
 use crate::shadowing::called_name;
 use crate::{Scope, SqlError, aggregate};
 

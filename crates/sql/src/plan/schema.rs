@@ -4,7 +4,14 @@ use std::collections::BTreeMap;
 
 use squall_types::Column;
 
+use super::changelog::Changelog;
+use super::legacy::layout_version;
 use crate::Environment;
+
+/// The stream on which a table with an event time emits its history. It only appends.
+pub const VERSIONS: &str = "versions";
+/// The last fields of [`VERSIONS`]: the time from which a version is valid, and `false` if it is a deletion.
+pub const VERSION_COLUMNS: [&str; 2] = ["squall.valid_from", "squall.exists"];
 
 /// The columns of a stream, and their roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +28,7 @@ pub struct StreamSchema {
     /// Whether the stream carries changes: rows with a weight, on the component's stream `changes`.
     pub has_changes: bool,
     /// For a table that a source follows: the timestamp column from which each row is valid. The component then also
-    /// has the stream [`VERSIONS`](super::stage::VERSIONS).
+    /// has the stream [`VERSIONS`].
     pub version_time: Option<usize>,
     /// For a stream of changes: the sets of columns that identify a row.
     pub(super) keys: Vec<Vec<usize>>,
@@ -30,7 +37,7 @@ pub struct StreamSchema {
     /// For a result with an `update_key`: a user-defined function that could give another value when a row is removed.
     pub(super) unrepeatable_call: Option<String>,
     /// Whether `HAVING` or a corrected window can remove a row of a result with an `update_key`.
-    pub(super) has_having: bool,
+    pub(super) deletes_keys: bool,
     /// For an updating result: a hash of the way in which it is computed.
     pub(super) lineage: u32,
     /// The timestamp columns that have no time zone.
@@ -57,8 +64,33 @@ impl StreamSchema {
     pub fn with_changes(mut self, key: Option<Vec<usize>>) -> Self {
         (self.has_changes, self.keys) = (true, Vec::from_iter(key));
         let columns = Vec::from_iter(self.columns.iter().map(|it| format!("{} {}", it.name, it.data_type)));
-        self.lineage = crate::stage::layout_version(&format!("{} by {:?}", columns.join(", "), self.keys));
+        self.lineage = layout_version(&format!("{} by {:?}", columns.join(", "), self.keys));
         self
+    }
+
+    /// Returns the way in which the rows change the stream's result.
+    #[doc(hidden)]
+    pub fn changelog(&self) -> Changelog {
+        match &self.update_key {
+            _ if self.has_changes => Changelog::Retract,
+            Some(key) => Changelog::Upsert { key: key.clone(), deletes: self.deletes_keys },
+            None => Changelog::Append,
+        }
+    }
+
+    /// Sets the public form of a changelog. `keys` identify a row if it is [`Changelog::Retract`].
+    pub(super) fn set_changelog(&mut self, changelog: &Changelog, keys: Vec<Vec<usize>>) {
+        match changelog {
+            Changelog::Append => {}
+            Changelog::Upsert { key, deletes } => {
+                self.update_key = Some(key.clone());
+                self.deletes_keys = *deletes;
+            }
+            Changelog::Retract => {
+                self.has_changes = true;
+                self.keys = keys;
+            }
+        }
     }
 
     /// Returns `true` if later rows can replace or remove earlier ones.
@@ -68,7 +100,7 @@ impl StreamSchema {
 
     /// Returns `true` if a row can be removed without being replaced.
     pub fn removes_rows(&self) -> bool {
-        self.has_changes || self.has_having
+        self.has_changes || self.deletes_keys
     }
 
     /// Returns a state version for a bolt that stores the rows of an updating result. It changes when a removal would no

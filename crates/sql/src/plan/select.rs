@@ -9,14 +9,14 @@ use super::context::{Base, Context, DERIVED};
 use super::desugar::desugar;
 use super::entries::{Entry, default_name, with_aliases};
 use super::group::has_grand_total;
+use super::nodes::{self, Kind, Plan};
 use super::over::{self, Keys, as_key, qualify_condition};
+use super::physical::{Item, Limit, OverCall, Ranking, SortOrder};
 use super::planner::{Branch, Output, Planner, error};
 use super::predicate::{Predicate, conjuncts};
 use super::query::named_result;
 use super::relation::{Relation, as_aggregate, defined_name};
-use super::stage::{Item, Limit, OverCall, Ranking, SortOrder};
 use super::subquery::Subquery;
-use super::tree::{self, Kind, Plan};
 use super::{rules, walk};
 
 /// A bound entry of the select list.
@@ -115,7 +115,7 @@ impl Planner<'_> {
             plan = self.sorted(&plan, Some(order), span)?;
         }
         if plan.width() > entries.len() {
-            plan = tree::select(plan, 0..entries.len());
+            plan = nodes::select(plan, 0..entries.len());
         }
         let position = |column: usize| match column.checked_sub(outer_width) {
             Some(inner) => outer_width + results + correlated.partition_point(|known| *known < inner),
@@ -276,7 +276,7 @@ fn window_top_n(
         stored.iter().map(|it| (it.item.remap(&|column| context.position(column)), it.column.clone())).collect();
     for key in node.partition.iter_mut().chain(node.order.iter_mut().map(|(key, _)| key)) {
         let key = std::mem::replace(key, Item::Column(items.len()));
-        items.push((key.clone(), Column::new(key.describe(&tree::unique_names(&input.columns)), DataType::Json)));
+        items.push((key.clone(), Column::new(key.describe(&nodes::unique_names(&input.columns)), DataType::Json)));
     }
     node.selected = stored.iter().map(|entry| entry.text.clone()).collect();
     let (rank, mut positions) = (items.len(), 0..);

@@ -1,39 +1,22 @@
-//! The physical plan. Each [`Stage`] runs as one bolt.
-//!
-//! This module is the interface between the planner and `squall-operators`. Topologies do not need it.
+//! A description of a query as a list of [`Stage`]s. Topologies do not need it.
+
+#![expect(deprecated, reason = "this module defines the deprecated description")]
 
 use std::collections::BTreeSet;
 
-use squall_types::{DataType, Timestamp, Value};
+use squall_types::Value;
 
-pub use super::changes::{
-    Edge, Frame, JoinKind, Limit, Over, OverCall, OverMode, Ranking, Reduce, RegularJoin, Relative, TemporalJoin,
+pub use super::physical::{
+    Accumulator, Aggregate, AggregateError, Aggregation, BatchCalls, DecimalSum, Edge, FixedWindow, Frame,
+    IntervalJoin, Item, JoinKind, Limit, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, OverCall, OverMode, Ranking, Relative,
+    SortOrder, Spans, Step, TemporalJoin, TopN, Transform, VERSION_COLUMNS, VERSIONS, WEIGHT, Window, layout_version,
 };
-pub use super::spans::Spans;
-pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
+use super::{legacy, physical};
 use crate::Expr;
-pub use crate::aggregate::{Accumulator, Aggregate, AggregateError, DecimalSum};
-use crate::expr::coerce::convert;
-pub use crate::functions::BatchCalls;
-use crate::functions::json_edit;
-
-/// The last field of a row that has a weight.
-pub const WEIGHT: &str = "squall.weight";
-
-/// The stream on which a table with an event time emits its history. It only appends.
-pub const VERSIONS: &str = "versions";
-/// The last fields of [`VERSIONS`]: the time from which a version is valid, and `false` if it is a deletion.
-pub const VERSION_COLUMNS: [&str; 2] = ["squall.valid_from", "squall.exists"];
-
-/// Hashes a description of keyed state to a non-zero state version.
-pub fn layout_version(layout: &str) -> u32 {
-    // FNV-1a, because the hash must be the same in every release.
-    let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    layout.bytes().fold(0x811c_9dc5, step).max(1)
-}
 
 /// One bolt of a query: an operator and a row transform.
 #[derive(Clone)]
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
 pub struct Stage {
     /// A word for the stage's job, used in its component name.
     pub role: &'static str,
@@ -53,59 +36,71 @@ pub struct Stage {
     pub is_weighted: bool,
     /// Whether the input of [`Operator::Group`] or [`Operator::TopN`] ends with a weight, because windows correct it.
     pub reads_retractions: bool,
-    /// Describes the meaning of the keyed state.
-    pub(super) layout: String,
-    /// The layouts that the stage had without some of its aggregates or columns, each with the names of those.
-    pub(super) earlier_layouts: Vec<(String, String)>,
+    state_version: Option<u32>,
+    earlier_versions: Vec<(u32, String)>,
+    closes_windows: bool,
+    drops_late_rows: bool,
+    can_expire: bool,
 }
 
 impl Stage {
+    pub(super) fn describe(node: &physical::PhysicalNode) -> Self {
+        let operator = Operator::describe(node);
+        let same_key_input = node.inputs.iter().find(|input| input.shuffle == physical::Shuffle::SameKey);
+        let input = |input: &physical::Input| match &input.from {
+            physical::Origin::Stream(name) => StageInput::Stream(name.clone()),
+            physical::Origin::Node(index) => StageInput::Stage(*index),
+        };
+
+        Self {
+            role: node.role,
+            inputs: node.inputs.iter().map(input).collect(),
+            keys: node.keys,
+            same_key_input: same_key_input.and_then(physical::Input::node),
+            transform: node.transform.clone(),
+            fields: node.fields.clone(),
+            is_weighted: node.output.is_retract(),
+            reads_retractions: node.input.is_retract() && matches!(operator, Operator::Group(_) | Operator::TopN(_)),
+            operator,
+            state_version: node.layout.as_ref().map(legacy::released_version),
+            earlier_versions: node.layout.iter().flat_map(legacy::versions_before_additions).collect(),
+            closes_windows: node.closes_windows(),
+            drops_late_rows: node.drops_late_rows(),
+            can_expire: node.always_expires(),
+        }
+    }
+
     /// Returns a non-zero hash of the keyed state's layout, or `None` if the stage has no keyed state.
     ///
     /// A stage can take over state that has this version, or one of its [earlier ones](Self::earlier_versions).
     pub fn state_version(&self) -> Option<u32> {
-        (self.keys > 0).then(|| layout_version(&self.layout))
+        self.state_version
     }
 
     /// Returns the versions of the stage without some of its aggregates or columns, each with the names of those.
     pub fn earlier_versions(&self) -> impl Iterator<Item = (u32, &str)> {
-        self.earlier_layouts.iter().map(|(layout, added)| (layout_version(layout), added.as_str()))
+        self.earlier_versions.iter().map(|(version, added)| (*version, added.as_str()))
     }
 
     /// Returns `true` if the stage emits the results of a window when that closes.
     pub fn closes_windows(&self) -> bool {
-        match &self.operator {
-            Operator::Over(over) => matches!(over.mode, OverMode::Window { .. }),
-            other => matches!(other, Operator::Window(..) | Operator::TopN(_)),
-        }
+        self.closes_windows
     }
 
     /// Returns `true` if the stage keeps state by event time, so that a row can be too late for it.
     pub fn drops_late_rows(&self) -> bool {
-        match &self.operator {
-            Operator::Window(..) | Operator::TopN(_) | Operator::Join(_) | Operator::Temporal(_) => true,
-            Operator::Over(over) => match over.mode {
-                OverMode::Window { .. } => true,
-                OverMode::InOrder => !over.by_arrival,
-                OverMode::Updating => false,
-            },
-            _ => false,
-        }
+        self.drops_late_rows
     }
 
     /// Returns `true` if the stage can forget rows after a time to live, without leaving a result that is never removed.
     pub fn can_expire(&self) -> bool {
-        match &self.operator {
-            Operator::Group(_) => true,
-            Operator::Reduce(_) | Operator::Pair(_) => !self.is_weighted,
-            Operator::Over(over) => over.mode == OverMode::InOrder && over.by_arrival,
-            _ => false,
-        }
+        self.can_expire
     }
 }
 
 /// A stream that a stage reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
 pub enum StageInput {
     /// A stream of the catalog.
     Stream(String),
@@ -115,6 +110,7 @@ pub enum StageInput {
 
 /// The work of a stage. The variants list the rows that each operator takes and produces.
 #[derive(Clone)]
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
 pub enum Operator {
     /// Only applies the transform.
     Map,
@@ -147,384 +143,87 @@ pub enum Operator {
     Values(Vec<Vec<Value>>),
 }
 
-/// The shape of a `GROUP BY`.
-#[derive(Clone, Debug)]
-pub struct Aggregation {
-    /// The number of key columns. A query without keys gets one constant key.
-    pub keys: usize,
-    /// The positions of the keys that are JSON values.
-    pub json_keys: Vec<usize>,
-    /// The aggregates, each with one argument column.
-    pub aggregates: Vec<Aggregate>,
-}
+impl Operator {
+    /// An operator that this description has no variant for is a [`Map`](Self::Map).
+    fn describe(node: &physical::PhysicalNode) -> Self {
+        let has_removals = node.input.is_retract();
+        let regular = |join: physical::PairJoin| {
+            let physical::PairJoin { kind, left_width, right_width, conditions } = join;
+            RegularJoin { kind, left_width, right_width, conditions, has_removals }
+        };
 
-impl Aggregation {
-    /// Returns the accumulators of an empty group.
-    pub fn start(&self) -> impl Iterator<Item = Accumulator> {
-        self.aggregates.iter().map(Aggregate::start)
-    }
-
-    /// Returns a key in the form in which rows are grouped, where `1.0` in a JSON value is `1`.
-    pub fn canonical(&self, key: &[Value]) -> Vec<Value> {
-        let value =
-            |(at, value)| if self.json_keys.contains(&at) { json_edit::canonical(value) } else { Value::clone(value) };
-        key.iter().enumerate().map(value).collect()
-    }
-
-    /// Gives a stored group an empty accumulator for each aggregate that an update has added.
-    #[inline]
-    pub fn complete(&self, accumulators: &mut Vec<Accumulator>) {
-        if accumulators.len() != self.aggregates.len() {
-            let mut stored = std::mem::take(accumulators).into_iter().peekable();
-            accumulators.extend(self.start().map(|empty| stored.next_if(|it| it.is_like(&empty)).unwrap_or(empty)));
+        match node.operator.clone() {
+            physical::Operator::Watermark => Self::Watermark,
+            physical::Operator::Call(functions) => Self::Call(functions),
+            physical::Operator::Values(rows) => Self::Values(rows),
+            physical::Operator::Combine(it) => Self::Combine(it.aggregation, it.window),
+            physical::Operator::Window(it) => Self::Window(it.aggregation, it.window),
+            physical::Operator::Aggregate(it) if node.output.is_upsert() => Self::Group(it.aggregation),
+            physical::Operator::Aggregate(it) => {
+                Self::Reduce(Reduce { aggregates: it.aggregation.aggregates, has_removals, is_global: it.is_global })
+            }
+            physical::Operator::TopN(top) => Self::TopN(top),
+            physical::Operator::Join(join) => Self::Join(join),
+            physical::Operator::Temporal(join) => Self::Temporal(join),
+            physical::Operator::Pair(join) => Self::Pair(regular(join)),
+            physical::Operator::Current(join) => Self::Current(regular(join.0)),
+            physical::Operator::Over(physical::OverWindow { order, calls, limit, mode, by_arrival }) => {
+                Self::Over(Over { order, calls, limit, mode, has_removals, by_arrival })
+            }
+            _ => Self::Map,
         }
     }
-
-    /// Appends a group's results to `row`.
-    ///
-    /// # Errors
-    /// Fails if a sum of integers overflows.
-    pub fn finish(&self, accumulators: &[Accumulator], row: &mut Vec<Value>) -> Result<(), AggregateError> {
-        let mut calls = self.aggregates.iter().zip(accumulators);
-        calls.try_for_each(|(call, accumulator)| call.finish(accumulator).map(|result| row.push(result)))
-    }
 }
 
-/// The shape of a `QUALIFY`.
+/// The shape of an aggregation whose input or output has removals.
 #[derive(Clone, Debug)]
-pub struct TopN {
-    /// The key column that identifies the window.
-    pub window_key: usize,
-    /// The microseconds from that column to `window_time`.
-    pub window_offset: i64,
-    /// The direction of each sort key.
-    pub order: Vec<SortOrder>,
-    /// The first rank to emit, from 1.
-    pub first: usize,
-    /// The last rank to emit.
-    pub last: usize,
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
+pub struct Reduce {
+    /// The aggregates, each with one argument column.
+    pub aggregates: Vec<Aggregate>,
+    /// Whether input rows can be removed.
+    pub has_removals: bool,
+    /// Whether the query has no keys, so that its one group exists even without rows.
+    pub is_global: bool,
 }
 
-/// The direction of a sort key.
-#[derive(Clone, Copy, Debug)]
-pub struct SortOrder {
-    /// Whether greater values come first.
-    pub descending: bool,
-    /// Whether nulls come before other values.
-    pub nulls_first: bool,
-}
-
-/// The shape of a join of two streams.
+/// The shape of a join without a time bound.
 #[derive(Clone)]
-pub struct IntervalJoin {
-    /// The least value of `right time - left time` that matches, in microseconds.
-    pub lower: i64,
-    /// The greatest such value.
-    pub upper: i64,
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
+pub struct RegularJoin {
+    /// The rows to produce.
+    pub kind: JoinKind,
     /// The number of left columns.
     pub left_width: usize,
     /// The number of right columns.
     pub right_width: usize,
-    /// Further conditions on the joined row.
+    /// Further conditions on the left columns followed by the right ones.
     pub conditions: Vec<Expr>,
-    /// Whether left rows without a match are emitted.
-    pub outer: bool,
+    /// Whether rows can be removed from either side.
+    pub has_removals: bool,
 }
 
-/// A stateless function from one row to any number of rows.
-#[derive(Clone)]
-pub struct Transform {
-    /// The names of the input columns.
-    pub input: Vec<String>,
-    /// The names of the columns that the steps append.
-    pub appended: Vec<String>,
-    /// Steps that drop the row or append columns to it.
-    pub steps: Vec<Step>,
-    /// The output columns, computed from the extended row.
-    pub items: Vec<Item>,
-}
-
-/// One step of a [`Transform`].
-#[derive(Clone)]
-pub enum Step {
-    /// Keeps the row if the condition is true.
-    Filter(Expr),
-    /// Produces one row for each element of a list, and appends the element.
-    Unnest(Expr),
-    /// Like [`Unnest`](Self::Unnest), but also appends the element's position, from 1.
-    UnnestNumbered {
-        /// The list.
-        list: Expr,
-        /// Whether a list without elements produces one row, with nulls.
-        outer: bool,
-    },
-    /// Produces one row for each match in a table, and appends the table's columns.
-    Lookup(Lookup),
-    /// Appends `window_time`, which is a timestamp column plus an offset.
-    WindowTime {
-        /// The timestamp column.
-        column: usize,
-        /// The offset in microseconds.
-        offset: i64,
-    },
-    /// Produces one row for each window of the row, and appends `window_start`, `window_end` and `window_time`.
-    Windows {
-        /// The event time column.
-        time: usize,
-        /// The windows.
-        window: FixedWindow,
-    },
-    /// Like [`Windows`](Self::Windows), for windows that are not aligned to the epoch or differ in length.
-    Spans {
-        /// The timestamp column.
-        time: usize,
-        /// The windows.
-        spans: Spans,
-    },
-    /// Appends a value.
-    Compute(Item),
-    /// Produces as many copies of the row as this int column says.
-    Repeat(usize),
-}
-
-/// Returns the names that `find` reports for the expressions in some steps and items.
-fn functions_in(steps: &[Step], items: &[Item], find: fn(&Expr) -> Vec<&str>) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for item in steps.iter().flat_map(Step::items).chain(items.iter().cloned()) {
-        item.rewrite(&mut |leaf| {
-            if let Item::Expr(expr) = leaf {
-                names.extend(find(expr).into_iter().map(str::to_owned));
-            }
-            leaf.clone()
-        });
-    }
-    names
-}
-
-/// Returns the user-defined functions that some steps and items call.
-pub(super) fn user_functions(steps: &[Step], items: &[Item]) -> BTreeSet<String> {
-    functions_in(steps, items, |expr| expr.user_functions().collect())
-}
-
-/// Returns the functions that some steps and items call in batches.
-pub(super) fn batch_functions(steps: &[Step], items: &[Item]) -> BTreeSet<String> {
-    functions_in(steps, items, |expr| expr.batch_functions().collect())
-}
-
-impl Step {
-    /// Returns the number of columns that the step appends.
-    pub(super) fn width(&self) -> usize {
-        match self {
-            Self::Filter(_) | Self::Repeat(_) => 0,
-            Self::Unnest(_) | Self::WindowTime { .. } | Self::Compute(_) => 1,
-            Self::UnnestNumbered { .. } => 2,
-            Self::Windows { .. } | Self::Spans { .. } => 3,
-            Self::Lookup(lookup) => lookup.width,
-        }
-    }
-
-    /// Returns the values that the step computes.
-    pub(super) fn items(&self) -> Vec<Item> {
-        match self {
-            Self::Filter(expr) | Self::Unnest(expr) | Self::UnnestNumbered { list: expr, .. } => {
-                vec![Item::Expr(expr.clone())]
-            }
-            Self::Lookup(it) => {
-                it.stream_keys.iter().cloned().chain(it.conditions.iter().cloned().map(Item::Expr)).collect()
-            }
-            Self::WindowTime { column, .. }
-            | Self::Windows { time: column, .. }
-            | Self::Spans { time: column, .. }
-            | Self::Repeat(column) => vec![Item::Column(*column)],
-            Self::Compute(item) => vec![item.clone()],
-        }
-    }
-
-    /// Returns a text for plans and state versions. `names` are those of the row's columns.
-    pub(super) fn describe(&self, names: &[String]) -> String {
-        let items = Vec::from_iter(self.items().iter().map(|item| item.describe(names))).join(", ");
-        match self {
-            Self::Filter(_) => format!("filter {items}"),
-            Self::Unnest(_) | Self::UnnestNumbered { outer: false, .. } => format!("unnest {items}"),
-            Self::UnnestNumbered { outer: true, .. } => format!("left join unnest {items}"),
-            Self::Lookup(it) => format!("{}join {} on {items}", if it.outer { "left " } else { "" }, it.table),
-            Self::WindowTime { .. } => format!("derive window_time from {items}"),
-            Self::Windows { window, .. } => format!("assign {items} to {}", Window::Fixed(*window)),
-            Self::Spans { spans, .. } => format!("assign {items} to {spans}"),
-            Self::Compute(_) => format!("compute {items}"),
-            Self::Repeat(_) => format!("repeat {items} times"),
-        }
+impl RegularJoin {
+    /// Returns `true` if no stored row ever changes, so that the state needs no index of its rows.
+    pub fn only_appends(&self) -> bool {
+        self.kind == JoinKind::Inner && !self.has_removals
     }
 }
 
-/// A join with a table.
-#[derive(Clone)]
-pub struct Lookup {
-    /// The table's name in the catalog.
-    pub table: String,
-    /// The number of table columns.
-    pub width: usize,
-    /// The key, computed from the stream's row.
-    pub stream_keys: Vec<Item>,
-    /// The key, computed from a table row.
-    pub table_keys: Vec<Item>,
-    /// Further conditions on the joined row.
-    pub conditions: Vec<Expr>,
-    /// Whether rows without a match are kept.
-    pub outer: bool,
-}
-
-/// A value computed from a row.
-#[derive(Clone)]
-pub enum Item {
-    /// A column of the row.
-    Column(usize),
-    /// An expression.
-    Expr(Expr),
-    /// A constant.
-    Constant(Value),
-    /// An int converted to a float.
-    Float(Box<Item>),
-    /// The item if the condition is true, and otherwise null. The item is evaluated only in the first case.
-    Filtered(Expr, Box<Item>),
-    /// The item, which must be null or a number of this type. A Rust component can emit other types than it declares.
-    Number(DataType, Box<Item>),
-    /// A timestamp plus a number of microseconds.
-    Shifted(Box<Item>, i64),
-    /// A JSON value in which whole numbers are ints, so that `1` and `1.0` are the same key.
-    Json(Box<Item>),
-    /// A value of the first type as the second, which is JSON or needs no cast.
-    Converted(DataType, DataType, Box<Item>),
-    /// A list of the items, or null if one of the first so many is null. It is the argument of some aggregates.
-    Packed(Vec<Item>, usize),
-}
-
-impl From<Expr> for Item {
-    fn from(expr: Expr) -> Self {
-        expr.as_column().map_or(Self::Expr(expr), Self::Column)
-    }
-}
-
-impl Item {
-    /// Returns the position of the column, if the item is one.
-    pub fn as_column(&self) -> Option<usize> {
-        if let Self::Column(column) = self { Some(*column) } else { None }
-    }
-
-    /// Returns `true` if the item, or the value that an aggregate takes from it, is a date and time without a zone.
-    /// `column_is_local` answers this for a column.
-    pub(super) fn is_local(&self, column_is_local: &dyn Fn(usize) -> bool) -> bool {
-        match self {
-            Self::Column(column) => column_is_local(*column),
-            Self::Expr(expr) => expr.is_local(),
-            Self::Filtered(_, item) => item.is_local(column_is_local),
-            Self::Packed(items, _) => items.first().is_some_and(|item| item.is_local(column_is_local)),
-            _ => false,
-        }
-    }
-
-    /// Converts the item to a type to which its own widens.
-    pub(super) fn widened(self, from: DataType, to: DataType) -> Self {
-        match (from, to) {
-            _ if from == to || from.base() == DataType::Timestamp || from.is_decimal() && to.is_decimal() => self,
-            (_, DataType::Float) => Self::Float(Box::new(self)),
-            _ => Self::Converted(from, to, Box::new(self)),
-        }
-    }
-
-    /// Returns the columns that the item reads.
-    pub fn columns(&self) -> Vec<usize> {
-        let mut columns = Vec::new();
-        self.rewrite(&mut |leaf| {
-            match leaf {
-                Self::Expr(expr) => columns.extend(expr.columns()),
-                other => columns.extend(other.as_column()),
-            }
-            leaf.clone()
-        });
-        columns
-    }
-
-    /// Replaces each column, expression and constant. An expression must stay one.
-    pub(super) fn rewrite(&self, leaf: &mut dyn FnMut(&Self) -> Self) -> Self {
-        match self {
-            Self::Column(_) | Self::Expr(_) | Self::Constant(_) => leaf(self),
-            Self::Float(item) => Self::Float(Box::new(item.rewrite(leaf))),
-            Self::Filtered(condition, item) => {
-                let condition = match leaf(&Self::Expr(condition.clone())) {
-                    Self::Expr(replaced) => replaced,
-                    _ => condition.clone(),
-                };
-                Self::Filtered(condition, Box::new(item.rewrite(leaf)))
-            }
-            Self::Number(data_type, item) => Self::Number(*data_type, Box::new(item.rewrite(leaf))),
-            Self::Shifted(item, offset) => Self::Shifted(Box::new(item.rewrite(leaf)), *offset),
-            Self::Json(item) => Self::Json(Box::new(item.rewrite(leaf))),
-            Self::Converted(from, to, item) => Self::Converted(*from, *to, Box::new(item.rewrite(leaf))),
-            Self::Packed(items, required) => {
-                Self::Packed(items.iter().map(|item| item.rewrite(leaf)).collect(), *required)
-            }
-        }
-    }
-
-    /// Returns the same item for a row in which each column has moved to `position(column)`.
-    pub(super) fn remap(&self, position: &dyn Fn(usize) -> usize) -> Self {
-        self.rewrite(&mut |leaf| match leaf {
-            Self::Column(column) => Self::Column(position(*column)),
-            Self::Expr(expr) => Self::Expr(expr.remap(position)),
-            other => other.clone(),
-        })
-    }
-
-    /// Returns a text for plans and state versions. `names` are those of the row's columns.
-    pub(super) fn describe(&self, names: &[String]) -> String {
-        let mut leaves = Vec::new();
-        self.rewrite(&mut |leaf| {
-            leaves.push(match leaf {
-                Self::Expr(expr) => expr.to_string(),
-                Self::Constant(value) => value.to_string(),
-                other => other.as_column().and_then(|column| names.get(column).cloned()).unwrap_or_default(),
-            });
-            leaf.clone()
-        });
-        leaves.join(" then ")
-    }
-
-    /// Computes the value.
-    ///
-    /// # Errors
-    /// Returns the reason to reject the row.
-    #[inline]
-    pub fn eval(&self, row: &[Value]) -> Result<Value, String> {
-        match self {
-            Self::Column(column) => Ok(row[*column].clone()),
-            Self::Expr(expr) => expr.eval(row).map_err(|error| error.to_string()),
-            Self::Constant(value) => Ok(value.clone()),
-            Self::Float(item) => item.eval(row).map(|value| value.as_f64().map_or(value, Value::Float)),
-            Self::Filtered(condition, item) => {
-                if condition.test(row).map_err(|error| error.to_string())? {
-                    item.eval(row)
-                } else {
-                    Ok(Value::Null)
-                }
-            }
-            Self::Number(expected, item) => match (item.eval(row)?, expected) {
-                (value @ (Value::Null | Value::Int(_)), _) | (value @ Value::Float(_), DataType::Float) => Ok(value),
-                (value, _) if expected.is_decimal() && value.as_f64().is_some() => Ok(value),
-                (value, _) => Err(format!("an aggregate expected {expected}, but found {}", value.type_name())),
-            },
-            Self::Shifted(item, offset) => item.eval(row).map(|value| match value {
-                Value::Timestamp(at) => Value::Timestamp(Timestamp::from_micros(at.micros().saturating_add(*offset))),
-                other => other,
-            }),
-            Self::Json(item) => item.eval(row).map(|value| json_edit::canonical(&value)),
-            Self::Converted(from, to, item) => {
-                convert(item.eval(row)?, (*from).into(), (*to).into()).map_err(|error| error.to_string())
-            }
-            Self::Packed(items, required) => {
-                let values = items.iter().map(|item| item.eval(row)).collect::<Result<std::sync::Arc<[_]>, _>>()?;
-                Ok(if values.iter().take(*required).any(Value::is_null) { Value::Null } else { Value::List(values) })
-            }
-        }
-    }
+/// The shape of the calls that share a `PARTITION BY` and an `ORDER BY`.
+#[derive(Clone, Debug)]
+#[deprecated(since = "0.4.0", note = "this only describes a query; use `Query::explain` or `Query::output`")]
+pub struct Over {
+    /// The direction of each sort key.
+    pub order: Vec<SortOrder>,
+    /// The calls whose results are appended to each row.
+    pub calls: Vec<OverCall<usize>>,
+    /// The ranks to keep.
+    pub limit: Option<Limit>,
+    /// The time at which results are emitted.
+    pub mode: OverMode,
+    /// Whether input rows can be removed.
+    pub has_removals: bool,
+    /// Whether the first sort key is a time of arrival, so that rows with equal times are in the order of arrival.
+    pub by_arrival: bool,
 }

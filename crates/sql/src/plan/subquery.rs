@@ -7,11 +7,11 @@ use squall_types::{Column, DataType, Value};
 use super::clauses::unparenthesized;
 use super::context::{Base, Context, is_subquery};
 use super::from::Rows;
+use super::nodes::{self, Kind, Plan, Strategy};
+use super::physical::{Item, JoinKind};
 use super::planner::{Branch, Planner, error};
 use super::predicate::{Predicate, conjuncts, template};
 use super::relation::{Relation, as_name};
-use super::stage::{Item, JoinKind};
-use super::tree::{self, Kind, Plan, Strategy};
 use super::{rules, walk};
 use crate::{Expr, Scope, SqlError};
 
@@ -72,9 +72,9 @@ pub(super) fn left_join(left: Plan, branch: &Branch, predicates: Vec<Predicate>)
     };
     let (first, matched) = (left.width(), left.width() + branch.plan.width());
     let right =
-        tree::append(branch.plan.clone(), [(Item::Constant(true.into()), Column::new("matched", DataType::Bool))]);
+        nodes::append(branch.plan.clone(), [(Item::Constant(true.into()), Column::new("matched", DataType::Bool))]);
     let defaults = unmatched.iter().cloned().map(Item::Constant).zip(branch.plan.columns.iter().cloned());
-    let joined = tree::append(rules::join(left, right, JoinKind::Left, predicates), defaults);
+    let joined = nodes::append(rules::join(left, right, JoinKind::Left, predicates), defaults);
     let mut items: Vec<_> = (0..matched).map(Item::Column).zip(joined.columns.iter().cloned()).collect();
     for column in 0..unmatched.len() {
         let columns = [matched, first + column, matched + 1 + column].map(|column| joined.typed(column));
@@ -93,7 +93,7 @@ impl Subquery {
         };
         let first = plan.width();
         let plan =
-            tree::append(plan, values.iter().map(|it| (it.clone().into(), Column::new("value", it.data_type()))));
+            nodes::append(plan, values.iter().map(|it| (it.clone().into(), Column::new("value", it.data_type()))));
         let mut predicates = correlation(&self.branch, self.outer_width, plan.width());
         for (index, column) in self.branch.plan.columns[..values.len()].iter().enumerate() {
             let columns = [plan.typed(first + index), (plan.width() + index, column.data_type)];
@@ -110,7 +110,7 @@ impl Subquery {
             _ => return Ok(None),
         };
         let (left, predicates) = self.matching(plan.clone())?;
-        Ok(Some(tree::select(rules::join(left, self.branch.plan.clone(), kind, predicates), 0..plan.width())))
+        Ok(Some(nodes::select(rules::join(left, self.branch.plan.clone(), kind, predicates), 0..plan.width())))
     }
 
     /// Appends columns to a plan, and returns the one that holds the subquery's value.
@@ -143,7 +143,7 @@ impl Subquery {
             Test::Any(..) => {
                 let plan = rules::join(left, right.clone(), JoinKind::Mark, predicates);
                 let is_null = template("c0 IS NULL", &[right.typed(0)])?;
-                let right = tree::append(right.clone(), [(is_null.into(), Column::new("is_null", DataType::Bool))]);
+                let right = nodes::append(right.clone(), [(is_null.into(), Column::new("is_null", DataType::Bool))]);
                 let mut predicates = correlation(&self.branch, self.outer_width, width + 1);
                 let columns = [plan.typed(width - 1), (width + right.width(), DataType::Bool)];
                 predicates.push(Predicate::template("c0 IS NULL OR c1", &columns)?);
@@ -154,7 +154,7 @@ impl Subquery {
             }
         };
         let column = plan.width();
-        Ok((tree::append(plan, [(result.into(), Column::new("subquery", DataType::Bool))]), column))
+        Ok((nodes::append(plan, [(result.into(), Column::new("subquery", DataType::Bool))]), column))
     }
 }
 
@@ -290,6 +290,6 @@ impl Planner<'_> {
         let test = self.check(crate::bind_as(condition, context, &self.catalog.env, DataType::Bool))?;
         let plan = self.attach(input.clone(), subqueries, context)?;
         let filtered = Kind::Filter(plan, vec![test.remap(&|column| context.position(column))]).plan();
-        Some(tree::select(filtered, 0..input.width()))
+        Some(nodes::select(filtered, 0..input.width()))
     }
 }

@@ -7,8 +7,8 @@ use sqlparser::tokenizer::Span;
 
 use super::clauses::{Select, Tail, unsupported};
 use super::over::constant;
+use super::physical::{Limit, MAX_FAN_OUT, Ranking};
 use super::planner::Planner;
-use super::stage::{Limit, MAX_FAN_OUT, Ranking};
 
 impl Planner<'_> {
     /// Refuses each listed clause that is present. A clause's first word must be its keyword.

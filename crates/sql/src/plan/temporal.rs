@@ -4,12 +4,12 @@ use sqlparser::ast::BinaryOperator::{GtEq, LtEq};
 use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, Value};
 
+use super::nodes::{self, Kind, Plan, Strategy};
+use super::physical::{Item, JoinKind, Ranking, VERSION_COLUMNS, VERSIONS};
 use super::planner::error;
 use super::predicate::{Predicate, template};
 use super::rules;
 use super::schema::StreamSchema;
-use super::stage::{Item, JoinKind, Ranking, VERSION_COLUMNS, VERSIONS};
-use super::tree::{self, Kind, Plan, Strategy};
 use crate::SqlError;
 
 /// Joins each left row with the current rows of an updating result.
@@ -65,7 +65,7 @@ pub(super) fn join_version(
     join.others.push(template("c0", &[(width + right_width + 1, DataType::Bool)])?);
     join.others.extend(others.iter().map(|predicate| predicate.test.clone()));
     join.predicates.extend(others);
-    Ok(tree::select(Kind::Join(left, versions, join).plan(), 0..width + right_width))
+    Ok(nodes::select(Kind::Join(left, versions, join).plan(), 0..width + right_width))
 }
 
 /// Joins each left row with the newest right row of its key that is not later than it.
@@ -114,7 +114,7 @@ fn versions(plan: &Plan) -> Option<(Plan, bool)> {
             (is_first && order.descending && input.times[*time].is_event_time()).then_some(())?;
             let items = [Item::Constant(Value::Int(1)), Item::Column(*time), Item::Constant(Value::Bool(true))];
             let columns = [rank.clone()].into_iter().chain(version_columns());
-            Some((tree::append(input.clone(), items.into_iter().zip(columns)), false))
+            Some((nodes::append(input.clone(), items.into_iter().zip(columns)), false))
         }
         Kind::Project(input, items) => {
             let (versions, is_table) = versions(input)?;

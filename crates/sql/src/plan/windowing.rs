@@ -8,10 +8,10 @@ use squall_types::{Column, DataType};
 use super::clauses::{self, function_name, idents, positional, unparenthesized};
 use super::from::Rows;
 use super::names::{Name, argument, signature};
+use super::nodes::{self, Kind, Node, Plan, WINDOW_COLUMNS};
+use super::physical::{Item, Spans, Step};
 use super::planner::{Planner, error};
 use super::relation::{Field, Relation, Visibility, as_name};
-use super::stage::{Item, Spans, Step};
-use super::tree::{self, Kind, Node, Plan, WINDOW_COLUMNS};
 use super::window::{FixedWindow, MAX_FAN_OUT, MAX_INTERVAL, Window};
 use crate::expr::signed_interval;
 use crate::syntax::PARTITION;
@@ -125,7 +125,7 @@ fn timed_by_arrival(plan: &Node) -> Option<(Plan, String)> {
 fn with_event_time(plan: &Plan) -> Option<Plan> {
     let time = |column| (Item::Column(column), Column::new("event_time", DataType::Timestamp));
     if let Some(column) = plan.times.iter().position(|time| time.is_event_time()) {
-        return Some(tree::append(plan.clone(), [time(column)]));
+        return Some(nodes::append(plan.clone(), [time(column)]));
     }
     Some(match &plan.kind {
         Kind::Filter(input, conditions) => Kind::Filter(with_event_time(input)?, conditions.clone()).plan(),
@@ -136,7 +136,7 @@ fn with_event_time(plan: &Plan) -> Option<Plan> {
         Kind::Extend(input, step, columns) => {
             let extended = Kind::Extend(with_event_time(input)?, step.clone(), columns.clone()).plan();
             let width = input.width();
-            tree::select(extended, (0..width).chain(width + 1..=plan.width()).chain([width]))
+            nodes::select(extended, (0..width).chain(width + 1..=plan.width()).chain([width]))
         }
         Kind::Union(inputs) => Kind::Union(inputs.iter().map(with_event_time).collect::<Option<_>>()?).plan(),
         _ => return None,

@@ -1,3 +1,4 @@
 //! Integration tests of the SQL crate.
 
+mod plans;
 mod scalar;

@@ -1,17 +1,18 @@
-//! Moves the calls to functions that run in batches into stages of their own.
+//! Moves the calls to functions that run in batches into nodes of their own.
 
 use squall_types::Value;
 
-use super::flow::Flow;
-use super::{Lowering, numbered};
-use crate::plan::stage::{Item, Operator, StageInput, Step, batch_functions};
+use super::lowering::numbered;
+use super::physical::{layout, text};
+use super::{Flow, Lowering, Operator};
+use crate::plan::transform::{Item, Step, batch_functions};
 use crate::{Expr, SqlError};
 
 impl Lowering<'_> {
-    /// Adds stages for the start of a flow, until the rest either calls no such function or is an [`Operator::Call`].
+    /// Adds nodes for the start of a flow, until the rest either calls no such function or is an [`Operator::Call`].
     /// Returns that rest, and the items that it must compute.
     pub(super) fn lift_calls(&mut self, mut flow: Flow, items: Vec<Item>) -> (Flow, Vec<Item>) {
-        let is_done = flow.is_weighted || matches!(flow.operator, Operator::Call(_));
+        let is_done = flow.output.is_retract() || matches!(flow.operator, Operator::Call(_));
         if is_done || batch_functions(&flow.steps, &items).is_empty() {
             return (flow, items);
         }
@@ -20,22 +21,24 @@ impl Lowering<'_> {
             let operator = std::mem::replace(&mut flow.operator, Operator::Map);
             let names = items.iter().map(|item| item.describe(&flow.names)).collect();
             let fields = numbered("field", items.len()).collect();
-            let stage = self.add_stage(Flow { role: "select", ..flow }, items, fields, false);
-            let flow = Flow { operator, ..Flow::stateless("combine", vec![StageInput::Stage(stage)], names) };
+            let node = self.add_node(Flow { role: "select", ..flow }, items, fields);
+            let flow = Flow { operator, ..Flow::reading("combine", &[node], names) };
             let items = flow.columns.clone();
             return (flow, items);
         }
         let calls = |step: &Step| !batch_functions(std::slice::from_ref(step), &[]).is_empty();
         let first = flow.steps.iter().position(calls).unwrap_or(flow.steps.len());
-        if let Operator::Group(_) = flow.operator {
-            // The next stage must see the results that `HAVING` drops, to remove the previous ones.
+        if flow.output.is_upsert() {
+            // The next node must see the results that `HAVING` drops, to remove the previous ones.
             let keys = flow.keys;
-            flow = Flow { keys, layout: format!("results by {keys} keys"), ..self.split(flow, 0) };
+            let upserts = flow.output.clone();
+            let layout = Some(layout("call", 1).with("key width", text(keys)));
+            flow = Flow { keys, layout, input: upserts.clone(), output: upserts, ..self.split(flow, 0) };
         } else if first > 0 || !matches!(flow.operator, Operator::Map) {
             flow = self.split(flow, first);
         }
         flow.role = "call";
-        // A row is evaluated again after each call, so its expansions make their calls in a later stage.
+        // A row is evaluated again after each call, so its expansions make their calls in a later node.
         let expands = |step: &Step| !matches!(step, Step::Filter(_) | Step::Compute(_) | Step::WindowTime { .. });
         let end = flow.steps.iter().position(expands).map(|step| step + 1);
         match end.filter(|end| !batch_functions(&flow.steps[*end..], &items).is_empty()) {
@@ -48,7 +51,7 @@ impl Lowering<'_> {
         }
     }
 
-    /// Adds a stage with the steps before `at` that emits whole rows. Returns a flow with the other steps.
+    /// Adds a node with the steps before `at` that emits whole rows. Returns a flow with the other steps.
     fn split(&mut self, mut flow: Flow, at: usize) -> Flow {
         let (steps, names) = (flow.steps.split_off(at), flow.names.clone());
         let width = flow.input_width + flow.steps.iter().map(Step::width).sum::<usize>();
@@ -56,9 +59,9 @@ impl Lowering<'_> {
         // A stream needs at least one field.
         items.extend(items.is_empty().then_some(Item::Constant(Value::Null)));
         let fields = numbered("field", items.len()).collect();
-        let stage = self.add_stage(flow, items, fields, false);
-        let rest = Flow::stateless("select", vec![StageInput::Stage(stage)], names);
-        Flow { steps, input_width: width, lineage: self.lineages[stage].to_string(), ..rest }
+        let node = self.add_node(flow, items, fields);
+        let rest = Flow::reading("select", &[node], names);
+        Flow { steps, input_width: width, lineage: self.lineages[node].to_string(), ..rest }
     }
 
     /// Refuses such calls in the conditions that a join tests on each pair, and in the keys of its table.

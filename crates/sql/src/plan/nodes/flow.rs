@@ -1,46 +1,64 @@
-//! A stage that is under construction.
+//! A physical node that is under construction.
 
 use squall_types::Value;
+use squall_types::topology::StateLayout;
 
+use super::{Operator, Origin};
 use crate::Expr;
-use crate::plan::stage::{Item, Operator, StageInput, Step};
+use crate::plan::changelog::Changelog;
+use crate::plan::transform::{Item, Step};
 
-/// A stage whose output columns are not known yet.
+/// A physical node whose output columns are not known yet.
 pub(super) struct Flow {
     pub role: &'static str,
-    pub inputs: Vec<StageInput>,
+    pub inputs: Vec<Origin>,
     pub keys: usize,
     pub operator: Operator,
-    pub layout: String,
-    pub earlier_layouts: Vec<(String, String)>,
+    pub layout: Option<StateLayout>,
     /// The names of the columns that the steps start with, followed by those that the steps append.
     pub names: Vec<String>,
     pub input_width: usize,
     pub steps: Vec<Step>,
     /// The value of each column of the tree's node. A computed one becomes a step only if an expression reads it.
     pub columns: Vec<Item>,
-    /// Whether the rows have weights.
-    pub is_weighted: bool,
-    /// Describes how earlier stages compute the rows, if they have weights.
+    pub input: Changelog,
+    pub output: Changelog,
+    /// Describes how earlier nodes compute the rows, if they update.
     pub lineage: String,
 }
 
 impl Flow {
-    pub fn stateless(role: &'static str, inputs: Vec<StageInput>, names: Vec<String>) -> Self {
+    /// Starts a flow over rows that only append.
+    pub fn stateless(role: &'static str, inputs: Vec<Origin>, names: Vec<String>) -> Self {
         Self {
             role,
             inputs,
             keys: 0,
             operator: Operator::Map,
-            layout: String::new(),
-            earlier_layouts: Vec::new(),
+            layout: None,
             input_width: names.len(),
             columns: (0..names.len()).map(Item::Column).collect(),
             names,
             steps: Vec::new(),
-            is_weighted: false,
+            input: Changelog::Append,
+            output: Changelog::Append,
             lineage: String::new(),
         }
+    }
+
+    /// Starts a flow that reads earlier nodes.
+    pub fn reading(role: &'static str, nodes: &[usize], names: Vec<String>) -> Self {
+        Self::stateless(role, nodes.iter().copied().map(Origin::Node).collect(), names)
+    }
+
+    /// Sets an operator that keeps state by the first `keys` fields of its input.
+    pub fn keyed(self, keys: usize, operator: Operator, layout: StateLayout) -> Self {
+        Self { keys, operator, layout: Some(layout), ..self }
+    }
+
+    /// Sets whether rows can be removed from the input and from the output.
+    pub fn updating(self, input: bool, output: bool) -> Self {
+        Self { input: Changelog::of(input), output: Changelog::of(output), ..self }
     }
 
     /// Records that the node has `width` columns, and that the row holds the columns `kept` from position `first` on.

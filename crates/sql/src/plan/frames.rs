@@ -1,99 +1,17 @@
-//! The shapes of the operators that take changes. Each of their input rows ends with a weight.
+//! The calls with `OVER`, their frames, and the order and ranks of rows.
 
-use super::stage::{Aggregate, SortOrder};
-use crate::Expr;
+use crate::aggregate::Aggregate;
 
-/// The shape of an aggregation whose input or output has removals.
-#[derive(Clone, Debug)]
-pub struct Reduce {
-    /// The aggregates, each with one argument column.
-    pub aggregates: Vec<Aggregate>,
-    /// Whether input rows can be removed.
-    pub has_removals: bool,
-    /// Whether the query has no keys, so that its one group exists even without rows.
-    pub is_global: bool,
+/// The direction of a sort key.
+#[derive(Clone, Copy, Debug)]
+pub struct SortOrder {
+    /// Whether greater values come first.
+    pub descending: bool,
+    /// Whether nulls come before other values.
+    pub nulls_first: bool,
 }
 
-/// The rows that a join produces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JoinKind {
-    /// The matching pairs.
-    Inner,
-    /// The pairs, and the left rows without a match.
-    Left,
-    /// The pairs, and the rows of both sides without a match.
-    Full,
-    /// The left rows with a match.
-    Semi,
-    /// The left rows without a match.
-    Anti,
-    /// Each left row, and a bool that says whether it has a match.
-    Mark,
-}
-
-impl JoinKind {
-    /// Returns `true` if the result has the right side's columns.
-    pub fn has_pairs(self) -> bool {
-        matches!(self, Self::Inner | Self::Left | Self::Full)
-    }
-}
-
-/// The shape of a join without a time bound.
-#[derive(Clone)]
-pub struct RegularJoin {
-    /// The rows to produce.
-    pub kind: JoinKind,
-    /// The number of left columns.
-    pub left_width: usize,
-    /// The number of right columns.
-    pub right_width: usize,
-    /// Further conditions on the left columns followed by the right ones.
-    pub conditions: Vec<Expr>,
-    /// Whether rows can be removed from either side.
-    pub has_removals: bool,
-}
-
-impl RegularJoin {
-    /// Returns `true` if no stored row ever changes, so that the state needs no index of its rows.
-    pub fn only_appends(&self) -> bool {
-        self.kind == JoinKind::Inner && !self.has_removals
-    }
-}
-
-/// The shape of `FOR SYSTEM_TIME AS OF`: each left row meets the newest right row that is not after it.
-#[derive(Clone)]
-pub struct TemporalJoin {
-    /// The number of left columns.
-    pub left_width: usize,
-    /// The number of right columns.
-    pub right_width: usize,
-    /// Further conditions on the joined row.
-    pub conditions: Vec<Expr>,
-    /// Whether left rows without a match are emitted.
-    pub outer: bool,
-    /// Whether the right rows are the [versions](super::stage::VERSIONS) of a table. They are then in the order of their
-    /// changes, whatever their times, and their last column is not true for a deletion.
-    pub is_table: bool,
-}
-
-/// The shape of the calls that share a `PARTITION BY` and an `ORDER BY`.
-#[derive(Clone, Debug)]
-pub struct Over {
-    /// The direction of each sort key.
-    pub order: Vec<SortOrder>,
-    /// The calls whose results are appended to each row.
-    pub calls: Vec<OverCall<usize>>,
-    /// The ranks to keep.
-    pub limit: Option<Limit>,
-    /// The time at which results are emitted.
-    pub mode: OverMode,
-    /// Whether input rows can be removed.
-    pub has_removals: bool,
-    /// Whether the first sort key is a time of arrival, so that rows with equal times are in the order of arrival.
-    pub by_arrival: bool,
-}
-
-/// The time at which an [`Over`] emits its results.
+/// The time at which calls with `OVER` emit their results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverMode {
     /// At once. Later rows update them.
@@ -131,7 +49,7 @@ pub struct Limit {
     pub last: usize,
 }
 
-/// A function with `OVER`. `A` stands for an argument: in a stage, it is a column of the row without its keys.
+/// A function with `OVER`. `A` stands for an argument: in a physical plan, it is a column of the row without its keys.
 #[derive(Clone, Debug)]
 pub enum OverCall<A> {
     /// A rank.

@@ -1,0 +1,18 @@
+//! The physical plan, in which each [`PhysicalNode`] runs as one bolt.
+//!
+//! This module is the interface between the planner and Squall's other crates. It can change in any release.
+
+pub use super::changelog::{Changelog, WEIGHT};
+pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, Ranking, Relative, SortOrder};
+pub use super::legacy::layout_version;
+pub use super::nodes::{
+    Aggregation, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator, Origin, OverWindow,
+    PairJoin, PhysicalNode, PhysicalPlan, Shuffle, TemporalJoin, TopN, WindowAggregate,
+};
+pub use super::rules::Demand;
+pub use super::schema::{VERSION_COLUMNS, VERSIONS};
+pub use super::spans::Spans;
+pub use super::transform::{Item, Lookup, Step, Transform};
+pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
+pub use crate::aggregate::{Accumulator, Aggregate, AggregateError, DecimalSum};
+pub use crate::functions::BatchCalls;
