@@ -4,14 +4,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use squall::{
-    Bolt, BoltContext, Collector, DataType, Declarer, KeyGroup, OnError, Result, StreamHandle, Token, Tuple, Value,
+    BoltContext, Collector, DataType, Declarer, KeyGroup, OnError, Result, StreamHandle, Token, Tuple, Value,
     ValueState,
 };
 use squall_sql::Functions;
-use squall_sql::stage::BatchCalls;
+use squall_sql::physical::BatchCalls;
 use squall_types::Behind;
 
+use crate::builtin::Builtin;
 use crate::changes::{CHANGES, with_weight};
+use crate::setup::Planned;
 use crate::transform::{Row, Transformer};
 use crate::values::Values;
 
@@ -120,14 +122,6 @@ pub(crate) struct CallBolt {
 }
 
 impl CallBolt {
-    pub fn new(transformer: Transformer, functions: Vec<BatchFunction>) -> Self {
-        Self { transformer, functions, callers: Vec::new(), changes: None, waiting: Vec::new(), bytes: 0 }
-    }
-
-    fn emits_changes(&self) -> bool {
-        self.transformer.setup().changes && self.transformer.setup().stage.keys > 0
-    }
-
     /// Calls the functions until all rows can be evaluated. Each round takes every row one call further.
     fn make_calls(&mut self, rows: &[Waiting]) -> Result<BatchCalls> {
         let (mut calls, mut open) = (BatchCalls::default(), Vec::from_iter(rows));
@@ -178,11 +172,11 @@ impl CallBolt {
     /// Emits the change from a key's last result to its new one. The last is stored, because a call may not repeat it.
     fn replace(&self, row: &Waiting, new: Option<Vec<Value>>, out: &mut Collector<'_>) -> Result {
         let Some((stream, results)) = self.changes else { return Ok(()) };
-        let stage = &self.transformer.setup().stage;
+        let node = &self.transformer.setup().node;
         out.set_key_group(row.group);
-        let key = &row.values[..stage.keys];
+        let key = &row.values[..node.keys];
         // An update may have changed the columns.
-        let old = results.remove(out, key)?.filter(|old| old.len() == stage.fields.len());
+        let old = results.remove(out, key)?.filter(|old| old.len() == node.fields.len());
         for (result, weight) in [(&old, -1), (&new, 1)].into_iter().filter(|_| old != new) {
             if let Some(result) = result {
                 out.emit_kept(stream, &row.token, Values(result.iter().cloned().chain([Value::Int(weight)])));
@@ -192,22 +186,28 @@ impl CallBolt {
     }
 }
 
-impl Bolt for CallBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
-        if self.emits_changes() {
-            streams.stream(CHANGES, with_weight(&self.transformer.setup().stage.fields));
+impl Builtin for CallBolt {
+    type Spec = Planned<Vec<BatchFunction>>;
+
+    fn declare(Planned { setup, .. }: &Self::Spec, streams: &mut Declarer) {
+        setup.declare(streams);
+        if setup.node.has_change_stream {
+            streams.stream(CHANGES, with_weight(&setup.node.fields));
             streams.value_state::<Vec<Value>>("results");
         }
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.transformer.prepare(context)?;
-        if self.emits_changes() {
-            self.changes = Some((context.stream(CHANGES)?, context.value_state("results")?.compact()));
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let transformer = Transformer::open(&spec.setup, context)?;
+        let functions = spec.shape.clone();
+        let callers = functions.iter().map(|function| (function.open)(context)).collect::<Result<_>>()?;
+
+        let mut changes = None;
+        if spec.setup.node.has_change_stream {
+            changes = Some((context.stream(CHANGES)?, context.value_state("results")?.compact()));
         }
-        self.callers = self.functions.iter().map(|function| (function.open)(context)).collect::<Result<_>>()?;
-        Ok(())
+
+        Ok(Self { transformer, functions, callers, changes, waiting: Vec::new(), bytes: 0 })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

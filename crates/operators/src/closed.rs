@@ -9,6 +9,7 @@ use squall::{BoltContext, Collector, Declarer, Result, StoredTimers, TimeDomain,
 
 use crate::history::{Found, History, KEEP_CLOSED, Span};
 use crate::keyed::{was_passed, watermark};
+use crate::setup::Setup;
 
 /// The shortest time between two checks of whether a stored partition is still needed.
 const CHECK_AFTER: Duration = Duration::from_secs(60);
@@ -29,8 +30,9 @@ struct Partition {
 pub(crate) struct ClosedPartitions {
     /// Tells a partition that was emitted from one that had no rows.
     history: History<()>,
-    /// The timers use the clock, because a pending event-time timer would keep the task from being idle.
-    state: Option<(ValueState<Partition>, StoredTimers)>,
+    partitions: ValueState<Partition>,
+    /// These use the clock, because a pending event-time timer would keep the task from being idle.
+    checks: StoredTimers,
     retracts: bool,
     keep_for: Duration,
     recent: i64,
@@ -39,24 +41,22 @@ pub(crate) struct ClosedPartitions {
 }
 
 impl ClosedPartitions {
-    /// Creates the record of a bolt whose windows cover `reach` microseconds.
-    pub fn new(retracts: bool, keep_for: Option<Duration>, reach: i64) -> Self {
-        let (history, recent) = (History::new(keep_for, 0), RECENT + 2 * reach.max(0));
-        Self { history, state: None, retracts, keep_for: keep_for.unwrap_or(KEEP_CLOSED), recent, newest: i64::MIN }
-    }
-
-    pub fn declare(&self, streams: &mut Declarer) {
-        self.history.declare(streams);
+    pub fn declare(streams: &mut Declarer) {
+        History::<()>::declare(streams);
         streams.value_state::<Partition>("closed").stored_timers("closed_checks", TimeDomain::Processing);
     }
 
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.state = Some((context.value_state("closed")?.compact(), context.stored_timers("closed_checks")?));
-        self.history.prepare(context)
-    }
-
-    fn state(&self) -> (ValueState<Partition>, StoredTimers) {
-        self.state.expect("the bolt is prepared")
+    /// Opens the record of a bolt whose windows cover `reach` microseconds.
+    pub fn open(context: &mut BoltContext<'_>, setup: &Setup, reach: i64) -> Result<Self> {
+        Ok(Self {
+            partitions: context.value_state("closed")?.compact(),
+            checks: context.stored_timers("closed_checks")?,
+            history: History::open(context, setup.keep_closed, 0)?,
+            retracts: setup.node.output.is_retract(),
+            keep_for: setup.keep_closed.unwrap_or(KEEP_CLOSED),
+            recent: RECENT + 2 * reach.max(0),
+            newest: i64::MIN,
+        })
     }
 
     /// Returns `true` if the partition that ends at `end` can take a row that is on time.
@@ -65,7 +65,7 @@ impl ClosedPartitions {
             return Ok(true);
         }
         if self.retracts
-            && let Some(partition) = self.state().0.get_mut(out, key)?
+            && let Some(partition) = self.partitions.get_mut(out, key)?
         {
             partition.is_reopened = true;
             return Ok(true);
@@ -75,7 +75,7 @@ impl ClosedPartitions {
 
     /// Removes and returns the rows from which a partition's current results were computed.
     pub fn take(&self, key: &[Value], out: &mut Collector<'_>) -> Result<Vec<Vec<Value>>> {
-        let partition = if self.retracts { self.state().0.remove(out, key)? } else { None };
+        let partition = if self.retracts { self.partitions.remove(out, key)? } else { None };
         Ok(partition.map_or_else(Vec::new, |partition| partition.rows))
     }
 
@@ -94,9 +94,9 @@ impl ClosedPartitions {
     ) -> Result {
         self.history.record(out, key, Span { start: end - 1, end, value: () }, |()| true)?;
         if self.needs_rows(end, out) {
-            let ((partitions, checks), check_at) = (self.state(), out.now() + CHECK_AFTER);
-            partitions.insert(out, key, Partition { end, rows: rows(), is_reopened: false })?;
-            checks.set(out, key, check_at)?;
+            let check_at = out.now() + CHECK_AFTER;
+            self.partitions.insert(out, key, Partition { end, rows: rows(), is_reopened: false })?;
+            self.checks.set(out, key, check_at)?;
             self.newest = self.newest.max(end);
         }
         Ok(())
@@ -104,7 +104,7 @@ impl ClosedPartitions {
 
     /// Drops a stored partition that is no longer needed. Returns `false` if the timer is one of the bolt's own.
     pub fn check(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result<bool> {
-        let (partitions, checks) = self.state();
+        let Self { partitions, checks, .. } = *self;
         let Some(key) = checks.key(timer) else { return Ok(false) };
         let Some(partition) = partitions.get(out, key)? else { return Ok(true) };
         let (end, is_large, is_reopened) = (partition.end, partition.rows.len() > MANY_ROWS, partition.is_reopened);

@@ -7,25 +7,26 @@ use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
-use squall::{Bolt, BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, Timestamp, Tuple, Value};
-use squall_sql::stage::{Accumulator, Aggregation, Window};
+use squall::{BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, Timestamp, Tuple, Value};
+use squall_sql::physical::{Accumulator, Aggregation, Window, WindowAggregate};
 
 use crate::Corrections;
-use crate::transform::{Checked, Row, Setup, Transformer, event_time, timestamp};
+use crate::builtin::Builtin;
+use crate::setup::Planned;
+use crate::transform::{Checked, Row, Transformer, event_time, timestamp};
 
 /// The bolt flushes early when it holds this many groups, or about this many bytes.
 pub(crate) const MAX_GROUPS: usize = 16_384;
 pub(crate) const MAX_BYTES: usize = 4 << 20;
 
-/// The field that follows those of the stage. It is null for a group of rows.
+/// The field that follows those of the node. It is null for a group of rows.
 const ORIGIN: &str = "origin";
 
 pub(crate) struct CombineBolt {
-    setup: Arc<Setup>,
     transformer: Transformer,
     window: Window,
     partials: Partials,
-    late: Option<LateRows>,
+    late: LateRows,
     /// Whether the window bolt can take every row that is on time, even after idleness has closed its window.
     takes_all: bool,
     /// The watermark from which `Partials::open_from` was computed.
@@ -150,7 +151,44 @@ impl squall::IntoRow for Drained<'_> {
 }
 
 impl CombineBolt {
-    pub fn new(setup: Arc<Setup>, aggregation: Aggregation, window: Window, corrections: Corrections) -> Self {
+    /// Reports an input row if one of its windows has closed at `watermark`, and sends its groups unless all have.
+    #[cold]
+    fn send_alone(&mut self, input: &[Value], watermark: i64, out: &mut Collector<'_>) {
+        let Some((time, groups)) = self.partials.alone.take() else { return };
+        let mut origin = Value::Bool(true);
+        if time >= self.window.open_from(watermark) {
+            origin = Value::List(input.into());
+        } else {
+            let at = Timestamp::from_micros(time);
+            let is_usable =
+                matches!(self.window, Window::Fixed(it) if time - time.rem_euclid(it.slide) + it.size > watermark);
+            let reason = if is_usable {
+                format!("some of the windows of its event time {at} have closed; it counts in the others")
+            } else {
+                format!("the watermark has passed its event time {at}")
+            };
+            self.late.drop_row(out, (self.transformer.input(), input), at, &reason);
+            if !is_usable {
+                return;
+            }
+        }
+        for mut group in groups {
+            group.push(origin.clone());
+            out.emit_unanchored(StreamHandle::DEFAULT, Drained(&mut group));
+        }
+    }
+}
+
+impl Builtin for CombineBolt {
+    type Spec = Planned<(WindowAggregate, Corrections)>;
+
+    fn declare(Planned { setup, .. }: &Self::Spec, streams: &mut Declarer) {
+        let fields = setup.node.fields.iter().map(String::as_str).chain([ORIGIN]);
+        LateRows::declare(streams.stream("default", fields).rejected(setup.on_error));
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let (WindowAggregate { aggregation, window }, corrections) = spec.shape.clone();
         let partials = Partials {
             aggregation,
             pane: window.pane(),
@@ -164,52 +202,20 @@ impl CombineBolt {
             accumulators: Vec::new(),
             bytes: 0,
         };
-        let (transformer, takes_all) = (Transformer::new(Arc::clone(&setup)), corrections == Corrections::Additive);
-        Self { setup, transformer, window, partials, late: None, takes_all, closed_until: Timestamp::MIN }
-    }
 
-    /// Reports an input row if one of its windows has closed at `watermark`, and sends its groups unless all have.
-    #[cold]
-    fn send_alone(&mut self, input: &[Value], watermark: i64, out: &mut Collector<'_>) {
-        let (Some((time, groups)), Some(late)) = (self.partials.alone.take(), &mut self.late) else { return };
-        let mut origin = Value::Bool(true);
-        if time >= self.window.open_from(watermark) {
-            origin = Value::List(input.into());
-        } else {
-            let at = Timestamp::from_micros(time);
-            let is_usable =
-                matches!(self.window, Window::Fixed(it) if time - time.rem_euclid(it.slide) + it.size > watermark);
-            let reason = if is_usable {
-                format!("some of the windows of its event time {at} have closed; it counts in the others")
-            } else {
-                format!("the watermark has passed its event time {at}")
-            };
-            late.drop_row(out, (self.transformer.input(), input), at, &reason);
-            if !is_usable {
-                return;
-            }
-        }
-        for mut group in groups {
-            group.push(origin.clone());
-            out.emit_unanchored(StreamHandle::DEFAULT, Drained(&mut group));
-        }
-    }
-}
-
-impl Bolt for CombineBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        let fields = self.setup.stage.fields.iter().map(String::as_str).chain([ORIGIN]);
-        LateRows::declare(streams.stream("default", fields).rejected(self.setup.on_error));
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.late = Some(LateRows::new(context)?);
-        self.transformer.prepare(context)
+        Ok(Self {
+            late: LateRows::new(context)?,
+            transformer: Transformer::open(&spec.setup, context)?,
+            window,
+            partials,
+            takes_all: corrections == Corrections::Additive,
+            closed_until: Timestamp::MIN,
+        })
     }
 
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let watermark = self.late.as_mut().map_or(Timestamp::MIN, |late| late.admit(out));
+        let watermark = self.late.admit(out);
         let closed_until = out.watermark_peak().filter(|_| !self.takes_all).map_or(watermark, |it| it.max(watermark));
         if std::mem::replace(&mut self.closed_until, closed_until) != closed_until {
             self.partials.open_from = self.window.open_from(closed_until.micros());
@@ -238,7 +244,7 @@ impl Bolt for CombineBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.partials.flush(out);
-        self.late.iter_mut().for_each(LateRows::report);
+        self.late.report();
         Ok(())
     }
 

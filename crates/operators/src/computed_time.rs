@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use squall::{EventTime, Timestamp, Value};
 use squall_sql::Query;
-use squall_sql::stage::{Item, MAX_FAN_OUT, Operator, Step};
+use squall_sql::physical::{Item, MAX_FAN_OUT, Operator, Step};
 
 /// The part of a query that extracts times. It has no filters, so that time advances even if they drop most rows.
 struct Extraction {
@@ -25,15 +25,15 @@ pub fn computed_event_time(queries: &[&Query], column: usize, max_delay: Duratio
 }
 
 fn extraction(query: &Query) -> Option<Extraction> {
-    let [stage] = query.stages() else { return None };
+    let [node] = query.lowered().nodes.as_slice() else { return None };
     let list = |step: &Step| match step {
         Step::Filter(_) => Some(None),
         Step::Unnest(list) => Some(Some(list.clone())),
         _ => None,
     };
-    let lists = stage.transform.steps.iter().map(list).collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
-    (matches!(stage.operator, Operator::Map) && !stage.is_weighted)
-        .then(|| Extraction { lists, items: stage.transform.items.clone() })
+    let lists = node.transform.steps.iter().map(list).collect::<Option<Vec<_>>>()?.into_iter().flatten().collect();
+    (matches!(node.operator, Operator::Map) && node.output.is_append())
+        .then(|| Extraction { lists, items: node.transform.items.clone() })
 }
 
 /// Continues with the list number `list` of the first query. Errors are ignored, because the query reports them.

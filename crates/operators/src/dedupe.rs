@@ -6,11 +6,10 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::metrics::Counter;
-use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, OnError, Result, TimeDomain, Timer, Timestamp, Tuple, Value,
-};
-use squall_sql::stage::layout_version;
+use squall::{BoltContext, Collector, Declarer, LateRows, OnError, Result, TimeDomain, Timer, Timestamp, Tuple, Value};
+use squall_sql::physical::layout_version;
 
+use crate::builtin::{self, Builtin};
 use crate::history::{Found, History, Span};
 use crate::keyed::{Keyed, limit_lead, was_passed};
 use crate::operator::{Operator, OperatorError, OperatorInput, OperatorOptions};
@@ -73,17 +72,8 @@ impl OperatorOptions for DedupeOptions {
             is_blocking: false,
             state_version: Some(layout_version(&format!("dedupe by {} in {clock} time", columns.join(", ")))),
             add_bolt: Arc::new(move |builder, id, on_error| {
-                let (plan, reach) = (Arc::clone(&plan), plan.reach());
-                let bolt = builder.bolt(id, move || DedupeBolt {
-                    plan: Arc::clone(&plan),
-                    on_error,
-                    keyed: Keyed::default(),
-                    history: History::new(None, reach),
-                    late: None,
-                    duplicates: Counter::default(),
-                    now: None,
-                    key: Vec::new(),
-                });
+                let reach = plan.reach();
+                let bolt = builtin::add::<DedupeBolt>(builder, id, (Arc::clone(&plan), on_error));
                 if time.is_some() { limit_lead(bolt, reach) } else { bolt }
             }),
         })
@@ -107,7 +97,6 @@ impl Plan {
 
 struct DedupeBolt {
     plan: Arc<Plan>,
-    on_error: OnError,
     /// For each key, the times of the passed rows that a later row can still duplicate, in ascending order.
     keyed: Keyed<Vec<i64>>,
     /// The times at which a row duplicates one that idleness has expired.
@@ -120,24 +109,35 @@ struct DedupeBolt {
     key: Vec<Value>,
 }
 
-impl Bolt for DedupeBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.plan.fields).rejected(self.on_error);
-        self.keyed.declare::<Vec<i64>>(streams, self.plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event));
-        self.history.declare(streams);
-        if self.plan.time.is_some() {
+impl Builtin for DedupeBolt {
+    type Spec = (Arc<Plan>, OnError);
+
+    fn declare((plan, on_error): &Self::Spec, streams: &mut Declarer) {
+        streams.stream("default", &plan.fields).rejected(*on_error);
+        Keyed::<Vec<i64>>::declare::<Vec<i64>>(
+            streams,
+            plan.time.map_or(TimeDomain::Processing, |_| TimeDomain::Event),
+        );
+        History::<()>::declare(streams);
+        if plan.time.is_some() {
             LateRows::declare(streams);
         }
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.duplicates = context.counter("duplicates");
-        self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
-        self.history.prepare(context)?;
-        self.keyed.prepare(context)?;
-        let keyed = self.keyed;
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let plan = Arc::clone(&spec.0);
+        let keyed = Keyed::open(context)?;
         context.on_restore(move |old, out| keyed.convert(old, out, |_| 0).map(drop));
-        Ok(())
+
+        Ok(Self {
+            keyed,
+            history: History::open(context, None, plan.reach())?,
+            late: plan.time.map(|_| LateRows::new(context)).transpose()?,
+            duplicates: context.counter("duplicates"),
+            now: None,
+            key: Vec::new(),
+            plan,
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

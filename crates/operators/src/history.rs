@@ -115,7 +115,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Tables<T> {
 
 /// For each key, the spans of event time in which new rows would meet something that is no longer in the bolt's state.
 pub(crate) struct History<T> {
-    tables: Option<Tables<T>>,
+    tables: Tables<T>,
     keep_for: Duration,
     recent: i64,
     /// The key groups that have a record, or `None` until the first sweep has found those that the task has inherited.
@@ -123,28 +123,21 @@ pub(crate) struct History<T> {
 }
 
 impl<T: Serialize + DeserializeOwned + Send + 'static> History<T> {
-    /// Creates the history of a bolt whose open state covers `reach` microseconds.
-    pub fn new(keep_for: Option<Duration>, reach: i64) -> Self {
-        let recent = reach.saturating_mul(2).saturating_add(RECENT);
-        Self { tables: None, keep_for: keep_for.unwrap_or(KEEP_CLOSED), recent, groups: None }
-    }
-
-    pub fn declare(&self, streams: &mut Declarer) {
+    pub fn declare(streams: &mut Declarer) {
         streams.value_state::<Group>("history_groups").value_state::<Vec<Span<T>>>("history_spans");
         streams.map_state::<()>("history_ends");
     }
 
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.tables = Some(Tables {
+    /// Opens the history of a bolt whose open state covers `reach` microseconds.
+    pub fn open(context: &mut BoltContext<'_>, keep_for: Option<Duration>, reach: i64) -> Result<Self> {
+        let tables = Tables {
             groups: context.value_state("history_groups")?.compact(),
             spans: context.value_state("history_spans")?.compact(),
             ends: context.map_state("history_ends")?.compact(),
-        });
-        Ok(())
-    }
+        };
+        let recent = reach.saturating_mul(2).saturating_add(RECENT);
 
-    fn tables(&self) -> &Tables<T> {
-        self.tables.as_ref().expect("the bolt is prepared")
+        Ok(Self { tables, keep_for: keep_for.unwrap_or(KEEP_CLOSED), recent, groups: None })
     }
 
     /// Returns the current key group's record if the watermark can go back to before `end`.
@@ -153,7 +146,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> History<T> {
             return Ok(None);
         }
         self.groups.iter_mut().for_each(|groups| _ = groups.insert(out.key_group()));
-        self.tables().groups.get_or_insert_with(out, &[], Group::default).map(Some)
+        self.tables.groups.get_or_insert_with(out, &[], Group::default).map(Some)
     }
 
     /// Records a span of a key, if it can still matter. It replaces a span with the same times, and extends one that it
@@ -168,7 +161,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> History<T> {
         if self.needed(out, span.end)?.is_none() {
             return Ok(());
         }
-        let tables = self.tables();
+        let tables = &self.tables;
         let spans = tables.spans.get_or_insert_with(out, key, Vec::new)?;
         let fits = |old: &Span<T>| {
             (old.start, old.end) == (span.start, span.end) && !joins(&span.value)
@@ -209,7 +202,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> History<T> {
         (start, end): (i64, i64),
         matches: impl Fn(&T) -> bool,
     ) -> Stored<Found<'a, T>> {
-        let (tables, may_exist) = (self.tables(), self.groups.as_ref().is_none_or(|it| it.contains(&out.key_group())));
+        let (tables, may_exist) = (&self.tables, self.groups.as_ref().is_none_or(|it| it.contains(&out.key_group())));
         let group = if may_exist { tables.groups.get(out, &[])?.copied() } else { None };
         let Some(group) = group else { return Ok(Found::Nothing) };
         let is_match = |span: &Span<T>| span.start < end && start < span.end && matches(&span.value);
@@ -224,7 +217,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> History<T> {
 
     /// Drops the spans that the floor has passed, and those beyond the limits. Call it for each watermark.
     pub fn sweep(&mut self, out: &mut Collector<'_>) -> Stored {
-        let (known, tables) = (self.groups.take(), self.tables());
+        let (known, tables) = (self.groups.take(), &self.tables);
         let mut groups = BTreeSet::new();
         match known {
             Some(known) => groups = known,

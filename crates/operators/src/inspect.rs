@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use squall::{Value, decode_value};
-use squall_sql::stage::Accumulator;
+use squall_sql::physical::Accumulator;
 use squall_types::topology::Form;
 
 use crate::decoder::{Decoder, decode};
@@ -23,6 +23,6 @@ pub fn state_json(form: &Form, bytes: &[u8]) -> Option<serde_json::Value> {
         decode::<Session>,
         decode::<BTreeMap<i64, Vec<Accumulator>>>,
     ];
-    let bolts = [&common[..], crate::group::DECODERS, crate::join::DECODERS, crate::events::DECODERS];
+    let bolts = [&common[..], crate::aggregate::DECODERS, crate::join::DECODERS, crate::events::DECODERS];
     bolts.concat().into_iter().find_map(|decode| decode(form, bytes)).or_else(|| decode_value(bytes).ok())
 }

@@ -16,13 +16,13 @@ pub(crate) type Stored<T = ()> = Result<T, StoredError>;
 /// The name of the gauge that counts a bolt's open windows, once for each key. `HOP` counts panes.
 pub const OPEN_WINDOWS: &str = "open_windows";
 
-/// A bolt's table with values `V`, and its timers.
-pub(crate) struct Keyed<V>(Option<(ValueState<V>, StoredTimers)>);
+/// The name of the [`Counts`] of most bolts.
+pub(crate) const COUNTS: &str = "counts";
 
-impl<V> Default for Keyed<V> {
-    fn default() -> Self {
-        Self(None)
-    }
+/// A bolt's table with values `V`, and its timers.
+pub(crate) struct Keyed<V> {
+    values: ValueState<V>,
+    timers: StoredTimers,
 }
 
 impl<V> Clone for Keyed<V> {
@@ -35,27 +35,22 @@ impl<V> Copy for Keyed<V> {}
 
 impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
     /// Declares the table and the timers, and their predecessors with values `Old`.
-    pub fn declare<Old: Serialize + DeserializeOwned + Send + 'static>(
-        &self,
-        streams: &mut Declarer,
-        domain: TimeDomain,
-    ) {
+    pub fn declare<Old: Serialize + DeserializeOwned + Send + 'static>(streams: &mut Declarer, domain: TimeDomain) {
         streams.value_state::<V>("values").stored_timers("due", domain);
         legacy::declare::<Old>(streams, legacy::STATE);
         legacy::declare_timers(streams, legacy::TIMERS, domain);
     }
 
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.0 = Some((context.value_state("values")?.compact(), context.stored_timers("due")?));
-        Ok(())
+    pub fn open(context: &mut BoltContext<'_>) -> Result<Self> {
+        Ok(Self { values: context.value_state("values")?.compact(), timers: context.stored_timers("due")? })
     }
 
     pub fn values(&self) -> ValueState<V> {
-        self.0.expect("the bolt is prepared").0
+        self.values
     }
 
     pub fn timers(&self) -> StoredTimers {
-        self.0.expect("the bolt is prepared").1
+        self.timers
     }
 
     pub fn set_timer(&self, out: &mut Collector<'_>, key: &[Value], micros: i64) -> Stored {
@@ -79,12 +74,12 @@ impl<V: Serialize + DeserializeOwned + Send + 'static> Keyed<V> {
 pub(crate) struct Counts(ValueState<i64>);
 
 impl Counts {
-    pub fn declare(streams: &mut Declarer) {
-        streams.value_state::<i64>("counts");
+    pub fn declare(streams: &mut Declarer, name: &str) {
+        streams.value_state::<i64>(name);
     }
 
-    pub fn open(context: &mut BoltContext<'_>) -> Result<Self> {
-        Ok(Self(context.value_state("counts")?))
+    pub fn open(context: &mut BoltContext<'_>, name: &str) -> Result<Self> {
+        Ok(Self(context.value_state(name)?))
     }
 
     /// Returns the number of the current key group.
@@ -128,36 +123,42 @@ pub(crate) fn limit_lead(bolt: BoltDeclarer<'_>, reach: i64) -> BoltDeclarer<'_>
 }
 
 /// One task's part of the [`OPEN_WINDOWS`] gauge.
-#[derive(Default)]
 pub(crate) struct OpenWindows {
     gauge: Gauge,
-    counts: Option<Counts>,
+    /// A conversion of old state must add to these.
+    pub counts: Counts,
     /// `None` until the state that the task started with has been counted.
     own: Option<i64>,
 }
 
 impl OpenWindows {
-    /// Returns the counts, to which a conversion of old state must add.
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result<Counts> {
-        self.gauge = context.summed_gauge(OPEN_WINDOWS);
-        Ok(*self.counts.insert(Counts::open(context)?))
+    pub fn declare(streams: &mut Declarer) {
+        Counts::declare(streams, COUNTS);
+    }
+
+    pub fn open(context: &mut BoltContext<'_>) -> Result<Self> {
+        Ok(Self { gauge: context.summed_gauge(OPEN_WINDOWS), counts: Counts::open(context, COUNTS)?, own: None })
     }
 
     /// Records that an entry of the current key group had `before` windows and now has `after`.
     pub fn change(&mut self, out: &mut Collector<'_>, before: usize, after: usize) -> Stored {
         let change = after as i64 - before as i64;
-        self.own = self.own.map(|own| own + change);
-        match self.counts {
-            // A slot can stop without another flush.
-            Some(counts) if change != 0 => counts.add(out, change).and_then(|()| self.publish(out)),
-            _ => Ok(()),
+        if change == 0 {
+            return Ok(());
         }
+
+        self.own = self.own.map(|own| own + change);
+        self.counts.add(out, change)?;
+
+        // A slot can stop without another flush.
+        self.publish(out)
     }
 
     pub fn publish(&mut self, out: &mut Collector<'_>) -> Stored {
-        if let (None, Some(counts)) = (self.own, self.counts) {
-            self.own = Some(counts.all(out)?.iter().map(|(_, count)| count).sum());
+        if self.own.is_none() {
+            self.own = Some(self.counts.all(out)?.iter().map(|(_, count)| count).sum());
         }
+
         self.gauge.set(self.own.unwrap_or(0));
         Ok(())
     }

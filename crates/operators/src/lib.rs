@@ -53,6 +53,8 @@
 //! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
 //! the result with [`add_operator`].
 
+mod aggregate;
+mod builtin;
 mod call;
 mod changes;
 mod closed;
@@ -61,10 +63,8 @@ mod computed_time;
 mod corrections;
 mod decoder;
 mod dedupe;
-mod distinct;
 mod events;
 mod expression;
-mod group;
 mod history;
 mod inspect;
 mod join;
@@ -78,6 +78,7 @@ mod options;
 mod ordered;
 mod prefilter;
 mod results;
+mod setup;
 mod table;
 mod top_n;
 mod topology;
@@ -103,4 +104,6 @@ pub use options::{QueryOptions, Table};
 pub use prefilter::prefilter;
 #[doc(hidden)]
 pub use results::{ResultTable, add_result_sink};
+#[doc(hidden)]
+pub use topology::add_plan;
 pub use topology::{Added, Pinned, add_query};

@@ -1,18 +1,24 @@
-//! The bolts of stateless stages.
+//! The operators of stateless nodes over rows that only append.
 
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, Timestamp, Tuple, Value};
+use std::sync::Arc;
 
+use squall::{BoltContext, Collector, Declarer, Result, Timestamp, Tuple, Value};
+
+use crate::builtin::Builtin;
+use crate::setup::Setup;
 use crate::transform::Transformer;
 
-pub(crate) struct MapBolt(pub Transformer);
+pub(crate) struct MapBolt(Transformer);
 
-impl Bolt for MapBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.0.declare(streams);
+impl Builtin for MapBolt {
+    type Spec = Setup;
+
+    fn declare(setup: &Setup, streams: &mut Declarer) {
+        setup.declare(streams);
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.0.prepare(context)
+    fn open(setup: &Arc<Setup>, context: &mut BoltContext<'_>) -> Result<Self> {
+        Transformer::open(setup, context).map(Self)
     }
 
     #[inline]
@@ -41,19 +47,15 @@ pub(crate) struct WatermarkBolt {
     row: Vec<Value>,
 }
 
-impl WatermarkBolt {
-    pub fn new(transformer: Transformer) -> Self {
-        Self { transformer, watermark: None, row: Vec::new() }
-    }
-}
+impl Builtin for WatermarkBolt {
+    type Spec = Setup;
 
-impl Bolt for WatermarkBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
+    fn declare(setup: &Setup, streams: &mut Declarer) {
+        setup.declare(streams);
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.transformer.prepare(context)
+    fn open(setup: &Arc<Setup>, context: &mut BoltContext<'_>) -> Result<Self> {
+        Ok(Self { transformer: Transformer::open(setup, context)?, watermark: None, row: Vec::new() })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use squall::{Batching, BoltDeclarer, CommitId, OnError, Rejects, Rows, Sink, SinkError, TopologyBuilder, Value};
-use squall_sql::stage::SortOrder;
+use squall_sql::physical::SortOrder;
 
 type Deliver = Arc<dyn Fn(Vec<Value>) + Send + Sync>;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use squall::{HealthReporter, Value};
-use squall_sql::stage::Lookup;
+use squall_sql::physical::Lookup;
 use squall_types::lock;
 
 use crate::Table;

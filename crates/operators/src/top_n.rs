@@ -1,16 +1,18 @@
 //! `QUALIFY`: keeps the first rows of each partition, and emits them when their window closes.
 
 use std::cmp::Ordering;
-use std::time::Duration;
+use std::sync::Arc;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value, ValueState,
+    BoltContext, Collector, Declarer, LateRows, Result, TimeDomain, Timer, Timestamp, Tuple, Value, ValueState,
 };
-use squall_sql::stage::{SortOrder, TopN};
+use squall_sql::physical::{SortOrder, TopN};
 
+use crate::builtin::Builtin;
 use crate::changes::{Output, split_weight};
 use crate::closed::ClosedPartitions;
-use crate::keyed::{Counts, Keyed, OpenWindows};
+use crate::keyed::{Keyed, OpenWindows};
+use crate::setup::Planned;
 use crate::transform::event_time;
 
 type Rows = Vec<Vec<Value>>;
@@ -24,7 +26,7 @@ pub(crate) struct TopNBolt {
     /// The rows that have been removed from each open partition, if the input has weights.
     removed: Option<ValueState<Rows>>,
     closed: ClosedPartitions,
-    late: Option<LateRows>,
+    late: LateRows,
     open: OpenWindows,
 }
 
@@ -72,12 +74,6 @@ fn sort_without(order: &[SortOrder], rows: &mut Rows, mut removed: Rows) {
 }
 
 impl TopNBolt {
-    pub fn new(output: Output, keys: usize, top: TopN, keep_closed: Option<Duration>) -> Self {
-        let closed = ClosedPartitions::new(output.stage().is_weighted, keep_closed, top.window_offset);
-        let (keyed, removed, late, open) = Default::default();
-        Self { output, keys, top, keyed, removed, closed, late, open }
-    }
-
     /// Emits the ranks at which `rows` differs from `other`.
     fn emit_difference(&mut self, rows: &Rows, other: &Rows, weight: i64, out: &mut Collector<'_>) {
         for (index, row) in rows.iter().enumerate().take(self.top.last).skip(self.top.first - 1) {
@@ -91,30 +87,41 @@ impl TopNBolt {
     }
 }
 
-impl Bolt for TopNBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
+impl Builtin for TopNBolt {
+    type Spec = Planned<TopN>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
         LateRows::declare(streams);
-        self.keyed.declare::<Rows>(streams, TimeDomain::Event);
-        Counts::declare(streams);
+        Keyed::<Rows>::declare::<Rows>(streams, TimeDomain::Event);
+        OpenWindows::declare(streams);
         streams.value_state::<Rows>("removed");
-        self.closed.declare(streams);
+        ClosedPartitions::declare(streams);
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: top } = &**spec;
+        let keyed = Keyed::open(context)?;
+        let open = OpenWindows::open(context)?;
+
+        let counts = open.counts;
+        context
+            .on_restore(move |old, out| keyed.convert(old, out, |_| 1).and_then(|open| counts.add(out, open as i64)));
+
+        Ok(Self {
+            keys: setup.node.keys,
+            top: top.clone(),
+            keyed,
+            removed: Some(context.value_state("removed")?.compact()).filter(|_| setup.node.input.is_retract()),
+            closed: ClosedPartitions::open(context, setup, top.window_offset)?,
+            late: LateRows::new(context)?,
+            open,
+            output: Output::open(setup, context)?,
+        })
     }
 
     fn emits_on_event_timers(&self) -> bool {
         true
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.keyed.prepare(context)?;
-        let (keyed, counts) = (self.keyed, self.open.prepare(context)?);
-        context
-            .on_restore(move |old, out| keyed.convert(old, out, |_| 1).and_then(|open| counts.add(out, open as i64)));
-        self.removed =
-            Some(context.value_state("removed")?.compact()).filter(|_| self.output.stage().reads_retractions);
-        self.closed.prepare(context)?;
-        self.late = Some(LateRows::new(context)?);
-        self.output.prepare(context)
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -127,11 +134,10 @@ impl Bolt for TopNBolt {
                 return Ok(());
             }
         };
-        let late = self.late.as_mut().ok_or("the bolt is not prepared")?;
-        if end <= late.admit(out).micros() || !self.closed.admit(key, end, out)? {
+        if end <= self.late.admit(out).micros() || !self.closed.admit(key, end, out)? {
             let columns = self.top.order.len();
             let row = (&self.output.columns()[columns..], &row[columns..]);
-            late.drop_row(out, row, Timestamp::from_micros(end - 1), "its window has closed");
+            self.late.drop_row(out, row, Timestamp::from_micros(end - 1), "its window has closed");
             return Ok(());
         }
         if let Some(removed) = self.removed.filter(|_| weight < 0) {
@@ -172,7 +178,7 @@ impl Bolt for TopNBolt {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.open.publish(out)?;
-        self.late.iter_mut().for_each(LateRows::report);
+        self.late.report();
         self.output.flush(out);
         Ok(())
     }

@@ -1,25 +1,26 @@
-//! Adds a query's stages to a topology, and chooses their parallelism and groupings.
+//! Adds a bolt for each node of a query's physical plan, and chooses their parallelism.
 
 use std::sync::Arc;
 
 use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
-use squall_sql::stage::{Operator, Stage, StageInput, Step, Window};
-use squall_types::topology::{Component, EARLIER_STATE_SETTING, Execution, Kind, SAME_KEY_SETTING};
-
-use crate::call::CallBolt;
-use crate::changes::{
-    self, CHANGES, Constants, CurrentBolt, MapChanges, Output, OverBolt, PairBolt, ReduceBolt, TemporalBolt,
+use squall_sql::physical::{Demand, Emit, Input, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window};
+use squall_types::topology::{
+    Component, EARLIER_STATE_SETTING, Execution, Kind, SAME_KEY_SETTING, STATE_LAYOUT_SETTING,
 };
+
+use crate::aggregate::{AggregateBolt, Partial, PartialBolt};
+use crate::builtin::add;
+use crate::call::CallBolt;
+use crate::changes::{self, CHANGES, Constants, CurrentBolt, MapChanges, OverBolt, PairBolt, TemporalBolt};
 use crate::combine::CombineBolt;
-use crate::group::GroupBolt;
 use crate::join::{AppendJoinBolt, JoinBolt};
 use crate::keyed::limit_lead;
 use crate::map::{MapBolt, WatermarkBolt};
+use crate::setup::{Planned, Setup};
 use crate::table::SharedTable;
 use crate::top_n::TopNBolt;
-use crate::transform::{Setup, Transformer};
-use crate::window::{Panes, Plan, Sessions, WindowBolt};
+use crate::window::{self, Panes, Sessions, WindowBolt};
 use crate::{BatchFunction, Corrections, QueryOptions};
 
 /// The components that were added to a topology.
@@ -52,71 +53,213 @@ impl Added {
 /// their parallelism and be chained to them. The topology fails to start if `options` lacks a table or a function, or if an input's
 /// fields differ from the catalog's columns.
 pub fn add_query(builder: &mut TopologyBuilder, id: &str, query: &Query, options: QueryOptions) -> Added {
-    let names = component_names(id, query.stages());
-    for (index, (stage, name)) in query.stages().iter().zip(&names).enumerate() {
-        if let Operator::Values(rows) = &stage.operator {
-            let (fields, rows) = (stage.fields.clone(), rows.clone());
-            builder.source(name, SourceSettings::default(), move || Constants::new(fields.clone(), rows.clone()));
-            continue;
+    let emit = if options.skips_unread_results { Emit::EachCheckpoint } else { Emit::EachRow };
+    let plan = query.physical(Demand { emit, reads_changes: options.changes });
+
+    add_plan(builder, id, &plan, &options)
+}
+
+/// Like [`add_query`], for a plan that has been adapted to its readers.
+pub fn add_plan(builder: &mut TopologyBuilder, id: &str, plan: &PhysicalPlan, options: &QueryOptions) -> Added {
+    let query = Instance { plan, names: plan.component_names(id), options };
+    (0..plan.nodes.len()).for_each(|index| query.add_node(builder, index));
+
+    Added::new(builder, query.names)
+}
+
+/// A plan that is being added to a topology.
+pub(crate) struct Instance<'a> {
+    pub plan: &'a PhysicalPlan,
+    /// The component of each node.
+    pub names: Vec<String>,
+    pub options: &'a QueryOptions,
+}
+
+impl Instance<'_> {
+    fn add_node(&self, builder: &mut TopologyBuilder, index: usize) {
+        let node = &self.plan.nodes[index];
+        if let Operator::Values(rows) = &node.operator {
+            let fields = node.fields.clone();
+            let rows = rows.clone();
+            let source = move || Constants::new(fields.clone(), rows.clone());
+            builder.source(&self.names[index], SourceSettings::default(), source);
+            return;
         }
-        let streams = |input: &StageInput| match input {
-            StageInput::Stream(stream) if stage.is_weighted => {
-                options.resolve(stream).into_iter().map(|(component, _)| (component, CHANGES.to_owned())).collect()
-            }
-            StageInput::Stream(stream) => options.resolve(stream),
-            StageInput::Stage(stage) => vec![(names[*stage].clone(), "default".to_owned())],
-        };
-        let inputs: Vec<_> = stage.inputs.iter().flat_map(streams).collect();
-        let is_sized = stage.keys > 0 || !query.is_stateful();
-        let (parallelism, tasks) = size(builder, &inputs, is_sized.then_some(&options));
+
+        let inputs: Vec<_> = node.inputs.iter().flat_map(|input| self.streams(node, input)).collect();
+        let is_sized = node.keys > 0 || self.plan.nodes.iter().all(|node| node.keys == 0);
+        let (parallelism, tasks) = size(builder, &inputs, is_sized.then_some(self.options));
         // Each task opens its own callers, and an executor can use only one set at a time.
-        let has_calls = matches!(stage.operator, Operator::Call(_));
+        let has_calls = matches!(node.operator, Operator::Call(_));
         let tasks = if has_calls { parallelism } else { tasks };
-        let stream = if name == id && query.output().has_changes { CHANGES } else { "default" };
-        let changes = options.changes && name == id;
-        let setup = Setup { stream, changes, ..setup(builder, query, stage, &inputs, &options) };
+
+        let setup = self.setup(builder, index, &inputs);
         // The first rows must wait for the tables to load, which must not block a core.
         let is_blocking = has_calls || setup.tables.iter().any(Option::is_some);
         let is_chained = !is_blocking && can_chain_to(builder, &inputs, parallelism);
-        let mut bolt = add_bolt(builder, &names, (query, index), setup, &options).parallelism(parallelism).tasks(tasks);
+
+        let mut bolt = self.add_bolt(builder, index, setup).parallelism(parallelism).tasks(tasks);
         if is_blocking {
             bolt = bolt.blocking();
         }
-        if let Some(version) = stage.state_version() {
-            bolt = bolt.state_version(version, version);
-        }
-        let earlier = stage.earlier_versions().map(|(version, added)| (version.to_string(), added.into()));
-        if let Some(earlier) = Some(serde_json::Map::from_iter(earlier)).filter(|earlier| !earlier.is_empty()) {
-            bolt = bolt.config(EARLIER_STATE_SETTING, earlier);
-        }
-        if let Some(input) = stage.same_key_input {
-            bolt = bolt.config(SAME_KEY_SETTING, names[input].as_str());
-        }
-        for (input, (component, stream)) in inputs.iter().enumerate() {
-            let stream = (component.as_str(), stream.as_str());
-            bolt = match stage.inputs.get(input) {
-                Some(StageInput::Stage(from)) if stage.keys > 0 => {
-                    bolt.fields(stream, &query.stages()[*from].fields[..stage.keys])
+        bolt = describe_state(bolt, node);
+
+        for input in &node.inputs {
+            for (component, stream) in self.streams(node, input) {
+                let stream = (component.as_str(), stream.as_str());
+                bolt = match input.node().filter(|_| input.shuffle != Shuffle::None) {
+                    Some(from) => bolt.fields(stream, &self.plan.nodes[from].fields[..node.keys]),
+                    None if is_chained => bolt.local_or_shuffle(stream),
+                    None => bolt.custom(stream, Pinned::default),
+                };
+                if input.shuffle == Shuffle::SameKey {
+                    bolt = bolt.config(SAME_KEY_SETTING, component.as_str());
                 }
-                _ if is_chained => bolt.local_or_shuffle(stream),
-                _ => bolt.custom(stream, Pinned::default),
-            };
+            }
         }
     }
-    Added::new(builder, names)
+
+    /// Returns the components and streams behind an input of a node.
+    fn streams(&self, node: &PhysicalNode, input: &Input) -> Vec<(String, String)> {
+        match &input.from {
+            Origin::Stream(name) if node.input.is_retract() => {
+                self.options.resolve(name).into_iter().map(|(component, _)| (component, CHANGES.to_owned())).collect()
+            }
+            Origin::Stream(name) => self.options.resolve(name),
+            Origin::Node(from) => vec![(self.names[*from].clone(), "default".to_owned())],
+        }
+    }
+
+    pub fn setup(&self, builder: &TopologyBuilder, index: usize, inputs: &[(String, String)]) -> Setup {
+        let node = &self.plan.nodes[index];
+        let is_last = index + 1 == self.plan.nodes.len();
+        let table = |step: &Step| {
+            let Step::Lookup(lookup) = step else { return None };
+            Some(SharedTable::new(self.options.tables.get(&lookup.table)?.clone(), lookup.clone()))
+        };
+
+        Setup {
+            node: node.clone(),
+            on_error: self.options.on_error,
+            stream: if is_last && node.output.is_retract() { CHANGES } else { "default" },
+            tables: node.transform.steps.iter().map(table).collect(),
+            ttl: self.options.ttl.filter(|_| self.plan.expires(index)),
+            keep_closed: self.options.keep_closed,
+            error: self.check(builder, node, inputs).err(),
+        }
+    }
+
+    /// Checks that the options and the inputs fit a node.
+    fn check(&self, builder: &TopologyBuilder, node: &PhysicalNode, inputs: &[(String, String)]) -> Result<(), String> {
+        let tables = &self.options.tables;
+        for step in &node.transform.steps {
+            if let Step::Lookup(lookup) = step
+                && !tables.contains_key(&lookup.table)
+            {
+                return Err(format!("the query joins table {:?}; add it to QueryOptions::tables", lookup.table));
+            }
+        }
+        if let Some(name) = node.tables_joined_with_changes().find(|name| tables[*name].refresh.is_some()) {
+            return Err(format!("an updating result cannot be joined with {name:?}, which is refreshed"));
+        }
+
+        if let Operator::Call(names) = &node.operator
+            && let Some(name) = names.iter().find(|name| self.function(name).is_none())
+        {
+            return Err(format!("the query calls {name:?}; add it to QueryOptions::functions"));
+        }
+
+        if self.options.ttl.is_some() && !self.plan.can_expire() {
+            let message = "ttl applies only to GROUP BY without a window, and to joins and DISTINCT that append";
+            return Err(format!("{message}; remove it"));
+        }
+
+        match node.inputs.as_slice() {
+            [Input { from: Origin::Stream(_), .. }] if node.input.is_retract() => {
+                let fields: Vec<_> = changes::with_weight(&node.transform.input).map(str::to_owned).collect();
+                check_fields(builder, inputs, &fields)
+            }
+            [Input { from: Origin::Stream(_), .. }] => check_fields(builder, inputs, &node.transform.input),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the function with a name. As in a catalog, a later one replaces an earlier one.
+    fn function(&self, name: &str) -> Option<&BatchFunction> {
+        self.options.functions.iter().rfind(|function| function.name() == name)
+    }
+
+    fn corrections(&self) -> Corrections {
+        let retracts = self.plan.nodes.iter().any(|node| node.closes_windows() && node.output.is_retract());
+        if retracts { Corrections::Complete } else { self.options.corrections }
+    }
+
+    /// Adds the bolt that runs a node's operator.
+    fn add_bolt<'b>(&self, builder: &'b mut TopologyBuilder, index: usize, setup: Setup) -> BoltDeclarer<'b> {
+        let id = self.names[index].as_str();
+        let node = &self.plan.nodes[index];
+
+        match node.operator.clone() {
+            Operator::Map if node.output.is_retract() => add::<MapChanges>(builder, id, setup),
+            Operator::Map | Operator::Values(_) => add::<MapBolt>(builder, id, setup),
+            Operator::Watermark => add::<WatermarkBolt>(builder, id, setup),
+            Operator::Call(names) => {
+                let functions = names.iter().filter_map(|name| self.function(name)).cloned().collect();
+                add::<CallBolt>(builder, id, planned(setup, functions))
+            }
+            Operator::Partial(aggregation) => {
+                let upserts = self.plan.readers(index).find(|(_, reader)| reader.output.is_upsert());
+                let upserts = upserts.map(|(reader, _)| self.names[reader].as_str().into());
+                add::<PartialBolt>(builder, id, planned(setup, Partial { aggregation, upserts }))
+            }
+            Operator::Aggregate(it) => add::<AggregateBolt>(builder, id, planned(setup, it)),
+            Operator::Pair(it) if it.only_appends(node) => add::<AppendJoinBolt>(builder, id, planned(setup, it)),
+            Operator::Pair(it) => add::<PairBolt>(builder, id, planned(setup, it)),
+            Operator::Current(it) => add::<CurrentBolt>(builder, id, planned(setup, it.0)),
+            Operator::Temporal(it) => add::<TemporalBolt>(builder, id, planned(setup, it)),
+            Operator::Over(it) => add::<OverBolt>(builder, id, planned(setup, it)),
+            Operator::Combine(it) => add::<CombineBolt>(builder, id, planned(setup, (it, self.corrections()))),
+            Operator::Window(it) => {
+                let combiners = node.inputs.iter().filter_map(Input::node);
+                let input = combiners.flat_map(|from| self.plan.nodes[from].transform.input.clone()).collect();
+                let plan = window::Plan {
+                    aggregation: it.aggregation,
+                    window: it.window,
+                    input,
+                    corrections: self.corrections(),
+                };
+
+                let reach = plan.reach();
+                let bolt = match it.window {
+                    Window::Fixed(shape) => add::<WindowBolt<Panes>>(builder, id, planned(setup, (plan, shape))),
+                    Window::Session { gap } => add::<WindowBolt<Sessions>>(builder, id, planned(setup, (plan, gap))),
+                };
+                limit_lead(bolt, reach)
+            }
+            Operator::TopN(it) => {
+                let reach = it.window_offset;
+                limit_lead(add::<TopNBolt>(builder, id, planned(setup, it)), reach)
+            }
+            Operator::Join(it) => {
+                let reach = it.upper - it.lower;
+                limit_lead(add::<JoinBolt>(builder, id, planned(setup, it)), reach)
+            }
+        }
+    }
 }
 
-fn component_names(id: &str, stages: &[Stage]) -> Vec<String> {
-    let name = |(index, stage): (usize, &Stage)| match stages[..index]
-        .iter()
-        .filter(|earlier| earlier.role == stage.role)
-        .count()
-    {
-        _ if index + 1 == stages.len() => id.to_owned(),
-        0 => format!("{id}.{}", stage.role),
-        earlier => format!("{id}.{}{}", stage.role, earlier + 1),
-    };
-    stages.iter().enumerate().map(name).collect()
+fn planned<T>(setup: Setup, shape: T) -> Planned<T> {
+    Planned { setup: Arc::new(setup), shape }
+}
+
+/// Records the meaning of a node's keyed state, by which a restore or an update decides whether the state fits.
+fn describe_state<'a>(mut bolt: BoltDeclarer<'a>, node: &PhysicalNode) -> BoltDeclarer<'a> {
+    let Some((layout, version)) = node.state_layout().zip(node.state_version()) else { return bolt };
+    bolt = bolt.state_version(version, version).config(STATE_LAYOUT_SETTING, serde_json::json!(layout));
+
+    let earlier = node.earlier_versions().into_iter().map(|(version, added)| (version.to_string(), added.into()));
+    let earlier = serde_json::Map::from_iter(earlier);
+    if earlier.is_empty() { bolt } else { bolt.config(EARLIER_STATE_SETTING, earlier) }
 }
 
 fn find<'a>(builder: &'a TopologyBuilder, id: &str) -> Option<&'a Component> {
@@ -161,149 +304,6 @@ pub(crate) fn check_fields(
         }
     }
     Ok(())
-}
-
-pub(crate) fn setup(
-    builder: &TopologyBuilder,
-    query: &Query,
-    stage: &Stage,
-    inputs: &[(String, String)],
-    options: &QueryOptions,
-) -> Setup {
-    let mut error = match stage.inputs.as_slice() {
-        [StageInput::Stream(_)] if stage.is_weighted => {
-            let fields: Vec<_> = changes::with_weight(&stage.transform.input).map(str::to_owned).collect();
-            check_fields(builder, inputs, &fields).err()
-        }
-        [StageInput::Stream(_)] => check_fields(builder, inputs, &stage.transform.input).err(),
-        _ => None,
-    };
-    if options.ttl.is_some() && !query.stages().iter().any(Stage::can_expire) {
-        error = Some(
-            "ttl applies only to GROUP BY without a window, and to joins and DISTINCT that append; remove it"
-                .to_owned(),
-        );
-    }
-    if let Operator::Call(names) = &stage.operator
-        && let Some(name) = names.iter().find(|name| function(options, name).is_none())
-    {
-        error = Some(format!("the query calls {name:?}; add it to QueryOptions::functions"));
-    }
-    let table = |step: &Step| {
-        let Step::Lookup(lookup) = step else { return None };
-        let table = options.tables.get(&lookup.table);
-        if table.is_none() {
-            error = Some(format!("the query joins table {:?}; add it to QueryOptions::tables", lookup.table));
-        }
-        if stage.is_weighted && table.is_some_and(|table| table.refresh.is_some()) {
-            error = Some(format!("an updating result cannot be joined with {:?}, which is refreshed", lookup.table));
-        }
-        Some(SharedTable::new(table?.clone(), lookup.clone()))
-    };
-    let tables = stage.transform.steps.iter().map(table).collect();
-    Setup {
-        stage: stage.clone(),
-        on_error: options.on_error,
-        changes: options.changes,
-        skips_unread_results: options.skips_unread_results,
-        stream: "default",
-        tables,
-        error,
-    }
-}
-
-/// Returns the function with a name. As in a catalog, a later one replaces an earlier one.
-fn function<'a>(options: &'a QueryOptions, name: &str) -> Option<&'a BatchFunction> {
-    options.functions.iter().rfind(|function| function.name() == name)
-}
-
-fn add_bolt<'a>(
-    builder: &'a mut TopologyBuilder,
-    names: &[String],
-    (query, index): (&Query, usize),
-    setup: Setup,
-    options: &QueryOptions,
-) -> BoltDeclarer<'a> {
-    let QueryOptions { ttl, keep_closed, .. } = *options;
-    let id = names[index].as_str();
-    let retracts = query.stages().iter().any(|stage| stage.closes_windows() && stage.is_weighted);
-    let corrections = if retracts { Corrections::Complete } else { options.corrections };
-    let (stage, setup) = (setup.stage.clone(), Arc::new(setup));
-    let (keys, ttl) = (stage.keys, ttl.filter(|_| stage.can_expire()));
-    let transformer = {
-        let setup = Arc::clone(&setup);
-        move || Transformer::new(Arc::clone(&setup))
-    };
-    match stage.operator {
-        Operator::Map if stage.is_weighted => builder.bolt(id, move || MapChanges(Output::new(transformer()))),
-        Operator::Map | Operator::Values(_) => match changes::combinable(query, index, options) {
-            Some(shape) => {
-                let names = names.to_vec();
-                builder.bolt(id, move || changes::PartialBolt::new(transformer(), shape.clone(), &names))
-            }
-            None => builder.bolt(id, move || MapBolt(transformer())),
-        },
-        Operator::Watermark => builder.bolt(id, move || WatermarkBolt::new(transformer())),
-        Operator::Call(names) => {
-            let functions: Vec<_> = names.iter().filter_map(|name| function(options, name)).cloned().collect();
-            builder.bolt(id, move || CallBolt::new(transformer(), functions.clone()))
-        }
-        Operator::Reduce(it) => {
-            builder.bolt(id, move || ReduceBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
-        }
-        Operator::Pair(it) if it.only_appends() => {
-            builder.bolt(id, move || AppendJoinBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
-        }
-        Operator::Pair(it) => {
-            builder.bolt(id, move || PairBolt::new(Output::new(transformer()), keys, it.clone(), ttl))
-        }
-        Operator::Current(it) => {
-            builder.bolt(id, move || CurrentBolt::new(Output::new(transformer()), keys, it.clone()))
-        }
-        Operator::Temporal(it) => {
-            builder.bolt(id, move || TemporalBolt::new(Output::new(transformer()), keys, it.clone()))
-        }
-        Operator::Over(it) => {
-            builder.bolt(id, move || OverBolt::new(Output::new(transformer()), keys, it.clone(), ttl, keep_closed))
-        }
-        Operator::Combine(groups, window) => {
-            builder.bolt(id, move || CombineBolt::new(Arc::clone(&setup), groups.clone(), window, corrections))
-        }
-        Operator::Window(aggregation, window) => {
-            let input = match stage.inputs.first() {
-                Some(StageInput::Stage(combine)) => query.stages()[*combine].transform.input.clone(),
-                _ => Vec::new(),
-            };
-            let plan = Plan { aggregation, window, input, output: stage.fields, corrections, keep_closed };
-            let reach = plan.reach();
-            let bolt = match window {
-                Window::Fixed(shape) => {
-                    builder.bolt(id, move || WindowBolt::<Panes>::new(transformer(), plan.clone(), shape))
-                }
-                Window::Session { gap } => {
-                    builder.bolt(id, move || WindowBolt::<Sessions>::new(transformer(), plan.clone(), gap))
-                }
-            };
-            limit_lead(bolt, reach)
-        }
-        Operator::Group(groups) => {
-            let has_combiner = (0..index)
-                .filter_map(|input| changes::combinable(query, input, options))
-                .any(|combining| combining.group == Some(index));
-            builder.bolt(id, move || GroupBolt::new(transformer(), groups.clone(), ttl).with_combiner(has_combiner))
-        }
-        Operator::TopN(top) => {
-            let reach = top.window_offset;
-            limit_lead(
-                builder.bolt(id, move || TopNBolt::new(Output::new(transformer()), keys, top.clone(), keep_closed)),
-                reach,
-            )
-        }
-        Operator::Join(join) => {
-            let reach = join.upper - join.lower;
-            limit_lead(builder.bolt(id, move || JoinBolt::new(transformer(), keys, join.clone(), keep_closed)), reach)
-        }
-    }
 }
 
 /// A grouping that sends all rows of a sender to one task, which keeps their order where chaining is not possible.

@@ -1,11 +1,12 @@
-//! Runs a stage's stateless part: filters, `UNNEST`, table joins and the select list.
+//! Runs a node's stateless part: filters, `UNNEST`, table joins and the select list.
 
 use std::sync::Arc;
 
-use squall::{BoltContext, Collector, Declarer, IntoRow, OnError, Result, RowWriter, StreamHandle, Timestamp, Value};
+use squall::{BoltContext, Collector, IntoRow, Result, RowWriter, StreamHandle, Timestamp, Value};
 use squall_sql::Expr;
-use squall_sql::stage::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Stage, Step};
+use squall_sql::physical::{FixedWindow, Item, Lookup, MAX_EVENT_TIME, MAX_FAN_OUT, Step};
 
+use crate::setup::Setup;
 use crate::table::{Index, SharedTable, TableReader};
 use crate::values::append;
 
@@ -15,22 +16,6 @@ const MAX_EXPANSION_BYTES: usize = 64 << 20;
 
 /// The outcome of a step that can reject a row. The error is the reason.
 pub(crate) type Checked<T = ()> = Result<T, String>;
-
-/// The parts of a stage that all its tasks share.
-pub(crate) struct Setup {
-    pub stage: Stage,
-    pub on_error: OnError,
-    /// Whether a `GROUP BY` without a window also emits its changes.
-    pub changes: bool,
-    /// See [`QueryOptions::skips_unread_results`](crate::QueryOptions::skips_unread_results).
-    pub skips_unread_results: bool,
-    /// The name of the stream that carries the stage's output.
-    pub stream: &'static str,
-    /// For each step, the table that it joins.
-    pub tables: Vec<Option<SharedTable>>,
-    /// A mistake in the topology, reported when a task starts.
-    pub error: Option<String>,
-}
 
 /// The location of an output value.
 #[derive(Clone, Copy)]
@@ -97,7 +82,7 @@ impl IntoRow for Row<'_> {
 }
 
 /// An output row, followed by its weight.
-pub(crate) struct Weighted<'a>(pub Row<'a>, pub i64);
+struct Weighted<'a>(Row<'a>, i64);
 
 impl IntoRow for Weighted<'_> {
     fn fields() -> Option<&'static [&'static str]> {
@@ -184,8 +169,20 @@ struct Buffers {
 }
 
 impl Transformer {
-    pub fn new(setup: Arc<Setup>) -> Self {
-        let items = &setup.stage.transform.items;
+    /// Creates a task's transform. Waits until the tables are loaded.
+    pub fn open(setup: &Arc<Setup>, context: &BoltContext<'_>) -> Result<Self> {
+        if let Some(error) = &setup.error {
+            return Err(error.as_str().into());
+        }
+
+        let open = |table: &Option<SharedTable>| table.as_ref().map(|table| table.open(context.health())).transpose();
+        let tables = setup.tables.iter().map(open).collect::<Checked<_>>()?;
+
+        Ok(Self::new(Arc::clone(setup), tables))
+    }
+
+    fn new(setup: Arc<Setup>, tables: Vec<Option<TableReader>>) -> Self {
+        let items = &setup.node.transform.items;
         // An item without its condition, if that leaves a column or a constant.
         let plain = |item: &Item| match item {
             Item::Filtered(condition, value) if matches!(**value, Item::Column(_) | Item::Constant(_)) => {
@@ -209,7 +206,7 @@ impl Transformer {
                 }
             };
             if let Some(condition) = condition {
-                // The aggregates of a stage have one scope, and expressions are deterministic.
+                // The aggregates of a node have one scope, and expressions are deterministic.
                 let is_same =
                     |other: &Expr| other.columns() == condition.columns() && other.to_string() == condition.to_string();
                 match choices.iter_mut().find(|choice| is_same(&choice.condition)) {
@@ -220,7 +217,7 @@ impl Transformer {
             slots.push(slot);
         }
         let consecutive = (0..items.len()).map(Slot::Input).collect();
-        let mut rest = setup.stage.transform.steps.iter().skip_while(|step| matches!(step, Step::Filter(_)));
+        let mut rest = setup.node.transform.steps.iter().skip_while(|step| matches!(step, Step::Filter(_)));
         Self {
             only_appends_times: rest.all(|step| matches!(step, Step::WindowTime { .. })),
             setup,
@@ -230,29 +227,15 @@ impl Transformer {
             computed,
             constants,
             consecutive,
-            tables: Vec::new(),
+            tables,
             buffers: Buffers::default(),
         }
-    }
-
-    pub fn declare(&self, streams: &mut Declarer) {
-        streams.stream(self.setup.stream, &self.setup.stage.fields).rejected(self.setup.on_error);
-    }
-
-    /// Waits until the tables are loaded.
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        if let Some(error) = &self.setup.error {
-            return Err(error.as_str().into());
-        }
-        let open = |table: &Option<SharedTable>| table.as_ref().map(|table| table.open(context.health())).transpose();
-        self.tables = self.setup.tables.iter().map(open).collect::<Checked<_>>()?;
-        Ok(())
     }
 
     /// Calls `each` with the output rows for one input row. If the transform fails, it does so before the first call.
     #[inline]
     pub fn run(&mut self, input: &[Value], mut each: impl FnMut(Row<'_>) -> Checked) -> Checked {
-        let steps = &self.setup.stage.transform.steps;
+        let steps = &self.setup.node.transform.steps;
         let mut step = 0;
         while let Some(Step::Filter(condition)) = steps.get(step) {
             if !condition.test(input).map_err(|error| error.to_string())? {
@@ -291,13 +274,13 @@ impl Transformer {
         buffers.failed_pairs.clear();
         buffers.row.clear();
         append(&mut buffers.row, input);
-        let transform = &self.setup.stage.transform;
+        let transform = &self.setup.node.transform;
         let (steps, items) = (&transform.steps, &transform.items);
         let expanded = Expansion { steps, items, tables: &self.tables, buffers, rows: 0, bytes: 0 }.run(step);
         expanded.inspect_err(|_| self.buffers = Buffers::default())
     }
 
-    /// Emits the output rows for a result of the stage's operator, or rejects that result.
+    /// Emits the output rows for a result of the node's operator, or rejects that result.
     pub fn emit(&mut self, result: &[Value], out: &mut Collector<'_>) {
         let emitted = self.run(result, |row| {
             out.emit(row);
@@ -343,13 +326,13 @@ impl Transformer {
 
     /// Returns the names of the transform's input columns.
     pub fn input(&self) -> &[String] {
-        &self.setup.stage.transform.input
+        &self.setup.node.transform.input
     }
 
-    /// Rejects a result of the stage's operator. It may lack its last columns, or have those that the steps append.
+    /// Rejects a result of the node's operator. It may lack its last columns, or have those that the steps append.
     #[cold]
     pub fn reject(&self, result: &[Value], reason: &str, out: &mut Collector<'_>) {
-        let fields = Vec::from_iter(self.input().iter().chain(&self.setup.stage.transform.appended));
+        let fields = Vec::from_iter(self.input().iter().chain(&self.setup.node.transform.appended));
         out.reject_row(&fields, result, reason);
     }
 }

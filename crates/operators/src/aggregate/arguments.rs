@@ -1,14 +1,34 @@
-//! The arguments of aggregates that must be computed again after a removal.
+//! The stored arguments of aggregates that ignore duplicates, or that must be computed again after a removal.
 
 use std::ops::Bound::{Excluded, Included};
 
+use serde::{Deserialize, Serialize};
 use squall::{BoltContext, Collector, Declarer, MapState, Result, SortKey, Value};
-use squall_sql::stage::Aggregate;
+use squall_sql::physical::Aggregate;
 
 /// The number of arguments that are read at a time.
 const PAGE: usize = 1_024;
 
-/// The number of copies of each argument, by key and call. It is kept only for the calls that need it.
+/// The number under which a group stores the arguments of one call. It stays the same if an update adds calls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Slot(pub usize);
+
+impl Slot {
+    fn start(self) -> SortKey {
+        SortKey::new().int(self.0 as i64)
+    }
+
+    fn end(self) -> SortKey {
+        Self(self.0 + 1).start()
+    }
+
+    /// The result of `min` and of `max` sorts first.
+    fn position(self, aggregate: &Aggregate, value: &Value) -> SortKey {
+        self.start().ordered(value, aggregate.extreme() == Some(true), false)
+    }
+}
+
+/// The number of copies of each argument, by key and by the *slot* of its call. It is kept only for the calls that need it.
 #[derive(Clone, Copy)]
 pub(super) struct Arguments(MapState<i64>);
 
@@ -29,15 +49,40 @@ impl Arguments {
         Ok(())
     }
 
-    /// Adds to the copies of an argument of the call at `index`. Returns their previous number.
+    /// Removes the arguments of one call.
+    pub fn clear_slot(self, key: &[Value], slot: Slot, out: &mut Collector<'_>) -> Result {
+        for (sort, _) in self.0.scan(out, key, slot.start()..slot.end(), usize::MAX)? {
+            self.0.remove(out, key, &sort)?;
+        }
+        Ok(())
+    }
+
+    /// Stores one copy of an argument, unless it has any. Returns `true` if it had none.
+    pub fn insert(
+        self,
+        key: &[Value],
+        (slot, aggregate): (Slot, &Aggregate),
+        value: &Value,
+        out: &mut Collector<'_>,
+    ) -> Result<bool> {
+        let sort = slot.position(aggregate, value);
+        let is_new = self.0.get(out, key, &sort)?.is_none();
+        if is_new {
+            self.0.insert(out, key, &sort, &1)?;
+        }
+
+        Ok(is_new)
+    }
+
+    /// Adds to the copies of an argument. Returns their previous number.
     pub fn add(
         self,
         key: &[Value],
-        (index, aggregate): (usize, &Aggregate),
+        (slot, aggregate): (Slot, &Aggregate),
         (value, copies): (&Value, i64),
         out: &mut Collector<'_>,
     ) -> Result<i64> {
-        let sort = SortKey::new().int(index as i64).ordered(value, aggregate.extreme() == Some(true), false);
+        let sort = slot.position(aggregate, value);
         let before = self.0.get(out, key, &sort)?.unwrap_or(0);
         match before + copies {
             0 => _ = self.0.remove(out, key, &sort)?,
@@ -50,14 +95,14 @@ impl Arguments {
     pub fn for_each(
         self,
         key: &[Value],
-        (index, aggregate): (usize, &Aggregate),
+        (slot, aggregate): (Slot, &Aggregate),
         out: &mut Collector<'_>,
         mut visit: impl FnMut(&Value, i64),
     ) -> Result {
-        let (mut start, end) = (Included(SortKey::new().int(index as i64)), SortKey::new().int(index as i64 + 1));
+        let mut start = Included(slot.start());
         let (page, descending) = aggregate.extreme().map_or((PAGE, false), |is_greatest| (1, is_greatest));
         loop {
-            let mut entries = self.0.scan(out, key, (start, Excluded(end.clone())), page)?;
+            let mut entries = self.0.scan(out, key, (start, Excluded(slot.end())), page)?;
             for (sort, copies) in entries.iter().filter(|(_, copies)| *copies > 0) {
                 let mut reader = sort.reader();
                 let value = reader.int().and_then(|_| reader.ordered(descending));

@@ -1,365 +1,480 @@
-//! `GROUP BY` without a window, which emits a key's new result after each of its rows.
+//! `GROUP BY` and `DISTINCT` without a window.
 //!
-//! If only its changes have readers, it can compute a key's result once for each flush instead.
+//! Every such query has this one operator, so its final result does not depend on its readers. They decide only when
+//! results are emitted. A result that is out of range is rejected, but its rows count, so that later ones can bring it
+//! back into range.
 
+mod arguments;
+mod exact_sum;
+mod group;
+mod latest;
+mod legacy;
+mod pages;
+mod partial;
+mod total;
+
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Timer, Timestamp, Tuple, Value,
+    BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, StoredTimers, TimeDomain, Timer, Timestamp, Tuple,
+    Value, ValueState,
 };
-use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
+use squall_engine::groups::KeyGroups;
+use squall_engine::hash::key_hash;
+use squall_sql::physical::{Emit, GroupAggregate};
 
-use crate::changes::{Latest, Retractable, has_row_readers, merge_combined, split_weight};
+use self::arguments::Arguments;
+use self::group::{Changes, Group, Outcome, Shape, Stores};
+use self::latest::Latest;
+use self::legacy::Released;
+use self::pages::{DistinctPages, Page};
+use self::partial::has_row_readers;
+pub(crate) use self::partial::{Partial, PartialBolt};
+use crate::builtin::Builtin;
+use crate::changes::{Batch, CHANGES, Output, with_weight};
 use crate::decoder::{Decoder, decode};
-use crate::distinct::{DistinctPages, Page};
-use crate::keyed::{Counts, Keyed};
-use crate::legacy;
-use crate::transform::Transformer;
+use crate::keyed::Counts;
+use crate::setup::Planned;
 
-pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>, decode::<Page>];
+pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>, decode::<Page>, legacy::DECODER];
 
-#[derive(Serialize, Deserialize)]
-struct Group {
-    accumulators: Vec<Accumulator>,
-    /// The processing time at which the group is forgotten. If it is set, a timer is due at or before it.
-    expires: Option<i64>,
-}
+/// The key of the one group of a query without keys.
+const GLOBAL_KEY: [Value; 1] = [Value::Null];
 
-pub(crate) struct GroupBolt {
-    transformer: Transformer,
-    aggregation: Aggregation,
+pub(crate) struct AggregateBolt {
+    output: Output,
+    keys: usize,
+    shape: Shape,
+    emit: Emit,
     ttl: Option<Duration>,
-    keyed: Keyed<Group>,
-    pages: DistinctPages,
+    groups: ValueState<Group>,
+    stores: Stores,
+    released: Released,
     /// The number of groups that never expire.
-    lasting: Option<Counts>,
-    /// Whether the groups from before an update that added the TTL have been given one.
-    has_applied_ttl: bool,
+    lasting: Counts,
+    expiries: StoredTimers,
+    /// The timers of the groups that may be emitted at the end of input.
+    ends: StoredTimers,
+    /// The key group of [`GLOBAL_KEY`], if the query has no keys and this task has that group.
+    global: Option<KeyGroup>,
+    /// Whether the work that needs the restored state has been done.
+    has_started: bool,
     /// The time of the first row since the last flush, which saves a clock read per row.
     now: Option<Timestamp>,
-    result: Vec<Value>,
-    latest: Latest,
-    /// The keys whose result is computed at the next flush, by their place in `latest`. `None` if each row needs one.
-    outdated: Option<Vec<(KeyGroup, Box<[Value]>)>>,
-    /// Whether each input row ends with the number of rows that it stands for.
-    has_combiner: bool,
-    /// Set if the input has weights.
-    retractable: Option<Retractable>,
-    /// Set until the first flush if the input has no weights. An earlier version may have filled these tables.
-    stale: Option<Retractable>,
+    /// The rows that wait for the next flush, unless each row has a result.
+    batch: Batch,
+    /// Set if each row has a result, and the changes are read too.
+    latest: Option<Latest>,
+    /// The current group's result before and after its change.
+    old: Outcome,
+    new: Outcome,
 }
 
-impl Group {
-    /// Returns the group's current result, for its removal.
-    fn result(&self, key: &[Value], aggregation: &Aggregation) -> Option<Vec<Value>> {
-        let mut result = key.to_vec();
-        aggregation.finish(&self.accumulators, &mut result).ok().map(|()| result)
-    }
-
-    /// Adds the rows of another group.
-    fn merge(&mut self, mut other: Self, aggregation: &Aggregation) {
-        [&mut *self, &mut other].into_iter().for_each(|group| group.upgrade(aggregation));
-        // Both belong to the same aggregates, so a merge cannot fail.
-        self.accumulators.iter_mut().zip(&other.accumulators).for_each(|(own, other)| _ = own.merge(other));
-    }
-
-    /// Converts the accumulators of an earlier release, or of the query before an update.
-    #[inline]
-    fn upgrade(&mut self, aggregation: &Aggregation) {
-        aggregation.complete(&mut self.accumulators);
-        aggregation.aggregates.iter().zip(&mut self.accumulators).for_each(|(call, state)| call.upgrade(state));
-    }
-}
-
-impl GroupBolt {
-    pub fn new(transformer: Transformer, aggregation: Aggregation, ttl: Option<Duration>) -> Self {
-        let (keyed, result, latest, retractable) = Default::default();
-        Self {
-            transformer,
-            pages: DistinctPages::new(&aggregation),
-            aggregation,
-            ttl,
-            keyed,
-            lasting: None,
-            has_applied_ttl: false,
-            now: None,
-            result,
-            latest,
-            outdated: None,
-            has_combiner: false,
-            retractable,
-            stale: None,
+impl AggregateBolt {
+    fn process_batch(&mut self, out: &mut Collector<'_>) -> Result {
+        if self.batch.is_empty() {
+            return Ok(());
         }
-    }
 
-    /// Sets whether the input comes from a [`PartialBolt`](crate::changes::PartialBolt).
-    pub fn with_combiner(self, has_combiner: bool) -> Self {
-        Self { has_combiner, ..self }
-    }
-
-    fn lasting(&self) -> Counts {
-        self.lasting.expect("the bolt is prepared")
-    }
-
-    /// Applies a change of a corrected window, and emits the group's new result unless it has lost its last row.
-    fn change(&mut self, change: &[Value], retractable: Retractable, out: &mut Collector<'_>) -> Result {
-        let (row, weight) = split_weight(change)?;
-        let key = &row[..self.aggregation.keys];
-        let mut old = self.keyed.values().remove(out, key)?;
-        if let Some(group) = &mut old {
-            group.upgrade(&self.aggregation);
-            // A removal rebuilds a set from the values that it had when the input only appended.
-            self.pages.inline(key, &mut group.accumulators, out)?;
-        }
-        let place = self.latest.replace(key, || old.as_ref()?.result(key, &self.aggregation));
-        let was_lasting = old.as_ref().is_some_and(|group| group.expires.is_none());
-        let new = retractable.apply(&self.aggregation, old.map(|group| group.accumulators), (row, weight), out)?;
-        self.lasting().add(out, i64::from(new.is_some()) - i64::from(was_lasting))?;
-        let Some(accumulators) = new else { return Ok(()) };
-        self.result.clear();
-        self.result.extend_from_slice(key);
-        let finished = self.aggregation.finish(&accumulators, &mut self.result);
-        self.emit(finished, place, out);
-        Ok(self.keyed.values().insert(out, key, Group { accumulators, expires: None })?)
-    }
-
-    /// Emits or rejects the row in `result`.
-    #[inline]
-    fn emit(&mut self, finished: Result<(), AggregateError>, place: Option<usize>, out: &mut Collector<'_>) {
-        match finished {
-            Ok(()) => {
-                self.latest.set(place, &self.result);
-                self.transformer.emit(&self.result, out);
-            }
-            Err(error) => self.transformer.reject(&self.result, &error.to_string(), out),
-        }
-    }
-
-    /// Postpones a key's result until the next flush, if the bolt does that.
-    #[inline]
-    fn postpone(&mut self, key: &[Value], place: Option<usize>, out: &Collector<'_>) {
-        if let Some(outdated) = self.outdated.as_mut().filter(|outdated| place == Some(outdated.len())) {
-            outdated.push((out.key_group(), key.into()));
-        }
-    }
-
-    /// Emits the results that were postponed.
-    fn emit_outdated(&mut self, out: &mut Collector<'_>) -> Result {
-        let outdated = self.outdated.as_mut().map(std::mem::take).unwrap_or_default();
-        for (place, (key_group, key)) in outdated.into_iter().enumerate() {
-            out.set_key_group(key_group);
-            let Some(group) = self.keyed.values().get(out, &key)? else { continue };
-            self.result.clear();
-            self.result.extend(key);
-            let finished = self.aggregation.finish(&group.accumulators, &mut self.result);
-            self.emit(finished, Some(place), out);
-        }
-        Ok(())
-    }
-
-    /// Makes the groups that never expire do so at `at`, one key group at a time.
-    fn apply_ttl(&self, at: i64, out: &mut Collector<'_>) -> Result {
-        for (key_group, count) in self.lasting().all(out)? {
-            out.set_key_group(key_group);
-            let (values, mut keys) = (self.keyed.values(), Vec::new());
-            values.for_each_in_group(out, |key, group| keys.extend(group.expires.is_none().then(|| key.to_vec())))?;
-            for key in keys {
-                values.get_mut(out, &key)?.into_iter().for_each(|group| group.expires = Some(at));
-                self.keyed.set_timer(out, &key, at)?;
-            }
-            self.lasting().add(out, -count)?;
-        }
-        Ok(())
-    }
-}
-
-impl Bolt for GroupBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
-        Latest::declare(&self.transformer, streams);
-        self.keyed.declare::<Group>(streams, TimeDomain::Processing);
-        Counts::declare(streams);
-        DistinctPages::declare(streams);
-        Retractable::declare(streams);
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.latest.prepare(context);
-        let tables = Some(Retractable::open(context)?);
-        (self.retractable, self.stale) =
-            if self.transformer.setup().stage.reads_retractions { (tables, None) } else { (None, tables) };
-        let may_skip = self.retractable.is_none() && self.transformer.setup().skips_unread_results;
-        self.outdated = (may_skip && !has_row_readers(context, context.component())).then(Vec::new);
-        self.keyed.prepare(context)?;
-        self.pages.prepare(context)?;
-        let (keyed, lasting) = (self.keyed, *self.lasting.insert(Counts::open(context)?));
-        context.on_restore(move |old, out| {
-            let count = keyed.convert(old, out, |group| usize::from(group.expires.is_none()))?;
-            lasting.add(out, count as i64)
+        let batch = std::mem::take(&mut self.batch);
+        let updated = batch.iter().try_for_each(|changes| {
+            out.set_key_group(changes.group);
+            self.update(changes.key, changes.iter(), out)
         });
-        self.transformer.prepare(context)
+        self.batch = batch.cleared();
+
+        updated
     }
 
-    fn rekeys(&self) -> bool {
-        !self.aggregation.json_keys.is_empty()
+    /// Applies changes to a key's group, and emits its new result if that is due.
+    #[inline]
+    fn update<'a>(&mut self, key: &[Value], changes: impl Changes<'a>, out: &mut Collector<'_>) -> Result {
+        self.convert_released(key, out)?;
+        let expires = self.ttl.map(|ttl| (*self.now.get_or_insert_with(|| out.now()) + ttl).micros());
+        let needs_old = self.needs_old_result(key);
+
+        let mut is_new = false;
+        let mut group = self.groups.get_or_insert_with(out, key, || {
+            is_new = true;
+            Group::new(&self.shape)
+        })?;
+        // The other tables cannot be used while the group is borrowed from the state.
+        if !group.fits(&self.shape) {
+            let mut taken = std::mem::take(group);
+            taken.adapt(&self.shape, key, &mut self.stores, out)?;
+            group = self.groups.get_or_insert_with(out, key, Group::default)?;
+            *group = taken;
+        }
+
+        if needs_old && !is_new {
+            self.old.compute(&self.shape, key, group);
+        } else {
+            self.old.clear();
+        }
+
+        if group.apply(&self.shape, changes.clone())? {
+            let mut taken = std::mem::take(group);
+            taken.apply_stored(&self.shape, &changes, key, &mut self.stores, out)?;
+            group = self.groups.get_or_insert_with(out, key, Group::default)?;
+            *group = taken;
+        }
+
+        if self.emit != Emit::AtEnd {
+            self.new.compute(&self.shape, key, group);
+        }
+        let is_removed = group.is_empty() && !self.shape.is_global;
+        let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
+
+        if is_removed {
+            self.groups.remove(out, key)?;
+        } else if let Some(at) = expires.filter(|_| had_no_expiry) {
+            self.expiries.set(out, key, Timestamp::from_micros(at))?;
+        }
+        self.lasting.add(out, i64::from(expires.is_none() && !is_removed) - i64::from(had_no_expiry && !is_new))?;
+
+        match self.emit {
+            Emit::EachRow => self.emit_row(out),
+            Emit::AtEnd if is_new => self.ends.set(out, key, Timestamp::MAX)?,
+            Emit::EachCheckpoint | Emit::AtEnd => {}
+        }
+        self.emit_change(key, out);
+        Ok(())
     }
 
-    /// Release 0.2.0 kept `1.0` and `1` as two keys. The first joins the second, which may belong to another task.
-    fn rekey(
-        &mut self,
-        (mut old, old_group): (StateStore, KeyGroup),
-        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        out: &mut Collector<'_>,
-    ) -> Result {
-        let (values, lasting) = (self.keyed.values(), self.lasting());
-        for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(legacy::STATE, old_group)? {
-            let canonical = self.aggregation.canonical(&key);
-            if *canonical == *key {
-                continue;
+    /// Returns `true` if a change of this key's result needs the previous one, for its removal.
+    #[inline]
+    fn needs_old_result(&self, key: &[Value]) -> bool {
+        match self.emit {
+            Emit::EachRow => self.latest.as_ref().is_some_and(|latest| !latest.contains(key)),
+            Emit::EachCheckpoint => true,
+            Emit::AtEnd => false,
+        }
+    }
+
+    /// Emits or rejects the new result as an upsert.
+    #[inline]
+    fn emit_row(&mut self, out: &mut Collector<'_>) {
+        let transformer = &mut self.output.transformer;
+
+        match self.new.error {
+            Some(error) => transformer.reject(&self.new.row, &error.to_string(), out),
+            None if self.new.row.is_empty() => {}
+            None => transformer.emit(&self.new.row, out),
+        }
+    }
+
+    /// Passes the change from the old result to the new one to the readers of changes.
+    #[inline]
+    fn emit_change(&mut self, key: &[Value], out: &mut Collector<'_>) {
+        if self.emit == Emit::EachRow {
+            if let Some(latest) = &mut self.latest {
+                latest.replace(key, self.old.valid_row(), self.new.valid_row());
             }
-            if let Some(own) = group_of(&key) {
-                out.set_key_group(own);
-                let removed = values.remove(out, &key)?;
-                lasting.add(out, -i64::from(removed.is_some_and(|group| group.expires.is_none())))?;
+            return;
+        }
+        if self.old == self.new {
+            return;
+        }
+
+        for (outcome, weight) in [(&self.old, -1), (&self.new, 1)] {
+            match outcome.error {
+                Some(error) => self.output.fail(key, weight, error.to_string()),
+                None if outcome.row.is_empty() => {}
+                None => self.output.emit(&outcome.row, weight, out),
             }
-            let Some(own) = group_of(&canonical) else { continue };
-            out.set_key_group(own);
-            if let Some(known) = values.get_mut(out, &canonical)? {
-                known.merge(group, &self.aggregation);
-                continue;
-            }
-            match group.expires {
-                Some(at) => self.keyed.timers().set(out, &canonical, Timestamp::from_micros(at))?,
-                None => lasting.add(out, 1)?,
-            }
-            values.insert(out, &canonical, group)?;
+        }
+
+        // No component reads these upserts, but a tap shows them. The change above has reported any failure.
+        if self.output.node().output.is_upsert() && !self.new.valid_row().is_empty() {
+            let _ = self.output.transformer.run(&self.new.row, |row| {
+                out.emit(row);
+                Ok(())
+            });
+        }
+    }
+
+    /// Moves a key's group from the tables of an earlier release, if they have it.
+    #[inline]
+    fn convert_released(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        if self.released.may_have_groups(out)?
+            && self.groups.get(out, key)?.is_none()
+            && let Some(group) = self.released.take(&self.shape, key, &mut self.stores, out)?
+        {
+            self.put(key, group, out)?;
         }
         Ok(())
+    }
+
+    /// Removes and returns a key's group. The parts of it that other tables hold stay.
+    fn take(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result<Option<Group>> {
+        self.convert_released(key, out)?;
+        let Some(mut group) = self.groups.remove(out, key)? else { return Ok(None) };
+
+        self.lasting.add(out, -i64::from(group.expires.is_none()))?;
+        if !group.fits(&self.shape) {
+            group.adapt(&self.shape, key, &mut self.stores, out)?;
+        }
+        Ok(Some(group))
+    }
+
+    /// Stores the group of a key that has none.
+    fn put(&self, key: &[Value], group: Group, out: &mut Collector<'_>) -> Result {
+        self.lasting.add(out, i64::from(group.expires.is_none()))?;
+        Ok(self.groups.insert(out, key, group)?)
+    }
+
+    /// Creates the group of a query without keys unless it exists, so that the query has a result without any row.
+    fn create_global(&mut self, out: &mut Collector<'_>) -> Result {
+        let Some(key_group) = self.global else { return Ok(()) };
+        out.set_key_group(key_group);
+        self.convert_released(&GLOBAL_KEY, out)?;
+        if self.groups.get(out, &GLOBAL_KEY)?.is_some() {
+            return Ok(());
+        }
+
+        let group = Group::new(&self.shape);
+        if self.emit != Emit::AtEnd {
+            self.old.clear();
+            self.new.compute(&self.shape, &GLOBAL_KEY, &group);
+            self.emit_change(&GLOBAL_KEY, out);
+        }
+        if self.emit != Emit::EachCheckpoint {
+            self.ends.set(out, &GLOBAL_KEY, Timestamp::MAX)?;
+        }
+
+        self.put(&GLOBAL_KEY, group, out)
+    }
+
+    /// Makes the groups from before an update that added the TTL expire at `at`.
+    fn apply_ttl(&mut self, at: Timestamp, out: &mut Collector<'_>) -> Result {
+        for (key_group, key) in self.released.lasting_keys(out)? {
+            out.set_key_group(key_group);
+            self.convert_released(&key, out)?;
+        }
+
+        for (key_group, count) in self.lasting.all(out)? {
+            out.set_key_group(key_group);
+            let mut keys = Vec::new();
+            self.groups.for_each_in_group(out, |key, it| keys.extend(it.expires.is_none().then(|| key.to_vec())))?;
+
+            for key in keys {
+                self.groups.get_mut(out, &key)?.into_iter().for_each(|group| group.expires = Some(at.micros()));
+                self.expiries.set(out, &key, at)?;
+            }
+            self.lasting.add(out, -count)?;
+        }
+        Ok(())
+    }
+
+    /// Forgets a key's group if it has had no row since the timer at `at` was set.
+    fn expire(&mut self, key: &[Value], at: i64, out: &mut Collector<'_>) -> Result {
+        let Some(mut group) = self.take(key, out)? else { return Ok(()) };
+
+        match group.expires.filter(|_| self.ttl.is_some()) {
+            Some(expires) if expires <= at => {
+                self.old.compute(&self.shape, key, &group);
+                self.new.clear();
+                self.emit_change(key, out);
+                group.clear(key, &mut self.stores, out)?;
+                return self.create_global(out);
+            }
+            Some(expires) => self.expiries.set(out, key, Timestamp::from_micros(expires))?,
+            // An update has removed the TTL.
+            None => group.expires = None,
+        }
+
+        self.put(key, group, out)
+    }
+
+    /// Emits a result that has waited for the end of input.
+    fn end(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        let Some(group) = self.take(key, out)? else { return Ok(()) };
+        self.old.clear();
+        self.new.compute(&self.shape, key, &group);
+
+        match self.emit {
+            Emit::AtEnd => {
+                self.emit_change(key, out);
+                self.new.clear();
+                return Ok(());
+            }
+            // No row has caused an upsert of the group that exists without any.
+            Emit::EachRow if group.rows == 0 => self.emit_row(out),
+            Emit::EachRow | Emit::EachCheckpoint => {}
+        }
+
+        self.put(key, group, out)
+    }
+}
+
+/// Returns the key group of [`GLOBAL_KEY`] if it belongs to this task.
+fn own_global_group(context: &BoltContext<'_>) -> Option<KeyGroup> {
+    let groups = KeyGroups::new(context.topology()?.topology().key_groups, u16::try_from(context.tasks()).ok()?);
+    let group = groups.group_of(key_hash(&GLOBAL_KEY, &[0]));
+    let own = squall_types::topology::key_groups_of_task(groups.groups(), groups.tasks(), context.task_index() as u16);
+
+    own.contains(&group.get()).then_some(group)
+}
+
+impl Builtin for AggregateBolt {
+    type Spec = Planned<GroupAggregate>;
+
+    fn declare(Planned { setup, .. }: &Self::Spec, streams: &mut Declarer) {
+        setup.declare(streams);
+        if setup.node.has_change_stream {
+            streams.stream(CHANGES, with_weight(&setup.node.fields));
+        }
+
+        streams.value_state::<Group>("aggregates").stored_timers("end", TimeDomain::Event);
+        if !setup.node.output.is_upsert() {
+            streams.stored_timers("due", TimeDomain::Processing);
+        }
+        Counts::declare(streams, "lasting");
+        Arguments::declare(streams);
+        DistinctPages::declare(streams);
+        Released::declare(setup, streams);
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: GroupAggregate { aggregation, is_global } } = &**spec;
+        let node = &setup.node;
+        let shape = Shape {
+            aggregates: aggregation.aggregates.clone(),
+            has_removals: node.input.is_retract(),
+            is_global: *is_global,
+        };
+
+        let needs_each_row = node.output.is_upsert() && has_row_readers(context, context.component());
+        let emit = if needs_each_row { Emit::EachRow } else { node.emit };
+        let latest = (emit == Emit::EachRow && node.has_change_stream).then(|| context.stream(CHANGES)).transpose()?;
+
+        Ok(Self {
+            keys: node.keys,
+            emit,
+            // A removal could arrive for a row that was forgotten.
+            ttl: setup.ttl.filter(|_| !shape.has_removals),
+            groups: context.value_state("aggregates")?.compact(),
+            stores: Stores {
+                arguments: Arguments::open(context)?,
+                pages: DistinctPages::open(context, shape.aggregates.len())?,
+            },
+            released: Released::open(setup, aggregation, context)?,
+            lasting: Counts::open(context, "lasting")?,
+            expiries: context.stored_timers("due")?,
+            ends: context.stored_timers("end")?,
+            global: own_global_group(context).filter(|_| shape.is_global),
+            has_started: false,
+            now: None,
+            batch: Batch::default(),
+            latest: latest.map(Latest::new),
+            old: Outcome::default(),
+            new: Outcome::default(),
+            shape,
+            output: Output::open(setup, context)?,
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        if let Some(retractable) = self.retractable {
-            return self.change(tuple.values(), retractable, out);
-        }
-        let (key, arguments) = tuple.values().split_at(self.aggregation.keys);
-        let expires = self.ttl.map(|ttl| (*self.now.get_or_insert_with(|| out.now()) + ttl).micros());
-        let mut existed = true;
-        let empty = || {
-            existed = false;
-            Group { accumulators: self.aggregation.start().collect(), expires: None }
+        let (key, rest) = tuple.values().split_at(self.keys);
+        let (arguments, weight) = rest.split_at(self.shape.aggregates.len());
+        let weight = match weight {
+            [] => 1,
+            [Value::Int(weight)] => *weight,
+            _ => return Err("the last field of a change must be its weight, an int".into()),
         };
-        let mut group = self.keyed.values().get_or_insert_with(out, key, empty)?;
-        group.upgrade(&self.aggregation);
-        let mut calls = self.aggregation.aggregates.iter().zip(&group.accumulators).zip(arguments);
-        let is_combined = self.has_combiner && arguments.last() != Some(&Value::Int(1));
-        let admitted = if is_combined {
-            calls.filter(|((call, _), _)| call.is_sum()).try_for_each(|((call, accumulator), state)| {
-                let mut sum = accumulator.clone();
-                merge_combined(&mut sum, state).and_then(|()| call.finish(&sum)).map(drop)
-            })
-        } else {
-            calls.try_for_each(|((call, accumulator), argument)| call.admits(accumulator, argument))
-        };
-        if let Err(error) = admitted {
-            if !existed {
-                self.keyed.values().remove(out, key)?;
-            }
-            out.reject(error);
-            return Ok(());
+
+        if self.emit == Emit::EachRow {
+            return self.update(key, std::iter::once((arguments, weight)), out);
         }
-        let place = self.latest.replace(key, || existed.then(|| group.result(key, &self.aggregation)).flatten());
-        for (accumulator, argument) in group.accumulators.iter_mut().zip(arguments) {
-            if is_combined { merge_combined(accumulator, argument)? } else { accumulator.update(argument) }
-        }
-        if self.pages.collect(&group.accumulators, arguments, is_combined) {
-            self.pages.write(key, out)?;
-            group = self.keyed.values().get_mut(out, key)?.ok_or("a group is missing from the state")?;
-            self.pages.count(&mut group.accumulators);
-        }
-        let finished = (self.outdated.is_none() || place.is_none()).then(|| {
-            self.result.clear();
-            self.result.extend_from_slice(key);
-            self.aggregation.finish(&group.accumulators, &mut self.result)
-        });
-        let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
-        if let Some(at) = expires.filter(|_| had_no_expiry) {
-            self.keyed.set_timer(out, key, at)?;
-        }
-        self.lasting().add(out, i64::from(expires.is_none()) - i64::from(existed && had_no_expiry))?;
-        match finished {
-            Some(finished) => self.emit(finished, place, out),
-            None => self.postpone(key, place, out),
-        }
-        Ok(())
+        if self.batch.add(out.key_group(), key, arguments, weight) { self.process_batch(out) } else { Ok(()) }
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let (key, at) = self.keyed.fired(timer)?;
-        let Some(group) = self.keyed.values().get_mut(out, key)? else { return Ok(()) };
-        match group.expires {
-            // An upgrade has removed the TTL.
-            Some(_) if self.ttl.is_none() => {
-                group.expires = None;
-                self.lasting().add(out, 1)?;
-            }
-            Some(expires) if expires > at => self.keyed.set_timer(out, key, expires)?,
-            Some(_) => {
-                group.upgrade(&self.aggregation);
-                let place = self.latest.replace(key, || group.result(key, &self.aggregation));
-                self.postpone(key, place, out);
-                if let Some(group) = self.keyed.values().remove(out, key)? {
-                    self.pages.remove(key, &group.accumulators, out)?;
-                }
-            }
-            None => {}
+        let key_group = out.key_group();
+        self.process_batch(out)?;
+        out.set_key_group(key_group);
+
+        match self.expiries.key(timer) {
+            Some(key) => self.expire(key, timer.at().micros(), out),
+            None => self.end(self.ends.key(timer).ok_or("unknown timer")?, out),
         }
-        Ok(())
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
+        self.process_batch(out)?;
         self.now = None;
-        self.stale.take().map_or(Ok(()), |stale| stale.clear(out))?;
-        if let Some(ttl) = self.ttl.filter(|_| !std::mem::replace(&mut self.has_applied_ttl, true)) {
-            self.apply_ttl((out.now() + ttl).micros(), out)?;
+
+        if !std::mem::replace(&mut self.has_started, true) {
+            if let Some(ttl) = self.ttl {
+                self.apply_ttl(out.now() + ttl, out)?;
+            }
+            self.create_global(out)?;
         }
-        let emitted = self.emit_outdated(out);
-        self.latest.flush(&mut self.transformer, out);
-        emitted
+
+        if let Some(latest) = &mut self.latest {
+            latest.flush(&mut self.output.transformer, out);
+        }
+        self.output.flush(out);
+        Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.output.flush(out);
+        Ok(())
+    }
+
+    /// Readers get changes only at barriers.
+    fn spaces_flushes(&self) -> bool {
+        self.emit != Emit::EachRow && !self.output.node().output.is_append()
+    }
+
+    fn rekeys(&self) -> bool {
+        self.released.rekeys()
+    }
+
+    fn rekey(
+        &mut self,
+        old: (StateStore, KeyGroup),
+        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
+        out: &mut Collector<'_>,
+    ) -> Result {
+        self.released.rekey(old, group_of, out)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
     use squall::testing::BoltHarness;
     use squall::{Column, DataType};
-    use squall_sql::stage::Operator;
+    use squall_sql::physical::Operator;
     use squall_sql::{Catalog, StreamSchema};
 
     use super::*;
     use crate::QueryOptions;
+    use crate::builtin::Host;
+    use crate::topology::Instance;
 
     #[test]
     fn a_ttl_that_an_update_adds_expires_the_existing_keys() {
         let mut catalog = Catalog::default();
         catalog.streams.insert("a".into(), StreamSchema::new(vec![Column::new("k", DataType::Int)]));
         let query = squall_sql::plan("SELECT k, count(*) FROM a GROUP BY k", &catalog).unwrap();
-        let stage = query.stages().last().unwrap();
-        let Operator::Group(aggregation) = stage.operator.clone() else { panic!("not a group") };
-        let builder = squall::TopologyBuilder::new("t");
-        let setup = Arc::new(crate::topology::setup(&builder, &query, stage, &[], &QueryOptions::default()));
-        let (is_updated, minute) = (Arc::new(AtomicBool::new(false)), Duration::from_secs(60));
+        let minute = Duration::from_secs(60);
+
+        let is_updated = Arc::new(AtomicBool::new(false));
         let has_ttl = is_updated.clone();
         let make = move || {
-            GroupBolt::new(
-                Transformer::new(setup.clone()),
-                aggregation.clone(),
-                has_ttl.load(Relaxed).then_some(minute),
-            )
+            let plan = query.lowered();
+            let Operator::Aggregate(shape) = plan.nodes[1].operator.clone() else { panic!("not an aggregate") };
+            let options = QueryOptions { ttl: has_ttl.load(Relaxed).then_some(minute), ..QueryOptions::default() };
+            let instance = Instance { plan, names: plan.component_names("q"), options: &options };
+            let setup = Arc::new(instance.setup(&squall::TopologyBuilder::new("t"), 1, &[]));
+            Host::<AggregateBolt>::new(Arc::new(Planned { setup, shape }))
         };
+
         let mut bolt = BoltHarness::new(make).input(["k", "argument"]).keyed(["k"]);
         let count = |bolt: &mut BoltHarness, key: i64| bolt.execute((key, true)).rows[0].values()[1].as_i64().unwrap();
         assert_eq!([1, 2, 2].map(|key| count(&mut bolt, key)), [1, 1, 2]);

@@ -1,4 +1,4 @@
-//! Keeps the values of a large group's `count(DISTINCT ...)` calls in pages, outside the group.
+//! Keeps the values of a large group's `count(DISTINCT ...)` calls in pages, outside the group, if none can be removed.
 //!
 //! A group is read and written whole, so each cache miss and checkpoint would otherwise cost as much as its sets. A page
 //! covers a range of ints, or one value of another type. All calls of a group share its pages, because they often count the
@@ -6,10 +6,9 @@
 
 use serde::{Deserialize, Serialize};
 use squall::{BoltContext, Collector, Declarer, Result, Value, ValueState};
-use squall_sql::stage::{Accumulator, Aggregation};
 
 /// A group's sets move to pages once they have more values than this together.
-const MAX_INLINE_VALUES: usize = 128;
+pub(super) const MAX_INLINE_VALUES: usize = 128;
 /// The ints of a page differ only in this many low bits. The stored format depends on it.
 const PAGE_BITS: u32 = 12;
 const OFFSET_MASK: u32 = (1 << PAGE_BITS) - 1;
@@ -18,7 +17,7 @@ const HEAD: Value = Value::Null;
 
 /// A page is stored under its group's key followed by its id, which is an int's high bits or else the value itself.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Page {
+pub(super) struct Page {
     /// The nonzero words of a bitmap, sorted by their index. See [`bit`].
     words: Vec<(u32, u64)>,
     /// The id of the group's next page, or [`HEAD`]. The store cannot list keys by their prefix.
@@ -62,11 +61,10 @@ impl Page {
 }
 
 /// The pages of one task, and the values that wait to be added to those of one group.
-pub(crate) struct DistinctPages {
-    table: Option<ValueState<Page>>,
-    /// For each aggregate with `DISTINCT`, its position if it is a count. An update can only append to this list, so an
-    /// index in it identifies a call in stored pages.
-    calls: Vec<Option<usize>>,
+///
+/// A call is identified by its position among the calls with `DISTINCT`. An update can only append to those.
+pub(super) struct DistinctPages {
+    table: ValueState<Page>,
     /// The page's id and the bit of each waiting value.
     ints: Vec<(i64, u32)>,
     others: Vec<(Value, u32)>,
@@ -76,70 +74,48 @@ pub(crate) struct DistinctPages {
 }
 
 impl DistinctPages {
-    pub fn new(aggregation: &Aggregation) -> Self {
-        let distinct = aggregation.aggregates.iter().enumerate().filter(|(_, it)| it.is_distinct());
-        let calls = Vec::from_iter(distinct.map(|(at, it)| it.counts_distinct().then_some(at)));
-        let (table, ints, others, page_key) = Default::default();
-        Self { table, added: vec![0; calls.len()], calls, ints, others, page_key }
-    }
-
     pub fn declare(streams: &mut Declarer) {
         streams.value_state::<Page>("distinct");
     }
 
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.table = Some(context.value_state("distinct")?.compact());
-        Ok(())
+    /// Opens the pages of a bolt that has at most this many calls with `DISTINCT`.
+    pub fn open(context: &mut BoltContext<'_>, calls: usize) -> Result<Self> {
+        Ok(Self {
+            table: context.value_state("distinct")?.compact(),
+            ints: Vec::new(),
+            others: Vec::new(),
+            added: vec![0; calls],
+            page_key: Vec::new(),
+        })
     }
 
-    fn table(&self) -> ValueState<Page> {
-        self.table.expect("the bolt is prepared")
-    }
-
-    /// Takes the values that belong in pages, after a row has updated a group's accumulators. The arguments of a combined
-    /// row are lists. If this returns `true`, call [`write`](Self::write) and then [`count`](Self::count).
+    /// Queues a value for the next [`write`](Self::write).
     #[inline]
-    pub fn collect(&mut self, accumulators: &[Accumulator], arguments: &[Value], is_combined: bool) -> bool {
-        let mut sizes = self.calls.iter().flatten().map(|at| accumulators[*at].distinct_len());
-        if sizes.try_fold(0, |sum, size| Some(sum + size?)).is_some_and(|sum| sum <= MAX_INLINE_VALUES) {
-            return false;
+    pub fn push(&mut self, call: usize, value: &Value) {
+        match value {
+            Value::Null => {}
+            Value::Int(number) => self.ints.push((number >> PAGE_BITS, bit(call, *number))),
+            other => self.others.push((other.clone(), bit(call, 0))),
         }
-        self.ints.clear();
-        self.others.clear();
-        for (call, at) in self.calls.iter().enumerate().filter_map(|(call, at)| Some((call, (*at)?))) {
-            let mut push = |value: &Value| match value {
-                Value::Null => {}
-                Value::Int(number) => self.ints.push((number >> PAGE_BITS, bit(call, *number))),
-                other => self.others.push((other.clone(), bit(call, 0))),
-            };
-            match &arguments[at] {
-                _ if !accumulators[at].is_paged() => accumulators[at].distinct_values().iter().for_each(push),
-                Value::List(values) if is_combined => values.iter().for_each(push),
-                value => push(value),
-            }
-        }
-        true
     }
 
-    /// Adds the collected values to the pages of a group.
-    pub fn write(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+    /// Adds the queued values to the pages of a group. Returns the number that were new, for each call.
+    pub fn write(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result<&[i64]> {
         self.added.fill(0);
         self.select(key);
-        let (mut ints, mut others) = (std::mem::take(&mut self.ints), std::mem::take(&mut self.others));
+
+        let mut ints = std::mem::take(&mut self.ints);
+        let mut others = std::mem::take(&mut self.others);
         ints.sort_unstable_by_key(|(id, _)| *id);
         for values in ints.chunk_by(|a, b| a.0 == b.0) {
             self.set_bits(Value::Int(values[0].0), values.iter().map(|(_, bit)| *bit), out)?;
         }
         others.drain(..).try_for_each(|(id, bit)| self.set_bits(id, std::iter::once(bit), out))?;
-        (self.ints, self.others) = (ints, others);
-        Ok(())
-    }
 
-    /// Records the last [`write`](Self::write) in the group's accumulators.
-    pub fn count(&self, accumulators: &mut [Accumulator]) {
-        for (at, added) in self.calls.iter().zip(&self.added) {
-            at.iter().for_each(|at| accumulators[*at].count_paged(*added));
-        }
+        ints.clear();
+        self.ints = ints;
+        self.others = others;
+        Ok(&self.added)
     }
 
     fn select(&mut self, key: &[Value]) {
@@ -154,7 +130,9 @@ impl DistinctPages {
     }
 
     fn set_bits(&mut self, id: Value, bits: impl Iterator<Item = u32> + Clone, out: &mut Collector<'_>) -> Result {
-        let (table, mut next) = (self.table(), HEAD);
+        let table = self.table;
+        let mut next = HEAD;
+
         self.select_page(id);
         match table.get(out, &self.page_key)? {
             // An unchanged page stays out of the next checkpoint.
@@ -176,30 +154,23 @@ impl DistinctPages {
     fn drain(&mut self, key: &[Value], out: &mut Collector<'_>, mut visit: impl FnMut(Value, &Page)) -> Result {
         self.select(key);
         // The last page leads back to the head, which is gone by then.
-        while let Some(page) = self.table().remove(out, &self.page_key)? {
+        while let Some(page) = self.table.remove(out, &self.page_key)? {
             visit(self.select_page(page.next.clone()), &page);
         }
         Ok(())
     }
 
     /// Removes the pages of a group.
-    pub fn remove(&mut self, key: &[Value], accumulators: &[Accumulator], out: &mut Collector<'_>) -> Result {
-        if accumulators.iter().any(Accumulator::is_paged) { self.drain(key, out, |_, _| {}) } else { Ok(()) }
+    pub fn remove(&mut self, key: &[Value], out: &mut Collector<'_>) -> Result {
+        self.drain(key, out, |_, _| {})
     }
 
-    /// Moves the values in a group's pages back to its accumulators.
-    pub fn inline(&mut self, key: &[Value], accumulators: &mut [Accumulator], out: &mut Collector<'_>) -> Result {
-        if !accumulators.iter().any(Accumulator::is_paged) {
-            return Ok(());
-        }
-        accumulators.iter_mut().for_each(Accumulator::clear_paged);
-        let calls = self.calls.clone();
+    /// Removes the pages of a group, and calls `visit` with each call and value in them.
+    pub fn take(&mut self, key: &[Value], out: &mut Collector<'_>, mut visit: impl FnMut(usize, &Value)) -> Result {
         self.drain(key, out, |id, page| {
             for bit in page.bits() {
                 let number = id.as_i64().map(|high| Value::Int(high << PAGE_BITS | i64::from(bit & OFFSET_MASK)));
-                if let Some(Some(at)) = calls.get((bit >> PAGE_BITS) as usize) {
-                    accumulators[*at].update(number.as_ref().unwrap_or(&id));
-                }
+                visit((bit >> PAGE_BITS) as usize, number.as_ref().unwrap_or(&id));
             }
         })
     }

@@ -1,22 +1,20 @@
-//! Aggregates appended rows before they are shuffled to a [`ReduceBolt`](super::ReduceBolt), or to a `GROUP BY` whose
-//! readers need only its changes.
+//! Aggregates appended rows before they are shuffled.
 //!
 //! The weight of an output row is the number of input rows that it stands for. If that is more than 1, each argument is
-//! replaced by the state of its aggregate. Only aggregates whose states merge exactly are combined, so results do not
-//! depend on when the bolt is flushed.
+//! replaced by the state of its aggregate.
 
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
-use squall_sql::Query;
-use squall_sql::stage::{Accumulator, Aggregate, AggregateError, Item, Operator, StageInput};
+use squall::{BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
+use squall_sql::physical::{Accumulator, Aggregate, Aggregation, Item};
 use squall_types::{ComponentId, StreamId};
 
-use super::WEIGHT;
-use crate::QueryOptions;
+use crate::builtin::Builtin;
 use crate::combine::{MAX_BYTES, MAX_GROUPS};
-use crate::transform::{Row, Transformer, Weighted};
+use crate::setup::Planned;
+use crate::transform::{Row, Transformer};
 use crate::values::Values;
 
 /// If a flush of at least this many rows does not halve their number, combining costs more than it saves.
@@ -25,59 +23,18 @@ const MIN_SAMPLE: usize = 1_024;
 const BYPASS_FACTOR: usize = 32;
 /// Smaller terms cannot add up to the size from which an exact sum scales them.
 const MAX_TERM: f64 = 1e200;
-/// `GROUP BY` rejects the row at which a sum of ints overflows, so larger terms reach it alone.
-const MAX_INT_TERM: u64 = 1 << 32;
 
-/// The way in which the output of a stage is combined.
-#[derive(Clone)]
-pub(crate) struct Combining {
-    keys: usize,
-    aggregates: Vec<Aggregate>,
-    /// The position of the stage that reads the output, if it is a `GROUP BY`. Its input has no weights otherwise.
-    pub group: Option<usize>,
-}
-
-/// Returns the way in which the output of the stage at `index` can be combined.
-pub(crate) fn combinable(query: &Query, index: usize, options: &QueryOptions) -> Option<Combining> {
-    let merges_exactly =
-        |it: &Aggregate| !it.is_distinct() && (it.extreme().is_some() || (it.is_invertible() && !it.sums_decimals()));
-    let stages = query.stages();
-    let mut readers = (0..stages.len()).filter(|at| stages[*at].inputs.contains(&StageInput::Stage(index)));
-    let position = readers.next()?;
-    let (own, reader) = (&stages[index], &stages[position]);
-    let (aggregates, group) = match (&own.operator, &reader.operator) {
-        _ if own.is_weighted || readers.next().is_some() => return None,
-        // A result that only appends, such as that of `DISTINCT`, keeps the timing of its rows.
-        (Operator::Map, Operator::Reduce(it)) if reader.is_weighted && !it.has_removals => (&it.aggregates, None),
-        (Operator::Map, Operator::Group(it))
-            if options.skips_unread_results
-                && !reader.reads_retractions
-                && own.fields.len() == it.keys + it.aggregates.len()
-                // This operator adds floats in their order, with rounding.
-                && !it.aggregates.iter().any(Aggregate::sums_floats) =>
-        {
-            (&it.aggregates, Some(position))
-        }
-        _ => return None,
-    };
-    // Only `GROUP BY` keeps the distinct arguments in its accumulators.
-    aggregates.iter().all(|it| merges_exactly(it) || group.is_some() && it.counts_distinct()).then(|| Combining {
-        keys: reader.keys,
-        aggregates: aggregates.clone(),
-        group,
-    })
-}
-
-/// Adds the state of some combined rows to an accumulator that is not a sum of floats.
-pub(crate) fn merge_combined(accumulator: &mut Accumulator, state: &Value) -> Result<(), AggregateError> {
-    if accumulator.width() == 1 {
-        return accumulator.merge_written(std::slice::from_ref(state));
-    }
-    accumulator.merge_written(state.as_list().ok_or(AggregateError::Malformed)?)
+/// The settings of a combiner.
+pub(crate) struct Partial {
+    pub aggregation: Aggregation,
+    /// The component of the aggregate, if that emits upserts.
+    pub upserts: Option<ComponentId>,
 }
 
 /// Returns `true` if a component's default stream may have a reader, which then needs a result for each input row.
-pub(crate) fn has_row_readers(context: &BoltContext<'_>, component: &ComponentId) -> bool {
+///
+/// A Rust program adds its readers after the query, so the query's plan cannot know them.
+pub(super) fn has_row_readers(context: &BoltContext<'_>, component: &ComponentId) -> bool {
     let found = context.topology().and_then(|topology| Some((topology, topology.index_of(component)?)));
     found.is_none_or(|(topology, index)| !topology.consumers(index, &StreamId::new("default")).is_empty())
 }
@@ -231,71 +188,58 @@ impl Groups {
     }
 }
 
-/// The bolt of a stateless stage that is [`combinable`].
 pub(crate) struct PartialBolt {
     transformer: Transformer,
     groups: Groups,
     /// The number of further rows to pass on without combining them.
     bypass: usize,
-    /// Set if the reader is a `GROUP BY`: its component, and the columns that it sums.
-    group: Option<(ComponentId, Vec<usize>)>,
     /// The columns whose distinct values are counted, except those that only filter another of them.
     distinct: Vec<usize>,
 }
 
-impl PartialBolt {
-    /// Creates the bolt. `names` are the components of the query's stages.
-    pub fn new(transformer: Transformer, Combining { keys, aggregates, group }: Combining, names: &[String]) -> Self {
-        let columns = |test: fn(&Aggregate) -> bool| {
-            Vec::from_iter((0..aggregates.len()).filter(|call| test(&aggregates[*call])).map(|call| keys + call))
-        };
-        let group = group.map(|stage| (ComponentId::new(names[stage].as_str()), columns(Aggregate::is_sum)));
-        let mut distinct = columns(Aggregate::is_distinct);
-        let items = &transformer.setup().stage.transform.items;
+impl Builtin for PartialBolt {
+    type Spec = Planned<Partial>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Aggregation { keys, aggregates, .. } = spec.shape.aggregation.clone();
+        let items = &spec.setup.node.transform.items;
+
+        let mut distinct: Vec<_> =
+            (keys..).zip(&aggregates).filter(|(_, it)| it.is_distinct()).map(|it| it.0).collect();
         let plain = Vec::from_iter(distinct.iter().filter_map(|at| items[*at].as_column()));
         distinct.retain(|at| match &items[*at] {
             Item::Filtered(_, item) => item.as_column().is_none_or(|column| !plain.contains(&column)),
             _ => true,
         });
-        Self { transformer, groups: Groups { keys, aggregates, ..Groups::default() }, bypass: 0, group, distinct }
-    }
-}
 
-impl Bolt for PartialBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        let setup = self.transformer.setup();
-        let fields = setup.stage.fields.iter().map(String::as_str).chain(self.group.as_ref().map(|_| WEIGHT));
-        streams.stream(setup.stream, fields).rejected(setup.on_error);
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        if self.group.as_ref().is_some_and(|(component, _)| has_row_readers(context, component)) {
-            self.bypass = usize::MAX;
-        }
-        self.transformer.prepare(context)
+        let needs_each_row = spec.shape.upserts.as_ref().is_some_and(|component| has_row_readers(context, component));
+        Ok(Self {
+            transformer: Transformer::open(&spec.setup, context)?,
+            groups: Groups { keys, aggregates, ..Groups::default() },
+            bypass: if needs_each_row { usize::MAX } else { 0 },
+            distinct,
+        })
     }
 
     #[inline]
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let added = self.transformer.run(tuple.values(), |row| {
-            let is_large =
-                |column: &usize| row.get(*column).as_i64().is_some_and(|it| it.unsigned_abs() > MAX_INT_TERM);
             // In a list of distinct values, such a value could be too deep to send.
             let is_nested = |column: &usize| matches!(row.get(*column), Value::List(_) | Value::Map(_));
-            match &self.group {
-                Some((_, sums))
-                    if self.bypass > 0 || sums.iter().any(is_large) || self.distinct.iter().any(is_nested) =>
-                {
-                    // The rows before a large term must reach the sum first.
-                    self.groups.flush(out);
-                    out.emit(Weighted(row, 1));
-                }
-                None if self.bypass > 0 => out.emit(row),
-                _ => self.groups.add(row),
+            if self.bypass > 0 || self.distinct.iter().any(is_nested) {
+                out.emit(row);
+            } else {
+                self.groups.add(row);
             }
+
             self.bypass = self.bypass.saturating_sub(1);
             Ok(())
         });
+
         match added {
             Ok(()) => self.transformer.reject_pairs(out),
             Err(reason) => {

@@ -21,8 +21,25 @@ pub(crate) fn split_weight(change: &[Value]) -> Result<(&[Value], i64), &'static
     }
 }
 
+/// An input row of a join without a time bound.
+pub(crate) struct JoinInput<'a> {
+    pub key: &'a [Value],
+    pub is_left: bool,
+    pub row: &'a [Value],
+    pub weight: i64,
+}
+
+impl<'a> JoinInput<'a> {
+    /// Splits `keys, is left, columns, weight`.
+    #[inline]
+    pub fn split(change: &'a [Value], keys: usize) -> Result<Self, &'static str> {
+        let (row, weight) = split_weight(change)?;
+        Ok(Self { key: &row[..keys], is_left: row[keys] == Value::Bool(true), row: &row[keys + 1..], weight })
+    }
+}
+
 /// The changes of one key.
-pub(super) struct Changes<'a> {
+pub(crate) struct Changes<'a> {
     pub group: KeyGroup,
     pub key: &'a [Value],
     first: usize,
@@ -31,7 +48,7 @@ pub(super) struct Changes<'a> {
 
 impl Changes<'_> {
     /// Returns the rows and their weights, in the order of arrival.
-    pub fn iter(&self) -> impl Iterator<Item = (&[Value], i64)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&[Value], i64)> + Clone {
         let Batch { values, width, rows, .. } = self.batch;
         let numbers = std::iter::successors(Some(self.first), |row| rows[*row].next.map(|next| next as usize));
         numbers.map(move |row| (&values[row * width..][..*width], rows[row].weight))
@@ -54,7 +71,7 @@ struct Row {
 
 /// The keys and the rows are in flat vectors, so that neither needs an allocation.
 #[derive(Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     hasher: DefaultHashBuilder,
     /// The position of each key in `keys`.
     positions: HashTable<usize>,

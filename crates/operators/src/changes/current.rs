@@ -5,14 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::iter::repeat_n;
+use std::sync::Arc;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, KeyGroup, MapState, Result, SortKey, Timestamp, Tuple, Value, ValueState,
+    BoltContext, Collector, Declarer, KeyGroup, MapState, Result, SortKey, Timestamp, Tuple, Value, ValueState,
 };
-use squall_sql::stage::{JoinKind, RegularJoin};
+use squall_sql::physical::{JoinKind, PairJoin};
 
-use super::batch::split_weight;
-use super::{Output, UNPREPARED};
+use super::{JoinInput, Output};
+use crate::builtin::Builtin;
+use crate::setup::Planned;
 use crate::transform::all_hold;
 
 /// The number of a key's left rows that are joined at a time.
@@ -29,9 +31,9 @@ struct State {
 pub(crate) struct CurrentBolt {
     output: Output,
     keys: usize,
-    join: RegularJoin,
+    join: PairJoin,
     has_barriers: bool,
-    state: Option<State>,
+    state: State,
     /// The key groups that have waiting rows. There are none after a barrier.
     groups: BTreeSet<u16>,
 }
@@ -42,10 +44,6 @@ fn decode(sort: &SortKey) -> Vec<Value> {
 }
 
 impl CurrentBolt {
-    pub fn new(output: Output, keys: usize, join: RegularJoin) -> Self {
-        Self { output, keys, join, has_barriers: false, state: None, groups: BTreeSet::new() }
-    }
-
     fn emit(&mut self, row: &[Value], copies: i64, partners: &[(Vec<Value>, i64)], out: &mut Collector<'_>) {
         let mut is_matched = false;
         for (partner, count) in partners {
@@ -67,7 +65,7 @@ impl CurrentBolt {
 
     /// Joins one page of each key in one key group.
     fn join_some(&mut self, out: &mut Collector<'_>) -> Result {
-        let (State { sides: [left, right], pending }, mut keys) = (self.state.ok_or(UNPREPARED)?, Vec::new());
+        let (State { sides: [left, right], pending }, mut keys) = (self.state, Vec::new());
         let Some(group) = self.groups.pop_first() else { return Ok(()) };
         out.set_key_group(KeyGroup::new(group));
         pending.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
@@ -97,22 +95,31 @@ impl CurrentBolt {
     }
 }
 
-impl Bolt for CurrentBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
+impl Builtin for CurrentBolt {
+    type Spec = Planned<PairJoin>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
         streams.map_state::<i64>("left").map_state::<i64>("right").value_state::<bool>("pending");
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
         let sides = [context.map_state("left")?.compact(), context.map_state("right")?.compact()];
-        self.state = Some(State { sides, pending: context.value_state("pending")?.compact() });
-        self.has_barriers = super::has_barriers(context);
-        self.output.prepare(context)
+
+        Ok(Self {
+            keys: spec.setup.node.keys,
+            join: spec.shape.clone(),
+            has_barriers: super::has_barriers(context),
+            state: State { sides, pending: context.value_state("pending")?.compact() },
+            groups: BTreeSet::new(),
+            output: Output::open(&spec.setup, context)?,
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let ((row, weight), state) = (split_weight(tuple.values())?, self.state.ok_or(UNPREPARED)?);
-        let (key, is_left, row) = (&row[..self.keys], row[self.keys] == Value::Bool(true), &row[self.keys + 1..]);
+        let JoinInput { key, is_left, row, weight } = JoinInput::split(tuple.values(), self.keys)?;
+        let state = self.state;
+
         if key.iter().any(Value::is_null) {
             if is_left {
                 self.emit(row, weight, &[], out);

@@ -7,16 +7,18 @@
 //! out in pieces.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use squall::{
-    Bolt, BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
+    BoltContext, BoltDeclarer, Collector, Column, DataType, Declarer, KeyGroup, Result, StoredTimers, TimeDomain,
     Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
 
+use super::WEIGHT;
 use super::batch::split_weight;
 use super::drain::Drain;
 use super::pending::{Pending, row_bytes};
-use super::{UNPREPARED, WEIGHT};
+use crate::builtin::{self, Builtin};
 use crate::values::Concatenated;
 
 /// The field that is `true` if a row of [`Delivery::Upserts`] deletes its key.
@@ -33,6 +35,8 @@ const MAX_KEYS: usize = 2 * MANY_KEYS;
 const MAX_BYTES: usize = 32 << 20;
 /// It emits about this many bytes of stored changes at a time.
 const EMIT_BYTES: usize = 1 << 20;
+
+const NO_KEY: &str = "a result without key columns has no keyed state";
 
 /// The form in which a reader gets an updating result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,18 +79,8 @@ pub fn add_delivery<'a>(
     let (has_key, key) = (key.is_some(), key.map_or_else(|| (0..columns.len()).collect(), <[usize]>::to_vec));
     let names: Vec<_> = key.iter().map(|column| columns[*column].name.as_str()).collect();
     let fields: Vec<_> = columns.iter().cloned().chain(delivery.columns()).map(|column| column.name).collect();
-    let bolt = builder.bolt(id, move || DeliveryBolt {
-        delivery,
-        fields: fields.clone(),
-        key: key.clone(),
-        has_key,
-        has_barriers: false,
-        state: None,
-        only: Vec::new(),
-        pending: Pending::default(),
-        spilled: BTreeSet::new(),
-        drain: Drain::default(),
-    });
+    let bolt = builtin::add::<DeliveryBolt>(builder, id, Spec { delivery, fields, key, has_key });
+
     let inputs = inputs.iter().map(|(from, stream)| (from.as_str(), stream.as_str()));
     inputs.fold(bolt, |bolt, input| if names.is_empty() { bolt.global(input) } else { bolt.fields(input, &names) })
 }
@@ -111,12 +105,20 @@ fn newest<'a>(mut rows: impl DoubleEndedIterator<Item = (&'a [Value], i64)>, sig
     rows.rfind(|(_, weight)| weight.signum() == sign).map(|(row, _)| row)
 }
 
-struct DeliveryBolt {
+struct Spec {
     delivery: Delivery,
     fields: Vec<String>,
+    /// The columns by which rows are grouped. They are all columns unless `has_key` is set.
+    key: Vec<usize>,
+    has_key: bool,
+}
+
+struct DeliveryBolt {
+    delivery: Delivery,
     key: Vec<usize>,
     has_key: bool,
     has_barriers: bool,
+    /// `None` for the empty key.
     state: Option<(ValueState<Weighted>, StoredTimers)>,
     /// The rows of the empty key, for which there is no keyed state.
     only: Weighted,
@@ -175,7 +177,7 @@ impl DeliveryBolt {
 
     /// Adds the pending changes to those in the state store.
     fn spill(&mut self, out: &mut Collector<'_>) -> Result {
-        let ((state, _), pending) = (self.state.ok_or(UNPREPARED)?, std::mem::take(&mut self.pending));
+        let ((state, _), pending) = (self.state.ok_or(NO_KEY)?, std::mem::take(&mut self.pending));
         for (group, key, changes) in pending.iter() {
             out.set_key_group(group);
             let rows = state.get_or_insert_with(out, key, Vec::new)?;
@@ -189,7 +191,7 @@ impl DeliveryBolt {
     /// Stores the pending changes, and then emits and removes some of the stored ones.
     fn emit_spilled(&mut self, out: &mut Collector<'_>) -> Result {
         self.spill(out)?;
-        let ((state, _), mut bytes) = (self.state.ok_or(UNPREPARED)?, 0);
+        let ((state, _), mut bytes) = (self.state.ok_or(NO_KEY)?, 0);
         while let Some(group) = self.spilled.first().copied().filter(|_| bytes < EMIT_BYTES) {
             out.set_key_group(KeyGroup::new(group));
             match self.drain.next(state, out)? {
@@ -218,7 +220,7 @@ impl DeliveryBolt {
             self.emit(before.as_deref(), newest(borrowed(&self.only), 1), out);
             return Ok(());
         }
-        let (state, timers) = self.state.ok_or(UNPREPARED)?;
+        let (state, timers) = self.state.ok_or(NO_KEY)?;
         let rows = state.get_or_insert_with(out, key, Vec::new)?;
         let (before, was_empty) = (newest(borrowed(rows), 1).map(<[Value]>::to_vec), rows.is_empty());
         changes.for_each(|(row, weight)| add(rows, row, weight));
@@ -236,20 +238,33 @@ impl DeliveryBolt {
     }
 }
 
-impl Bolt for DeliveryBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.fields);
-        if !self.key.is_empty() {
+impl Builtin for DeliveryBolt {
+    type Spec = Spec;
+
+    fn declare(spec: &Spec, streams: &mut Declarer) {
+        streams.stream("default", &spec.fields);
+        if !spec.key.is_empty() {
             streams.value_state::<Weighted>("rows").stored_timers("end", TimeDomain::Event);
         }
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.has_barriers = super::has_barriers(context);
-        if !self.key.is_empty() {
-            self.state = Some((context.value_state("rows")?.compact(), context.stored_timers("end")?));
+    fn open(spec: &Arc<Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let mut state = None;
+        if !spec.key.is_empty() {
+            state = Some((context.value_state("rows")?.compact(), context.stored_timers("end")?));
         }
-        Ok(())
+
+        Ok(Self {
+            delivery: spec.delivery,
+            key: spec.key.clone(),
+            has_key: spec.has_key,
+            has_barriers: super::has_barriers(context),
+            state,
+            only: Vec::new(),
+            pending: Pending::default(),
+            spilled: BTreeSet::new(),
+            drain: Drain::default(),
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -286,7 +301,7 @@ impl Bolt for DeliveryBolt {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let (state, timers) = self.state.ok_or(UNPREPARED)?;
+        let (state, timers) = self.state.ok_or(NO_KEY)?;
         for (row, copies) in state.remove(out, timers.key(timer).ok_or("unknown timer")?)?.unwrap_or_default() {
             (0..copies).for_each(|_| out.emit(row.as_slice()));
         }

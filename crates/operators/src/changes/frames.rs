@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use squall::{Timestamp, Value};
-use squall_sql::stage::{Accumulator, Edge, Frame, Limit, Over, OverCall, Ranking, Relative, SortOrder};
+use squall_sql::physical::{Accumulator, Edge, Frame, Limit, OverCall, OverWindow, Ranking, Relative, SortOrder};
 
 use crate::transform::Checked;
 
@@ -21,7 +21,7 @@ pub(super) struct Past {
 
 impl Past {
     /// Records that the oldest stored row is forgotten.
-    pub fn forget(&mut self, over: &Over, row: &[Value]) {
+    pub fn forget(&mut self, over: &OverWindow, row: &[Value]) {
         if over.calls.iter().any(|call| matches!(call, OverCall::First(..))) {
             self.first.get_or_insert_with(|| row.to_vec());
         }
@@ -68,7 +68,7 @@ impl Ranks {
     }
 }
 
-pub(super) fn are_peers(over: &Over, a: &[Value], b: &[Value]) -> bool {
+pub(super) fn are_peers(over: &OverWindow, a: &[Value], b: &[Value]) -> bool {
     a[..over.order.len()] == b[..over.order.len()]
 }
 
@@ -117,7 +117,7 @@ type State = Option<(Range<usize>, Accumulator)>;
 /// Returns the position and the results of each row from `first` on that is within the limit. The earlier rows have been
 /// counted in `past`, and the others are counted now.
 pub(super) fn evaluate(
-    over: &Over,
+    over: &OverWindow,
     rows: &[&[Value]],
     first: usize,
     past: &mut Past,

@@ -3,38 +3,28 @@
 //! A removal can overtake the row that it removes. Every operator therefore sums weights, and treats a row whose sum is
 //! not positive as absent.
 
-mod arguments;
 mod batch;
 mod current;
 mod delivery;
 mod drain;
-mod exact_sum;
 mod frames;
-mod latest;
 mod output;
 mod over;
 mod pair;
-mod partial;
 mod partition;
 mod pending;
-mod reduce;
-mod retractable;
 mod temporal;
 mod top;
 mod upserts;
 mod values;
 mod versions;
 
-pub(crate) use batch::split_weight;
+pub(crate) use batch::{Batch, JoinInput, split_weight};
 pub(crate) use current::CurrentBolt;
 pub use delivery::{BEFORE, DELETED, Delivery, OP, add_delivery};
-pub(crate) use latest::Latest;
 pub(crate) use output::{MapChanges, Output};
 pub(crate) use over::OverBolt;
 pub(crate) use pair::PairBolt;
-pub(crate) use partial::{PartialBolt, combinable, has_row_readers, merge_combined};
-pub(crate) use reduce::ReduceBolt;
-pub(crate) use retractable::Retractable;
 pub(crate) use temporal::TemporalBolt;
 pub use upserts::{UpsertTable, add_upsert_router, add_upserts};
 pub(crate) use values::Constants;
@@ -45,10 +35,7 @@ pub const CHANGES: &str = "changes";
 /// The last field of a change: an int that says how many copies of the row are added or, if it is negative, removed.
 ///
 /// Changes from different tasks can arrive in any order, so a reader must sum the weights of equal rows.
-pub const WEIGHT: &str = squall_sql::stage::WEIGHT;
-
-/// The error of a call before `prepare`.
-const UNPREPARED: &str = "the bolt is not prepared";
+pub const WEIGHT: &str = squall_sql::physical::WEIGHT;
 
 /// Returns `true` if the topology sends barriers, with or without checkpoints.
 fn has_barriers(context: &squall::BoltContext<'_>) -> bool {

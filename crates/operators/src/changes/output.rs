@@ -1,18 +1,24 @@
-//! Passes an operator's changes through its stage's transform.
+//! Passes an operator's changes through its node's transform.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use squall::{Bolt, BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
-use squall_sql::stage::Stage;
+use squall::{BoltContext, Collector, Declarer, Result, StreamHandle, Timestamp, Tuple, Value};
+use squall_sql::physical::PhysicalNode;
 
+use super::CHANGES;
 use super::batch::split_weight;
+use crate::builtin::Builtin;
+use crate::setup::Setup;
 use crate::transform::Transformer;
 
 /// Failures are reported early when this many wait.
 const MAX_FAILURES: usize = 10_000;
 
 pub(crate) struct Output {
-    transformer: Transformer,
+    pub transformer: Transformer,
+    /// The stream that carries changes, or `None` if the node emits rows without weights.
+    changes: Option<StreamHandle>,
     /// The rows that have failed since the last report, with their weights and reasons. A row that is removed again was
     /// never part of a checkpoint's result, so it is not rejected.
     failures: BTreeMap<Vec<Value>, (i64, String)>,
@@ -20,21 +26,22 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    pub fn new(transformer: Transformer) -> Self {
-        Self { transformer, failures: BTreeMap::new(), has_barriers: false }
+    pub fn open(setup: &Arc<Setup>, context: &BoltContext<'_>) -> Result<Self> {
+        let changes = match &setup.node {
+            node if node.has_change_stream => Some(context.stream(CHANGES)?),
+            node => node.output.is_retract().then_some(StreamHandle::DEFAULT),
+        };
+
+        Ok(Self {
+            transformer: Transformer::open(setup, context)?,
+            changes,
+            failures: BTreeMap::new(),
+            has_barriers: super::has_barriers(context),
+        })
     }
 
-    pub fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
-    }
-
-    pub fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.has_barriers = super::has_barriers(context);
-        self.transformer.prepare(context)
-    }
-
-    pub fn stage(&self) -> &Stage {
-        &self.transformer.setup().stage
+    pub fn node(&self) -> &PhysicalNode {
+        &self.transformer.setup().node
     }
 
     /// Returns the names of the operator's result columns.
@@ -42,18 +49,20 @@ impl Output {
         self.transformer.input()
     }
 
-    /// Emits a change of the operator's result. If the stage only appends, it emits that many copies of the row.
+    /// Emits a change of the operator's result. If the node only appends, it emits that many copies of the row.
     pub fn emit(&mut self, row: &[Value], weight: i64, out: &mut Collector<'_>) {
-        if !self.stage().is_weighted {
-            (0..weight).for_each(|_| self.transformer.emit(row, out));
-        } else if weight != 0 {
-            if let Err(reason) = self.transformer.emit_change(row, weight, StreamHandle::DEFAULT, out) {
-                self.fail(row, weight, reason);
-            }
-            self.transformer
-                .take_failed_pairs()
-                .into_iter()
-                .for_each(|(pair, reason)| self.fail(&pair, weight, reason));
+        let Some(stream) = self.changes else {
+            return (0..weight).for_each(|_| self.transformer.emit(row, out));
+        };
+        if weight == 0 {
+            return;
+        }
+
+        if let Err(reason) = self.transformer.emit_change(row, weight, stream, out) {
+            self.fail(row, weight, reason);
+        }
+        for (pair, reason) in self.transformer.take_failed_pairs() {
+            self.fail(&pair, weight, reason);
         }
     }
 
@@ -64,23 +73,30 @@ impl Output {
     }
 
     pub fn flush(&mut self, out: &mut Collector<'_>) {
-        if !self.has_barriers || out.is_at_barrier() || self.failures.len() >= MAX_FAILURES {
+        if self.failures.is_empty() {
+            return;
+        }
+
+        let has_ended = out.current_watermark() == Some(Timestamp::MAX);
+        if !self.has_barriers || out.is_at_barrier() || has_ended || self.failures.len() >= MAX_FAILURES {
             let failures = std::mem::take(&mut self.failures).into_iter().filter(|(_, (weight, _))| *weight > 0);
             failures.for_each(|(row, (_, reason))| self.transformer.reject(&row, &reason, out));
         }
     }
 }
 
-/// The bolt of a stateless stage over changes.
-pub(crate) struct MapChanges(pub Output);
+/// The operator of a stateless node over changes.
+pub(crate) struct MapChanges(Output);
 
-impl Bolt for MapChanges {
-    fn declare(&self, streams: &mut Declarer) {
-        self.0.declare(streams);
+impl Builtin for MapChanges {
+    type Spec = Setup;
+
+    fn declare(setup: &Setup, streams: &mut Declarer) {
+        setup.declare(streams);
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.0.prepare(context)
+    fn open(setup: &Arc<Setup>, context: &mut BoltContext<'_>) -> Result<Self> {
+        Output::open(setup, context).map(Self)
     }
 
     #[inline]
@@ -95,5 +111,9 @@ impl Bolt for MapChanges {
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.0.flush(out);
         Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.flush(out)
     }
 }

@@ -2,21 +2,22 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
+    BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
     ValueState,
 };
-use squall_sql::stage::{Edge, Over, OverCall, OverMode};
+use squall_sql::physical::{Edge, Emit, OverCall, OverMode, OverWindow};
 
+use super::Output;
 use super::batch::{Batch, Changes, split_weight};
 use super::frames::{Past, evaluate};
 use super::partition::{Entries, Entry, Partitions, cut, rows, sort_key};
 use super::top::Top;
-use super::{Output, UNPREPARED};
+use crate::builtin::Builtin;
 use crate::closed::ClosedPartitions;
+use crate::setup::Planned;
 use crate::transform::{Checked, event_time, timestamp};
 
 /// The progress of a partition whose rows are processed in the order of time.
@@ -37,10 +38,9 @@ struct State {
 pub(crate) struct OverBolt {
     output: Output,
     keys: usize,
-    over: Arc<Over>,
-    drops_late_rows: bool,
-    ttl: Option<Duration>,
-    state: Option<State>,
+    over: Arc<OverWindow>,
+    state: State,
+    /// Set if rows can be late.
     late: Option<LateRows>,
     /// Set if the partitions are windows.
     closed: Option<ClosedPartitions>,
@@ -55,7 +55,7 @@ fn time_of(row: &[Value]) -> i64 {
 }
 
 /// Returns the number of rows, and the length of time, that frames reach back from the current row.
-fn reach(over: &Over) -> (usize, i64) {
+fn reach(over: &OverWindow) -> (usize, i64) {
     let edges = || over.calls.iter().filter_map(OverCall::frame).flat_map(|frame| [frame.start, frame.end]);
     let rows =
         edges().filter_map(|edge| if let Edge::Rows(rows) = edge { usize::try_from(-rows).ok() } else { None }).max();
@@ -64,26 +64,8 @@ fn reach(over: &Over) -> (usize, i64) {
 }
 
 impl OverBolt {
-    pub fn new(output: Output, keys: usize, over: Over, ttl: Option<Duration>, keep_closed: Option<Duration>) -> Self {
-        let drops_late_rows = output.stage().drops_late_rows();
-        let closed = match over.mode {
-            OverMode::Window { offset, .. } => {
-                Some(ClosedPartitions::new(output.stage().is_weighted, keep_closed, offset))
-            }
-            OverMode::InOrder | OverMode::Updating => None,
-        };
-        Self {
-            closed,
-            top: Top::new(&over),
-            output,
-            keys,
-            over: Arc::new(over),
-            drops_late_rows,
-            ttl,
-            state: None,
-            late: None,
-            batch: Batch::default(),
-        }
+    fn has_removals(&self) -> bool {
+        self.output.node().input.is_retract()
     }
 
     fn emit(&mut self, row: &[Value], results: &Checked<Vec<Value>>, weight: i64, out: &mut Collector<'_>) {
@@ -121,12 +103,18 @@ impl OverBolt {
     }
 
     fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
-        let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
+        let (State { partitions, progress, timers }, over) = (self.state, Arc::clone(&self.over));
         let (key, mut net) = (changes.key, Entries::new());
         out.set_key_group(changes.group);
-        if let Some(top) = &mut self.top {
-            return top.update((&over, partitions), changes, &mut self.output, out);
+
+        let waits_for_end = over.mode == OverMode::Updating && self.output.node().emit == Emit::AtEnd;
+        if waits_for_end {
+            timers.set(out, key, Timestamp::MAX)?;
         }
+        if let Some(top) = &mut self.top {
+            return top.update((&over, partitions), changes, (!waits_for_end).then_some(&mut self.output), out);
+        }
+
         let known = if over.by_arrival || over.mode == OverMode::InOrder { progress.get(out, key)? } else { None };
         let (mut last, mut next) = known.map_or_else(Default::default, |known| (known.last, known.past.ranks));
         next.advance(false);
@@ -146,9 +134,10 @@ impl OverBolt {
             progress.get_or_insert_with(out, key, Progress::default)?.last = last;
         }
         match over.mode {
+            OverMode::Updating if waits_for_end => self.store(key, net, out)?,
             OverMode::Updating => {
                 let before = partitions.load(&over, key, &Unbounded, out)?;
-                let after = if over.has_removals {
+                let after = if self.has_removals() {
                     partitions.add(key, &net, out)?;
                     partitions.load(&over, key, &Unbounded, out)?
                 } else {
@@ -157,12 +146,7 @@ impl OverBolt {
                 self.emit_difference([&before, &after], out);
             }
             OverMode::Window { key: window, offset } => {
-                if over.limit.is_some() && !over.has_removals {
-                    let before = partitions.load(&over, key, &Unbounded, out)?;
-                    partitions.append(&over, key, &before, net, out)?;
-                } else {
-                    partitions.add(key, &net, out)?;
-                }
+                self.store(key, net, out)?;
                 timers.set(out, key, Timestamp::from_micros(event_time(&key[window])? + offset + 1))?;
             }
             OverMode::InOrder => {
@@ -177,10 +161,21 @@ impl OverBolt {
         Ok(())
     }
 
+    /// Adds changes to a partition whose results are emitted later.
+    fn store(&self, key: &[Value], changes: Entries, out: &mut Collector<'_>) -> Result {
+        let partitions = self.state.partitions;
+        if self.over.limit.is_none() || self.has_removals() {
+            return partitions.add(key, &changes, out);
+        }
+
+        let before = partitions.load(&self.over, key, &Unbounded, out)?;
+        partitions.append(&self.over, key, &before, changes, out).map(drop)
+    }
+
     /// Emits the rows of a partition that are before `until`, and forgets those that no later frame can reach.
     fn advance(&mut self, key: &[Value], until: i64, out: &mut Collector<'_>) -> Result {
-        let (State { partitions, progress, timers }, over) = (self.state.ok_or(UNPREPARED)?, Arc::clone(&self.over));
-        let (end, unlimited) = (sort_key(&over, &[timestamp(until)]), Over { limit: None, ..(*over).clone() });
+        let (State { partitions, progress, timers }, over) = (self.state, Arc::clone(&self.over));
+        let (end, unlimited) = (sort_key(&over, &[timestamp(until)]), OverWindow { limit: None, ..(*over).clone() });
         let entries = partitions.load(&unlimited, key, &Excluded(end.clone()), out)?;
         let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
         let (_, all) = rows(&unlimited, &entries);
@@ -226,9 +221,11 @@ impl OverBolt {
 
     /// Emits the results of a window. If it has closed before, it emits the difference from those results.
     fn close_window(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Result {
-        let State { partitions, progress, .. } = self.state.ok_or(UNPREPARED)?;
+        let State { partitions, progress, .. } = self.state;
+        let Some(closed) = &self.closed else { return Ok(()) };
+
         let mut before = Entries::new();
-        for row in self.closed.as_ref().ok_or(UNPREPARED)?.take(key, out)? {
+        for row in closed.take(key, out)? {
             before.entry(sort_key(&self.over, &row)).or_insert(Entry { row, copies: 0 }).copies += 1;
         }
         let mut after = partitions.drain(&self.over, key, out)?;
@@ -236,18 +233,21 @@ impl OverBolt {
             after.entry(sort.clone()).and_modify(|it| it.copies += entry.copies).or_insert_with(|| entry.clone());
         }
         after.retain(|_, entry| entry.copies > 0);
-        if !self.over.has_removals {
+        if !self.has_removals() {
             cut(&self.over, &mut after);
         }
         self.emit_difference([&before, &after], out);
         progress.remove(out, key)?;
         let copies = |Entry { row, copies }| std::iter::repeat_n(row, copies as usize);
-        self.closed.as_mut().ok_or(UNPREPARED)?.record(key, end, || after.into_values().flat_map(copies).collect(), out)
+        let rows = || after.into_values().flat_map(copies).collect();
+        self.closed.as_mut().map_or(Ok(()), |closed| closed.record(key, end, rows, out))
     }
 
     /// Returns `true` if the row is on time. Otherwise it is rejected or reported as late.
     fn admit(&mut self, key: &[Value], row: &[Value], out: &mut Collector<'_>) -> Result<bool> {
-        let (late, columns) = (self.late.as_mut().ok_or(UNPREPARED)?, self.over.order.len());
+        let Some(late) = &mut self.late else { return Ok(true) };
+
+        let columns = self.over.order.len();
         let shown = (&self.output.columns()[columns..], &row[columns..]);
         let time = match self.over.mode {
             OverMode::Window { key: window, offset } => event_time(&key[window]).map(|time| time + offset),
@@ -258,7 +258,7 @@ impl OverBolt {
         if !is_late && out.watermark_peak().is_some_and(|peak| time < peak.micros()) {
             is_late = match &self.closed {
                 Some(closed) => !closed.admit(key, time + 1, out)?,
-                None => self.state.ok_or(UNPREPARED)?.progress.get(out, key)?.is_some_and(|it| Some(time) <= it.last),
+                None => self.state.progress.get(out, key)?.is_some_and(|it| Some(time) <= it.last),
             };
         }
         if is_late {
@@ -269,33 +269,52 @@ impl OverBolt {
     }
 }
 
-impl Bolt for OverBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
-        if self.drops_late_rows {
+impl Builtin for OverBolt {
+    type Spec = Planned<OverWindow>;
+
+    fn declare(Planned { setup, .. }: &Self::Spec, streams: &mut Declarer) {
+        setup.declare(streams);
+        if setup.node.drops_late_rows() {
             LateRows::declare(streams);
         }
-        self.closed.iter().for_each(|closed| closed.declare(streams));
+        if setup.node.closes_windows() {
+            ClosedPartitions::declare(streams);
+        }
         streams.map_state::<i64>("rows").value_state::<Progress>("progress").stored_timers("timers", TimeDomain::Event);
     }
 
-    fn emits_on_event_timers(&self) -> bool {
-        self.drops_late_rows
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: over } = &**spec;
+        let state = State {
+            partitions: Partitions(context.map_state_with_ttl("rows", setup.ttl)?.compact()),
+            progress: context.value_state_with_ttl("progress", setup.ttl)?.compact(),
+            timers: context.stored_timers("timers")?,
+        };
+        let closed = match over.mode {
+            OverMode::Window { offset, .. } => Some(ClosedPartitions::open(context, setup, offset)?),
+            OverMode::InOrder | OverMode::Updating => None,
+        };
+
+        Ok(Self {
+            keys: setup.node.keys,
+            over: Arc::new(over.clone()),
+            state,
+            late: setup.node.drops_late_rows().then(|| LateRows::new(context)).transpose()?,
+            closed,
+            top: Top::new(over, setup.node.input.is_retract()),
+            batch: Batch::default(),
+            output: Output::open(setup, context)?,
+        })
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let partitions = Partitions(context.map_state_with_ttl("rows", self.ttl)?.compact());
-        let progress = context.value_state_with_ttl("progress", self.ttl)?.compact();
-        self.state = Some(State { partitions, progress, timers: context.stored_timers("timers")? });
-        self.closed.iter_mut().try_for_each(|closed| closed.prepare(context))?;
-        self.late = self.drops_late_rows.then(|| LateRows::new(context)).transpose()?;
-        self.output.prepare(context)
+    fn emits_on_event_timers(&self) -> bool {
+        self.late.is_some()
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
         let (row, weight) = split_weight(tuple.values())?;
         let (key, row) = row.split_at(self.keys);
-        let is_on_time = !self.drops_late_rows || self.admit(key, row, out)?;
+        let is_on_time = self.admit(key, row, out)?;
         if is_on_time && self.batch.add(out.key_group(), key, row, weight) { self.process(out) } else { Ok(()) }
     }
 
@@ -305,18 +324,24 @@ impl Bolt for OverBolt {
         {
             return Ok(());
         }
-        let (key, group) = (self.state.ok_or(UNPREPARED)?.timers.key(timer).ok_or("unknown timer")?, out.key_group());
+        let (key, group) = (self.state.timers.key(timer).ok_or("unknown timer")?, out.key_group());
         self.process(out)?;
         out.set_key_group(group);
         match self.over.mode {
             OverMode::InOrder => self.advance(key, out.current_watermark().unwrap_or(timer.at()).micros(), out),
-            OverMode::Window { .. } | OverMode::Updating => self.close_window(key, timer.at().micros(), out),
+            OverMode::Window { .. } => self.close_window(key, timer.at().micros(), out),
+            // The input has ended, and nothing has been emitted yet.
+            OverMode::Updating => {
+                let entries = self.state.partitions.load(&self.over, key, &Unbounded, out)?;
+                self.emit_difference([&Entries::new(), &entries], out);
+                Ok(())
+            }
         }
     }
 
     /// Readers get changes only at barriers.
     fn spaces_flushes(&self) -> bool {
-        self.output.stage().is_weighted
+        self.output.node().output.is_retract()
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
@@ -327,6 +352,7 @@ impl Bolt for OverBolt {
     }
 
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.output.flush(out);
         self.closed.iter_mut().try_for_each(|closed| closed.sweep(out))
     }
 }

@@ -2,14 +2,18 @@
 
 use std::iter::repeat_n;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::time::Duration;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use squall::{Bolt, BoltContext, Collector, Declarer, MapState, Result, SortKey, Tuple, Value};
-use squall_sql::stage::{JoinKind, RegularJoin};
+use squall::{
+    BoltContext, Collector, Declarer, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer, Timestamp, Tuple,
+    Value,
+};
+use squall_sql::physical::{Emit, JoinKind, PairJoin};
 
-use super::batch::split_weight;
-use super::{Output, UNPREPARED};
+use super::{JoinInput, Output};
+use crate::builtin::Builtin;
+use crate::setup::Planned;
 use crate::transform::all_hold;
 
 /// The number of rows that are read at a time.
@@ -26,18 +30,15 @@ struct Entry {
 pub(crate) struct PairBolt {
     output: Output,
     keys: usize,
-    join: RegularJoin,
-    ttl: Option<Duration>,
+    join: PairJoin,
     /// The rows of the left and the right side.
-    sides: Option<[MapState<Entry>; 2]>,
+    sides: [MapState<Entry>; 2],
+    /// Set if the results that rows have without a partner wait for the end of input, because a match would change them.
+    end: Option<StoredTimers>,
     joined: Vec<Value>,
 }
 
 impl PairBolt {
-    pub fn new(output: Output, keys: usize, join: RegularJoin, ttl: Option<Duration>) -> Self {
-        Self { output, keys, join, ttl, sides: None, joined: Vec::new() }
-    }
-
     /// Returns the number of copies that count. Without pairs, further copies of a right row change nothing.
     fn effective(&self, is_left: bool, copies: i64) -> i64 {
         copies.clamp(0, if is_left || self.join.kind.has_pairs() { i64::MAX } else { 1 })
@@ -50,7 +51,7 @@ impl PairBolt {
 
     /// Emits the result that a row has by itself, if any.
     fn emit_alone(&mut self, (is_left, row): (bool, &[Value]), is_matched: bool, weight: i64, out: &mut Collector<'_>) {
-        let RegularJoin { kind, left_width, right_width, .. } = self.join;
+        let PairJoin { kind, left_width, right_width, .. } = self.join;
         let (before, after) = match kind {
             _ if !self.stands_alone(is_left) => return,
             JoinKind::Mark => return self.output.emit(&[row, &[Value::Bool(is_matched)]].concat(), weight, out),
@@ -71,7 +72,7 @@ impl PairBolt {
         change: i64,
         out: &mut Collector<'_>,
     ) -> Result<i64> {
-        let other = self.sides.ok_or(UNPREPARED)?[usize::from(is_left)];
+        let other = self.sides[usize::from(is_left)];
         let (mut start, mut matches) = (Unbounded, 0);
         loop {
             let mut entries = other.scan(out, key, (start, Unbounded), PAGE)?;
@@ -99,7 +100,7 @@ impl PairBolt {
                 if self.stands_alone(!is_left) {
                     let (was_matched, is_matched) = (entry.matches > 0, entry.matches + change > 0);
                     other.insert(out, key, sort, &Entry { matches: entry.matches + change, ..*entry })?;
-                    if was_matched != is_matched {
+                    if was_matched != is_matched && self.end.is_none() {
                         let partner = self.joined[partner].to_vec();
                         self.emit_alone((!is_left, &partner), was_matched, -copies, out);
                         self.emit_alone((!is_left, &partner), is_matched, copies, out);
@@ -112,36 +113,72 @@ impl PairBolt {
             }
         }
     }
+
+    /// Emits the results that a key's rows of one side have without a partner.
+    fn emit_side_alone(&mut self, key: &[Value], is_left: bool, out: &mut Collector<'_>) -> Result {
+        let mut start = Unbounded;
+
+        loop {
+            let mut entries = self.sides[usize::from(!is_left)].scan(out, key, (start, Unbounded), PAGE)?;
+            for (sort, entry) in &entries {
+                let mut reader = sort.reader();
+                let row: Vec<_> = std::iter::from_fn(|| reader.value()).collect();
+                self.emit_alone((is_left, &row), entry.matches > 0, self.effective(is_left, entry.copies), out);
+            }
+
+            match (entries.len() == PAGE, entries.pop()) {
+                (true, Some((last, _))) => start = Excluded(last),
+                _ => return Ok(()),
+            }
+        }
+    }
 }
 
-impl Bolt for PairBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
+impl Builtin for PairBolt {
+    type Spec = Planned<PairJoin>;
+
+    fn declare(Planned { setup, .. }: &Self::Spec, streams: &mut Declarer) {
+        setup.declare(streams);
         streams.map_state::<Entry>("left").map_state::<Entry>("right");
+        if setup.node.emit == Emit::AtEnd {
+            streams.stored_timers("end", TimeDomain::Event);
+        }
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let left = context.map_state_with_ttl("left", self.ttl)?.compact();
-        self.sides = Some([left, context.map_state_with_ttl("right", self.ttl)?.compact()]);
-        self.output.prepare(context)
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: join } = &**spec;
+        let left = context.map_state_with_ttl("left", setup.ttl)?.compact();
+        let right = context.map_state_with_ttl("right", setup.ttl)?.compact();
+
+        Ok(Self {
+            keys: setup.node.keys,
+            join: join.clone(),
+            sides: [left, right],
+            end: (setup.node.emit == Emit::AtEnd).then(|| context.stored_timers("end")).transpose()?,
+            joined: Vec::new(),
+            output: Output::open(setup, context)?,
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let (row, weight) = split_weight(tuple.values())?;
-        let (key, is_left, row) = (&row[..self.keys], row[self.keys] == Value::Bool(true), &row[self.keys + 1..]);
+        let JoinInput { key, is_left, row, weight } = JoinInput::split(tuple.values(), self.keys)?;
         if key.iter().any(Value::is_null) {
             self.emit_alone((is_left, row), false, weight, out);
             return Ok(());
         }
-        let (own, sort) = (self.sides.ok_or(UNPREPARED)?[usize::from(!is_left)], SortKey::new().values(row));
+        let (own, sort) = (self.sides[usize::from(!is_left)], SortKey::new().values(row));
         let stored = own.get(out, key, &sort)?;
         let mut entry = stored.unwrap_or_default();
         let change = self.effective(is_left, entry.copies + weight) - self.effective(is_left, entry.copies);
         entry.copies += weight;
         if change != 0 {
             entry.matches = self.probe(key, (is_left, row), change, out)?;
-            self.emit_alone((is_left, row), entry.matches > 0, change, out);
+            match self.end {
+                Some(end) if self.stands_alone(is_left) => end.set(out, key, Timestamp::MAX)?,
+                _ => self.emit_alone((is_left, row), entry.matches > 0, change, out),
+            }
         }
+
         match stored {
             _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
             Some(_) => own.insert(out, key, &sort, &entry)?,
@@ -150,8 +187,23 @@ impl Bolt for PairBolt {
         Ok(())
     }
 
+    fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
+        let key = self.end.and_then(|end| end.key(timer)).ok_or("unknown timer")?;
+
+        for is_left in [true, false] {
+            if self.stands_alone(is_left) {
+                self.emit_side_alone(key, is_left, out)?;
+            }
+        }
+        Ok(())
+    }
+
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.output.flush(out);
         Ok(())
+    }
+
+    fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
+        self.flush(out)
     }
 }

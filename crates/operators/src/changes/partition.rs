@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{self, Excluded, Unbounded};
 
 use squall::{Collector, MapState, Result, SortKey, Value};
-use squall_sql::stage::{Over, Ranking};
+use squall_sql::physical::{OverWindow, Ranking};
 
 use super::frames::{Ranks, are_peers};
 
@@ -21,18 +21,18 @@ pub(super) struct Entry {
 pub(super) type Entries = BTreeMap<SortKey, Entry>;
 
 /// Encodes a whole row. Its other columns break ties in ascending order.
-pub(super) fn sort_key(over: &Over, row: &[Value]) -> SortKey {
+pub(super) fn sort_key(over: &OverWindow, row: &[Value]) -> SortKey {
     order_key(over, row, SortKey::with_room_for(row)).values(&row[over.order.len().min(row.len())..])
 }
 
 /// Replaces the content of `buffer` with the start of a row's [`sort_key`], which has the columns of `ORDER BY`.
-pub(super) fn order_key(over: &Over, row: &[Value], buffer: SortKey) -> SortKey {
+pub(super) fn order_key(over: &OverWindow, row: &[Value], buffer: SortKey) -> SortKey {
     let keys = row.iter().zip(&over.order);
     keys.fold(buffer.cleared(), |sort, (value, order)| sort.ordered(value, order.descending, order.nulls_first))
 }
 
 /// Returns the values of the row that [`sort_key`] has encoded.
-pub(super) fn decode<'a>(over: &'a Over, sort: &'a SortKey) -> impl Iterator<Item = Value> {
+pub(super) fn decode<'a>(over: &'a OverWindow, sort: &'a SortKey) -> impl Iterator<Item = Value> {
     let (mut reader, mut orders) = (sort.reader(), over.order.iter());
     std::iter::from_fn(move || match orders.next() {
         Some(order) => reader.ordered(order.descending),
@@ -41,7 +41,7 @@ pub(super) fn decode<'a>(over: &'a Over, sort: &'a SortKey) -> impl Iterator<Ite
 }
 
 /// Returns each copy of the entries, with its sort key. Beyond the limit, it omits the copies of a row.
-pub(super) fn rows<'a>(over: &Over, entries: &'a Entries) -> (Vec<&'a SortKey>, Vec<&'a [Value]>) {
+pub(super) fn rows<'a>(over: &OverWindow, entries: &'a Entries) -> (Vec<&'a SortKey>, Vec<&'a [Value]>) {
     let most = over.limit.filter(|limit| limit.ranking == Ranking::Row).map_or(i64::MAX, |limit| limit.last as i64);
     let copies = |(sort, entry): (&'a SortKey, &'a Entry)| {
         (0..entry.copies.min(most)).map(move |_| (sort, entry.row.as_slice()))
@@ -50,7 +50,7 @@ pub(super) fn rows<'a>(over: &Over, entries: &'a Entries) -> (Vec<&'a SortKey>, 
 }
 
 /// Removes the entries whose rank is beyond the limit. Returns `true` if no later row can be within it.
-pub(super) fn cut(over: &Over, entries: &mut Entries) -> bool {
+pub(super) fn cut(over: &OverWindow, entries: &mut Entries) -> bool {
     let Some(limit) = over.limit else { return false };
     let (mut ranks, mut previous) = (Ranks::default(), None);
     let beyond = entries.iter().find(|(_, entry)| {
@@ -69,7 +69,13 @@ pub(super) struct Partitions(pub MapState<i64>);
 
 impl Partitions {
     /// Reads the rows before `end` that are within the limit.
-    pub fn load(self, over: &Over, key: &[Value], end: &Bound<SortKey>, out: &mut Collector<'_>) -> Result<Entries> {
+    pub fn load(
+        self,
+        over: &OverWindow,
+        key: &[Value],
+        end: &Bound<SortKey>,
+        out: &mut Collector<'_>,
+    ) -> Result<Entries> {
         let (mut entries, mut start, mut page) =
             (Entries::new(), Unbounded, over.limit.map_or(PAGE, |limit| limit.last + 1));
         loop {
@@ -87,7 +93,7 @@ impl Partitions {
     }
 
     /// Removes and returns all rows of a partition, including the removals that have no row here.
-    pub fn drain(self, over: &Over, key: &[Value], out: &mut Collector<'_>) -> Result<Entries> {
+    pub fn drain(self, over: &OverWindow, key: &[Value], out: &mut Collector<'_>) -> Result<Entries> {
         let mut entries = Entries::new();
         for (sort, copies) in self.0.scan(out, key, .., usize::MAX)? {
             self.0.remove(out, key, &sort)?;
@@ -112,7 +118,7 @@ impl Partitions {
     /// current rows. Returns the new ones.
     pub fn append(
         self,
-        over: &Over,
+        over: &OverWindow,
         key: &[Value],
         stored: &Entries,
         mut added: Entries,

@@ -2,14 +2,17 @@
 
 use std::iter::repeat_n;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
 
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer,
-    Timestamp, Tuple, Value,
+    BoltContext, Collector, Declarer, LateRows, MapState, Result, SortKey, StoredTimers, TimeDomain, Timer, Timestamp,
+    Tuple, Value,
 };
-use squall_sql::stage::TemporalJoin;
+use squall_sql::physical::TemporalJoin;
 
-use super::{Output, UNPREPARED};
+use super::Output;
+use crate::builtin::Builtin;
+use crate::setup::Planned;
 use crate::transform::{all_hold, event_time};
 
 #[derive(Clone, Copy)]
@@ -25,15 +28,11 @@ pub(crate) struct TemporalBolt {
     output: Output,
     keys: usize,
     join: TemporalJoin,
-    state: Option<State>,
-    late: Option<LateRows>,
+    state: State,
+    late: LateRows,
 }
 
 impl TemporalBolt {
-    pub fn new(output: Output, keys: usize, join: TemporalJoin) -> Self {
-        Self { output, keys, join, state: None, late: None }
-    }
-
     fn emit(&mut self, row: &[Value], version: Option<&[Value]>, copies: i64, out: &mut Collector<'_>) {
         if let Some(joined) = version.map(|version| [row, version].concat()) {
             match all_hold(&self.join.conditions, &joined) {
@@ -49,9 +48,11 @@ impl TemporalBolt {
     }
 }
 
-impl Bolt for TemporalBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
+impl Builtin for TemporalBolt {
+    type Spec = Planned<TemporalJoin>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
         LateRows::declare(streams);
         streams
             .map_state::<i64>("waiting")
@@ -59,20 +60,32 @@ impl Bolt for TemporalBolt {
             .stored_timers("timers", TimeDomain::Event);
     }
 
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let state = State {
+            waiting: context.map_state("waiting")?.compact(),
+            versions: context.map_state("versions")?.compact(),
+            timers: context.stored_timers("timers")?,
+        };
+
+        Ok(Self {
+            keys: spec.setup.node.keys,
+            join: spec.shape.clone(),
+            state,
+            late: LateRows::new(context)?,
+            output: Output::open(&spec.setup, context)?,
+        })
+    }
+
     fn emits_on_event_timers(&self) -> bool {
         true
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let (waiting, versions) = (context.map_state("waiting")?.compact(), context.map_state("versions")?.compact());
-        self.state = Some(State { waiting, versions, timers: context.stored_timers("timers")? });
-        self.late = Some(LateRows::new(context)?);
-        self.output.prepare(context)
-    }
-
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let ((key, rest), state) = (tuple.values().split_at(self.keys), self.state.ok_or(UNPREPARED)?);
-        let (is_left, row, late) = (rest[0] == Value::Bool(true), &rest[2..], self.late.as_mut().ok_or(UNPREPARED)?);
+        let (key, rest) = tuple.values().split_at(self.keys);
+        let is_left = rest[0] == Value::Bool(true);
+        let row = &rest[2..];
+        let state = self.state;
+
         let fields = &self.output.columns()[if is_left { 0 } else { self.join.left_width }..];
         let time = match event_time(&rest[1]) {
             Ok(time) => time,
@@ -81,10 +94,15 @@ impl Bolt for TemporalBolt {
                 return Ok(());
             }
         };
-        if time < late.admit(out).micros() {
+        if time < self.late.admit(out).micros() {
             let effect = if is_left { "" } else { "; it applies only to the rows that have not been joined yet" };
             let at = Timestamp::from_micros(time);
-            late.drop_row(out, (fields, row), at, &format!("the watermark has passed its event time {at}{effect}"));
+            self.late.drop_row(
+                out,
+                (fields, row),
+                at,
+                &format!("the watermark has passed its event time {at}{effect}"),
+            );
             if is_left {
                 return Ok(());
             }
@@ -109,7 +127,7 @@ impl Bolt for TemporalBolt {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let (state, time) = (self.state.ok_or(UNPREPARED)?, timer.at().micros() - 1);
+        let (state, time) = (self.state, timer.at().micros() - 1);
         let key = state.timers.key(timer).ok_or("unknown timer")?;
         let version = state.versions.scan(out, key, SortKey::new().int(-time).., 1)?.pop();
         for (sort, copies) in
@@ -137,7 +155,7 @@ impl Bolt for TemporalBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        self.late.iter_mut().for_each(LateRows::report);
+        self.late.report();
         self.output.flush(out);
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::mem::{swap, take};
 
 use smallvec::SmallVec;
 use squall::{Collector, Result, SortKey, Value};
-use squall_sql::stage::{Limit, Over, OverCall, OverMode, Ranking};
+use squall_sql::physical::{Limit, OverCall, OverMode, OverWindow, Ranking};
 
 use super::Output;
 use super::batch::Changes;
@@ -27,15 +27,15 @@ pub(super) struct Top {
 
 impl Top {
     /// Returns `None` if the calls need more than the order of the rows.
-    pub fn new(over: &Over) -> Option<Self> {
+    pub fn new(over: &OverWindow, has_removals: bool) -> Option<Self> {
         let only_numbers = over.calls.iter().all(|call| matches!(call, OverCall::Rank(Ranking::Row)));
-        let is_simple = over.mode == OverMode::Updating && only_numbers && !over.has_removals && !over.by_arrival;
+        let is_simple = over.mode == OverMode::Updating && only_numbers && !has_removals && !over.by_arrival;
         let limit = over.limit.filter(|limit| is_simple && limit.ranking == Ranking::Row && limit.last > 0)?;
         Some(Self { limit, result: Vec::new(), order: SortKey::new() })
     }
 
     /// Returns the [`order_key`] beyond which new rows are outranked by other new rows, if there are enough of them.
-    fn cutoff(&mut self, over: &Over, changes: &Changes<'_>) -> Option<SortKey> {
+    fn cutoff(&mut self, over: &OverWindow, changes: &Changes<'_>) -> Option<SortKey> {
         let rows = || changes.iter().filter(|(_, weight)| *weight > 0).map(|(row, _)| row);
         rows().nth(self.limit.last)?;
         let mut best: BinaryHeap<_> =
@@ -49,12 +49,12 @@ impl Top {
         best.pop()
     }
 
-    /// Adds rows to a partition, and emits the changes of its result.
+    /// Adds rows to a partition, and emits the changes of its result if there is an `output`.
     pub fn update(
         &mut self,
-        (over, Partitions(table)): (&Over, Partitions),
+        (over, Partitions(table)): (&OverWindow, Partitions),
         changes: &Changes<'_>,
-        output: &mut Output,
+        output: Option<&mut Output>,
         out: &mut Collector<'_>,
     ) -> Result {
         let (key, last) = (changes.key, self.limit.last);
@@ -95,6 +95,8 @@ impl Top {
             }
             position += equal.len();
         }
+
+        let Some(output) = output else { return Ok(()) };
         // A reader that replaces rows by key needs the removals first.
         self.emit_difference(over, (before(), after.iter().copied()), -1, output, out);
         self.emit_difference(over, (after.iter().copied(), before()), 1, output, out);
@@ -104,7 +106,7 @@ impl Top {
     /// Emits the results of `rows` that `others` does not have.
     fn emit_difference<'a>(
         &mut self,
-        over: &Over,
+        over: &OverWindow,
         (rows, others): (impl Iterator<Item = Candidate<'a>>, impl Iterator<Item = Candidate<'a>>),
         weight: i64,
         output: &mut Output,

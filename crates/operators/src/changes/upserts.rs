@@ -8,14 +8,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
-    Bolt, BoltContext, BoltDeclarer, CHANGE, Change, Collector, Declarer, OnError, Result, StreamHandle,
-    TopologyBuilder, Tuple, Value, ValueState, Work,
+    BoltContext, BoltDeclarer, CHANGE, Change, Collector, Declarer, OnError, Result, StreamHandle, TopologyBuilder,
+    Tuple, Value, ValueState, Work,
 };
-use squall_sql::stage::{VERSION_COLUMNS, VERSIONS};
+use squall_sql::physical::{VERSION_COLUMNS, VERSIONS};
 
 use super::drain::Drain;
 use super::versions::Versions;
-use super::{CHANGES, UNPREPARED, with_weight};
+use super::{CHANGES, with_weight};
+use crate::builtin::{self, Builtin};
 use crate::topology::size;
 use crate::values::{Values, WithLast};
 
@@ -68,8 +69,9 @@ impl UpsertTable {
 /// to the widest table's, and followed by the table's index.
 pub fn add_upsert_router(builder: &mut TopologyBuilder, id: &str, source: &str, tables: &[UpsertTable]) {
     let (parallelism, tasks) = size(builder, &[(source.to_owned(), "default".to_owned())], None);
-    let (tables, groups) = (Arc::<[UpsertTable]>::from(tables), builder.topology().key_groups);
-    let bolt = builder.bolt(id, move || Router { tables: Arc::clone(&tables), groups, streams: Vec::new() });
+    let routes = Routes { tables: tables.to_vec(), groups: builder.topology().key_groups };
+    let bolt = builtin::add::<Router>(builder, id, routes);
+
     // A shuffle would reorder the changes of a key if a rebalance separated the router from its source.
     let _ = bolt.parallelism(parallelism).tasks(tasks).custom(source, crate::Pinned::default);
 }
@@ -78,39 +80,35 @@ pub fn add_upsert_router(builder: &mut TopologyBuilder, id: &str, source: &str, 
 ///
 /// It must have a single task if the source reports [`Change::Move`].
 pub fn add_upserts<'a>(builder: &'a mut TopologyBuilder, router: &str, table: &UpsertTable) -> BoltDeclarer<'a> {
-    let (own, identity) = (table.clone(), table.identity());
-    let key: Vec<_> = identity.iter().map(|column| table.columns[*column].as_str()).collect();
-    let bolt = builder.bolt(&table.id, move || UpsertBolt {
-        table: own.clone(),
-        identity: identity.clone(),
-        rows: None,
-        key: Vec::new(),
-        moved: None,
-        inserted: Stored { copies: 1, ..Stored::default() },
-        truncation: Drain::default(),
-        versions: None,
-        records: None,
-    });
-    bolt.fields((router, table.id.as_str()), key)
+    let key: Vec<_> = table.identity().into_iter().map(|column| table.columns[column].as_str()).collect();
+    builtin::add::<UpsertBolt>(builder, &table.id, table.clone()).fields((router, table.id.as_str()), key)
+}
+
+struct Routes {
+    tables: Vec<UpsertTable>,
+    /// The topology's number of key groups.
+    groups: u16,
 }
 
 struct Router {
-    tables: Arc<[UpsertTable]>,
+    tables: Vec<UpsertTable>,
     groups: u16,
     /// By table.
     streams: Vec<StreamHandle>,
 }
 
-impl Bolt for Router {
-    fn declare(&self, streams: &mut Declarer) {
-        for table in self.tables.iter() {
+impl Builtin for Router {
+    type Spec = Routes;
+
+    fn declare(routes: &Routes, streams: &mut Declarer) {
+        for table in &routes.tables {
             streams.stream(&table.id, table.columns.iter().map(String::as_str).chain([CHANGE]));
         }
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.streams = self.tables.iter().map(|table| context.stream(&table.id)).collect::<Result<_, _>>()?;
-        Ok(())
+    fn open(routes: &Arc<Routes>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let streams = routes.tables.iter().map(|table| context.stream(&table.id)).collect::<Result<_, _>>()?;
+        Ok(Self { tables: routes.tables.clone(), groups: routes.groups, streams })
     }
 
     #[inline]
@@ -168,7 +166,7 @@ impl Stored {
 struct UpsertBolt {
     table: UpsertTable,
     identity: Vec<usize>,
-    rows: Option<ValueState<Stored>>,
+    rows: ValueState<Stored>,
     /// The key of the current change.
     key: Vec<Value>,
     /// The row that the previous change has moved. The next one is in the same transaction, so no barrier is between.
@@ -186,7 +184,7 @@ impl UpsertBolt {
         if unchanged.iter().chain(new.invalid.iter().map(|it| &it.0)).any(|column| *column >= new.row.len()) {
             return Err("a change names a column that its table does not have".into());
         }
-        let stored = self.rows.ok_or(UNPREPARED)?.get_or_insert_with(out, &self.key, Stored::default)?;
+        let stored = self.rows.get_or_insert_with(out, &self.key, Stored::default)?;
         new.fill(unchanged, self.moved.take().as_ref().or(Some(&*stored)));
         let old = if self.table.key.is_empty() {
             *stored = Stored { copies: stored.copies + 1, ..new.clone() };
@@ -217,7 +215,7 @@ impl UpsertBolt {
     fn insert(&mut self, row: &[Value], out: &mut Collector<'_>) -> Result {
         self.inserted.row.clear();
         self.inserted.row.extend_from_slice(row);
-        self.rows.ok_or(UNPREPARED)?.insert_new(out, &self.key, &self.inserted)?;
+        self.rows.insert_new(out, &self.key, &self.inserted)?;
         self.versions.iter_mut().for_each(|versions| versions.upsert(row, out));
         out.emit(WithLast(row, Value::Int(1)));
         Ok(())
@@ -232,7 +230,7 @@ impl UpsertBolt {
 
     /// Removes one copy of the current key's row, and returns it.
     fn delete(&self, out: &mut Collector<'_>) -> Result<Option<Stored>> {
-        let rows = self.rows.ok_or(UNPREPARED)?;
+        let rows = self.rows;
         let Some(old) = rows.remove(out, &self.key)? else { return Ok(None) };
         if old.copies > 1 {
             rows.insert(out, &self.key, Stored { copies: old.copies - 1, ..old.clone() })?;
@@ -244,7 +242,7 @@ impl UpsertBolt {
 
     /// Removes one row of the current key group. Returns `true` if there was none.
     fn truncate(&mut self, out: &mut Collector<'_>) -> Result<bool> {
-        let Some(old) = self.truncation.next(self.rows.ok_or(UNPREPARED)?, out)? else { return Ok(true) };
+        let Some(old) = self.truncation.next(self.rows, out)? else { return Ok(true) };
         old.emit(-old.copies, out);
         self.end_version(&old, out);
         Ok(false)
@@ -274,25 +272,34 @@ impl UpsertBolt {
     }
 }
 
-impl Bolt for UpsertBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        streams.stream(CHANGES, with_weight(&self.table.columns)).rejected(self.table.on_error);
-        if self.table.version_time.is_some() {
-            streams.stream(VERSIONS, self.table.columns.iter().map(String::as_str).chain(VERSION_COLUMNS));
+impl Builtin for UpsertBolt {
+    type Spec = UpsertTable;
+
+    fn declare(table: &UpsertTable, streams: &mut Declarer) {
+        streams.stream(CHANGES, with_weight(&table.columns)).rejected(table.on_error);
+        if table.version_time.is_some() {
+            streams.stream(VERSIONS, table.columns.iter().map(String::as_str).chain(VERSION_COLUMNS));
         }
         streams.value_state::<Stored>("rows");
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        if self.table.is_single_task && context.tasks() > 1 {
-            return Err(format!("`{}` must have one task; rebalance its queries instead", self.table.id).into());
+    fn open(table: &Arc<UpsertTable>, context: &mut BoltContext<'_>) -> Result<Self> {
+        if table.is_single_task && context.tasks() > 1 {
+            return Err(format!("`{}` must have one task; rebalance its queries instead", table.id).into());
         }
-        self.rows = Some(context.value_state("rows")?.compact());
-        if let Some(column) = self.table.version_time {
-            self.versions = Some(Versions::new(context.stream(VERSIONS)?, column));
-        }
-        self.records = self.table.counts_records.then(|| (context.counter("table_records"), 0));
-        Ok(())
+
+        let versions = table.version_time.map(|column| context.stream(VERSIONS).map(|it| Versions::new(it, column)));
+        Ok(Self {
+            table: UpsertTable::clone(table),
+            identity: table.identity(),
+            rows: context.value_state("rows")?.compact(),
+            key: Vec::new(),
+            moved: None,
+            inserted: Stored { copies: 1, ..Stored::default() },
+            truncation: Drain::default(),
+            versions: versions.transpose()?,
+            records: table.counts_records.then(|| (context.counter("table_records"), 0)),
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

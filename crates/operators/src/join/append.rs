@@ -3,14 +3,16 @@
 //! No stored row has to be found again, so rows are appended to pages as in an interval join. A row's time is that of
 //! its write, by which it expires.
 
-use std::time::Duration;
+use std::sync::Arc;
 
-use squall::{Bolt, BoltContext, Collector, Declarer, MapState, Result, Tuple, Value, ValueState};
-use squall_sql::stage::RegularJoin;
+use squall::{BoltContext, Collector, Declarer, MapState, Result, Tuple, Value, ValueState};
+use squall_sql::physical::PairJoin;
 
 use super::page::Page;
 use super::sides::{FullPages, LEFT, RIGHT, Sides};
-use crate::changes::{Output, split_weight};
+use crate::builtin::Builtin;
+use crate::changes::{JoinInput, Output};
+use crate::setup::Planned;
 use crate::transform::all_hold;
 use crate::values::append;
 
@@ -40,7 +42,7 @@ impl Pairs {
     }
 
     /// Emits and removes the pairs that meet the join's conditions.
-    fn emit(&mut self, join: &RegularJoin, weight: i64, output: &mut Output, out: &mut Collector<'_>) {
+    fn emit(&mut self, join: &PairJoin, weight: i64, output: &mut Output, out: &mut Collector<'_>) {
         let width = join.left_width + join.right_width;
         for (number, copies) in self.copies.drain(..).enumerate() {
             let pair = &self.values[number * width..][..width];
@@ -57,44 +59,52 @@ impl Pairs {
 pub(crate) struct AppendJoinBolt {
     output: Output,
     keys: usize,
-    join: RegularJoin,
-    ttl: Option<Duration>,
-    state: Option<(ValueState<Sides>, MapState<Page>)>,
+    join: PairJoin,
+    values: ValueState<Sides>,
+    pages: MapState<Page>,
     pairs: Pairs,
     /// The number of rows since each side's last duplicate.
     misses: [u64; 2],
 }
 
-impl AppendJoinBolt {
-    pub fn new(output: Output, keys: usize, join: RegularJoin, ttl: Option<Duration>) -> Self {
-        Self { output, keys, join, ttl, state: None, pairs: Pairs::default(), misses: [0; 2] }
-    }
-}
+impl Builtin for AppendJoinBolt {
+    type Spec = Planned<PairJoin>;
 
-impl Bolt for AppendJoinBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.output.declare(streams);
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
         streams.value_state::<Sides>("values").map_state::<Page>("pages");
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let values = context.value_state_with_ttl("values", self.ttl)?.compact();
-        self.state = Some((values, context.map_state_with_ttl("pages", self.ttl)?.compact()));
-        self.output.prepare(context)
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: join } = &**spec;
+
+        Ok(Self {
+            keys: setup.node.keys,
+            join: join.clone(),
+            values: context.value_state_with_ttl("values", setup.ttl)?.compact(),
+            pages: context.map_state_with_ttl("pages", setup.ttl)?.compact(),
+            pairs: Pairs::default(),
+            misses: [0; 2],
+            output: Output::open(setup, context)?,
+        })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
-        let (row, weight) = split_weight(tuple.values())?;
-        let (key, is_left, row) = (&row[..self.keys], row[self.keys] == Value::Bool(true), &row[self.keys + 1..]);
+        let JoinInput { key, is_left, row, weight } = JoinInput::split(tuple.values(), self.keys)?;
         if weight < 0 {
             return Err("a row was removed from an input that only appends".into());
         }
+
+        // A null key matches nothing, so the row need not be stored.
         if key.iter().any(Value::is_null) {
             return Ok(());
         }
-        let Self { output, join, state, pairs, misses, .. } = self;
-        let ((values, map), (own, other)) =
-            (state.expect("the bolt is prepared"), if is_left { (LEFT, RIGHT) } else { (RIGHT, LEFT) });
+
+        let Self { output, join, values, pages, pairs, misses, .. } = self;
+        let map = *pages;
+        let own = if is_left { LEFT } else { RIGHT };
+        let other = if is_left { RIGHT } else { LEFT };
+
         let (since, now) = values.live_times(out);
         // An earlier row may have failed half way.
         pairs.values.clear();

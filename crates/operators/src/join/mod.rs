@@ -7,23 +7,26 @@ mod sides;
 
 use std::hash::BuildHasher as _;
 use std::iter::repeat_n;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::DefaultHashBuilder;
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, Scope, StateStore, TimeDomain, Timer,
-    Timestamp, Tuple, Value,
+    BoltContext, Collector, Declarer, LateRows, MapState, Result, Scope, StateStore, TimeDomain, Timer, Timestamp,
+    Tuple, Value,
 };
-use squall_sql::stage::IntervalJoin;
+use squall_sql::physical::IntervalJoin;
 
 pub(crate) use self::append::AppendJoinBolt;
 use self::page::Page;
 use self::recent::{Number, Recent};
 use self::sides::{FullPages, LEFT, OPEN, RIGHT, Sides};
+use crate::builtin::Builtin;
 use crate::decoder::{Decoder, decode};
 use crate::history::{Found, History, Span};
 use crate::keyed::{self, Keyed, Stored, was_passed};
 use crate::legacy;
+use crate::setup::Planned;
 use crate::transform::{Transformer, all_hold, event_time};
 use crate::values::append;
 
@@ -136,10 +139,10 @@ pub(crate) struct JoinBolt {
     keys: usize,
     join: IntervalJoin,
     keyed: Keyed<Sides>,
-    pages: Option<MapState<Page>>,
+    pages: MapState<Page>,
     /// The times at which a row would have matched one that idleness has expired, and whether that was a left one.
     history: History<bool>,
-    late: Option<LateRows>,
+    late: LateRows,
     joined: Joined,
     /// The rows of each side that are not stored yet. Only an inner join under checkpoints has any, because it emits
     /// nothing when a row expires, and its state is read only at barriers.
@@ -149,16 +152,9 @@ pub(crate) struct JoinBolt {
 }
 
 impl JoinBolt {
-    pub fn new(transformer: Transformer, keys: usize, join: IntervalJoin, keep_closed: Option<Duration>) -> Self {
-        let (keyed, history) = (Keyed::default(), History::new(keep_closed, join.upper - join.lower));
-        let (pages, late, joined, recent, hasher, found) = Default::default();
-        Self { transformer, keys, join, keyed, pages, history, late, joined, recent, hasher, found }
-    }
-
     /// Returns the reason why a row is late, if it is.
     fn lateness(&mut self, key: &[Value], is_left: bool, time: i64, out: &mut Collector<'_>) -> Stored<Option<String>> {
-        let Some(late) = &mut self.late else { return Ok(None) };
-        if time < late.admit(out).micros() {
+        if time < self.late.admit(out).micros() {
             return Ok(Some(format!("the watermark has passed its event time {}", Timestamp::from_micros(time))));
         }
         let may_have_missed = was_passed(out, time)
@@ -171,7 +167,7 @@ impl JoinBolt {
 
     /// Joins a row with the other side and keeps it. An error in a condition rejects only that pair.
     fn add(&mut self, key: &[Value], is_left: bool, time: i64, row: &[Value], out: &mut Collector<'_>) -> Result {
-        let (join, joined, map) = (&self.join, &mut self.joined, self.pages.expect("the bolt is prepared"));
+        let (join, joined, map) = (&self.join, &mut self.joined, self.pages);
         if key.iter().any(Value::is_null) {
             if is_left && join.outer {
                 joined.order.push((time, OPEN, 0));
@@ -223,7 +219,7 @@ impl JoinBolt {
         if sides.arm(due) {
             self.keyed.set_timer(out, key, due)?;
         }
-        let map = self.pages.expect("the bolt is prepared");
+        let map = self.pages;
         Ok(full.iter().try_for_each(|(sort, page)| map.insert_new(out, key, sort, page))?)
     }
 
@@ -270,7 +266,7 @@ impl JoinBolt {
 
     /// Removes the rows of a key that nothing can match any more, if `at` is the time of its timer.
     fn expire(&mut self, key: &[Value], at: i64, out: &mut Collector<'_>) -> Result {
-        let (join, values, map) = (&self.join, self.keyed.values(), self.pages.expect("the bolt is prepared"));
+        let (join, values, map) = (&self.join, self.keyed.values(), self.pages);
         let expired = [LEFT, RIGHT].map(|side| expired_times(join, side, out));
         // A timer that an earlier one replaced is ignored.
         let Some(mut sides) = values.get_mut(out, key)?.filter(|sides| sides.timer == Some(at)) else { return Ok(()) };
@@ -314,27 +310,40 @@ impl JoinBolt {
     }
 }
 
-impl Bolt for JoinBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
+impl Builtin for JoinBolt {
+    type Spec = Planned<IntervalJoin>;
+
+    fn declare(spec: &Self::Spec, streams: &mut Declarer) {
+        spec.setup.declare(streams);
         LateRows::declare(streams);
-        self.keyed.declare::<legacy::Sides>(streams, TimeDomain::Event);
+        Keyed::<Sides>::declare::<legacy::Sides>(streams, TimeDomain::Event);
         streams.map_state::<Page>("pages");
-        self.history.declare(streams);
+        History::<bool>::declare(streams);
+    }
+
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: join } = &**spec;
+        let keyed = Keyed::open(context)?;
+        let pages = context.map_state("pages")?.compact();
+        context.on_restore(move |old, out| convert(old, out, keyed, pages));
+
+        Ok(Self {
+            keys: setup.node.keys,
+            join: join.clone(),
+            keyed,
+            pages,
+            history: History::open(context, setup.keep_closed, join.upper - join.lower)?,
+            late: LateRows::new(context)?,
+            joined: Joined::default(),
+            recent: (context.has_checkpoints() && !join.outer).then(Default::default),
+            hasher: DefaultHashBuilder::default(),
+            found: Vec::new(),
+            transformer: Transformer::open(setup, context)?,
+        })
     }
 
     fn emits_on_event_timers(&self) -> bool {
         true
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.keyed.prepare(context)?;
-        let (keyed, pages) = (self.keyed, *self.pages.insert(context.map_state("pages")?.compact()));
-        context.on_restore(move |old, out| convert(old, out, keyed, pages));
-        self.recent = (context.has_checkpoints() && !self.join.outer).then(Default::default);
-        self.history.prepare(context)?;
-        self.late = Some(LateRows::new(context)?);
-        self.transformer.prepare(context)
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -344,9 +353,8 @@ impl Bolt for JoinBolt {
         let (time, first) = (event_time(&rest[1]), if is_left { 0 } else { self.join.left_width });
         if let Ok(time) = time
             && let Some(reason) = self.lateness(key, is_left, time, out)?
-            && let Some(late) = &mut self.late
         {
-            late.drop_row(out, (&self.transformer.input()[first..], row), Timestamp::from_micros(time), &reason);
+            self.late.drop_row(out, (&self.transformer.input()[first..], row), Timestamp::from_micros(time), &reason);
             return Ok(());
         }
         match time {
@@ -365,7 +373,7 @@ impl Bolt for JoinBolt {
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
-        self.late.iter_mut().for_each(LateRows::report);
+        self.late.report();
         if out.is_at_barrier() { self.store_recent(out, |_, _| true) } else { Ok(()) }
     }
 

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use squall::metrics::Counter;
-use squall::{Bolt, BoltContext, Collector, Declarer, OnError, Result, StreamHandle, Token, Tuple, Value};
+use squall::{BoltContext, Collector, Declarer, OnError, Result, StreamHandle, Token, Tuple, Value};
 use squall_sql::{Expr, StreamSchema};
 
 use super::OnnxOptions;
 use super::model::Model;
+use crate::builtin::{self, Builtin};
 use crate::expression::check_output;
 use crate::learning::{compile_number, number};
 use crate::operator::{Operator, OperatorError, OperatorInput};
@@ -41,13 +42,7 @@ pub(super) fn plan(options: &OnnxOptions, input: &OperatorInput<'_>) -> Result<O
         is_blocking: false,
         state_version: None,
         add_bolt: Arc::new(move |builder, id, on_error| {
-            let plan = Arc::clone(&plan);
-            builder.bolt(id, move || OnnxBolt {
-                plan: Arc::clone(&plan),
-                on_error,
-                incomplete: Counter::default(),
-                batch: Batch::default(),
-            })
+            builtin::add::<OnnxBolt>(builder, id, (Arc::clone(&plan), on_error))
         }),
     })
 }
@@ -127,14 +122,16 @@ impl Batch {
     }
 }
 
-impl Bolt for OnnxBolt {
-    fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.plan.output).rejected(self.on_error);
+impl Builtin for OnnxBolt {
+    type Spec = (Arc<Plan>, OnError);
+
+    fn declare((plan, on_error): &Self::Spec, streams: &mut Declarer) {
+        streams.stream("default", &plan.output).rejected(*on_error);
     }
 
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.incomplete = context.counter("incomplete");
-        Ok(())
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let (plan, on_error) = Self::Spec::clone(spec);
+        Ok(Self { plan, on_error, incomplete: context.counter("incomplete"), batch: Batch::default() })
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {

@@ -16,15 +16,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use squall::metrics::Counter;
 use squall::{
-    ALERT_SETTING, AlertList, Bolt, BoltContext, BoltDeclarer, Collector, Declarer, LateRows, OnError, Result,
-    StoredTimers, TimeDomain, Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
+    ALERT_SETTING, AlertList, BoltContext, BoltDeclarer, Collector, Declarer, LateRows, OnError, Result, StoredTimers,
+    TimeDomain, Timer, Timestamp, TopologyBuilder, Tuple, Value, ValueState,
 };
 use squall_sql::StreamSchema;
-use squall_sql::stage::layout_version;
+use squall_sql::physical::layout_version;
 
 use self::queue::{DueRows, Queues};
+use crate::builtin::{self, Builtin};
 use crate::history::{Found, History, Span};
-use crate::keyed::{Counts, Stored, limit_lead, was_passed, watermark};
+use crate::keyed::{COUNTS, Counts, Stored, limit_lead, was_passed, watermark};
 use crate::legacy;
 use crate::operator::{Operator, OperatorInput};
 use crate::transform::event_time;
@@ -158,18 +159,7 @@ fn add_bolt<'a, L: Logic>(
     plan: Arc<Plan<L>>,
 ) -> BoltDeclarer<'a> {
     let has_event_time = plan.time.is_some();
-    let bolt = builder.bolt(id, move || OrderedBolt {
-        plan: Arc::clone(&plan),
-        on_error,
-        handles: None,
-        history: History::new(None, 0),
-        late: None,
-        task: Task::default(),
-        key: Vec::new(),
-        due: DueRows::default(),
-        alerts: None,
-        has_listed: false,
-    });
+    let bolt = builtin::add::<OrderedBolt<L>>(builder, id, (plan, on_error));
     let bolt = if has_event_time { limit_lead(bolt, REACH) } else { bolt };
     if L::LISTS_ALERTS { bolt.config(ALERT_SETTING, true) } else { bolt }
 }
@@ -261,8 +251,7 @@ impl Task {
 
 struct OrderedBolt<L: Logic> {
     plan: Arc<Plan<L>>,
-    on_error: OnError,
-    handles: Option<Handles<L::State>>,
+    handles: Handles<L::State>,
     /// For a logic that matches rows: the times up to which idleness has expired a key that has no entry any more.
     history: History<()>,
     /// Set if rows have an event time.
@@ -276,10 +265,6 @@ struct OrderedBolt<L: Logic> {
 }
 
 impl<L: Logic> OrderedBolt<L> {
-    fn handles(&self) -> &Handles<L::State> {
-        self.handles.as_ref().expect("the bolt is prepared")
-    }
-
     fn select_key(&mut self, row: &[Value]) {
         self.key.clear();
         self.key.extend(self.plan.key.iter().map(|column| row[*column].clone()));
@@ -289,8 +274,8 @@ impl<L: Logic> OrderedBolt<L> {
     fn drain_queue(&mut self, out: &mut Collector<'_>, watermark: i64) -> Stored {
         let (mut due, mut has_more) = (std::mem::take(&mut self.due), true);
         while has_more {
-            has_more = self.handles().queues.pop_before(out, watermark, &mut due)?;
-            let state = self.handles().state;
+            has_more = self.handles.queues.pop_before(out, watermark, &mut due)?;
+            let state = self.handles.state;
             for row in due.values.chunks_exact(self.plan.input.len()) {
                 self.select_key(row);
                 state.expect(out, &self.key)?;
@@ -307,8 +292,8 @@ impl<L: Logic> OrderedBolt<L> {
 
     /// Returns the newest event time of any key.
     fn newest_time(&self, out: &mut Collector<'_>) -> Stored<Option<i64>> {
-        let mut newest = self.handles().queues.newest_time(out)?;
-        self.handles().state.for_each(out, |_, _, it| newest = newest.max(it.times.last().copied().or(it.last)))?;
+        let mut newest = self.handles.queues.newest_time(out)?;
+        self.handles.state.for_each(out, |_, _, it| newest = newest.max(it.times.last().copied().or(it.last)))?;
         Ok(newest)
     }
 
@@ -319,7 +304,7 @@ impl<L: Logic> OrderedBolt<L> {
         change: impl FnOnce(&Plan<L>, &mut Entry<L::State>, &[Value], &mut Task),
     ) -> Stored {
         let (plan, task, key) = (&*self.plan, &mut self.task, self.key.as_slice());
-        let handles = self.handles.as_ref().expect("the bolt is prepared");
+        let handles = &self.handles;
         if plan.fixed_for.is_some() {
             task.fixed = handles.fixed.remove(out, key)?;
         }
@@ -392,8 +377,8 @@ impl<L: Logic> OrderedBolt<L> {
         }
         self.select_key(row);
         let (key, columns) = (self.key.as_slice(), &self.plan.key);
-        let entries = self.handles().counts.get(out)?;
-        let is_late = match self.handles().state.get(out, key)? {
+        let entries = self.handles.counts.get(out)?;
+        let is_late = match self.handles.state.get(out, key)? {
             Some(entry) => entry.times.last().copied().max(entry.last) > Some(time),
             // The key's entry may have been removed after a newer row.
             None => is_behind && L::MATCHES_ROWS && entries + 1 >= EMPTY_ENTRIES,
@@ -401,7 +386,7 @@ impl<L: Logic> OrderedBolt<L> {
         let has_key = |other: &[Value]| columns.iter().map(|column| &other[*column]).eq(key);
         let is_late = is_late
             || !matches!(self.history.find(out, key, (time, time + 1), |()| true)?, Found::Nothing)
-            || is_behind && self.handles().queues.has_newer(out, time, has_key)?;
+            || is_behind && self.handles.queues.has_newer(out, time, has_key)?;
         if let Some(late) = self.late.as_mut().filter(|_| is_late) {
             late.drop_row(out, (&self.plan.input, row), Timestamp::from_micros(time), NEWER_ROW);
         }
@@ -418,11 +403,11 @@ impl<L: Logic> OrderedBolt<L> {
         out.request_checkpoint(Duration::from_micros(delay.unsigned_abs()));
     }
 
-    /// Fills the alert list from the state. `prepare` cannot, because restored or migrated state arrives after it.
+    /// Fills the alert list from the state. `open` cannot, because restored or migrated state arrives after it.
     fn list_open_episodes(&mut self, out: &mut Collector<'_>) -> Stored {
-        let (Some(list), Some(handles)) = (&self.alerts, &self.handles) else { return Ok(()) };
+        let Some(list) = &self.alerts else { return Ok(()) };
         let (plan, task) = (&*self.plan, &mut self.task);
-        handles.state.for_each(out, |_, key, entry| {
+        self.handles.state.for_each(out, |_, key, entry| {
             plan.logic.open_episodes(&entry.state, &mut task.step(key));
             task.output.chunks_exact(plan.output.len()).for_each(|row| plan.logic.update_list(list, row));
             task.output.clear();
@@ -432,16 +417,18 @@ impl<L: Logic> OrderedBolt<L> {
     }
 }
 
-impl<L: Logic> Bolt for OrderedBolt<L> {
-    fn declare(&self, streams: &mut Declarer) {
-        streams.stream("default", &self.plan.output).rejected(self.on_error);
+impl<L: Logic> Builtin for OrderedBolt<L> {
+    type Spec = (Arc<Plan<L>>, OnError);
+
+    fn declare((plan, on_error): &Self::Spec, streams: &mut Declarer) {
+        streams.stream("default", &plan.output).rejected(*on_error);
         streams.value_state::<Entry<L::State>>("values").value_state::<Fixed>("fixed_deadlines");
         legacy::declare::<Entry<L::State>>(streams, legacy::STATE);
         legacy::declare::<Fixed>(streams, "fixed");
-        Counts::declare(streams);
+        Counts::declare(streams, COUNTS);
         Queues::declare(streams);
-        self.history.declare(streams);
-        if self.plan.time.is_some() {
+        History::<()>::declare(streams);
+        if plan.time.is_some() {
             LateRows::declare(streams);
         }
         streams.stored_timers("due", TimeDomain::Event).stored_timers("wall", TimeDomain::Processing);
@@ -449,18 +436,15 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         legacy::declare_timers(streams, "clock", TimeDomain::Processing);
     }
 
-    fn emits_on_event_timers(&self) -> bool {
-        true
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        let (timers, counts) =
-            ([context.stored_timers("due")?, context.stored_timers("wall")?], Counts::open(context)?);
-        let (state, fixed) =
-            (context.value_state("values")?.compact(), context.value_state("fixed_deadlines")?.compact());
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let plan = Arc::clone(&spec.0);
+        let timers = [context.stored_timers("due")?, context.stored_timers("wall")?];
+        let counts = Counts::open(context, COUNTS)?;
+        let state = context.value_state("values")?.compact();
+        let fixed = context.value_state("fixed_deadlines")?.compact();
         let queues = Queues::open(context)?;
+
         let queued = queues.tables;
-        self.handles = Some(Handles { state, counts, timers, queues, fixed });
         context.on_restore(move |old, out| {
             queued.convert(old, out)?;
             legacy::move_timers(old, out, "order", timers[EVENT])?;
@@ -469,15 +453,29 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
             let entries = legacy::move_values(old, out, (legacy::STATE, state), |_| usize::from(L::MATCHES_ROWS))?;
             counts.add(out, entries as i64)
         });
-        self.history.prepare(context)?;
-        self.late = self.plan.time.map(|_| LateRows::new(context)).transpose()?;
-        self.task.name = context.component().to_string();
-        if L::LISTS_ALERTS {
-            self.alerts = Some(AlertList::new(context, self.plan.output.clone()));
-        }
-        self.task.counter = context.counter(L::COUNTER);
-        self.task.not_before = self.plan.silence.map_or(i64::MIN, |it| (context.now() + it.grace).micros());
-        Ok(())
+
+        let task = Task {
+            name: context.component().to_string(),
+            counter: context.counter(L::COUNTER),
+            not_before: plan.silence.map_or(i64::MIN, |it| (context.now() + it.grace).micros()),
+            ..Task::default()
+        };
+
+        Ok(Self {
+            handles: Handles { state, counts, timers, queues, fixed },
+            history: History::open(context, None, 0)?,
+            late: plan.time.map(|_| LateRows::new(context)).transpose()?,
+            task,
+            key: Vec::new(),
+            due: DueRows::default(),
+            alerts: L::LISTS_ALERTS.then(|| AlertList::new(context, plan.output.clone())),
+            has_listed: false,
+            plan,
+        })
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        true
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -485,7 +483,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
         let now = *self.task.now.get_or_insert_with(|| out.now().micros());
         match self.plan.time.map_or(Ok(now), |column| event_time(&row[column])) {
             Ok(time) if self.drop_if_late(row, time, out)? => {}
-            Ok(time) if !self.plan.wall_clock => self.handles().queues.push(out, time, row)?,
+            Ok(time) if !self.plan.wall_clock => self.handles.queues.push(out, time, row)?,
             Ok(time) => {
                 self.select_key(row);
                 self.update(out, |plan, entry, key, task| plan.arrive(entry, key, row, time, task))?;
@@ -496,7 +494,7 @@ impl<L: Logic> Bolt for OrderedBolt<L> {
     }
 
     fn timer(&mut self, timer: &Timer<'_>, out: &mut Collector<'_>) -> Result {
-        let timers = self.handles().timers;
+        let timers = self.handles.timers;
         let fired = [EVENT, WALL].into_iter().find_map(|clock| Some((clock, timers[clock].key(timer)?)));
         let watermark = watermark(out);
         if watermark == i64::MAX && self.plan.silence.is_some() && !self.plan.wall_clock && self.task.end.is_none() {

@@ -4,35 +4,35 @@
 //! key's panes have passed, is added to each window separately, as an *extra*.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall::{
-    Bolt, BoltContext, Collector, Declarer, LateRows, MapState, Result, StreamHandle, TimeDomain, Timer, Timestamp,
-    Tuple, Value, ValueState,
+    BoltContext, Collector, Declarer, LateRows, MapState, Result, StreamHandle, TimeDomain, Timer, Timestamp, Tuple,
+    Value, ValueState,
 };
-use squall_sql::stage::{Accumulator, Aggregation, FixedWindow, Window};
+use squall_sql::physical::{Accumulator, Aggregation, FixedWindow, Window};
 
 use super::paged::{self, Paged, Tables};
 use super::{Closed, Merged, Windows, merge};
+use crate::builtin::Builtin;
 use crate::history::{Found, History, Span};
-use crate::keyed::{Counts, Keyed, OpenWindows, Stored, was_passed};
+use crate::keyed::{Keyed, OpenWindows, Stored, was_passed};
+use crate::setup::Planned;
 use crate::transform::{Checked, Transformer, event_time, timestamp};
 use crate::{COMPLETE, Corrections, legacy};
 
 /// The extras of one key, by the end of their window.
 type Extras = BTreeMap<i64, Vec<Accumulator>>;
 
-/// The parts of a window stage that do not depend on its state.
+/// The parts of a window node that do not depend on its state.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub aggregation: Aggregation,
     pub window: Window,
-    /// The fields of the rows that the combining bolt reads, and of this bolt's results.
+    /// The fields of the rows that the combining bolt reads.
     pub input: Vec<String>,
-    pub output: Vec<String>,
     pub corrections: Corrections,
-    pub keep_closed: Option<Duration>,
 }
 
 /// A window that idleness has closed.
@@ -46,20 +46,17 @@ struct Emitted {
     is_reopened: bool,
 }
 
-struct Handles<W: Windows> {
-    entries: MapState<W::Entry>,
-    extras: ValueState<Extras>,
-    complete: StreamHandle,
-    late: LateRows,
-}
-
 pub(crate) struct WindowBolt<W: Windows> {
     transformer: Transformer,
     plan: Plan,
     shape: W::Shape,
     keyed: Keyed<Paged<W>>,
     history: History<Emitted>,
-    handles: Option<Handles<W>>,
+    entries: MapState<W::Entry>,
+    extras: ValueState<Extras>,
+    /// The stream of complete results.
+    complete: StreamHandle,
+    late: LateRows,
     open: OpenWindows,
     result: Vec<Value>,
 }
@@ -80,18 +77,8 @@ fn ends(window: FixedWindow, time: i64) -> impl Iterator<Item = i64> {
 }
 
 impl<W: Windows> WindowBolt<W> {
-    pub fn new(transformer: Transformer, plan: Plan, shape: W::Shape) -> Self {
-        let history = History::new(plan.keep_closed, plan.reach());
-        let (keyed, open) = Default::default();
-        Self { transformer, plan, shape, keyed, history, handles: None, open, result: Vec::new() }
-    }
-
-    fn handles(&mut self) -> &mut Handles<W> {
-        self.handles.as_mut().expect("the bolt is prepared")
-    }
-
-    fn tables(&mut self) -> Tables<W> {
-        Tables { values: self.keyed.values(), entries: self.handles().entries }
+    fn tables(&self) -> Tables<W> {
+        Tables { values: self.keyed.values(), entries: self.entries }
     }
 
     /// Returns `true` if a result was emitted for `span` and cannot be corrected.
@@ -155,7 +142,7 @@ impl<W: Windows> WindowBolt<W> {
     }
 
     fn add_extra(&mut self, key: &[Value], end: i64, states: &[Value], out: &mut Collector<'_>) -> Result {
-        let extras = self.handles().extras.get_or_insert_with(out, key, Extras::new)?;
+        let extras = self.extras.get_or_insert_with(out, key, Extras::new)?;
         let accumulators = extras.entry(end).or_default();
         self.plan.aggregation.complete(accumulators);
         add(accumulators, states)?;
@@ -164,7 +151,7 @@ impl<W: Windows> WindowBolt<W> {
     }
 
     fn take_extra(&mut self, key: &[Value], end: i64, out: &mut Collector<'_>) -> Stored<Option<Vec<Accumulator>>> {
-        let table = self.handles().extras;
+        let table = self.extras;
         let Some(mut extras) = table.remove(out, key)? else { return Ok(None) };
         let mut accumulators = extras.remove(&end);
         accumulators.iter_mut().for_each(|it| self.plan.aggregation.complete(it));
@@ -177,7 +164,7 @@ impl<W: Windows> WindowBolt<W> {
     /// Reports a group that missed a window. `row` is a row of the combining bolt.
     #[cold]
     fn report_late(&mut self, row: &[Value], time: i64, out: &mut Collector<'_>) {
-        let Some(Handles { late, .. }) = &mut self.handles else { return };
+        let late = &mut self.late;
         let at = Timestamp::from_micros(time);
         match row.last() {
             Some(Value::List(input)) => {
@@ -220,7 +207,7 @@ impl<W: Windows> WindowBolt<W> {
                     merge(&mut closed.accumulators, &accumulators)?;
                     self.retract(key, &Closed { start, accumulators }, end, out);
                 }
-                let stream = self.handles().complete;
+                let stream = self.complete;
                 self.emit(stream, key, &closed, end, out);
                 self.history.record(out, key, span(Some(closed.accumulators)), |_| false)?;
             }
@@ -237,7 +224,7 @@ impl<W: Windows> WindowBolt<W> {
 
     fn emit(&mut self, stream: StreamHandle, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
         let emitted = self.finish(key, closed, end).and_then(|()| {
-            if self.transformer.setup().stage.is_weighted {
+            if self.transformer.setup().node.output.is_retract() {
                 return self.transformer.emit_change(&self.result, 1, stream, out);
             }
             self.transformer.run(&self.result, |row| {
@@ -251,9 +238,9 @@ impl<W: Windows> WindowBolt<W> {
         }
     }
 
-    /// Removes an earlier result, if the stage emits changes.
+    /// Removes an earlier result, if the node emits changes.
     fn retract(&mut self, key: &[Value], closed: &Closed, end: i64, out: &mut Collector<'_>) {
-        if self.transformer.setup().stage.is_weighted && self.finish(key, closed, end).is_ok() {
+        if self.transformer.setup().node.output.is_retract() && self.finish(key, closed, end).is_ok() {
             // A result that fails was rejected instead of emitted.
             let _ = self.transformer.emit_change(&self.result, -1, StreamHandle::DEFAULT, out);
             self.transformer.take_failed_pairs();
@@ -271,37 +258,52 @@ impl Plan {
     }
 }
 
-impl<W: Windows> Bolt for WindowBolt<W> {
-    fn declare(&self, streams: &mut Declarer) {
-        self.transformer.declare(streams);
-        if self.plan.corrections == Corrections::Both {
-            streams.stream(COMPLETE, &self.plan.output);
+impl<W: Windows> Builtin for WindowBolt<W> {
+    type Spec = Planned<(Plan, W::Shape)>;
+
+    fn declare(Planned { setup, shape: (plan, _) }: &Self::Spec, streams: &mut Declarer) {
+        setup.declare(streams);
+        if plan.corrections == Corrections::Both {
+            streams.stream(COMPLETE, &setup.node.fields);
         }
         LateRows::declare(streams);
-        self.keyed.declare::<W>(streams, TimeDomain::Event);
-        Counts::declare(streams);
-        self.history.declare(streams);
+
+        Keyed::<Paged<W>>::declare::<W>(streams, TimeDomain::Event);
+        OpenWindows::declare(streams);
+        History::<Emitted>::declare(streams);
         streams.value_state::<Extras>("extra_windows").map_state::<W::Entry>("more_windows");
         legacy::declare::<Extras>(streams, "extras");
     }
 
-    fn emits_on_event_timers(&self) -> bool {
-        true
-    }
-
-    fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result {
-        self.keyed.prepare(context)?;
-        let (keyed, counts) = (self.keyed, self.open.prepare(context)?);
+    fn open(spec: &Arc<Self::Spec>, context: &mut BoltContext<'_>) -> Result<Self> {
+        let Planned { setup, shape: (plan, shape) } = &**spec;
+        let keyed = Keyed::open(context)?;
+        let open = OpenWindows::open(context)?;
         let extras = context.value_state("extra_windows")?.compact();
+
+        let counts = open.counts;
         context.on_restore(move |old, out| {
             legacy::move_values(old, out, ("extras", extras), |_| 0)?;
             paged::convert(old, out, keyed).and_then(|open| counts.add(out, open as i64))
         });
-        self.history.prepare(context)?;
-        let complete = context.stream(COMPLETE).unwrap_or(StreamHandle::DEFAULT);
-        let entries = context.map_state("more_windows")?.compact();
-        self.handles = Some(Handles { entries, extras, complete, late: LateRows::new(context)? });
-        self.transformer.prepare(context)
+
+        Ok(Self {
+            plan: plan.clone(),
+            shape: *shape,
+            keyed,
+            history: History::open(context, setup.keep_closed, plan.reach())?,
+            entries: context.map_state("more_windows")?.compact(),
+            extras,
+            complete: context.stream(COMPLETE).unwrap_or(StreamHandle::DEFAULT),
+            late: LateRows::new(context)?,
+            open,
+            result: Vec::new(),
+            transformer: Transformer::open(setup, context)?,
+        })
+    }
+
+    fn emits_on_event_timers(&self) -> bool {
+        true
     }
 
     fn execute(&mut self, tuple: &Tuple<'_>, out: &mut Collector<'_>) -> Result {
@@ -310,7 +312,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
             return Err("the row does not come from a combining bolt".into());
         };
         let times = (event_time(first)?, event_time(last)?);
-        let watermark = self.handles().late.admit(out).micros();
+        let watermark = self.late.admit(out).micros();
         let takes_all = origin.is_null() && self.plan.corrections == Corrections::Additive;
         let watermark = if takes_all { i64::MIN } else { watermark };
         let is_whole = match self.plan.window {
@@ -371,7 +373,7 @@ impl<W: Windows> Bolt for WindowBolt<W> {
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {
         self.open.publish(out)?;
-        self.handles().late.report();
+        self.late.report();
         Ok(())
     }
 

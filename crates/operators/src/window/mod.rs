@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use squall_sql::stage::{Accumulator, AggregateError, Aggregation};
+use squall_sql::physical::{Accumulator, AggregateError, Aggregation};
 
 pub(crate) use bolt::{Plan, WindowBolt};
 pub(crate) use paged::Paged;
@@ -35,7 +35,7 @@ pub(crate) struct Wanted {
 /// The open windows of one key. Times are in microseconds.
 pub(crate) trait Windows: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The lengths that define the windows.
-    type Shape: Copy + Send + 'static;
+    type Shape: Copy + Send + Sync + 'static;
     /// A pane or session in the key's map.
     type Entry: Serialize + DeserializeOwned + Send + 'static;
 
@@ -87,7 +87,7 @@ fn merge(into: &mut [Accumulator], from: &[Accumulator]) -> Merged<()> {
 #[cfg(test)]
 mod tests {
     use squall::{Column, DataType, KeyGroup, StateStore, Value};
-    use squall_sql::stage::{Operator, Window};
+    use squall_sql::physical::{Operator, Window};
     use squall_sql::{Catalog, StreamSchema};
 
     use super::*;
@@ -97,8 +97,8 @@ mod tests {
         let schema = StreamSchema::new(vec![Column::new("at", DataType::Timestamp)]).with_event_time(0);
         catalog.streams.insert("a".into(), schema);
         let query = squall_sql::plan(&format!("SELECT count(*) FROM {window} GROUP BY window_end"), &catalog).unwrap();
-        let Operator::Window(calls, window) = query.stages()[1].operator.clone() else { panic!("not a window") };
-        (calls, window)
+        let Operator::Window(it) = query.lowered().nodes[1].operator.clone() else { panic!("not a window") };
+        (it.aggregation, it.window)
     }
 
     /// Counts one row at each second in `times`, and moves the state to another store after every step.

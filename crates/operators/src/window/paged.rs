@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use squall::{MapState, Scope, SortKey, StateStore, Value, ValueState};
-use squall_sql::stage::Aggregation;
+use squall_sql::physical::Aggregation;
 
 use super::{Wanted, Windows};
 use crate::keyed::{Keyed, Stored};

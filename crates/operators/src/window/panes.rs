@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use squall_sql::stage::{Accumulator, Aggregate, Aggregation, FixedWindow};
+use squall_sql::physical::{Accumulator, Aggregate, Aggregation, FixedWindow};
 
 use super::{Closed, Merged, Wanted, Windows, merge};
 

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
-use squall_sql::stage::{Accumulator, Aggregation};
+use squall_sql::physical::{Accumulator, Aggregation};
 
 use super::{Closed, Merged, Wanted, Windows, merge};
 

@@ -79,9 +79,9 @@ fn an_error_in_a_window_result_rejects_only_that_result() {
 }
 
 #[test]
-fn a_row_that_overflows_a_running_sum_is_not_counted() {
+fn a_running_sum_that_is_out_of_range_is_rejected_but_its_rows_count() {
     let done = run("SELECT count(*), sum(n) FROM a", Mock::rows([i64::MAX, 1, -7].map(|n| event("x", n, 0))));
-    assert_eq!(rows(&done, "q"), [[1.into(), i64::MAX.into()], [2.into(), Value::Int(i64::MAX - 7)]]);
+    assert_eq!(rows(&done, "q"), [[1.into(), i64::MAX.into()], [3.into(), Value::Int(i64::MAX - 6)]]);
     assert_reasons(&done, &["out of range"]);
 }
 

@@ -237,8 +237,9 @@ fn updating_queries_over_windows_are_corrected_after_a_stall() {
 #[test]
 fn retractions_keep_the_state_versions_and_cannot_pass_a_later_window() {
     let ranked = plan(&format!("{COUNTS} QUALIFY row_number() OVER (PARTITION BY window_start ORDER BY c) <= 2"));
-    let versions =
-        |query: &squall_sql::Query| Vec::from_iter(query.stages().iter().map(squall_sql::stage::Stage::state_version));
+    let versions = |query: &squall_sql::Query| {
+        Vec::from_iter(query.lowered().nodes.iter().map(|node| (node.state_version(), node.state_layout())))
+    };
     assert_eq!(versions(&ranked.with_retractions(|_| false).expect("it can retract")), versions(&ranked));
     let nested = plan(&format!("SELECT w, max(c) FROM ({COUNTS}) t GROUP BY w"));
     assert!(nested.with_retractions(|_| false).is_none());

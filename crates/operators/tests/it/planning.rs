@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use squall_sql::stage::Stage;
+use squall_sql::physical::PhysicalNode;
 
 use crate::common::{catalog, event, plan};
 
@@ -183,7 +183,7 @@ fn a_source_learns_the_columns_and_filter_of_a_query() {
 
 #[test]
 fn the_state_version_changes_exactly_with_the_meaning_of_the_state() {
-    let version = |sql: &str| plan(sql).stages().last().and_then(Stage::state_version).expect("state");
+    let version = |sql: &str| plan(sql).lowered().nodes.last().and_then(PhysicalNode::state_version).expect("state");
     let original = "SELECT k, sum((n + 1) * 2) FROM HOP(a, at, '1s', '4s') GROUP BY k, window_start";
     let compatible = "SELECT upper(e.K), SUM((e.n+1) * (2)) / 2 AS half, window_end FROM HOP(a, at, '1s', '4000ms') e \
                       WHERE x > 0 GROUP BY window_end, k HAVING half > 0";
@@ -228,7 +228,7 @@ fn plans_keep_the_least_state_and_update_only_if_they_must() {
     assert_eq!(plan("SELECT DISTINCT k FROM a GROUP BY k").output().update_key, None);
     assert!(!plan("SELECT k FROM a QUALIFY 3 BETWEEN rank() OVER (ORDER BY x) AND n").explain().contains("top"));
     let shared = plan("WITH t AS (SELECT k, count(*) AS c FROM a GROUP BY k) SELECT * FROM t l JOIN t r USING (k)");
-    assert_eq!(shared.stages().iter().filter(|stage| stage.role == "reduce").count(), 1);
+    assert_eq!(shared.lowered().nodes.iter().filter(|node| node.role == "reduce").count(), 1);
     assert_eq!(shared.output().unique_keys().next(), Some(&vec![0]));
 }
 
@@ -236,12 +236,12 @@ fn plans_keep_the_least_state_and_update_only_if_they_must() {
 fn the_state_over_an_updating_result_depends_on_how_its_rows_are_computed() {
     let version = |inner: &str, outer: &str| {
         let sql = format!("SELECT sum(c) {outer} FROM (SELECT count(*) AS c FROM a {inner}) t");
-        plan(&sql).stages().last().and_then(Stage::state_version)
+        plan(&sql).lowered().nodes.last().and_then(PhysicalNode::state_version)
     };
     assert_eq!(version("GROUP BY k", ""), version("WHERE n > 0 GROUP BY k", "+ 1, 'new' AS added"));
     assert_ne!(version("GROUP BY k", ""), version("GROUP BY k HAVING count(*) > 1", ""));
     let joined = |rate| plan(&format!("SELECT id FROM a JOIN (VALUES ({rate})) v(n) USING (n)"));
-    let [one, two] = [1, 2].map(|rate| joined(rate).stages().last().and_then(Stage::state_version));
+    let [one, two] = [1, 2].map(|rate| joined(rate).lowered().nodes.last().and_then(PhysicalNode::state_version));
     assert_ne!(one, two);
 }
 

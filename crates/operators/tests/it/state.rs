@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use squall::testing::{CapturedRow, Mock, assert_same_rows};
 use squall::{KeyGroup, StateStore, Value};
-use squall_sql::stage::{Accumulator, Operator};
+use squall_sql::physical::{Accumulator, Operator};
 
 use crate::common::{Pipeline, event, fold, plan, rejected, result, rows, run, second};
 
@@ -29,7 +29,8 @@ fn every_accumulator_survives_a_migration() {
         "SELECT count(n), sum(n), avg(x), min(n), max(n), stddev(n), count(DISTINCT n) AS d, \
          approx_count_distinct(n), approx_quantile(n, 0.5) FROM a",
     );
-    let Some(Operator::Group(aggregation)) = query.stages().last().map(|stage| &stage.operator) else { panic!() };
+    let Operator::Aggregate(it) = &query.lowered().nodes[1].operator else { panic!() };
+    let aggregation = &it.aggregation;
     for count in [0, 1, 5, 100, 5_000] {
         let mut accumulators: Vec<_> = aggregation.start().collect();
         for n in 0..count {
@@ -58,6 +59,24 @@ fn a_key_is_forgotten_one_ttl_after_its_last_row() {
     let done = pipeline.query("q", "SELECT k, count(*) FROM a GROUP BY k").run(input, Mock::new());
     let counts: Vec<_> = rows(&done, "q").iter().filter_map(|row| row[1].as_i64()).collect();
     assert_eq!(counts, [1, 2, 3, 1, 2]);
+}
+
+#[test]
+fn a_ttl_applies_to_an_aggregate_that_does_not_select_its_key() {
+    let run = |sql: &str| {
+        let mut pipeline = Pipeline::new(1, 1);
+        pipeline.options.ttl = Some(Duration::from_secs(60));
+        let old = Mock::rows([event("x", 1, 0), event("y", 2, 0)]).wait(Duration::from_secs(100));
+
+        let done = pipeline.query("q", sql).run(old.row(event("x", 4, 0)), Mock::new());
+        crate::common::result(&done, "q", plan(sql).output())
+    };
+
+    assert_eq!(run("SELECT upper(k), sum(n) FROM a GROUP BY k"), [vec![Value::from("X"), 4.into()]]);
+
+    // Here the TTL is that of DISTINCT, and the totals stay.
+    let totals = run("SELECT upper(k), sum(n) FROM (SELECT DISTINCT k, n FROM a) t GROUP BY k");
+    assert_eq!(totals, [vec![Value::from("X"), 5.into()], vec!["Y".into(), 2.into()]]);
 }
 
 #[test]
@@ -104,8 +123,8 @@ fn an_updating_aggregate_gives_the_same_result_whether_or_not_its_rows_are_combi
         let results = result(&done, "q", plan(&sql).output());
         (done.rows("q.select", "default").len(), Vec::from_iter(results.iter().map(|row| row[..8].to_vec())))
     };
-    // A call with DISTINCT needs every row.
-    let ((partials, combined), (all, expected)) = (run(""), run(", count(DISTINCT id) AS i"));
+    // A sum with DISTINCT needs every row.
+    let ((partials, combined), (all, expected)) = (run(""), run(", sum(DISTINCT id) AS i"));
     assert_eq!(combined, expected);
     assert!(partials < 4_000 && all == 9_000, "{partials} of {all}");
 }
@@ -185,19 +204,19 @@ fn distinct_counts_are_combined() {
 }
 
 #[test]
-fn a_combined_sum_rejects_only_the_row_at_which_it_overflows() {
+fn a_combined_sum_is_rejected_only_if_it_stays_out_of_range() {
     let mut pipeline = Pipeline::new(1, 1);
     (pipeline.options.changes, pipeline.options.skips_unread_results) = (true, true);
     let terms = (0..1_000).chain([i64::MAX - 500_000, i64::MAX, 7, 8]);
-    let input = Mock::rows(terms.map(|n| event("x", n, 0)));
-    let done = pipeline.query("q", "SELECT k, sum(n), count(*) FROM a GROUP BY k").run(input, Mock::new());
+    let rows = terms.flat_map(|n| [event("back", n, 0), event("beyond", n, 0)]).chain([event("back", -i64::MAX, 0)]);
+
+    let done = pipeline.query("q", "SELECT k, sum(n), count(*) FROM a GROUP BY k").run(Mock::rows(rows), Mock::new());
     let result = fold(done.rows("q", squall_operators::CHANGES).iter().map(CapturedRow::values));
-    assert_eq!(
-        (result, rejected(&done).len()),
-        (vec![vec!["x".into(), Value::Int(i64::MAX - 485), Value::Int(1_003)]], 1)
-    );
+    assert_eq!(result, [vec!["back".into(), Value::Int(i64::MAX - 485), Value::Int(1_005)]]);
+    assert!(matches!(&rejected(&done)[..], [(record, _)] if record.contains("beyond")), "{:?}", rejected(&done));
+
     let received = done.metrics().component("q").expect("q").total.executed;
-    assert!(received < 900, "{received}");
+    assert!(received < 1_800, "{received}");
 }
 
 /// Compares a query over one key with hundreds of open panes or sessions with `windows`, which returns the start and the

@@ -8,7 +8,7 @@ use squall::testing::{
 };
 use squall::{Bolt, BoltContext, Checkpoints, Collector, Declarer, Result, StateHandle, TopologyBuilder, Tuple, Value};
 use squall_operators::CHANGES;
-use squall_sql::stage::{Accumulator, Operator};
+use squall_sql::stage::Accumulator;
 
 use crate::common::{Pipeline, event, plan, result, rows};
 
@@ -79,13 +79,41 @@ fn a_column_that_is_added_to_a_top_n_or_a_join_keeps_its_rows() {
 
 #[test]
 fn an_update_that_would_give_stored_values_another_meaning_is_refused() {
-    for (old, new) in
-        [("sum(n)", "sum(id), sum(n) AS s"), ("sum(n), count(*)", "sum(n)"), ("min(n)", "max(n), count(*)")]
-    {
-        let [old, new] = [old, new].map(|list| format!("SELECT k, {list} FROM a GROUP BY k"));
+    let groups = |list: &str| format!("SELECT k, {list} FROM a GROUP BY k");
+    let windows = |size: &str| format!("SELECT count(*) FROM HOP(a, at, '1s', '{size}') GROUP BY window_end");
+    let edits = [
+        (groups("sum(n)"), groups("sum(id), sum(n) AS s"), "`sum(id)` must come after `sum(n)`"),
+        (groups("sum(n), count(*)"), groups("sum(n)"), "`count(*)` was removed"),
+        (groups("min(n)"), groups("max(n), count(*)"), "`min(n)` was removed"),
+        (groups("count(*)"), "SELECT id, count(*) FROM a GROUP BY id".to_owned(), "from `k:text` to `id:int`"),
+        (windows("1m"), windows("2m"), "the window size changed from 60s to 120s"),
+    ];
+
+    for (old, new, difference) in edits {
         let error = edit(&old, &new).expect_err(&new).to_string();
-        assert!(error.contains("another meaning"), "{error}");
+        assert!(error.contains("another meaning") && error.contains(difference), "{error}");
     }
+}
+
+#[test]
+fn an_update_may_add_more_aggregates_than_a_list_of_versions_could_name() {
+    let added = Vec::from_iter((0..80).map(|number| format!("max(n + {number}) AS m{number}"))).join(", ");
+    let [old, new] = ["count(*)".to_owned(), format!("count(*), {added}")];
+
+    let done = edit(&format!("SELECT k, {old} FROM a GROUP BY k"), &format!("SELECT k, {new} FROM a GROUP BY k"));
+    let last = rows(&done.expect("the state fits"), "q").pop().expect("a result");
+    assert_eq!((&last[1], &last[81]), (&3.into(), &86.into()));
+}
+
+#[test]
+fn distinct_arguments_stay_with_their_call_when_an_earlier_one_is_added() {
+    let lists = ["sum(DISTINCT n) AS d", "count(*) AS c, sum(DISTINCT n) AS d, sum(DISTINCT n + 0) AS e"];
+    let builders =
+        lists.map(|list| Pipeline::new(1, 1).query("q", &format!("SELECT k, {list} FROM a GROUP BY k")).builder);
+    let [before, after] = [[1, 2], [2, 4]].map(|numbers| numbers.map(|n| event("x", n, 0)).to_vec());
+
+    let done = update(builders, before, after).expect("the state fits");
+    assert_same_rows(rows(&done, "q").pop(), [("x", 2, 7, 6)]);
 }
 
 /// A group of release 0.2.0.
@@ -120,11 +148,12 @@ impl Bolt for ReleasedCount {
 }
 
 #[test]
+#[expect(deprecated, reason = "the description has the released state version")]
 fn released_groups_whose_json_keys_are_equal_are_merged_across_tasks() {
     let sql = "SELECT to_jsonb(x) AS j, count(*) AS c FROM a GROUP BY 1";
     let query = plan(sql);
     let stage = query.stages().last().expect("a stage");
-    let Operator::Group(aggregation) = &stage.operator else { panic!("not a group") };
+    let squall_sql::stage::Operator::Group(aggregation) = &stage.operator else { panic!("not a group") };
     let (count, version) = (aggregation.aggregates[0].start(), stage.state_version().expect("state"));
     let mut old = Pipeline::new(1, 1).builder;
     old.bolt("q", move || ReleasedCount(count.clone(), None))

@@ -167,7 +167,7 @@ impl OperatorOptions for PythonOptions {
         // The script can change freely, but keys of other types would not find their state.
         let key_types: Vec<_> = key.iter().map(|column| schema.columns[*column].data_type.name()).collect();
         let state_version =
-            is_keyed.then(|| squall_sql::stage::layout_version(&format!("python {}", key_types.join(" "))));
+            is_keyed.then(|| squall_sql::physical::layout_version(&format!("python {}", key_types.join(" "))));
         Ok(Operator::blocking(input, key, output, state_version, move |on_error| {
             PythonBolt::new(Arc::clone(&plan), on_error)
         }))

@@ -1,0 +1,301 @@
+//! Reads the groups of releases 0.2 and 0.3, which had one operator for upserts and another for all other results.
+//!
+//! A group moves to the current table when its key is next used, so that a large state delays no restore. The types here
+//! are stored, and may not change.
+
+use serde::{Deserialize, Serialize};
+use squall::{BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Value, ValueState};
+use squall_sql::physical::{Accumulator, Aggregation, DecimalSum};
+
+use super::arguments::Slot;
+use super::exact_sum::ExactSum;
+use super::group::{self, Shape, Stored, Stores};
+use super::total::Total;
+use crate::decoder::{Decoder, decode};
+use crate::keyed::{COUNTS, Counts, Keyed};
+use crate::legacy;
+use crate::setup::Setup;
+
+pub(super) const DECODER: Decoder = decode::<Group>;
+
+/// A group whose results were upserts.
+#[derive(Serialize, Deserialize)]
+struct Group {
+    accumulators: Vec<Accumulator>,
+    expires: Option<i64>,
+}
+
+/// The rest of such a group, if it read the retractions of a window.
+#[derive(Serialize, Deserialize)]
+struct Removable {
+    rows: i64,
+    /// The accumulators from the time when the input only appended, if the group existed then.
+    base: Option<Vec<Accumulator>>,
+}
+
+/// Any other group.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Group")]
+struct Reduced {
+    rows: i64,
+    checksum: u64,
+    calls: Vec<Call>,
+    emitted: Option<Vec<Value>>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Call {
+    Plain(Accumulator),
+    Floats(Accumulator, Box<ExactSum>),
+    Decimals(DecimalSum),
+}
+
+#[derive(Clone, Copy)]
+enum Tables {
+    Upserts {
+        /// Its timers are also those of the current operator.
+        keyed: Keyed<Group>,
+        removable: ValueState<Removable>,
+        /// The number of groups that never expire. It is not kept up to date.
+        lasting: Counts,
+    },
+    /// If the results only append, the store expires these groups itself.
+    Reduced { groups: ValueState<Reduced>, expire: bool },
+}
+
+/// The groups that an earlier release has stored.
+pub(super) struct Released {
+    tables: Tables,
+    aggregation: Aggregation,
+    /// For each key group that has been looked at, whether it had any.
+    is_occupied: Vec<Option<bool>>,
+}
+
+impl Released {
+    pub fn declare(setup: &Setup, streams: &mut Declarer) {
+        if setup.node.output.is_upsert() {
+            Keyed::<Group>::declare::<Group>(streams, TimeDomain::Processing);
+            Counts::declare(streams, COUNTS);
+            streams.value_state::<Removable>("removable");
+        } else {
+            streams.value_state::<Reduced>("groups");
+        }
+    }
+
+    pub fn open(setup: &Setup, aggregation: &Aggregation, context: &mut BoltContext<'_>) -> Result<Self> {
+        let tables = if setup.node.output.is_upsert() {
+            let keyed = Keyed::<Group>::open(context)?;
+            let lasting = Counts::open(context, COUNTS)?;
+            context.on_restore(move |old, out| {
+                let count = keyed.convert(old, out, |group| usize::from(group.expires.is_none()))?;
+                lasting.add(out, count as i64)
+            });
+            Tables::Upserts { keyed, removable: context.value_state("removable")?.compact(), lasting }
+        } else {
+            let expire = setup.node.output.is_append();
+            let groups = context.value_state_with_ttl("groups", setup.ttl.filter(|_| expire))?.compact();
+            Tables::Reduced { groups, expire }
+        };
+
+        Ok(Self { tables, aggregation: aggregation.clone(), is_occupied: Vec::new() })
+    }
+
+    /// Returns `false` if the current key group is known to have no such groups.
+    #[inline]
+    pub fn may_have_groups(&mut self, out: &mut Collector<'_>) -> Result<bool> {
+        match self.is_occupied.get(out.key_group().index()) {
+            Some(Some(is_occupied)) => Ok(*is_occupied),
+            _ => self.look_for_groups(out),
+        }
+    }
+
+    #[cold]
+    fn look_for_groups(&mut self, out: &mut Collector<'_>) -> Result<bool> {
+        let keys = match self.tables {
+            Tables::Upserts { keyed, .. } => keyed.values().keys_in_group(out, None)?,
+            Tables::Reduced { groups, .. } => groups.keys_in_group(out, None)?,
+        };
+
+        let index = out.key_group().index();
+        self.is_occupied.resize(self.is_occupied.len().max(index + 1), None);
+        Ok(*self.is_occupied[index].insert(!keys.is_empty()))
+    }
+
+    /// Removes a key's group, and returns it in the current form. It may still need to be adapted to the `shape`.
+    pub fn take(
+        &self,
+        shape: &Shape,
+        key: &[Value],
+        stores: &mut Stores,
+        out: &mut Collector<'_>,
+    ) -> Result<Option<group::Group>> {
+        match self.tables {
+            Tables::Reduced { groups, .. } => Ok(groups.remove(out, key)?.map(|group| group.convert(shape))),
+            Tables::Upserts { keyed, removable, .. } => {
+                let Some(mut group) = keyed.values().remove(out, key)? else { return Ok(None) };
+                group.upgrade(&self.aggregation);
+
+                match removable.remove(out, key)? {
+                    Some(removable) if shape.has_removals => {
+                        group.convert_removable(removable, shape, key, stores, out)
+                    }
+                    Some(_) => stores.arguments.clear(key, out).and_then(|()| group.convert(shape, key, stores, out)),
+                    None => group.convert(shape, key, stores, out),
+                }
+                .map(Some)
+            }
+        }
+    }
+
+    /// Returns the keys of the groups that never expire. The caller must [`take`](Self::take) them all.
+    pub fn lasting_keys(&self, out: &mut Collector<'_>) -> Result<Vec<(KeyGroup, Vec<Value>)>> {
+        let mut keys = Vec::new();
+
+        match self.tables {
+            Tables::Reduced { expire: true, .. } => {}
+            Tables::Reduced { groups, .. } => groups.for_each(out, |group, key, _| keys.push((group, key.to_vec())))?,
+            Tables::Upserts { keyed, lasting, .. } => {
+                for (key_group, count) in lasting.all(out)? {
+                    out.set_key_group(key_group);
+                    keyed.values().for_each_in_group(out, |key, group| {
+                        keys.extend(group.expires.is_none().then(|| (key_group, key.to_vec())));
+                    })?;
+                    lasting.add(out, -count)?;
+                }
+            }
+        }
+
+        Ok(keys)
+    }
+
+    pub fn rekeys(&self) -> bool {
+        matches!(self.tables, Tables::Upserts { .. }) && !self.aggregation.json_keys.is_empty()
+    }
+
+    /// Release 0.2.0 kept `1.0` and `1` as two keys. The first joins the second, which may belong to another task.
+    pub fn rekey(
+        &self,
+        (mut old, old_group): (StateStore, KeyGroup),
+        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
+        out: &mut Collector<'_>,
+    ) -> Result {
+        let Tables::Upserts { keyed, lasting, .. } = self.tables else { return Ok(()) };
+        let values = keyed.values();
+
+        for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(legacy::STATE, old_group)? {
+            let canonical = self.aggregation.canonical(&key);
+            if *canonical == *key {
+                continue;
+            }
+
+            if let Some(own) = group_of(&key) {
+                out.set_key_group(own);
+                let removed = values.remove(out, &key)?;
+                lasting.add(out, -i64::from(removed.is_some_and(|group| group.expires.is_none())))?;
+            }
+
+            let Some(own) = group_of(&canonical) else { continue };
+            out.set_key_group(own);
+            if let Some(known) = values.get_mut(out, &canonical)? {
+                known.merge(group, &self.aggregation);
+                continue;
+            }
+            match group.expires {
+                Some(at) => keyed.set_timer(out, &canonical, at)?,
+                None => lasting.add(out, 1)?,
+            }
+            values.insert(out, &canonical, group)?;
+        }
+        Ok(())
+    }
+}
+
+impl Group {
+    /// Adds the rows of another group.
+    fn merge(&mut self, mut other: Self, aggregation: &Aggregation) {
+        self.upgrade(aggregation);
+        other.upgrade(aggregation);
+
+        // Both belong to the same aggregates, so a merge cannot fail.
+        self.accumulators.iter_mut().zip(&other.accumulators).for_each(|(own, other)| _ = own.merge(other));
+    }
+
+    /// Converts the accumulators of release 0.2.0, or of the query before an update.
+    fn upgrade(&mut self, aggregation: &Aggregation) {
+        aggregation.complete(&mut self.accumulators);
+        aggregation.aggregates.iter().zip(&mut self.accumulators).for_each(|(call, state)| call.upgrade(state));
+    }
+
+    /// Converts a group whose rows cannot be removed.
+    fn convert(self, shape: &Shape, key: &[Value], stores: &Stores, out: &mut Collector<'_>) -> Result<group::Group> {
+        let mut calls = Vec::new();
+        for (index, (accumulator, aggregate)) in self.accumulators.into_iter().zip(&shape.aggregates).enumerate() {
+            calls.push(if aggregate.is_distinct() && !aggregate.counts_distinct() {
+                group::Call::storing_set(&accumulator, (Slot(index), aggregate), key, stores.arguments, out)?
+            } else {
+                group::Call { total: Total::resume(accumulator), stored: Stored::Nothing }
+            });
+        }
+
+        // The number of rows is unknown, but it only has to stay positive.
+        Ok(group::Group { rows: 1, checksum: None, calls, has_removals: false, expires: self.expires })
+    }
+
+    /// Converts a group whose removable arguments are stored by the position of their call.
+    fn convert_removable(
+        self,
+        removable: Removable,
+        shape: &Shape,
+        key: &[Value],
+        stores: &Stores,
+        out: &mut Collector<'_>,
+    ) -> Result<group::Group> {
+        let mut calls = Vec::new();
+        for (index, (accumulator, aggregate)) in self.accumulators.into_iter().zip(&shape.aggregates).enumerate() {
+            let slot = Slot(index);
+            let base = removable.base.as_ref().and_then(|base| base.get(index));
+
+            calls.push(if aggregate.is_distinct() {
+                for value in base.iter().flat_map(|base| base.distinct_values()) {
+                    stores.arguments.add(key, (slot, aggregate), (&value, 1), out)?;
+                }
+                group::Call::with_result_of(&accumulator, slot, aggregate)
+            } else if aggregate.is_invertible() {
+                group::Call { total: Total::resume(accumulator), stored: Stored::Nothing }
+            } else {
+                let stored = Stored::Removable { slot, base: base.cloned().map(Box::new) };
+                group::Call { total: Total::Plain(accumulator), stored }
+            });
+        }
+
+        let rows = removable.rows + i64::from(removable.base.is_some());
+        Ok(group::Group { rows, checksum: None, calls, has_removals: true, expires: self.expires })
+    }
+}
+
+impl Reduced {
+    /// The arguments are stored by the position of their call, and an update can only have appended calls.
+    fn convert(self, shape: &Shape) -> group::Group {
+        let mut calls = Vec::new();
+        for (index, (call, aggregate)) in self.calls.into_iter().zip(&shape.aggregates).enumerate() {
+            let total = match call {
+                Call::Plain(accumulator) => Total::Plain(accumulator),
+                Call::Floats(accumulator, sum) => {
+                    Total::Floats { count: accumulator.float_sum().map_or(0, |(_, count)| count), sum }
+                }
+                Call::Decimals(sum) => Total::Decimals(Box::new(sum)),
+            };
+            let stored = if aggregate.is_distinct() {
+                Stored::Distinct(Slot(index))
+            } else if shape.has_removals && !aggregate.is_invertible() {
+                Stored::Removable { slot: Slot(index), base: None }
+            } else {
+                Stored::Nothing
+            };
+            calls.push(group::Call { total, stored });
+        }
+
+        let checksum = shape.has_removals.then_some(self.checksum);
+        group::Group { rows: self.rows, checksum, calls, has_removals: shape.has_removals, expires: None }
+    }
+}

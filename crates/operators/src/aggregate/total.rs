@@ -1,0 +1,97 @@
+//! The running result of one aggregate.
+
+use serde::{Deserialize, Serialize};
+use squall::Value;
+use squall_sql::physical::{Accumulator, Aggregate, AggregateError, DecimalSum};
+
+use super::exact_sum::ExactSum;
+
+/// The running result of one aggregate, over the arguments that count. Sums are exact, so they depend neither on the
+/// order of the rows nor on rows that were removed again.
+///
+/// Checkpoints store this type. Add new variants at the end.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Total {
+    Plain(Accumulator),
+    Floats { count: i64, sum: Box<ExactSum> },
+    Decimals(Box<DecimalSum>),
+}
+
+impl Total {
+    /// Returns the total of no arguments. It counts every argument that it gets, even if the call has `DISTINCT`.
+    pub fn new(aggregate: &Aggregate) -> Self {
+        if aggregate.sums_decimals() {
+            Self::Decimals(Box::default())
+        } else if aggregate.sums_floats() {
+            Self::Floats { count: 0, sum: Box::default() }
+        } else {
+            Self::Plain(aggregate.without_distinct().start())
+        }
+    }
+
+    /// Continues from an accumulator, with exactly its result. A reader may hold that result, and needs its removal.
+    pub fn resume(accumulator: Accumulator) -> Self {
+        if let Some((total, count)) = accumulator.float_sum() {
+            let mut sum = Box::<ExactSum>::default();
+            sum.add(total, 1);
+            return Self::Floats { count, sum };
+        }
+
+        DecimalSum::resume(&accumulator).map_or(Self::Plain(accumulator), |sum| Self::Decimals(Box::new(sum)))
+    }
+
+    /// Returns the [kind](Accumulator::kind) of the accumulator that the total stands for.
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Plain(accumulator) => accumulator.kind(),
+            Self::Floats { .. } | Self::Decimals(_) => "sum",
+        }
+    }
+
+    /// Adds an argument `copies` times. That number may be negative if the aggregate is invertible.
+    #[inline]
+    pub fn add(&mut self, value: &Value, copies: i64) {
+        match self {
+            Self::Plain(accumulator) if copies == 1 => accumulator.update(value),
+            Self::Plain(accumulator) => accumulator.add(value, copies),
+            Self::Floats { count, sum } => {
+                if let Some(term) = value.as_f64() {
+                    sum.add(term, copies);
+                    *count += copies;
+                }
+            }
+            Self::Decimals(sum) => sum.add(value, copies),
+        }
+    }
+
+    /// Adds the state of some rows that a [`PartialBolt`](super::PartialBolt) has combined.
+    pub fn merge(&mut self, state: &Value) -> Result<(), AggregateError> {
+        match (self, state.as_list()) {
+            (Self::Plain(accumulator), _) if accumulator.width() == 1 => {
+                accumulator.merge_written(std::slice::from_ref(state))
+            }
+            (Self::Plain(accumulator), Some(values)) => accumulator.merge_written(values),
+            (Self::Floats { count, sum }, Some([Value::Int(added), terms @ ..])) => {
+                terms.iter().filter_map(Value::as_f64).for_each(|term| sum.add(term, 1));
+                *count += added;
+                Ok(())
+            }
+            _ => Err(AggregateError::Malformed),
+        }
+    }
+
+    #[inline]
+    pub fn finish(&self, aggregate: &Aggregate) -> Result<Value, AggregateError> {
+        let aggregate = aggregate.without_distinct();
+
+        match self {
+            Self::Plain(accumulator) => aggregate.finish(accumulator),
+            Self::Floats { count, sum } => {
+                let mut accumulator = aggregate.start();
+                accumulator.set_float_sum(sum.total(), *count);
+                aggregate.finish(&accumulator)
+            }
+            Self::Decimals(sum) => aggregate.finish(&sum.accumulator()),
+        }
+    }
+}

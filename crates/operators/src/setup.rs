@@ -1,0 +1,38 @@
+//! The settings of a physical node that all its tasks share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall::{Declarer, OnError};
+use squall_sql::physical::PhysicalNode;
+
+use crate::table::SharedTable;
+
+/// The parts of a node's settings that every operator has.
+pub(crate) struct Setup {
+    pub node: PhysicalNode,
+    pub on_error: OnError,
+    /// The name of the stream that carries the node's output.
+    pub stream: &'static str,
+    /// For each step, the table that it joins.
+    pub tables: Vec<Option<SharedTable>>,
+    /// The query's time to live, if it applies to this node.
+    pub ttl: Option<Duration>,
+    /// See [`QueryOptions::keep_closed`](crate::QueryOptions::keep_closed).
+    pub keep_closed: Option<Duration>,
+    /// A mistake in the topology, reported when a task starts.
+    pub error: Option<String>,
+}
+
+impl Setup {
+    /// Declares the node's output, and its stream of rejected rows.
+    pub fn declare(&self, streams: &mut Declarer) {
+        streams.stream(self.stream, &self.node.fields).rejected(self.on_error);
+    }
+}
+
+/// The settings of a node whose operator has the shape `T`.
+pub(crate) struct Planned<T> {
+    pub setup: Arc<Setup>,
+    pub shape: T,
+}
