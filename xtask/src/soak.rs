@@ -98,7 +98,10 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
         steps.run("files", || soak_tests("squall-connectors", "file::many::soak::"));
     }
     if wanted(Step::Queries) {
-        steps.run("queries", || soak_tests("squall-operators", "random::soak::"));
+        steps.run("queries", || {
+            soak_tests("squall-operators", "random::soak::")?;
+            soak_tests("squall-pipeline", "agreement::soak::")
+        });
     }
     if wanted(Step::Seeds) {
         steps.run("fresh seeds", sim::run_fresh_seeds);

@@ -1,11 +1,8 @@
 //! Decides what each component does with rows that are out of order or follow a pause.
 
-use std::collections::BTreeSet;
-
-use squall::{DataType, EventTime, OnLate};
-use squall_operators::{Corrections, additive_columns, additive_columns_through, can_complete, computed_event_time};
+use squall::{EventTime, OnLate};
+use squall_operators::computed_event_time;
 use squall_sql::Query;
-use squall_sql::stage::{Operator, Stage};
 
 use crate::keys::{ErrorPolicy, EventTimeKeys, LatePolicy};
 use crate::model::{Component, Kind, Pipeline};
@@ -78,61 +75,5 @@ impl Pipeline {
     pub(crate) fn late_setting(&self, component: &Component) -> Option<&'static str> {
         let fails = |it: &Component| it.event_time().is_some_and(|keys| keys.on_late == Some(LatePolicy::Fail));
         self.loses_late(component).then(|| if self.upstream(component).any(fails) { "fail" } else { "report" })
-    }
-
-    /// Returns the output of a query's windows if they get more rows after idleness has closed them.
-    pub(crate) fn corrections(&self, component: &Component) -> Corrections {
-        let Kind::Query { query, .. } = &component.kind else { return Corrections::None };
-        let (replacing, appending): (Vec<_>, Vec<_>) =
-            self.readers(&component.id).into_iter().partition(|reader| self.replaces_rows(reader));
-        let adds_up = |columns| appending.iter().all(|reader| self.adds_rows(reader, &component.id, &columns));
-        let is_additive = additive_columns(query).is_some_and(adds_up);
-        let ends_with_window =
-            query.stages().last().is_some_and(|stage| matches!(stage.operator, Operator::Window(..)));
-        match (replacing.is_empty(), appending.is_empty()) {
-            (true, _) if is_additive => Corrections::Additive,
-            (false, true) if can_complete(query) => Corrections::Complete,
-            (false, false) if is_additive && ends_with_window && can_complete(query) => Corrections::Both,
-            _ => Corrections::None,
-        }
-    }
-
-    /// Returns `true` if a window's new result replaces its previous one wherever this reader's output goes.
-    pub(crate) fn replaces_rows(&self, reader: &Component) -> bool {
-        match &reader.kind {
-            Kind::Sink { connector, .. } => {
-                // A message key that names the window is meant for consumers that replace rows.
-                let mut times = self.schema_of(reader).columns.iter().filter(|it| it.data_type == DataType::Timestamp);
-                let key = connector.key();
-                !key.is_empty() && (connector.is_idempotent() || times.any(|column| key.contains(&column.name)))
-            }
-            Kind::View(view) => view.replaces_rows(),
-            Kind::Query { query, .. } if !query.is_stateful() && can_complete(query) => {
-                let readers = self.readers(&reader.id);
-                !readers.is_empty() && readers.iter().all(|reader| self.replaces_rows(reader))
-            }
-            Kind::Query { .. } | Kind::Operator(_) | Kind::Source { .. } => false,
-        }
-    }
-
-    /// Returns `true` if a reader of the stream `input` stays right when a window's `columns` come in several parts.
-    fn adds_rows(&self, reader: &Component, input: &str, columns: &BTreeSet<usize>) -> bool {
-        match &reader.kind {
-            Kind::Sink { .. } | Kind::View(_) => !self.replaces_rows(reader),
-            Kind::Query { query, .. } => additive_columns_through(query, input, columns).is_some_and(|columns| {
-                columns.is_empty() || self.readers(&reader.id).iter().all(|it| self.adds_rows(it, &reader.id, &columns))
-            }),
-            Kind::Operator(_) | Kind::Source { .. } => false,
-        }
-    }
-
-    /// Returns `true` if a component has windows that can get more rows after idleness has closed them.
-    pub(crate) fn can_reopen(&self, component: &Component) -> bool {
-        let can_be_idle = |it: &Component| {
-            matches!(&it.kind, Kind::Source { connector, .. } if !(connector.is_bounded() && connector.is_replayable()))
-                && self.event_time_of(it).is_some_and(|time| time.on_late == OnLate::Forward)
-        };
-        matches!(&component.kind, Kind::Query { query, .. } if query.stages().iter().any(Stage::closes_windows))
-            && self.upstream(component).any(can_be_idle)
     }
 }

@@ -8,7 +8,6 @@
 mod adhoc;
 mod backtest;
 mod build;
-mod changes;
 mod check;
 pub mod codes;
 mod connectors;
@@ -23,9 +22,9 @@ mod model;
 mod operators;
 mod options;
 mod outline;
+mod plan;
 mod problem;
 mod resume;
-mod retractions;
 mod scaffold;
 mod schema;
 mod scripts;

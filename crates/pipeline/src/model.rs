@@ -8,13 +8,13 @@ use squall::{Checkpoints, Column};
 use squall_operators::Operator;
 use squall_sql::{Query, StreamSchema};
 
-use crate::changes::Reading;
 use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
 use crate::document::params::Params;
 use crate::files::Readable;
 use crate::fixtures::Fixture;
 use crate::keys::{CheckpointKeys, CommonKeys, DeployKeys, EventTimeKeys, SpoutKeys, SqlKeys, TableKeys, TopKeys};
+use crate::plan::Reading;
 use crate::problem::{Quotable, Span};
 
 /// A pipeline file that has passed all checks that need no data or server.
@@ -55,6 +55,8 @@ pub(crate) struct Component {
     pub common: CommonKeys,
     /// The streams that it reads.
     pub inputs: Vec<String>,
+    /// Whether all its input ends.
+    pub is_bounded: bool,
     pub kind: Kind,
 }
 

@@ -9,8 +9,8 @@ use squall::Column;
 use crate::guarantee::Guarantee;
 use crate::keys::ErrorPolicy;
 use crate::model::{Component, Kind, Pipeline, Table, owner};
+use crate::plan::Retractions;
 use crate::problem::printable;
-use crate::retractions::Retractions;
 
 /// The graph of a pipeline. `Display` gives the text of `squall check`, and `Serialize` its JSON.
 #[derive(Clone, Debug, Serialize)]
@@ -93,7 +93,6 @@ impl ComponentOutline {
 impl Pipeline {
     /// Returns the graph, the column types and the guarantees.
     pub fn outline(&self) -> Outline {
-        let is_live = |it: &Component| matches!(&it.kind, Kind::Source { connector, .. } if !connector.is_bounded());
         let retractions = Retractions::of(self);
         let components = self.components.iter().map(|component| self.outline_of(component, &retractions));
         let mut warnings = crate::check::templates::warnings(&self.root);
@@ -105,7 +104,7 @@ impl Pipeline {
         }));
         Outline {
             name: self.name().to_owned(),
-            bounded: !self.components.iter().any(is_live),
+            bounded: self.components.iter().all(|it| it.is_bounded),
             checkpoint_interval: self.checkpoints().map(|it| squall::duration::format(it.interval)),
             components: self.tables.iter().map(table_outline).chain(components).collect(),
             warnings,

@@ -10,7 +10,7 @@ use squall_connectors::stdio::StdinOptions;
 use squall_formats::FieldType;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
-use squall_sql::stage::SortOrder;
+use squall_sql::physical::SortOrder;
 
 use super::base::Base;
 use super::input::{Input, Origin};
@@ -103,13 +103,15 @@ pub struct AdHocQuery {
     sort_columns: Vec<Span>,
     /// For each input, the columns that the query reads.
     used: Vec<BTreeSet<usize>>,
+    /// Whether a [`Form::Table`] is read while recorded input is still being read.
+    shows_progress: bool,
 }
 
 impl AdHocQuery {
     pub(super) fn new(statement: Statement, mut sources: Sources) -> Result<Self, InvalidFile> {
         let ids = ["result", "out", "chart"].map(|name| sources.free_name(name));
         let (schema, order, sort_columns, used) = Default::default();
-        let mut query = Self { statement, sources, ids, schema, order, sort_columns, used };
+        let mut query = Self { statement, sources, ids, schema, order, sort_columns, used, shows_progress: true };
         query.plan()?;
         Ok(query)
     }
@@ -152,12 +154,7 @@ impl AdHocQuery {
     fn edits(&self, sorts: bool, limits: bool) -> Edits<'_> {
         let limit = self.statement.limit.clone().filter(|(_, rows)| limits || *rows == 0).map(|(span, _)| span);
         let nothing = self.sources.inputs.iter().find(|input| matches!(input.origin, Origin::Nothing));
-        let wrapper = match nothing {
-            Some(input) => Some(format!("WITH squall_unused AS (SELECT * FROM {}) ", identifier(&input.id))),
-            // A plain GROUP BY emits a result for each row, and none for empty input. As a subquery, it is a batch
-            // aggregate, whose sums also do not depend on the order of the rows.
-            None => self.schema.update_key.as_ref().map(|_| String::new()),
-        };
+        let wrapper = nothing.map(|input| format!("WITH squall_unused AS (SELECT * FROM {}) ", identifier(&input.id)));
         let sort_columns = if sorts { &self.sort_columns[..] } else { &[] };
         Edits { cut: self.statement.sort_clause.clone().or(limit), sort_columns, wrapper }
     }
@@ -220,6 +217,11 @@ impl AdHocQuery {
     /// Returns `true` if all input is known to be complete, so only its end gives the answer.
     pub fn is_recorded(&self) -> bool {
         self.sources.pace() == Pace::Recorded
+    }
+
+    /// Lets a [`Form::Table`] over recorded input stay empty until that input ends, so that it is computed only once.
+    pub fn skip_partial_results(&mut self) {
+        self.shows_progress = false;
     }
 
     /// Returns `true` if [`to_file`](Self::to_file) copies sections of a pipeline file, which may hold secrets.
@@ -293,7 +295,10 @@ impl AdHocQuery {
         for component in &mut pipeline.components {
             if let Kind::Sink { connector, reading, .. } = &mut component.kind {
                 *connector = results.sink();
-                reading.iter_mut().filter(|_| form == Form::Table).for_each(|it| it.delivery = Delivery::Changes);
+                if let Some(reading) = reading.as_mut().filter(|_| form == Form::Table) {
+                    reading.delivery = Delivery::Changes;
+                    reading.is_final = self.is_recorded() && !self.shows_progress;
+                }
             }
         }
         let connected = self.connect_pipes(&mut pipeline, &mut results);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use squall::{BoltDeclarer, Column, OnError, Outcome, RunError, Runner, TopologyBuilder, Value};
 use squall_connectors::registry::{Commits, OptionError};
 use squall_operators::{ResultTable, add_result_sink};
-use squall_sql::stage::SortOrder;
+use squall_sql::physical::SortOrder;
 
 use crate::connectors::AnySink;
 

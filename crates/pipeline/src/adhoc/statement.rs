@@ -2,11 +2,11 @@
 //!
 //! The scan reads tokens instead of a syntax tree, so it also finds the inputs of a query that is still being typed.
 
+use squall_sql::physical::SortOrder;
 use squall_sql::sqlparser::ast::Expr;
 use squall_sql::sqlparser::dialect::PostgreSqlDialect;
 use squall_sql::sqlparser::keywords::RESERVED_FOR_COLUMN_ALIAS;
 use squall_sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
-use squall_sql::stage::SortOrder;
 
 use crate::problem::Span;
 

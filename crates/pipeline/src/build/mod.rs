@@ -9,17 +9,16 @@ use std::sync::Arc;
 use squall::{BoltDeclarer, Checkpoints, DEFER_SETTING, LATE_SETTING, SourceSettings, TopologyBuilder};
 use squall_connectors::registry::OptionError;
 use squall_operators::{
-    Added, CHANGES, COMPLETE, Corrections, Delivery, Pinned, QueryOptions, add_delivery, add_operator, add_query,
+    Added, CHANGES, COMPLETE, Delivery, Pinned, QueryOptions, add_delivery, add_operator, add_plan,
 };
 
-use crate::changes::Reading;
 use crate::codes;
 use crate::connectors::{AnySink, AnySource};
 use crate::fixtures::Fixture;
 use crate::keys::{MAX_TASKS, SpoutKeys};
 use crate::model::{Component, Kind, Pipeline};
+use crate::plan::{Edge, Plan, Reading, Run};
 use crate::problem::{InvalidFile, Problems};
-use crate::retractions::Retractions;
 
 /// On a cluster, a stateful bolt gets this many tasks per executor, so that a rebalance can spread it further.
 const SPARE_TASKS: u32 = 4;
@@ -78,18 +77,20 @@ impl Pipeline {
 
     /// Builds the topology. The result depends only on the file and the arguments.
     pub(crate) fn build(&self, cores: u32, target: Target<'_>) -> Result<TopologyBuilder, InvalidFile> {
+        let run = match target {
+            Target::Local => Run::Transient,
+            Target::Resumable | Target::Cluster => Run::Durable,
+            Target::Test(_) | Target::Backtest => Run::Replay,
+        };
+        let plan = Plan::of(self, run);
+
         let mut builder = Builder {
             pipeline: self,
+            plan: &plan,
             target,
             parallelism: self.top.parallelism.unwrap_or(cores).clamp(1, MAX_TASKS),
             topology: TopologyBuilder::new(self.name()),
             streams: BTreeMap::new(),
-            complete: BTreeMap::new(),
-            // Recorded data is never idle.
-            retractions: match target {
-                Target::Test(_) | Target::Backtest => Retractions::default(),
-                Target::Local | Target::Resumable | Target::Cluster => Retractions::of(self),
-            },
         };
         if let Some(checkpoints) = self.checkpoints().filter(|_| matches!(target, Target::Resumable | Target::Cluster))
         {
@@ -108,14 +109,9 @@ impl Pipeline {
                 problems.into_error(&self.quotable)
             })?;
         }
-        let reads_changes =
-            self.components.iter().any(|it| builder.reading(it).is_some_and(|it| it.delivery != Delivery::Final));
-        let looks_up = |it: &Component| {
-            let Kind::Query { query, .. } = &it.kind else { return false };
-            query.stages().iter().any(|stage| matches!(stage.operator, squall_sql::stage::Operator::Current(_)))
-        };
-        if (reads_changes && matches!(target, Target::Local | Target::Resumable))
-            || (self.components.iter().any(looks_up) && !matches!(target, Target::Cluster))
+
+        if (plan.delivers_net_changes() && matches!(target, Target::Local | Target::Resumable))
+            || (plan.looks_up_changes() && !matches!(target, Target::Cluster))
         {
             // Without checkpoints, these let readers get net changes all the same.
             builder.topology.config(squall_types::topology::BARRIERS_SETTING, true);
@@ -130,15 +126,13 @@ fn delivery_id(reader: &Component) -> String {
 
 struct Builder<'a> {
     pipeline: &'a Pipeline,
+    plan: &'a Plan,
     target: Target<'a>,
     /// The parallelism of components that do not set their own.
     parallelism: u32,
     topology: TopologyBuilder,
     /// For each stream of the file, the runtime's components and streams that make it up.
     streams: BTreeMap<String, Vec<(String, String)>>,
-    /// The same for readers that replace rows, where they need another stream than those that append.
-    complete: BTreeMap<String, Vec<(String, String)>>,
-    retractions: Retractions,
 }
 
 impl Builder<'_> {
@@ -146,8 +140,8 @@ impl Builder<'_> {
         let id = &component.id;
         let own = |stream: &str| vec![(id.clone(), stream.to_owned())];
         let added = |added: Added| (added.rejected, added.late);
-        if let Some(reading) = self.reading(component) {
-            self.delivery(component, &reading);
+        if let Some(reading) = self.plan.reading(component) {
+            self.delivery(component, reading);
         }
         let (rejected, late) = match &component.kind {
             Kind::Query { .. } if self.replace_query(component) => (Vec::new(), Vec::new()),
@@ -161,19 +155,15 @@ impl Builder<'_> {
                     self.pipeline.streams.get(&format!("{id}.late")).map_or_else(Vec::new, |_| own("late")),
                 )
             }
-            Kind::Query { query, tables, keys } => {
+            Kind::Query { tables, keys, .. } => {
+                let query = self.plan.query(component);
                 let mut options = self.query_options(component);
-                (options.ttl, options.keep_closed) = (keys.ttl.map(|it| it.0), keys.keep_closed.map(|it| it.0));
-                let retracting = self.retractions.queries.get(id);
-                options.changes = self.pipeline.needs_changes(component) || matches!(self.target, Target::Test(_));
-                options.changes |= retracting.is_some();
-                options.skips_unread_results = !matches!(self.target, Target::Test(_) | Target::Backtest);
-                options.corrections = self.pipeline.corrections(component);
-                if options.corrections == Corrections::Both && retracting.is_none() {
-                    self.complete.insert(id.clone(), own(COMPLETE));
-                }
+                options.ttl = keys.ttl.map(|it| it.0);
+                options.keep_closed = keys.keep_closed.map(|it| it.0);
+                options.corrections = query.corrections;
                 options.tables = tables.iter().filter_map(|name| Some((name.clone(), self.table(name)?))).collect();
-                added(add_query(&mut self.topology, id, retracting.unwrap_or(query), options))
+
+                added(add_plan(&mut self.topology, id, &query.physical, &options))
             }
             Kind::Operator(operators) => {
                 let operator = if self.reads_recorded_data() { &operators.recorded } else { &operators.live };
@@ -206,24 +196,18 @@ impl Builder<'_> {
         Ok(())
     }
 
-    /// Returns the form in which a component gets the changes of its input, if it needs a bolt for that.
-    fn reading(&self, component: &Component) -> Option<Reading> {
-        self.retractions.readings.get(&component.id).cloned().or_else(|| self.pipeline.reading(component))
-    }
-
     /// Returns the runtime's components and streams from which `reader` gets the stream `name`.
     fn input(&self, reader: &Component, name: &str) -> Vec<(String, String)> {
-        if self.retractions.views.contains(&reader.id) {
-            return vec![(name.to_owned(), CHANGES.to_owned())];
+        match self.plan.edge(reader, name) {
+            Edge::Rows => self.streams[name].clone(),
+            Edge::Complete => vec![(name.to_owned(), COMPLETE.to_owned())],
+            Edge::Changes(_) => vec![(name.to_owned(), CHANGES.to_owned())],
+            Edge::Delivered(_) => vec![(delivery_id(reader), "default".to_owned())],
         }
-        if self.reading(reader).is_some() {
-            return vec![(delivery_id(reader), "default".to_owned())];
-        }
-        self.complete.get(name).filter(|_| self.pipeline.replaces_rows(reader)).unwrap_or(&self.streams[name]).clone()
     }
 
     /// Adds the bolt that turns the changes of a component's input into the rows that it reads.
-    fn delivery(&mut self, reader: &Component, Reading { delivery, key }: &Reading) {
+    fn delivery(&mut self, reader: &Component, Reading { delivery, key, .. }: &Reading) {
         let (input, id) = (&reader.inputs[0], delivery_id(reader));
         let (schema, inputs) = (&self.pipeline.streams[input], [(input.clone(), CHANGES.to_owned())]);
         let is_single = key.as_ref().is_some_and(Vec::is_empty);
@@ -321,8 +305,9 @@ impl Builder<'_> {
     fn sink(&mut self, component: &Component, connector: &dyn AnySink) -> Result<(), OptionError> {
         let (parallelism, tasks) = self.counts(component);
         let inputs: Vec<_> = component.inputs.iter().flat_map(|input| self.input(component, input)).collect();
-        let (id, reading) = (&component.id, self.reading(component));
-        let columns = &Reading::columns(reading.as_ref(), &self.pipeline.schema_of(component).columns);
+        let id = &component.id;
+        let reading = self.plan.reading(component);
+        let columns = &Reading::columns(reading, &self.pipeline.schema_of(component).columns);
         let mut sink: BoltDeclarer<'_> = match self.target {
             Target::Test(_) | Target::Backtest => crate::fixtures::add_sink(&mut self.topology, id),
             _ => connector.add(&mut self.topology, id, component.common.on_error.into(), columns)?,

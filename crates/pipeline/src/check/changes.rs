@@ -1,22 +1,19 @@
 //! Checks the settings for updating results that involve several components.
 
 use squall_operators::Delivery;
-use squall_sql::stage::{Stage, Step};
+use squall_sql::physical::PhysicalNode;
 
 use crate::document::Node;
-use crate::model::{Component, Kind, Table, owner};
+use crate::model::{Component, Kind, Table};
 use crate::problem::Problems;
 
 pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, problems: &mut Problems) {
-    // The components that have an input which does not end.
-    let mut endless: Vec<&str> = Vec::new();
     for component in components {
         let span = |key: &str| root.span_of([component.section(), &component.id, key]);
-        let is_endless = matches!(&component.kind, Kind::Source { connector, .. } if !connector.is_bounded())
-            || component.inputs.iter().any(|input| endless.contains(&owner(input)));
-        endless.extend(is_endless.then_some(component.id.as_str()));
         match &component.kind {
-            Kind::Sink { reading: Some(reading), .. } if is_endless && reading.delivery == Delivery::Final => {
+            Kind::Sink { reading: Some(reading), .. }
+                if !component.is_bounded && reading.delivery == Delivery::Final =>
+            {
                 let problem = problems.at(&span("emit"), "the input does not end, so it has no final result");
                 problem.help("write its changes with format = \"debezium-json\", or upsert them");
             }
@@ -28,11 +25,8 @@ pub(super) fn check(components: &[Component], tables: &[Table], root: &Node, pro
                 }
             }
             Kind::Query { query, .. } => {
-                let steps =
-                    query.stages().iter().filter(|it| it.is_weighted).flat_map(|it: &Stage| &it.transform.steps);
-                for step in steps {
-                    let is_joined = |table: &&Table| matches!(step, Step::Lookup(lookup) if lookup.table == table.id);
-                    if let Some(table) = tables.iter().find(is_joined).filter(|table| table.keys.refresh.is_some()) {
+                for name in query.lowered().nodes.iter().flat_map(PhysicalNode::tables_joined_with_changes) {
+                    if let Some(table) = tables.iter().find(|table| table.id == name && table.keys.refresh.is_some()) {
                         let message = format!(
                             "`{}` is refreshed, so the removal of a row could match other rows than it did",
                             table.id

@@ -5,18 +5,18 @@ use squall_connectors::registry::{OptionError, missing_feature};
 use squall_formats::Fields;
 use squall_operators::{Delivery, OperatorInput};
 use squall_sql::StreamSchema;
-use squall_sql::stage::Stage;
+use squall_sql::physical::PhysicalNode;
 
 use super::Checker;
 use super::event_time::IMPLICIT_ARRIVAL;
 use super::graph::{Declared, LATE_HELP, Section, report_sql};
-use crate::changes::Reading;
 use crate::connectors::ConnectorType;
 use crate::document::{Item, Node, span_in_string, write};
 use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
-use crate::model::{Component, Kind, Operators, Table};
+use crate::model::{Component, Kind, Operators, Table, owner};
 use crate::operators::{OPERATORS, OperatorType};
 use crate::options::{keys_of, schema_of};
+use crate::plan::Reading;
 use crate::problem::Problems;
 
 /// Returns `type` and the keys of the given schemas.
@@ -96,8 +96,16 @@ impl Checker<'_> {
                 inputs.push(name.clone());
             }
         }
-        let (id, span) = (it.id().to_owned(), it.entry.span.clone());
-        let component = Component { id, span, type_name, common: common?, inputs, kind };
+
+        let is_bounded = match &kind {
+            Kind::Source { connector, .. } => connector.is_bounded(),
+            _ => inputs.iter().all(|input| !self.unbounded.contains(owner(input))),
+        };
+        self.unbounded.extend((!is_bounded).then(|| it.id().to_owned()));
+
+        let id = it.id().to_owned();
+        let span = it.entry.span.clone();
+        let component = Component { id, span, type_name, common: common?, inputs, is_bounded, kind };
         self.check_counts(&component, node);
         Some(component)
     }
@@ -259,7 +267,7 @@ impl Checker<'_> {
             output.event_time = Some(self.time_column(event_time.get("field")?, &output.columns)?);
         }
         self.catalog.streams.insert(it.id().to_owned(), output);
-        if query.stages().iter().any(Stage::drops_late_rows) {
+        if query.lowered().nodes.iter().any(PhysicalNode::drops_late_rows) {
             self.add_late_stream(it);
         } else if node.get("keep_closed").is_some() {
             let problem = self.reader.problems.at(&node.span_of(["keep_closed"]), "`keep_closed` has no effect here");
@@ -267,10 +275,11 @@ impl Checker<'_> {
         }
         let keys = keys?;
         let ttl = keys.ttl.map(|ttl| ttl.0);
-        if ttl.is_some() && !query.stages().iter().any(Stage::can_expire) {
+        if ttl.is_some() && !query.lowered().can_expire() {
             let problem = self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` has no effect on this query");
-            problem
-                .help("remove it; it applies to GROUP BY without a window, and to joins and DISTINCT that only append");
+            problem.help(
+                "remove it; it applies to GROUP BY without a window, joins and DISTINCT, over rows that only append",
+            );
         } else if ttl.is_some_and(|ttl| ttl.is_zero()) {
             self.reader.problems.at(&node.span_of(["ttl"]), "`ttl` must be greater than zero");
         }

@@ -65,6 +65,8 @@ struct Checker<'a> {
     need_arrival: BTreeSet<String>,
     /// The valid bolts so far.
     bolts: BTreeSet<String>,
+    /// The valid components so far that have an input which does not end.
+    unbounded: BTreeSet<String>,
 }
 
 impl Pipeline {
@@ -102,9 +104,16 @@ impl Pipeline {
         let mut catalog = Catalog::default();
         catalog.env.params = params.sql_values();
         let reader = Reader { problems, ..Reader::default() };
-        let (need_arrival, bolts) = Default::default();
-        let mut checker =
-            Checker { text, readable: &readable, registry: Registry::new(), reader, catalog, need_arrival, bolts };
+        let mut checker = Checker {
+            text,
+            readable: &readable,
+            registry: Registry::new(),
+            reader,
+            catalog,
+            need_arrival: BTreeSet::new(),
+            bolts: BTreeSet::new(),
+            unbounded: BTreeSet::new(),
+        };
         let top = checker.top_level(&root);
         let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
         let deploy = root.get("deploy").filter(|node| matches!(node.item, Item::Table(_)));

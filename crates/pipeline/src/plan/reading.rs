@@ -19,12 +19,14 @@ pub(crate) struct Reading {
     pub delivery: Delivery,
     /// The columns that identify a row, if any do.
     pub key: Option<Vec<usize>>,
+    /// Whether the component uses only the result for the whole input.
+    pub is_final: bool,
 }
 
 impl Reading {
     /// Returns a reading by the result's shortest key, if it has one.
     pub fn by_own_key(delivery: Delivery, schema: &StreamSchema) -> Self {
-        Self { delivery, key: schema.unique_keys().next().cloned() }
+        Self { delivery, key: schema.unique_keys().next().cloned(), is_final: delivery == Delivery::Final }
     }
 
     /// Returns upserts by the columns `names`, which must identify a row.
@@ -33,7 +35,7 @@ impl Reading {
         let key: Vec<_> = names.iter().filter_map(position).collect();
         // An unknown name is reported with the component's other options.
         if key.len() < names.len() || schema.unique_keys().any(|own| own.iter().all(|column| key.contains(column))) {
-            return Ok(Self { delivery: Delivery::Upserts, key: Some(key) });
+            return Ok(Self { delivery: Delivery::Upserts, key: Some(key), is_final: false });
         }
         let help = match schema.unique_keys().next() {
             Some(own) => format!("write key = {:?}", Vec::from_iter(own.iter().map(|it| &schema.columns[*it].name))),
@@ -100,11 +102,5 @@ impl Pipeline {
             }
             Kind::Source { .. } | Kind::Query { .. } => None,
         }
-    }
-
-    /// Returns `true` if any component reads the changes of this one.
-    pub(crate) fn needs_changes(&self, component: &Component) -> bool {
-        let reads_changes = |it: &&Component| matches!(it.kind, Kind::Query { .. }) || self.reading(it).is_some();
-        self.readers(&component.id).iter().any(reads_changes)
     }
 }

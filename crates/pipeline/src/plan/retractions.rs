@@ -5,21 +5,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use squall_operators::{Corrections, Delivery};
-use squall_sql::stage::{Stage, Step};
+use squall_sql::physical::PhysicalNode;
 use squall_sql::{Query, StreamSchema};
 
-use crate::changes::Reading;
+use super::Reading;
 use crate::model::{Component, Kind, Pipeline};
 
 /// The components that run differently from the way in which they were checked.
 #[derive(Default)]
 pub(crate) struct Retractions {
     /// The queries that emit or read retractions.
-    pub queries: BTreeMap<String, Query>,
+    pub(super) queries: BTreeMap<String, Query>,
     /// The sinks and alerts that get them.
-    pub readings: BTreeMap<String, Reading>,
+    pub(super) readings: BTreeMap<String, Reading>,
     /// The views that get them. They read the changes at once, because a row's removal comes from the same task as the row.
-    pub views: BTreeSet<String>,
+    pub(super) views: BTreeSet<String>,
     /// For each query whose windows would retract, the component that prevents it.
     obstacles: BTreeMap<String, String>,
 }
@@ -100,7 +100,7 @@ impl Retractions {
             Kind::Query { .. } if !has_windows && !inputs.iter().any(|input| is_new(input)) => {}
             Kind::Query { query, keys, .. } => {
                 let query = query.with_retractions(is_new).filter(|_| keys.ttl.is_none())?;
-                (!query.stages().iter().any(|stage| joins_refreshed(pipeline, stage))).then_some(())?;
+                (!query.lowered().nodes.iter().any(|node| joins_refreshed(pipeline, node))).then_some(())?;
                 self.queries.insert(id, query);
             }
             Kind::View(_) => _ = self.views.insert(id),
@@ -120,10 +120,9 @@ impl Retractions {
     }
 }
 
-/// Returns `true` if a stage joins changes with a table that may differ when a row is removed.
-fn joins_refreshed(pipeline: &Pipeline, stage: &Stage) -> bool {
+/// Returns `true` if a node joins changes with a table that may differ when a row is removed.
+fn joins_refreshed(pipeline: &Pipeline, node: &PhysicalNode) -> bool {
     let is_refreshed =
         |name: &str| pipeline.tables.iter().any(|table| table.id == name && table.keys.refresh.is_some());
-    stage.is_weighted
-        && stage.transform.steps.iter().any(|it| matches!(it, Step::Lookup(it) if is_refreshed(&it.table)))
+    node.tables_joined_with_changes().any(is_refreshed)
 }

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 mod adhoc;
+mod agreement;
 mod backtest;
 mod changes;
 mod check;

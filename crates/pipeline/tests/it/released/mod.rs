@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use squall::{Options, Runner, Timestamp};
 use squall_pipeline::Pipeline;
+use squall_types::topology::Component;
 
 use self::files::{copy, copy_case, entries, has_extension, name};
 use self::rows::{Files, Row, compare, read_expected, read_output};
@@ -198,9 +199,17 @@ fn component_names_and_state_versions_are_unchanged() {
     let mut changes = Vec::new();
     for file in query_files("toml") {
         let builder = load(&file, &[]).local(2, true).unwrap();
-        let components = builder.topology().components.iter();
-        let actual: Vec<_> = components.map(|it| format!("{} {}", it.id, it.state.version)).collect();
         let released = fs::read_to_string(file.with_extension("txt")).unwrap();
+
+        // A component that has a new format lists the released version, as one that lacks nothing.
+        let describe = |it: &Component| {
+            let mut versions =
+                released.lines().filter_map(|line| line.strip_prefix(&format!("{} ", it.id))?.parse().ok());
+            let converted = versions.find(|version| it.additions_since(*version) == Some(""));
+            format!("{} {}", it.id, converted.unwrap_or(it.state.version))
+        };
+        let actual: Vec<_> = builder.topology().components.iter().map(describe).collect();
+
         let lost = released.lines().filter(|line| actual.iter().all(|it| it != line));
         changes.extend(lost.map(|line| format!("{}: - {line}", file.display())));
         let added = actual.iter().filter(|it| released.lines().all(|line| line != it.as_str()));

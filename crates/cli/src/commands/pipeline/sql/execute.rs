@@ -92,6 +92,7 @@ impl Executor<'_> {
         let can_redraw = matches!(self.style, Style::Table { .. }) && io::stdout().is_terminal();
         let wants_changes = self.args.emit.map_or(query.is_live() && !can_redraw, |emit| emit == Emit::Changes);
         let options = runtime_options(self.args.cores);
+        query.skip_partial_results();
         let (topology, outline, mut results) = query.build(options.cores, wants_changes, self.ui.is_some())?;
         let program = topology.build().map_err(PipelineError::Topology)?;
         let is_table = results.form() == Form::Table;
