@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use squall_runtime::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
+use squall_host::grpc::{GrpcTransport, Security, Settings, serve, services};
 use squall_runtime::transport::{
     Acceptor, Channel, Hello, Inbound, Incoming, LaneNumber, Outgoing, RemoteLane, Transport as _, Welcome,
 };

@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use squall::{Monitor, Options, Program};
-use squall_runtime::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
+use squall_host::grpc::{GrpcTransport, Security, Settings, serve, services};
 use squall_runtime::{Membership, Slot};
 use squall_types::TaskId;
 use squall_types::cluster::{AssignmentVersion, ClusterId, ExecutorId, Peer, Placement, SlotId, SlotIncarnation};

@@ -8,8 +8,21 @@ use std::path::{Path, PathBuf};
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// The SDK, the libraries that extend it, and the workspace crates they depend on.
-const SDK_CRATES: [&str; 11] =
-    ["connectors", "derive", "engine", "formats", "operators", "proto", "runtime", "sql", "squall", "state", "types"];
+const SDK_CRATES: [&str; 13] = [
+    "component",
+    "connectors",
+    "derive",
+    "engine",
+    "formats",
+    "host",
+    "operators",
+    "proto",
+    "runtime",
+    "sql",
+    "squall",
+    "state",
+    "types",
+];
 
 fn main() -> Result<()> {
     let package = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?);

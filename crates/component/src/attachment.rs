@@ -10,6 +10,7 @@ use squall_types::cluster::Attachments;
 /// or if the process is not a slot, as in a local run.
 ///
 /// ```
+/// # use squall_component as squall;
 /// let path = squall::attachment("cities.csv").unwrap_or_else(|| "data/cities.csv".into());
 /// # assert!(path.starts_with("data"));
 /// ```

@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use futures_util::FutureExt as _;
 use squall_types::Timestamp;
 use tokio::time::{Duration, Instant};
 
@@ -43,11 +44,6 @@ impl Clock {
         Self { follows: Some((highest, record(highest, offset))), ..Self::starting_at(epoch) }
     }
 
-    /// Returns `true` if the wall-clock time can jump forward. Each call of [`system`](Self::system) checks for that.
-    pub(crate) const fn can_jump(&self) -> bool {
-        self.follows.is_some()
-    }
-
     /// Returns the nanoseconds since the clock was created.
     #[inline]
     pub fn now_ns(&self) -> u64 {
@@ -56,11 +52,13 @@ impl Clock {
     }
 
     /// Returns the current wall-clock time.
+    #[inline]
     pub fn now(&self) -> Timestamp {
         self.timestamp(self.now_ns())
     }
 
     /// Converts a [`now_ns`](Self::now_ns) reading to wall-clock time.
+    #[inline]
     pub fn timestamp(&self, ns: u64) -> Timestamp {
         let step = self.follows.map_or(0, |(highest, at_start)| highest.load(Ordering::Relaxed) - at_start);
         Timestamp::from_micros(self.epoch.micros().saturating_add((ns / 1_000) as i64).saturating_add(step))
@@ -90,8 +88,26 @@ fn record(highest: &AtomicI64, offset: i64) -> i64 {
 }
 
 /// Converts a duration to nanoseconds, saturating.
-pub(crate) fn nanos(duration: std::time::Duration) -> u64 {
+pub fn nanos(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// The methods of [`Clock`] that only the runtime calls.
+pub trait ClockExt {
+    /// Returns `true` if the wall-clock time can jump forward. Each call of [`Clock::system`] checks for that.
+    fn can_jump(&self) -> bool;
+}
+
+impl ClockExt for Clock {
+    fn can_jump(&self) -> bool {
+        self.follows.is_some()
+    }
+}
+
+/// Advances a paused runtime's clock. It has no effect in real time.
+pub fn advance(by: Duration) {
+    // The clock advances at the first poll. The rest of the future only yields.
+    let _ = tokio::time::advance(by).now_or_never();
 }
 
 #[cfg(test)]

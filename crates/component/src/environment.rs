@@ -3,6 +3,6 @@
 use std::path::PathBuf;
 
 /// Returns the slot's directory if a worker started this process.
-pub(crate) fn slot_folder() -> Option<PathBuf> {
+pub fn slot_folder() -> Option<PathBuf> {
     std::env::var_os("SQUALL_SLOT").map(PathBuf::from)
 }

@@ -4,7 +4,9 @@ use std::error::Error;
 
 use squall_types::{Code, TaskId};
 
-use crate::{ContextError, EmitError, RouteError, StartError};
+use crate::api::ContextError;
+use crate::output::{EmitError, RouteError};
+use crate::program::StartError;
 
 fn emit_errors() -> Vec<(Code, String)> {
     let (stream, fields) = (|| "default".to_owned(), || "word, count".to_owned());

@@ -6,8 +6,6 @@ use std::cell::RefCell;
 use std::fmt;
 use std::sync::{Arc, Once};
 
-use crate::api::Failure;
-
 thread_local! {
     static LAST: RefCell<Option<Panic>> = const { RefCell::new(None) };
     static GUARDED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
@@ -86,9 +84,4 @@ pub fn take(payload: &(dyn Any + Send)) -> Panic {
     let kept = LAST.take();
     let carried = || payload.downcast_ref::<Panic>().cloned();
     kept.or_else(carried).unwrap_or_else(|| Panic { message: message(payload), place: None, backtrace: None })
-}
-
-/// Like [`take`], but returns the error type of user code.
-pub fn take_failure(payload: &(dyn Any + Send)) -> Failure {
-    Failure::from(take(payload))
 }

@@ -20,18 +20,22 @@ impl<T: crate::inbox::Message + Send> Notify for crate::inbox::Inbox<T> {
 }
 
 /// A token that was acked, failed or dropped.
-pub(crate) struct Returned {
+pub struct Returned {
+    /// The tuple's roots, each with the XOR of the token's edge and its child edges.
     pub anchors: Vec<Anchor>,
+    /// Whether the token was acked.
     pub acked: bool,
+    /// The index of the node that took the token.
     pub node: u16,
     /// The task whose metrics count the tuple, or `None` if this token does not count it.
     pub task: Option<u16>,
+    /// The time at which the token was taken.
     pub taken_ns: u64,
 }
 
 /// The updates from a lane's tokens.
 #[derive(Default)]
-pub(crate) struct TokenUpdates {
+pub struct TokenUpdates {
     /// The tokens that were returned, in order.
     pub returned: Vec<Returned>,
     /// Roots whose timeout restarts. It is a set, so that frequent extensions do not grow it.
@@ -51,7 +55,7 @@ impl Returns {
     }
 
     /// Takes the updates since the last call.
-    pub(crate) fn take(&self) -> TokenUpdates {
+    pub fn take(&self) -> TokenUpdates {
         std::mem::take(&mut self.updates.lock().unwrap_or_else(PoisonError::into_inner))
     }
 

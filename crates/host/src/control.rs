@@ -6,24 +6,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use squall_component::clock::Clock;
+use squall_component::program::ProgramExt as _;
 use squall_proto::internal::from_slot::Kind as Up;
 use squall_proto::internal::to_slot::Kind as Down;
 use squall_proto::{internal, slot};
+use squall_runtime::{Membership, Monitor, MonitorExt as _, Options, Slot, SlotExt as _, Traffic};
 use squall_types::cluster::{Attachments, TopologyVersion};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
-use super::controller::{ControllerEvent, SlotController};
-use super::logs::Logs;
-use super::orders::Orders;
-use super::port::Port;
-use super::service::Attached;
-use super::store::{Call, Relay};
-use super::{Build, ControllerChange, Ended, HostError, LiveSlot, SetLogLevel, Setup, stats};
-use crate::clock::Clock;
-use crate::transport::grpc::{Credential, Known, Security, fingerprint};
-use crate::{Membership, Monitor, Options, Slot, Traffic};
+use crate::controller::{ControllerEvent, SlotController};
+use crate::grpc::{Credential, Known, Security, fingerprint};
+use crate::logs::Logs;
+use crate::orders::Orders;
+use crate::port::Port;
+use crate::service::Attached;
+use crate::store::{Call, Relay};
+use crate::{Build, ControllerChange, Ended, HostError, LiveSlot, SetLogLevel, Setup, stats};
 
 /// The interval between heartbeats to the daemon.
 const BEAT: Duration = Duration::from_millis(500);
@@ -212,7 +213,7 @@ impl<'a> Control<'a> {
                 self.beaten = self.beaten.wrapping_add(1);
                 if self.beaten.is_multiple_of(STATS) {
                     #[cfg(target_os = "linux")]
-                    crate::huge_pages::enable_if_grown();
+                    squall_runtime::huge_pages::enable_if_grown();
                     self.send_stats();
                 }
                 if self.controller.waits() && self.began.elapsed() > ORDERS_TIMEOUT {
@@ -324,8 +325,7 @@ impl<'a> Control<'a> {
             return Err(HostError::NoCheckpoints);
         }
         let program = (self.build)(orders.topology.clone()).map_err(HostError::Misfit)?;
-        let mut program = program.with_store(self.relay.store());
-        program.fencing_scope = Some(orders.fencing_scope());
+        let program = program.with_store(self.relay.store()).with_fencing_scope(orders.fencing_scope());
         self.last_contact = Instant::now();
         let security = match orders.credential.clone() {
             Some(internal::Credential { certificate, key, authorities }) => {

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use squall_component::health::{Health, Issue, Stage};
+use squall_component::program::StartError;
 use squall_proto::{internal, v1};
+use squall_runtime::transport::Acceptor;
+use squall_runtime::{Applied, DeliveryStats, Misread, Slot};
 use squall_types::cluster::{AssignmentVersion, Placement, Revision};
 
-use super::generations::{self, Generations, Setup};
-use super::{ControllerChange, Ended, Part, Wanted};
-use crate::health::{Health, Issue, Stage};
-use crate::transport::Acceptor;
-use crate::{Applied, DeliveryStats, Misread, Slot, StartError};
+use crate::generations::{self, Generations, Setup};
+use crate::{ControllerChange, Ended, Part, Wanted};
 
 type Work<T> = Pin<Box<dyn Future<Output = T>>>;
 

@@ -3,17 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use squall_component::builder::Misfit;
+use squall_component::program::StartError;
 use squall_types::{Code, ComponentId, TaskId, codes};
-
-use crate::StartError;
-
-/// The submitted topology does not match the program.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Misfit(
-    /// A description of the difference.
-    pub String,
-);
 
 /// An error that ends a slot process.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! Runs a topology's program as a slot process under a worker.
+//! Runs a topology's program as a slot process under a worker, and connects slots over [gRPC](grpc).
 //!
 //! The worker passes a private directory in the environment. The process locks it and listens on a socket there. The
 //! topology keeps running while the worker restarts, and the newest connection wins. Commands are idempotent. The thread
@@ -10,6 +10,7 @@ mod controller;
 mod desired;
 mod error;
 mod generations;
+pub mod grpc;
 mod live;
 mod logs;
 mod orders;
@@ -25,17 +26,18 @@ use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
+use squall_component::program::Program;
 use squall_proto::slot;
 use squall_types::topology::Topology;
 
 pub use controller::{ControllerEvent, SlotController};
 pub use desired::{Part, Wanted};
-pub use error::{HostError, Misfit};
+pub use error::HostError;
 pub use generations::Setup;
 pub use live::LiveSlot;
 pub use outcome::{ControllerChange, Ended};
+pub use squall_component::builder::Misfit;
 
-use crate::Program;
 use control::Control;
 
 /// Builds the program for a topology's description. The same binary produced the description, but its settings may have
@@ -51,7 +53,7 @@ pub type SetLogLevel<'a> = dyn Fn(Option<tracing::Level>) + 'a;
 /// Fails if the folder cannot be used or the topology cannot start.
 pub fn run(folder: &Path, build: &Build<'_>, set_log_level: &SetLogLevel<'_>) -> Result<Ended, HostError> {
     #[cfg(target_os = "linux")]
-    crate::huge_pages::defer();
+    squall_runtime::huge_pages::defer();
 
     let unusable = |what| move |source| HostError::Folder { folder: folder.to_owned(), what, source };
     let _lock = Lock::take(folder)?;

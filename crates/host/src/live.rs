@@ -5,11 +5,11 @@ use futures_util::stream::BoxStream;
 use squall_proto::internal::slot_live_server::SlotLive;
 use squall_proto::internal::{SlotViews, TapSlot};
 use squall_proto::v1;
+use squall_runtime::{Monitor, MonitorExt as _, Traffic, live};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 
-use super::stats;
-use crate::{Monitor, Traffic, live};
+use crate::stats;
 
 /// Reads live data from whichever slot currently runs in this process. Clones share the slot.
 #[derive(Clone, Default)]

@@ -6,7 +6,7 @@ use squall_proto::internal;
 use squall_types::cluster::{Attachments, ClusterId, Fingerprint, Revision, SlotId, SlotIncarnation, TopologyName};
 use squall_types::topology::Topology;
 
-use super::{Misfit, Part, Wanted};
+use crate::{Misfit, Part, Wanted};
 
 /// A slot's orders, parsed and validated as far as is possible without the program.
 #[derive(Clone, Debug)]

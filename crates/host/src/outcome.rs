@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::Monitor;
-use crate::transport::Acceptor;
+use squall_runtime::Monitor;
+use squall_runtime::transport::Acceptor;
 
 /// How a slot's process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,12 +5,12 @@ use std::sync::{Arc, OnceLock};
 
 use squall_proto::Services;
 use squall_proto::internal::{peers_server, tuples_server};
+use squall_runtime::transport::{Acceptor, Ask, Channel, Hello, Inbound, Session, StateResponse, Welcome};
 use squall_types::cluster::Refusal;
 use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 
-use crate::transport::grpc::{self, GrpcTransport, Security, Settings};
-use crate::transport::{Acceptor, Ask, Channel, Hello, Inbound, Session, StateResponse, Welcome};
+use crate::grpc::{self, GrpcTransport, Security, Settings};
 
 /// The slot's server for its peers. Dropping it aborts the calls in progress.
 pub(super) struct Port {

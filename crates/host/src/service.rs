@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, UnixListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::LiveSlot;
+use crate::LiveSlot;
 
 /// A daemon that has attached.
 pub(super) struct Attached {

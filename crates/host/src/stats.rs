@@ -1,12 +1,11 @@
 //! Converts a slot's metrics to the message that its worker expects.
 
 use prost::Message as _;
+use squall_component::health::{FATAL_METRIC, ISSUES_METRIC, Severity};
+use squall_component::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot};
 use squall_proto::v1;
+use squall_runtime::Traffic;
 use squall_types::Spread;
-
-use crate::api::reporter::{FATAL_METRIC, ISSUES_METRIC};
-use crate::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot};
-use crate::{Severity, Traffic};
 
 /// Converts a slot's metrics. The daemon adds the slot's identity.
 pub(super) fn of(snapshot: &Snapshot, statuses: &[ComponentStatus], traffic: Traffic) -> v1::SlotStats {

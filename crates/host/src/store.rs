@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use squall_component::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
 use squall_proto::internal::cell_response::Outcome;
 use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::{
@@ -15,8 +16,7 @@ use squall_proto::slot;
 use squall_types::Code;
 use tokio::sync::{mpsc, oneshot};
 
-use super::HostError;
-use crate::store::{Cell, MAX_CELL_BYTES, Store, StoreError, StoreFuture, Swap};
+use crate::HostError;
 
 /// The timeout of an operation. A worker answers within 10 s, but it drops responses if the slot is not reading them.
 const TIMEOUT: Duration = Duration::from_secs(25);

@@ -20,14 +20,14 @@ pub(crate) fn disable() {
 }
 
 /// Turns huge pages off until [`enable_if_grown`] finds that the process has grown. Keeps an inherited setting.
-pub(crate) fn defer() {
+pub fn defer() {
     if transparent_huge_pages_are_disabled() == Ok(false) {
         IS_DEFERRED.store(disable_transparent_huge_pages(true).is_ok(), Ordering::Relaxed);
     }
 }
 
 /// Turns deferred huge pages on if the process is large enough to gain from them.
-pub(crate) fn enable_if_grown() {
+pub fn enable_if_grown() {
     if IS_DEFERRED.load(Ordering::Relaxed) && anonymous_kib().is_none_or(|size| size >= GROWN_KIB) {
         IS_DEFERRED.store(false, Ordering::Relaxed);
         let _ = disable_transparent_huge_pages(false);

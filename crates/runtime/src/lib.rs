@@ -2,68 +2,41 @@
 //!
 //! Executors are spread over cores. The tasks of one component on one core form a *lane*, with one inbox, one tokio
 //! task and shared output buffers. A bolt whose input can stay on the core is *chained*: it reads its parent's output
-//! in place. Pure decisions live in the engine. This crate has the run loop, threads, metrics and the [`transport`]
-//! between slots.
+//! in place. Pure decisions live in the engine, and the components' traits and buffers in [`squall_component`]. This
+//! crate has the run loop, threads, the coordinator of checkpoints and the [`transport`] interface between slots.
 //!
 //! A full inbox blocks its senders, back to the spout and across slots. Rows are lost only with a slot, and their roots
 //! then fail. A panic in user code restarts only its task. The [`Slot`] owns every thread and reports those that fail
 //! to stop.
 
-mod api;
 pub mod checkpoint;
-mod clock;
 mod control;
-#[cfg(test)]
-mod error_messages;
 pub mod harness;
-mod health;
-#[cfg(unix)]
-pub mod host;
 #[cfg(target_os = "linux")]
-mod huge_pages;
-pub mod inbox;
+pub mod huge_pages;
 mod lane;
 pub mod live;
-pub mod metrics;
-mod output;
-mod panics;
-mod replay;
-mod sink;
 mod slot;
-mod source;
-pub mod store;
-mod tap;
-mod token;
 pub mod transport;
 pub mod wire;
 
-#[doc(hidden)]
-pub use api::reporter::FATAL_METRIC;
-#[doc(hidden)]
-pub use api::work::Work;
-pub use api::{
-    AsyncBolt, AsyncCollector, Bolt, BoltContext, Collector, ContextError, Declarer, EmitError, Emitter, Failure,
-    Fencing, FencingToken, Logger, Next, Result, RouteError, Spout, SpoutCollector, SpoutContext, SpoutWaker,
-    StreamHandle, TaskInfo,
-};
-pub use api::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
-pub use api::{LATE, LATE_SETTING, LateRows};
-pub use clock::Clock;
-pub use health::{Health, Issue};
-pub use lane::StartError;
-pub use output::{AckBatch, CustomGrouping};
-pub use replay::{DeadLetter, Replay, Undelivered};
-pub use sink::{BackgroundCommit, StagedParts};
-pub use sink::{Batching, CommitId, DEFER_SETTING, Rejects, Rows, Sink, SinkError};
+pub use lane::FAILED_SNAPSHOT;
 pub use slot::{
-    Applied, Code, DeliveryStats, Fault, GroupingFactory, InjectedFault, Injector, Membership, Misread, Monitor,
-    Options, Program, Slot, SlotActivity, Traffic,
+    Applied, DeliveryStats, Membership, Misread, Monitor, MonitorExt, Options, PEER_LOST, STATE_MEMORY_SETTING, Slot,
+    SlotActivity, SlotExt, Traffic, parse_state_memory,
 };
-pub use slot::{STATE_MEMORY_SETTING, parse_state_memory};
-pub use source::{CHANGE, Change, key_of_each_group};
-pub use source::{
-    Discovery, EventTime, LEAD_SETTING, OnLate, RecordBatch, RejectedRecord, Rewind, Source, SourceCollector,
-    SourceEvent, SourceSettings, Split, SplitHandle, declare_source,
+pub use squall_component::health::{FATAL_METRIC, Health, Issue};
+pub use squall_component::output::AckBatch;
+pub use squall_component::program::{Code, Fault, GroupingFactory, InjectedFault, Injector};
+pub use squall_component::source::declare_source;
+pub use squall_component::tap::Tap;
+pub use squall_component::task::TaskInfo;
+pub use squall_component::{
+    AsyncBolt, AsyncCollector, BackgroundCommit, Batching, Bolt, BoltContext, CHANGE, Change, Clock, Collector,
+    CommitId, ComponentIssue, ContextError, CustomGrouping, DEFER_SETTING, DeadLetter, Declarer, Discovery, EmitError,
+    Emitter, EventTime, Failure, Fencing, FencingToken, HealthReporter, LATE, LATE_SETTING, LEAD_SETTING, LateRows,
+    Logger, Next, OnError, OnLate, Program, REJECTED, RecordBatch, RejectedRecord, Rejects, Replay, Result, Rewind,
+    RouteError, Rows, Severity, Sink, SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split,
+    SplitHandle, Spout, SpoutCollector, SpoutContext, SpoutWaker, StagedParts, StartError, StreamHandle, Token,
+    Undelivered, Work, inbox, key_of_each_group, metrics, rejected_columns, store,
 };
-pub use tap::Tap;
-pub use token::Token;

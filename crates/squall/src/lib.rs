@@ -15,19 +15,12 @@
 //!   with any bolts *chained* to it, which receive its batches without a queue.
 //! - A *key group* is a partition of the key space. Keyed state moves between tasks in key groups.
 
-mod attachment;
-mod builder;
 mod command;
-mod environment;
 mod feeder;
+pub mod metrics;
 mod run;
-mod s3;
-mod secret;
 pub mod testing;
-mod view;
 
-pub use attachment::attachment;
-pub use builder::{AsyncBoltDeclarer, BoltDeclarer, SpoutDeclarer, Subscription, TopologyBuilder};
 #[cfg(unix)]
 pub use command::slot_main;
 pub use command::{describe, main};
@@ -35,9 +28,28 @@ pub use feeder::{FeedError, Feeder, FeederSpout, TryFeedError, feeder};
 pub use run::{Cause, Outcome, Progress, RunError, Runner, Stopper};
 #[cfg(feature = "s3")]
 #[doc(hidden)]
-pub use s3::S3Client;
-pub use s3::S3Store;
-pub use secret::{Secret, SecretError};
+pub use squall_component::S3Client;
+pub use squall_component::S3Store;
+pub use squall_component::View;
+pub use squall_component::attachment;
+#[doc(hidden)]
+pub use squall_component::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
+pub use squall_component::{
+    AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
+    EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Next, Program, Replay, Result, RouteError, Spout,
+    SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token, Undelivered,
+};
+pub use squall_component::{AsyncBoltDeclarer, BoltDeclarer, SpoutDeclarer, Subscription, TopologyBuilder};
+#[doc(hidden)]
+pub use squall_component::{BackgroundCommit, Work, key_of_each_group};
+pub use squall_component::{
+    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
+    SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
+};
+pub use squall_component::{CHANGE, Change, StagedParts};
+pub use squall_component::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
+pub use squall_component::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+pub use squall_component::{Secret, SecretError};
 pub use squall_derive::Tuple;
 pub use squall_engine::ledger::FailureKind;
 pub use squall_engine::replay::{ReplayId, ReplayPolicy};
@@ -45,27 +57,9 @@ pub use squall_engine::rolling::{Rolling, TopK, WindowError, WindowSpec};
 pub use squall_engine::state::{GroupMap, StateHandle, StateStore, TimeDomain, Timer, TimerHandle};
 #[doc(hidden)]
 pub use squall_engine::state::{decode_value, entry as state_entry};
-pub use squall_runtime::STATE_MEMORY_SETTING;
-pub use squall_runtime::live::View;
-#[doc(hidden)]
-pub use squall_runtime::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING};
 #[doc(hidden)]
 pub use squall_runtime::parse_state_memory;
-pub use squall_runtime::{
-    AsyncBolt, AsyncCollector, Bolt, BoltContext, Clock, Collector, ContextError, CustomGrouping, DeadLetter, Declarer,
-    DeliveryStats, EmitError, Emitter, Failure, Fencing, FencingToken, Logger, Monitor, Next, Options, Program, Replay,
-    Result, RouteError, Slot, Spout, SpoutCollector, SpoutContext, SpoutWaker, StartError, StreamHandle, Token,
-    Undelivered, metrics,
-};
-#[doc(hidden)]
-pub use squall_runtime::{BackgroundCommit, Work, key_of_each_group};
-pub use squall_runtime::{
-    Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
-    SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,
-};
-pub use squall_runtime::{CHANGE, Change, StagedParts};
-pub use squall_runtime::{ComponentIssue, HealthReporter, OnError, REJECTED, Severity, rejected_columns};
-pub use squall_runtime::{DEFER_SETTING, LATE_SETTING, LEAD_SETTING, LateRows, OnLate};
+pub use squall_runtime::{DeliveryStats, Monitor, Options, STATE_MEMORY_SETTING, Slot};
 pub use squall_state::Scope;
 pub use squall_state::{MapState, SortKey, SortKeyReader, StoredError, StoredTimers, ValueState};
 pub use squall_types::topology::{CheckpointStore, Checkpoints};

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use squall_host::{ControllerChange, Part, Setup, SlotController, Wanted};
 use squall_proto::{internal, v1};
-use squall_runtime::host::{ControllerChange, Part, Setup, SlotController, Wanted};
 use squall_runtime::{Membership, Options, Slot, SlotActivity};
 use squall_types::cluster::{
     AssignmentVersion, BlobId, ExecutorId, Placement, SlotId, SlotIncarnation, TopologyVersion,

@@ -1,7 +1,8 @@
 //! Connects an alert bolt's task to the list that readers see.
 
-use super::AlertList;
-use crate::api::BoltContext;
+use super::BoltContext;
+use crate::live::AlertList;
+use crate::metrics::UserMetricsExt as _;
 
 impl AlertList {
     /// Replaces the task's list with an empty one. Readers wait until it is [complete](Self::complete).

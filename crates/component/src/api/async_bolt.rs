@@ -2,11 +2,12 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use squall_types::{IntoRow, OwnedTuple, TaskId, Timestamp};
 
 use super::{BoltContext, Declarer, Result};
-use crate::output::Emits;
+use crate::output::{Emits, StreamHandle};
 
 /// A bolt that awaits I/O, with a bounded number of tuples in flight per executor.
 ///
@@ -60,35 +61,53 @@ pub trait AsyncBolt: Send + Sync + 'static {
 /// Buffers the output of one [`AsyncBolt`] call until the call returns.
 #[derive(Debug, Default)]
 pub struct AsyncCollector {
-    pub(crate) emits: Emits,
+    emits: Emits,
 }
 
 impl AsyncCollector {
     /// Emits a row on the default stream, anchored to the input tuple.
     pub fn emit<R: IntoRow>(&mut self, row: R) {
-        self.emits.push(super::StreamHandle::DEFAULT, None, row);
+        self.emits.push(StreamHandle::DEFAULT, None, row);
     }
 
     /// Emits a row on the given stream, anchored to the input tuple.
-    pub fn emit_on<R: IntoRow>(&mut self, stream: super::StreamHandle, row: R) {
+    pub fn emit_on<R: IntoRow>(&mut self, stream: StreamHandle, row: R) {
         self.emits.push(stream, None, row);
     }
 
     /// Emits a row to task `to` on a direct stream, anchored to the input tuple.
-    pub fn emit_direct<R: IntoRow>(&mut self, stream: super::StreamHandle, to: TaskId, row: R) {
+    pub fn emit_direct<R: IntoRow>(&mut self, stream: StreamHandle, to: TaskId, row: R) {
         self.emits.push(stream, Some(to), row);
     }
 }
 
+/// The methods of [`AsyncCollector`] that only the runtime calls.
+pub trait AsyncCollectorExt {
+    /// Returns the buffered rows.
+    fn emits(&mut self) -> &mut Emits;
+}
+
+impl AsyncCollectorExt for AsyncCollector {
+    #[inline]
+    fn emits(&mut self) -> &mut Emits {
+        &mut self.emits
+    }
+}
+
 /// A boxed future that may borrow data for `'a`.
-pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A dyn-compatible form of [`AsyncBolt`].
-pub(crate) trait DynAsyncBolt: Send + Sync {
+pub trait DynAsyncBolt: Send + Sync {
+    /// Calls [`AsyncBolt::prepare`].
     fn prepare<'a>(&'a mut self, context: &'a mut BoltContext<'_>) -> Boxed<'a, Result>;
+    /// Calls [`AsyncBolt::execute`].
     fn execute<'a>(&'a self, tuple: &'a OwnedTuple, out: &'a mut AsyncCollector) -> Boxed<'a, Result>;
+    /// Calls [`AsyncBolt::tick`].
     fn tick<'a>(&'a self, out: &'a mut AsyncCollector) -> Boxed<'a, Result>;
+    /// Calls [`AsyncBolt::watermark`].
     fn watermark<'a>(&'a self, watermark: Timestamp, out: &'a mut AsyncCollector) -> Boxed<'a, Result>;
+    /// Calls [`AsyncBolt::cleanup`].
     fn cleanup(&mut self) -> Boxed<'_, ()>;
 }
 
@@ -109,3 +128,6 @@ impl<B: AsyncBolt> DynAsyncBolt for B {
         Box::pin(AsyncBolt::cleanup(self))
     }
 }
+
+/// Creates an asynchronous bolt. It is called for each task and each restart.
+pub type AsyncFactory = Arc<dyn Fn() -> Box<dyn DynAsyncBolt> + Send + Sync>;

@@ -2,7 +2,8 @@
 
 use squall_types::Behind;
 
-use super::{Collector, StreamHandle};
+use super::Collector;
+use crate::output::StreamHandle;
 
 impl Collector<'_> {
     /// Takes the state of the input tuple's split, if the tuple [is behind](Self::is_behind) that split's watermark.

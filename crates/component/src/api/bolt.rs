@@ -1,5 +1,6 @@
 //! The [`Bolt`] trait, for synchronous operators.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::state::{StateStore, Timer};
@@ -39,7 +40,7 @@ pub trait Bolt: Send + 'static {
     /// Executes rows in sequence. Because this is a provided method, it is compiled for each bolt type, and `execute`
     /// can be inlined.
     #[doc(hidden)]
-    fn execute_rows(&mut self, rows: &mut crate::Work<'_>) {
+    fn execute_rows(&mut self, rows: &mut crate::api::work::Work<'_>) {
         while let Some((tuple, out)) = rows.next_row() {
             let result = self.execute(&tuple, out);
             rows.done(result);
@@ -152,3 +153,6 @@ pub trait Bolt: Send + 'static {
     /// Called once on graceful shutdown.
     fn cleanup(&mut self) {}
 }
+
+/// Creates a bolt instance. It is called for each task, and again at each restart.
+pub type BoltFactory = Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>;

@@ -10,9 +10,8 @@ use squall_engine::state::{GroupMap, Key, StateHandle, StateKey, StateStore, Tim
 use squall_state::{Scope, Store, TaskState};
 use squall_types::{Anchor, EdgeId, IntoRow, KeyGroup, TaskId, Timestamp, Value};
 
-use super::reject::row_json;
-use super::{EmitError, OnError, StreamHandle};
-use crate::output::{NO_HEAD, Origin, Outputs, Run};
+use crate::output::reject::row_json;
+use crate::output::{EmitError, NO_HEAD, OnError, Origin, Outputs, Run, StreamHandle};
 use crate::token::Token;
 
 const UNDECLARED: &str = "call `streams.rejected(..)` in `declare` before rejecting rows";
@@ -27,13 +26,18 @@ pub struct Collector<'a> {
 
 /// The input tuple of the current call.
 #[derive(Clone, Copy)]
-pub(crate) struct Row {
+pub struct Row {
+    /// The index of the chain's input row from which the tuple descends, or [`NO_HEAD`].
     pub head: u32,
+    /// The first anchor of that row.
     pub anchor: Anchor,
     /// The XOR of the edge IDs of the tuple's children.
     pub sum: EdgeId,
+    /// The tuple's key group.
     pub group: KeyGroup,
+    /// The index of the running task in its node.
     pub source: u16,
+    /// Whether the call took a token for the tuple.
     pub kept: bool,
     /// Whether the call failed the tuple explicitly.
     pub failed: bool,
@@ -41,6 +45,7 @@ pub(crate) struct Row {
 
 impl Row {
     /// Returns a placeholder for tick and watermark calls, whose output is unanchored.
+    #[inline]
     pub fn none(source: u16) -> Self {
         Self {
             head: NO_HEAD,
@@ -372,6 +377,27 @@ impl Collector<'_> {
     /// Returns the error if an emitted row did not match its stream.
     pub fn error(&self) -> Option<&EmitError> {
         self.outputs.error.as_deref()
+    }
+}
+
+/// The methods of [`Collector`] that only the runtime calls.
+pub trait CollectorExt<'a> {
+    /// Creates the collector for a call whose input tuple is `row`.
+    fn new(outputs: &'a mut Outputs, state: &'a mut TaskState, run: &'a mut Run, row: Row) -> Self;
+
+    /// Returns the input tuple, with the changes that the call has made to it.
+    fn row(&self) -> Row;
+}
+
+impl<'a> CollectorExt<'a> for Collector<'a> {
+    #[inline]
+    fn new(outputs: &'a mut Outputs, state: &'a mut TaskState, run: &'a mut Run, row: Row) -> Self {
+        Self { outputs, state, run, row }
+    }
+
+    #[inline]
+    fn row(&self) -> Row {
+        self.row
     }
 }
 

@@ -10,11 +10,14 @@ use squall_state::{MapState, StoredError, StoredTimers, TaskState, ValueState};
 use squall_types::topology::{Checked, Config, Entry, Keying};
 use squall_types::{ComponentId, KeyGroup, TaskId, Timestamp};
 
+use super::ContextError;
 use super::declare::{MAPS, TIMERS, VALUES, stored_entry};
-use super::{ContextError, Fencing, HealthReporter, StreamHandle, TaskInfo};
 use crate::clock::Clock;
-use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics};
+use crate::health::HealthReporter;
+use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics, UserMetricsExt as _};
+use crate::output::StreamHandle;
 use crate::store::Store;
+use crate::task::{Fencing, TaskInfo};
 use crate::token::Notify;
 
 /// Writes to the process's log, with the component and the task in each line.
@@ -335,6 +338,30 @@ impl BoltContext<'_> {
             }
             Some(_) => register(store).map_err(|source| ContextError::State { component, state, source }),
         }
+    }
+}
+
+/// The methods of [`BoltContext`] that only the runtime calls.
+pub trait BoltContextExt<'a> {
+    /// Creates a context. Only a synchronous bolt has `state`, and only a sink has `store`.
+    fn new(
+        info: &'a TaskInfo,
+        clock: &'a Clock,
+        metrics: &'a UserMetrics,
+        state: Option<&'a mut TaskState>,
+        store: Option<&'a Arc<dyn Store>>,
+    ) -> Self;
+}
+
+impl<'a> BoltContextExt<'a> for BoltContext<'a> {
+    fn new(
+        info: &'a TaskInfo,
+        clock: &'a Clock,
+        metrics: &'a UserMetrics,
+        state: Option<&'a mut TaskState>,
+        store: Option<&'a Arc<dyn Store>>,
+    ) -> Self {
+        Self { info, clock, metrics, state, store }
     }
 }
 

@@ -4,7 +4,7 @@ use squall_engine::state::{self, StateKey, StateValue, TimeDomain};
 use squall_types::topology::{Config, Entry, Fields, Form, StreamDecl, Tables};
 use squall_types::{IntoRow, StreamId};
 
-use super::reject::{self, OnError, REJECTED};
+use crate::output::reject::{self, OnError, REJECTED};
 
 /// Returns the declaration of a table in the state store. It includes `kind`, so that a later version cannot open the
 /// table as another kind.

@@ -1,12 +1,15 @@
 //! The error and result types of component methods.
 
+use std::any::Any;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt;
 
 use squall_state::StoredError;
 use squall_types::Code;
 
-use super::{ContextError, EmitError, RouteError};
+use super::ContextError;
+use crate::output::{EmitError, RouteError};
+use crate::panics::{self, Panic};
 
 /// The error type of component methods. `?` converts any error or string into it.
 ///
@@ -46,14 +49,9 @@ impl Failure {
         emit().or_else(route).or_else(context).or_else(stored)
     }
 
-    /// Formats the error for operators: [`chain`](Self::chain), prefixed with the code if there is one.
-    pub(crate) fn describe(&self) -> String {
-        self.code().map_or_else(|| self.chain(), |code| format!("{code}: {}", self.chain()))
-    }
-
     /// Returns the backtrace of the panic or of the conversion to `Failure`, if `RUST_BACKTRACE` is enabled.
     pub fn backtrace(&self) -> Option<String> {
-        if let Some(panic) = self.0.source.downcast_ref::<crate::panics::Panic>() {
+        if let Some(panic) = self.0.source.downcast_ref::<Panic>() {
             return panic.backtrace();
         }
         let backtrace = &self.0.backtrace;
@@ -76,6 +74,23 @@ impl fmt::Debug for Failure {
 
 /// The result type of component methods.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
+
+/// The methods of [`Failure`] that only the runtime calls.
+pub trait FailureExt {
+    /// Formats the error for operators: [`chain`](Failure::chain), prefixed with the code if there is one.
+    fn describe(&self) -> String;
+}
+
+impl FailureExt for Failure {
+    fn describe(&self) -> String {
+        self.code().map_or_else(|| self.chain(), |code| format!("{code}: {}", self.chain()))
+    }
+}
+
+/// Like [`panics::take`], but returns the error type of user code.
+pub fn take_failure(payload: &(dyn Any + Send)) -> Failure {
+    Failure::from(panics::take(payload))
+}
 
 #[cfg(test)]
 mod tests {

@@ -7,15 +7,18 @@ use std::time::Duration;
 use serde::Deserialize;
 use squall_types::{Behind, TaskId, Timestamp, Value, codes, duration};
 
-use super::reject::{FIELDS, row_json};
-use super::{BoltContext, Collector, Declarer, HealthReporter, OnError, Result, Severity, StreamHandle, TaskInfo};
+use super::{BoltContext, Collector, Declarer, Result};
+use crate::health::{HealthReporter, Severity};
 use crate::live::Live;
-use crate::metrics::{Counter, Gauge, UserMetrics};
+use crate::metrics::{Counter, Gauge, UserMetrics, UserMetricsExt as _};
+use crate::output::reject::{FIELDS, row_json};
+use crate::output::{OnError, StreamHandle};
+use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's late rows.
 ///
 /// For a source, the stream has the same fields as its default stream. For a bolt, it has the fields of
-/// [`rejected_columns`](super::rejected_columns).
+/// [`rejected_columns`](crate::rejected_columns).
 pub const LATE: &str = "late";
 /// The setting that controls what a component does with late rows. `"report"` raises a health issue even if the late
 /// stream has a subscriber, and `"fail"` fails on the first late row.

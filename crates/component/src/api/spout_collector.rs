@@ -3,9 +3,8 @@
 use squall_engine::ledger::Ledger;
 use squall_types::{Anchor, Behind, EdgeId, IntoRow, Mark, RootId, TaskId, Timestamp, Value};
 
-use super::{EmitError, StreamHandle};
 use crate::clock::Clock;
-use crate::output::{BATCH_BYTES, Emits, Heads, NO_HEAD, Origin, Outputs};
+use crate::output::{BATCH_BYTES, EmitError, Emits, Heads, NO_HEAD, Origin, Outputs, StreamHandle};
 
 /// Collects the rows and watermarks that a spout emits.
 pub struct SpoutCollector<'a, Id> {

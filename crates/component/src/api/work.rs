@@ -8,14 +8,18 @@ use std::sync::Arc;
 use squall_types::{Behind, EdgeId, KeyGroup, Route, Schema, TaskId, Tuple, Value, Verified};
 
 use crate::api::{Collector, Failure};
-use crate::output::heads::NO_HEAD;
+use crate::output::NO_HEAD;
 
 /// A row's receiving task, key group and source task, and the chain's input row from which it descends.
 #[derive(Clone, Copy)]
 pub struct At {
+    /// The index of the receiving task in its lane.
     pub task: u16,
+    /// The row's key group.
     pub group: KeyGroup,
+    /// The task that emitted the row.
     pub source: TaskId,
+    /// The index of the chain's input row.
     pub head: u32,
 }
 
@@ -53,6 +57,7 @@ impl Places<'_> {
 
 impl Places<'_> {
     /// Returns the end of the run of rows from `row` that go to the same task, at most `end`.
+    #[inline]
     pub fn run_end(&self, row: usize, end: usize) -> usize {
         match self {
             Self::One(_) | Self::Chained(..) => end,
@@ -66,9 +71,13 @@ impl Places<'_> {
 
 /// The rows that a node works on.
 pub struct Rows<'a> {
+    /// The values, row after row.
     pub values: &'a [Value],
+    /// The schema of the rows' stream.
     pub schema: &'a Arc<Schema>,
+    /// The number of rows.
     pub rows: usize,
+    /// The routing data of each row.
     pub places: Places<'a>,
     /// The rows that were behind their split's watermark, in ascending order.
     pub behind: &'a [(u32, Behind)],
@@ -90,10 +99,15 @@ impl Rows<'_> {
 /// A task's counters for the current run.
 #[derive(Default)]
 pub struct RunCounts {
+    /// Rows executed.
     pub rows: u64,
+    /// Rows emitted.
     pub emitted: u64,
+    /// Copies of rows sent to other tasks.
     pub transferred: u64,
+    /// Rows acked.
     pub acked: u64,
+    /// Rows failed.
     pub failed: u64,
 }
 
@@ -129,6 +143,7 @@ pub struct Failed {
 
 impl<'a> Work<'a> {
     /// Selects the rows from the cursor up to `end`, which must all go to the same task.
+    #[inline]
     pub fn new(
         rows: &'a Rows<'a>,
         (cursor, end): (&'a mut usize, usize),
@@ -198,6 +213,7 @@ impl<'a> Work<'a> {
     }
 
     /// Returns the failed call, if any. All rows before it are done.
+    #[inline]
     pub fn into_failed(self) -> Option<Failed> {
         self.failed
     }

@@ -1,27 +1,32 @@
 //! The topology builder: declares components, their settings and their subscriptions.
 
+mod view;
+mod view_bolt;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_runtime::checkpoint::storage::Setup;
-#[cfg(unix)]
-use squall_runtime::host::Misfit;
-use squall_runtime::{AsyncBolt, Bolt, Code, CustomGrouping, Declarer, GroupingFactory, Program, Spout};
-use squall_runtime::{OnError, Sink, Source, SourceSettings, declare_source};
-use squall_types::cluster::checkpoint_files::SAVEPOINT_ATTACHMENT as SAVEPOINT;
-use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, FORMAT_WITH_RUNS};
+use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, FORMAT_WITH_RUNS, SAVEPOINT_ATTACHMENT as SAVEPOINT};
 use squall_types::topology::{
     Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
     Topology,
 };
 use squall_types::{ComponentId, StreamId};
 
+use crate::api::{AsyncBolt, Bolt, Declarer, Spout};
+use crate::attachment::attachment;
+use crate::checkpoint::storage::Setup;
+use crate::output::{CustomGrouping, OnError};
+use crate::program::{Code, GroupingFactory, Program};
+use crate::sink::Sink;
+use crate::source::{Source, SourceSettings, declare_source};
+
 /// A stream to subscribe to: `"component"` for a default stream, or `("component", "stream")` for a named one.
 #[derive(Clone, Debug)]
 pub struct Subscription {
-    pub(crate) from: ComponentId,
-    pub(crate) stream: StreamId,
+    from: ComponentId,
+    stream: StreamId,
 }
 
 impl From<&str> for Subscription {
@@ -229,46 +234,12 @@ impl TopologyBuilder {
         self.topology.set_config(component.map(ComponentId::from).as_ref(), key, value)
     }
 
-    /// Returns a component and its code, so that the test kit can replace the code.
-    pub(crate) fn code_mut(&mut self, component: &ComponentId) -> Result<(&Component, &mut Code), NoSuchComponent> {
-        let index = self.topology.index_of(component)?;
-        Ok((&self.topology.components[index], &mut self.codes[index]))
-    }
-
-    /// Combines this builder's code with a submitted description, whose settings and parallelism may differ.
-    ///
-    /// # Errors
-    /// Fails if the description has different components or is invalid.
-    #[cfg(unix)]
-    pub(crate) fn described(mut self, mut topology: Topology) -> Result<Program, Misfit> {
-        let own = &self.topology.components;
-        if let Some((own, other)) = own.iter().zip(&topology.components).find(|(own, other)| !is_same_code(own, other))
-        {
-            return Err(Misfit(format!("the program has {:?} where the topology has {:?}", own.id, other.id)));
-        }
-        if own.len() != topology.components.len() {
-            let (own, other) = (own.len(), topology.components.len());
-            return Err(Misfit(format!("the program has {own} components, but the topology has {other}")));
-        }
-        if self.topology.checkpoints.is_some() && topology.checkpoints.is_none() {
-            let cause =
-                "the program takes checkpoints, but the topology has none; upgrade the masters and submit again";
-            return Err(Misfit(cause.to_owned()));
-        }
-        // Masters of older releases do not forward state table declarations.
-        for (own, other) in self.topology.components.iter_mut().zip(&mut topology.components) {
-            other.keeps = std::mem::take(&mut own.keeps);
-        }
-        self.topology = topology;
-        self.build().map_err(|invalid| Misfit(invalid.to_string()))
-    }
-
     /// Validates the topology and returns a runnable program.
     ///
     /// # Errors
     /// Returns every validation problem found.
     pub fn build(self) -> Result<Program, Invalid> {
-        let setup = Setup { external: crate::s3::external(&self.topology), savepoint: crate::attachment(SAVEPOINT) };
+        let setup = Setup { external: crate::s3::external(&self.topology), savepoint: attachment(SAVEPOINT) };
         let mut program = Program::new(self.topology.validate()?, self.codes, self.groupings);
         *program.checkpoint_setup() = setup;
         Ok(program)
@@ -276,7 +247,6 @@ impl TopologyBuilder {
 }
 
 /// Returns whether the code of `own` can run `other`.
-#[cfg(unix)]
 fn is_same_code(own: &Component, other: &Component) -> bool {
     let is_async = |it: &Component| matches!(it.execution, Execution::Async { .. });
     (&own.id, own.kind, is_async(own), &own.streams) == (&other.id, other.kind, is_async(other), &other.streams)
@@ -472,5 +442,58 @@ impl AsyncBoltDeclarer<'_> {
         make: impl Fn() -> G + Send + Sync + 'static,
     ) -> Self {
         Self { bolt: self.bolt.custom(stream, make) }
+    }
+}
+
+/// The submitted topology does not match the program.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Misfit(
+    /// A description of the difference.
+    pub String,
+);
+
+/// The methods of [`TopologyBuilder`] that only the test kit and a slot process call.
+pub trait TopologyBuilderExt {
+    /// Returns a component and its code, so that the test kit can replace the code.
+    ///
+    /// # Errors
+    /// Fails if the component does not exist.
+    fn code_mut(&mut self, component: &ComponentId) -> Result<(&Component, &mut Code), NoSuchComponent>;
+
+    /// Combines this builder's code with a submitted description, whose settings and parallelism may differ.
+    ///
+    /// # Errors
+    /// Fails if the description has different components or is invalid.
+    fn described(self, topology: Topology) -> Result<Program, Misfit>;
+}
+
+impl TopologyBuilderExt for TopologyBuilder {
+    fn code_mut(&mut self, component: &ComponentId) -> Result<(&Component, &mut Code), NoSuchComponent> {
+        let index = self.topology.index_of(component)?;
+        Ok((&self.topology.components[index], &mut self.codes[index]))
+    }
+
+    fn described(mut self, mut topology: Topology) -> Result<Program, Misfit> {
+        let own = &self.topology.components;
+        if let Some((own, other)) = own.iter().zip(&topology.components).find(|(own, other)| !is_same_code(own, other))
+        {
+            return Err(Misfit(format!("the program has {:?} where the topology has {:?}", own.id, other.id)));
+        }
+        if own.len() != topology.components.len() {
+            let (own, other) = (own.len(), topology.components.len());
+            return Err(Misfit(format!("the program has {own} components, but the topology has {other}")));
+        }
+        if self.topology.checkpoints.is_some() && topology.checkpoints.is_none() {
+            let cause =
+                "the program takes checkpoints, but the topology has none; upgrade the masters and submit again";
+            return Err(Misfit(cause.to_owned()));
+        }
+        // Masters of older releases do not forward state table declarations.
+        for (own, other) in self.topology.components.iter_mut().zip(&mut topology.components) {
+            other.keeps = std::mem::take(&mut own.keeps);
+        }
+        self.topology = topology;
+        self.build().map_err(|invalid| Misfit(invalid.to_string()))
     }
 }

@@ -1,8 +1,8 @@
 //! Declares live views.
 
-use squall_runtime::live::{VIEW_SETTING, View, ViewBolt};
-
-use crate::{BoltDeclarer, Subscription, TopologyBuilder};
+use super::view_bolt::ViewBolt;
+use super::{BoltDeclarer, Subscription, TopologyBuilder};
+use crate::live::{VIEW_SETTING, View};
 
 impl TopologyBuilder {
     /// Adds a [`View`] of a stream to the dashboard. The stream's component must already be declared.

@@ -7,11 +7,11 @@ use squall_proto::live::VIEW_SETTING;
 use squall_types::topology::Fields;
 use squall_types::{KeyGroup, Tuple, Value};
 
-use super::layout::{self, Layout};
-use super::{Content, Saved, View};
 use crate::api::{Bolt, BoltContext, Collector, Result};
-use crate::live::Live;
-use crate::live::cell::shortened;
+use crate::live::view::layout::{self, Layout};
+use crate::live::view::{Content, Saved, View};
+use crate::live::{Live, shortened};
+use crate::metrics::UserMetricsExt as _;
 
 /// Longer values are truncated.
 const MAX_VALUE_BYTES: usize = 256;
@@ -19,8 +19,7 @@ const MAX_VALUE_BYTES: usize = 256;
 const PUBLISH_ROWS: usize = 1_024;
 
 /// The bolt behind a [`View`].
-#[doc(hidden)]
-pub struct ViewBolt {
+pub(super) struct ViewBolt {
     /// The layout, or the reason that the view does not fit its input.
     layout: std::result::Result<Arc<Layout>, String>,
     /// The component's live data. Only the first task, which receives every row, has it.

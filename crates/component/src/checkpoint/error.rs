@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use squall_types::{Backoff, Code};
 
+use super::storage::ClaimError;
 use crate::store::StoreError;
 
 /// The error code for a topology that cannot run with checkpoints.
@@ -11,19 +12,19 @@ pub(crate) const UNSUPPORTED: Code = Code::new(2901);
 /// The error code for a failure that has ended a generation.
 const ROLLED_BACK: Code = Code::new(2902);
 /// The error code for a late checkpoint.
-pub(super) const LATE: Code = Code::new(2903);
+pub const LATE: Code = Code::new(2903);
 /// The error code for a task whose state cannot be saved or restored.
-pub(crate) const STATE_FAILED: Code = Code::new(2904);
+pub const STATE_FAILED: Code = Code::new(2904);
 /// The error code for a generation that a newer one has superseded.
 const SUPERSEDED: Code = Code::new(2905);
 /// The error code for an interval that long pauses have extended.
-pub(super) const LONG_PAUSES: Code = Code::new(2906);
+pub const LONG_PAUSES: Code = Code::new(2906);
 
 /// The prefix of the message that explains a checkpoint which is late because its store is full.
-pub(crate) const PAUSED_CAUSE: &str = "the sources are paused until the store has room";
+pub const PAUSED_CAUSE: &str = "the sources are paused until the store has room";
 /// The prefix of the message that explains a checkpoint whose barrier waits for a source. The rest of the message
 /// changes as the source makes progress.
-pub(crate) const TRANSACTION_CAUSE: &str = "a source is inside a snapshot or transaction";
+pub const TRANSACTION_CAUSE: &str = "a source is inside a snapshot or transaction";
 
 /// The reason a generation cannot begin or continue.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -70,11 +71,20 @@ impl CheckpointError {
     }
 }
 
+impl From<ClaimError> for CheckpointError {
+    fn from(error: ClaimError) -> Self {
+        match error {
+            ClaimError::Superseded => Self::Superseded,
+            ClaimError::Store(error) => Self::Store(error),
+        }
+    }
+}
+
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(25), Duration::from_millis(800));
 
 /// Counts the failures of a store operation, and waits between its attempts.
 #[derive(Default)]
-pub(crate) struct Retries {
+pub struct Retries {
     failures: u32,
 }
 
@@ -93,7 +103,8 @@ impl Retries {
 }
 
 /// Repeats a store operation until it succeeds or fails permanently. `$seen` is called with each transient error.
-macro_rules! retry {
+#[macro_export]
+macro_rules! retry_store_operation {
     ($operation:expr) => {
         $crate::checkpoint::retry!($operation, |_: &_| {})
     };
@@ -110,4 +121,3 @@ macro_rules! retry {
         }
     }};
 }
-pub(crate) use retry;

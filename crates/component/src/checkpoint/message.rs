@@ -37,17 +37,17 @@ impl Generation {
     }
 
     /// Returns `true` for the result of [`trial`](Self::trial).
-    pub(crate) fn is_trial(&self) -> bool {
+    pub fn is_trial(&self) -> bool {
         self.number == 0
     }
 
     /// Returns the ID of one of this generation's checkpoints.
-    pub(crate) fn id(&self, checkpoint: u64) -> CheckpointId {
+    pub fn id(&self, checkpoint: u64) -> CheckpointId {
         CheckpointId { lineage: self.lineage, generation: self.number, number: checkpoint }
     }
 
     /// Returns the restored entries of a component.
-    pub(crate) fn tasks_of(&self, component: &str) -> &[TaskEntry] {
+    pub fn tasks_of(&self, component: &str) -> &[TaskEntry] {
         self.manifest.as_ref().map_or(&[], |manifest| manifest.tasks_of(component))
     }
 }

@@ -18,7 +18,7 @@ use crate::token::Notify;
 
 /// The slot's state after the coordinator's commands so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// Whether any command has arrived. Until then, lanes do nothing.
     pub running: bool,
     /// The latest barrier, or 0.
@@ -36,27 +36,34 @@ pub(crate) struct Progress {
 }
 
 /// A task's stored state at a barrier, which has yet to be uploaded.
-pub(crate) struct SealedTask {
+pub struct SealedTask {
+    /// The checkpoint.
     pub id: CheckpointId,
+    /// The task.
     pub task: TaskId,
     /// Identifies the task's entry.
     pub entry: TaskEntry,
+    /// The runs that hold the state.
     pub sealed: Sealed,
     /// The number of bytes of merged runs that this checkpoint may upload before they are in use.
     pub allowance: usize,
+    /// Counts the uploaded bytes.
     pub uploaded: Counter,
 }
 
 /// A message from a lane or a sink to [`Participant::serve`].
-pub(crate) enum LaneReport {
+pub enum LaneReport {
     /// A file of the current checkpoint.
     Part(Part),
     /// The stored state of a task in the current checkpoint.
     Runs(Box<SealedTask>),
     /// A lane has saved its tasks. It has sent all their parts and runs.
     Saved {
+        /// One entry for each task.
         entries: Vec<TaskEntry>,
+        /// The time for which the lane took no rows.
         pause_ns: u64,
+        /// Whether every source task has been assigned all its listed splits.
         all_assigned: bool,
     },
     /// A transactional sink has committed the current checkpoint.
@@ -65,22 +72,26 @@ pub(crate) enum LaneReport {
     Closed(TaskId),
     /// A lane's sources have sent their final watermark.
     Finished,
+    /// A task needs another checkpoint as soon as possible.
     Request,
+    /// A task has something new to save or commit.
     Changed,
     /// A bolt needs a checkpoint that begins at this time.
     RequestAt(Instant),
     /// The state store is waiting for room on the local disk, for the given reason. `None` means that it has room
     /// again.
     FullDisk(Option<String>),
+    /// The generation has [failed](Participant::failure).
     Failed,
 }
 
 /// A lane, as its participant sees it.
-pub(crate) struct LaneStatus {
+pub struct LaneStatus {
     /// The lane's first task.
     pub head: (ComponentId, TaskId),
     /// The lane's inbox, or `None` for a source.
     pub inbox: Option<Arc<Inbox<Batch>>>,
+    /// Wakes the lane when a command arrives.
     pub waker: Arc<dyn Notify>,
     /// The latest checkpoint that the lane has saved.
     pub saved: AtomicU64,
@@ -145,7 +156,7 @@ impl Participant {
 
     /// Like [`fail`](Self::fail), for a failure of a task.
     #[cold]
-    pub(crate) fn fail_task(&self, component: &ComponentId, task: TaskId, cause: &str) {
+    pub fn fail_task(&self, component: &ComponentId, task: TaskId, cause: &str) {
         if !self.has_failed() {
             let cause = cause[..cause.floor_char_boundary(1 << 10)].replace(char::is_control, " ");
             self.record_failure(Some(component.clone()), format!("task {task} of {component} failed: {cause}"));
@@ -159,28 +170,32 @@ impl Participant {
     }
 
     /// Returns the first failure, and its component if a task caused it.
-    pub(crate) fn failure(&self) -> Option<&(Option<ComponentId>, String)> {
+    pub fn failure(&self) -> Option<&(Option<ComponentId>, String)> {
         self.0.failure.get()
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
+    /// Returns `true` if a failure has ended the generation.
+    pub fn has_failed(&self) -> bool {
         self.failure().is_some()
     }
 
-    pub(crate) fn store(&self) -> &Arc<dyn Store> {
+    /// Returns the store that holds the checkpoints' files.
+    pub fn store(&self) -> &Arc<dyn Store> {
         &self.0.store
     }
 
     /// Returns the downloads of restored state, which [`serve`](Self::serve) runs.
-    pub(crate) fn downloads(&self) -> &Downloads {
+    pub fn downloads(&self) -> &Downloads {
         &self.0.downloads
     }
 
-    pub(crate) fn generation(&self) -> &Generation {
+    /// Returns the generation.
+    pub fn generation(&self) -> &Generation {
         &self.0.generation
     }
 
-    pub(crate) fn progress(&self) -> Progress {
+    /// Returns the slot's state after the commands so far.
+    pub fn progress(&self) -> Progress {
         *self.0.progress.borrow()
     }
 
@@ -191,26 +206,26 @@ impl Participant {
     }
 
     /// Returns `true` if sources may emit rows.
-    pub(crate) fn lets_sources_run(&self) -> bool {
+    pub fn lets_sources_run(&self) -> bool {
         let progress = self.progress();
         !progress.last && !progress.paused && !self.has_failed()
     }
 
     /// Returns `true` if ticks and timers must wait, because their output would come after the last barrier. They may
     /// continue if the input has ended, because no later generation will then repeat that output.
-    pub(crate) fn is_frozen(&self) -> bool {
+    pub fn is_frozen(&self) -> bool {
         let progress = self.progress();
         progress.last && progress.closed != Some(true)
     }
 
     /// Sends a report. It is dropped if the generation has ended.
-    pub(crate) fn report(&self, report: LaneReport) {
+    pub fn report(&self, report: LaneReport) {
         let _ = self.0.reports.send(report);
     }
 
     /// Reports that a task has something new to save or commit. Repeated calls between two barriers only read a flag.
     #[inline]
-    pub(crate) fn mark_changed(&self) {
+    pub fn mark_changed(&self) {
         let has_changed = &self.0.has_changed;
         if !has_changed.load(Ordering::Acquire) && !has_changed.swap(true, Ordering::AcqRel) {
             self.report(LaneReport::Changed);
@@ -219,12 +234,12 @@ impl Participant {
 
     /// Makes the next change cause a new report. Each lane calls this at a barrier, because a barrier from another slot
     /// can arrive before the coordinator's command.
-    pub(crate) fn reset_changed(&self) {
+    pub fn reset_changed(&self) {
         self.0.has_changed.store(false, Ordering::Release);
     }
 
     /// Asks for an additional checkpoint after `delay`.
-    pub(crate) fn request_after(&self, delay: Duration) {
+    pub fn request_after(&self, delay: Duration) {
         self.report(LaneReport::RequestAt(Instant::now() + delay));
     }
 
@@ -233,7 +248,7 @@ impl Participant {
     }
 
     /// Registers a lane. Every checkpoint waits for it.
-    pub(crate) fn add_lane(
+    pub fn add_lane(
         &self,
         head: (ComponentId, TaskId),
         inbox: Option<Arc<Inbox<Batch>>>,
@@ -246,7 +261,7 @@ impl Participant {
     }
 
     /// Registers a task of a transactional sink. Every commit waits for it.
-    pub(crate) fn add_sink(&self, component: ComponentId, task: TaskId) {
+    pub fn add_sink(&self, component: ComponentId, task: TaskId) {
         self.members().sinks.push((component, task));
     }
 

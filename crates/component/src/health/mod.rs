@@ -1,11 +1,16 @@
 //! A slot's health: the problems it reports to its worker, and the `prepare` and `cleanup` calls in progress.
 
+mod reporter;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use squall_types::{Code, ComponentId};
 use tokio::time::Instant;
+
+pub(crate) use reporter::HealthRegistry;
+pub use reporter::{ComponentIssue, FATAL_METRIC, HealthReporter, ISSUES_METRIC, Report, Severity};
 
 /// An issue is shown for this long after it was last reported.
 const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);
@@ -19,8 +24,10 @@ const CLEANUP_OVERDUE: Code = Code::new(2406);
 
 /// The time allowed for each [`Stage`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Deadlines {
+pub struct Deadlines {
+    /// The limit for [`Stage::Prepare`].
     pub prepare: Duration,
+    /// The limit for [`Stage::Cleanup`].
     pub cleanup: Duration,
 }
 
@@ -32,7 +39,6 @@ impl Default for Deadlines {
 
 /// A problem that operators must see.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Issue {
     /// The stable error code.
     pub code: Code,
@@ -44,7 +50,7 @@ pub struct Issue {
 
 /// The part of a component's lifecycle that a call belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// A bolt's `prepare` or a spout's `open`.
     Prepare,
     /// A bolt's `cleanup` or a spout's `close`.
@@ -53,7 +59,7 @@ pub(crate) enum Stage {
 
 impl Stage {
     /// Describes a call that has not returned after `limit`.
-    pub(crate) fn overdue(self, component: &ComponentId, limit: Duration) -> Issue {
+    pub fn overdue(self, component: &ComponentId, limit: Duration) -> Issue {
         let (code, verb, next_step) = match self {
             Self::Prepare => {
                 (PREPARE_OVERDUE, "preparing", "speed up prepare or open, or raise squall.prepare_timeout")
@@ -67,7 +73,7 @@ impl Stage {
 }
 
 /// A lifecycle call in progress.
-pub(crate) struct Call {
+pub struct Call {
     component: ComponentId,
     stage: Stage,
     since: Instant,
@@ -116,16 +122,18 @@ impl Health {
     }
 
     /// Returns `true` if lifecycle calls are running and none has passed its deadline.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         let in_time = |stage| self.in_stage(stage).into_values().map(move |age| age < self.deadline(stage));
         in_time(Stage::Prepare).chain(in_time(Stage::Cleanup)).min().unwrap_or(false)
     }
 
-    pub(crate) fn set_deadlines(&self, deadlines: Deadlines) {
+    /// Sets the time allowed for each stage.
+    pub fn set_deadlines(&self, deadlines: Deadlines) {
         self.lock().deadlines = deadlines;
     }
 
-    pub(crate) fn deadline(&self, stage: Stage) -> Duration {
+    /// Returns the time allowed for a stage.
+    pub fn deadline(&self, stage: Stage) -> Duration {
         let Deadlines { prepare, cleanup } = self.lock().deadlines;
         match stage {
             Stage::Prepare => prepare,
@@ -134,14 +142,14 @@ impl Health {
     }
 
     /// Logs an issue and shows it in place of the component's previous one with the same code.
-    pub(crate) fn report(&self, component: &ComponentId, issue: Issue) {
+    pub fn report(&self, component: &ComponentId, issue: Issue) {
         tracing::error!(code = %issue.code, "{}", issue.cause);
         self.lock().issues.insert((issue.code.number(), component.clone()), (issue, Instant::now()));
     }
 
     /// Logs an issue of the whole slot, and shows it until the returned guard is dropped.
     #[must_use]
-    pub(crate) fn show(&self, issue: Issue) -> Arc<Issue> {
+    pub fn show(&self, issue: Issue) -> Arc<Issue> {
         tracing::error!(code = %issue.code, "{}; {}", issue.cause, issue.next_step);
         let (issue, mut inner) = (Arc::new(issue), self.lock());
         inner.lasting.retain(|issue| issue.strong_count() > 0);
@@ -150,13 +158,13 @@ impl Health {
     }
 
     /// Withdraws all issues with this code.
-    pub(crate) fn resolve(&self, code: Code) {
+    pub fn resolve(&self, code: Code) {
         self.lock().issues.retain(|_, (issue, _)| issue.code != code);
     }
 
     /// Registers a lifecycle call until the returned guard is dropped.
     #[must_use]
-    pub(crate) fn enter(&self, component: &ComponentId, stage: Stage) -> Arc<Call> {
+    pub fn enter(&self, component: &ComponentId, stage: Stage) -> Arc<Call> {
         let call = Arc::new(Call { component: component.clone(), stage, since: Instant::now() });
         let mut inner = self.lock();
         inner.calls.retain(|call| call.strong_count() > 0);
@@ -165,7 +173,7 @@ impl Health {
     }
 
     /// Returns the components that are in this stage, each with the age of its oldest call.
-    pub(crate) fn in_stage(&self, stage: Stage) -> BTreeMap<ComponentId, Duration> {
+    pub fn in_stage(&self, stage: Stage) -> BTreeMap<ComponentId, Duration> {
         let inner = self.lock();
         let calls = inner.calls.iter().rev().filter_map(Weak::upgrade).filter(|call| call.stage == stage);
         calls.map(|call| (call.component.clone(), call.since.elapsed())).collect()

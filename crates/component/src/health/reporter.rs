@@ -15,7 +15,7 @@ pub const FATAL_METRIC: &str = "squall.fatal";
 /// Longer causes are truncated to this many bytes.
 const LONGEST: usize = 1 << 10;
 /// The text metric that holds a component's open issues as JSON.
-pub(crate) const ISSUES_METRIC: &str = "squall.issues";
+pub const ISSUES_METRIC: &str = "squall.issues";
 /// A cluster's status shows an issue for this long after it was last raised.
 const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
 /// The most issues that are shown for one component.
@@ -54,9 +54,12 @@ impl ComponentIssue {
 
 /// A problem that a task currently reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Report {
+pub struct Report {
+    /// The reporting task.
     pub task: TaskId,
+    /// Whether the problem needs an operator.
     pub fatal: bool,
+    /// A description of the problem.
     pub cause: String,
 }
 

@@ -12,7 +12,8 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -273,7 +274,7 @@ impl<T: Message> Inbox<T> {
 
     /// An injected bug: a sender that has sent before never regains its credit.
     #[cfg(feature = "planted")]
-    pub(crate) fn lose_credit(&self, sender: (u16, u16)) {
+    pub fn lose_credit(&self, sender: (u16, u16)) {
         let mut state = self.lock();
         let known = state.by_sender.get(usize::from(sender.0)).is_some_and(|it| it.len() > usize::from(sender.1));
         if known {

@@ -18,7 +18,7 @@ const MAX_LIST_BYTES: usize = 1 << 20;
 ///
 /// A list outlives its task, so that a finished local run still shows it. The leader ignores tasks that have moved.
 #[derive(Debug, Default)]
-pub(super) struct SharedAlerts(Mutex<BTreeMap<u32, AlertList>>);
+pub(crate) struct SharedAlerts(Mutex<BTreeMap<u32, AlertList>>);
 
 impl SharedAlerts {
     /// Replaces a task's list with an empty one, and returns it.

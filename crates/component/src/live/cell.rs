@@ -7,7 +7,7 @@ use squall_types::Value;
 
 /// Copies a value, truncating or summarizing it if it holds more than `limit` bytes. This also bounds its depth.
 #[inline]
-pub(super) fn shortened(value: &Value, limit: usize) -> Value {
+pub(crate) fn shortened(value: &Value, limit: usize) -> Value {
     if value.payload_bytes() <= limit { value.clone() } else { summary(value, limit).as_str().into() }
 }
 

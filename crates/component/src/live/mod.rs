@@ -2,20 +2,19 @@
 //!
 //! Readers pull. A lane never waits for a reader, and all buffers are bounded, so a slow reader only sees fewer rows.
 
-mod alert_task;
 mod alerts;
 mod cell;
 mod readers;
 mod samples;
 mod taps;
-mod view;
+pub(crate) mod view;
 
 pub use alerts::AlertList;
-pub(crate) use cell::escape_record;
+pub(crate) use cell::{escape_record, shortened};
 pub use readers::{tap, views};
 pub use squall_proto::live::{ALERT_SETTING, GUARANTEES_SETTING, VIEW_SETTING};
 pub(crate) use taps::Taps;
-pub use view::{View, ViewBolt};
+pub use view::View;
 
 use alerts::SharedAlerts;
 use samples::Samples;
@@ -23,9 +22,9 @@ use view::SharedView;
 
 /// The taps, the samples of bad records, the view and the firing alerts of one component in one slot.
 #[derive(Debug, Default)]
-pub(crate) struct Live {
-    pub taps: Taps,
-    pub samples: Samples,
-    view: SharedView,
-    alerts: SharedAlerts,
+pub struct Live {
+    pub(crate) taps: Taps,
+    pub(crate) samples: Samples,
+    pub(crate) view: SharedView,
+    pub(crate) alerts: SharedAlerts,
 }

@@ -8,13 +8,14 @@ use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use squall_proto::live::{DEFAULT_TAP_RATE, MAX_TAP_RATE};
 use squall_proto::{Failure, v1};
+use squall_types::topology::Checked;
 use squall_types::{Retry, codes};
 use tokio::time::{Instant, sleep};
 
 use super::taps::OpenTap;
 use super::{Live, cell, samples, taps};
-use crate::Monitor;
 use crate::clock::Clock;
+use crate::metrics::{UserMetrics, UserMetricsExt as _};
 
 /// The interval at which readers collect rows.
 const POLL: Duration = Duration::from_millis(50);
@@ -26,8 +27,12 @@ const REPORT_SKIPPED: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Fails if the stream does not exist, the rate is too high, or the component has too many open taps.
-pub fn tap(monitor: &Monitor, request: &v1::TapRequest) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
-    let (topology, metrics, clock) = monitor.parts();
+pub fn tap(
+    topology: &Checked,
+    metrics: &[UserMetrics],
+    clock: Clock,
+    request: &v1::TapRequest,
+) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
     let (component, stream) = squall_proto::live::tapped_stream(topology, request)?;
     let Some(stream) = stream else { return Ok(tap_samples(metrics[component].live().clone(), clock)) };
     let rate = if request.rate == 0 { DEFAULT_TAP_RATE } else { request.rate.min(MAX_TAP_RATE) };
@@ -88,8 +93,7 @@ fn too_many(request: &v1::TapRequest) -> Failure {
 /// Streams the content of the views that run in this slot: once at the start, then after each change.
 ///
 /// The stream also has the alert list of each task of an `alert` bolt, once, as soon as the task has its state.
-pub fn views(monitor: &Monitor) -> BoxStream<'static, v1::ViewUpdate> {
-    let (topology, metrics, _) = monitor.parts();
+pub fn views(topology: &Checked, metrics: &[UserMetrics]) -> BoxStream<'static, v1::ViewUpdate> {
     let follow = |index: usize| {
         let live = metrics[index].live().clone();
         let updates = stream::unfold((live, 0), |(live, seen): (Arc<Live>, u64)| async move {

@@ -4,11 +4,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use squall_types::{Mark, TaskId};
 
-use crate::api::reporter::{ComponentIssue, Report};
+use crate::health::{ComponentIssue, Report};
 
 /// The event time of one spout task. Times are nanoseconds on the process clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct TaskTime {
+pub struct TaskTime {
     /// The task's watermark or idle mark.
     pub mark: Option<Mark>,
     /// The time at which `mark` last changed.
@@ -25,7 +25,7 @@ struct Inner {
 
 /// The event time of one component's tasks in one lane. Written once per mark, never per row.
 #[derive(Debug, Default)]
-pub(crate) struct EventTimes(Mutex<Inner>);
+pub struct EventTimes(Mutex<Inner>);
 
 impl EventTimes {
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -72,12 +72,18 @@ impl EventTimes {
 
 /// A component's event time, load and health in one slot.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ComponentStatus {
+pub struct ComponentStatus {
+    /// The component's watermark or idle mark.
     pub mark: Option<Mark>,
+    /// The event time of each spout task.
     pub task_times: Vec<(TaskId, TaskTime)>,
+    /// The load of each task.
     pub task_loads: Vec<super::TaskLoad>,
+    /// Whether a task has not finished its first attempt to open.
     pub is_opening: bool,
+    /// The most severe current health report.
     pub report: Option<Report>,
+    /// The issues that were raised recently.
     pub issues: Vec<ComponentIssue>,
 }
 

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use squall_types::topology::{Checked, Grouping};
@@ -19,9 +20,12 @@ const LONGEST: usize = 64;
 
 /// The load of one task since it started in its lane.
 #[derive(Clone, Debug)]
-pub(crate) struct TaskLoad {
+pub struct TaskLoad {
+    /// The task.
     pub task: TaskId,
+    /// The number of rows that the task has processed.
     pub rows: u64,
+    /// The time spent on those rows.
     pub busy_ns: u64,
     /// The most frequent key among the task's recent rows, and its share of them in percent.
     pub top_key: Option<(String, u32)>,
@@ -29,7 +33,7 @@ pub(crate) struct TaskLoad {
 
 /// The keys of recent rows of one component in one lane.
 #[derive(Debug, Default)]
-pub(crate) struct KeySamples {
+pub struct KeySamples {
     /// The positions of the key's fields, by input. They are empty for an input that is not keyed.
     positions: OnceLock<Vec<Vec<usize>>>,
     due_ns: AtomicU64,

@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_types::Spread;
 
-pub(crate) use event_time::{ComponentStatus, EventTimes};
-pub(crate) use keys::{KeySamples, TaskLoad};
+pub use event_time::{ComponentStatus, EventTimes, TaskTime};
+pub use keys::{KeySamples, TaskLoad};
 pub use snapshot::{ComponentSnapshot, InputSnapshot, LaneSnapshot, LatencySnapshot, Snapshot, TaskSnapshot};
-pub(crate) use state::StateMetrics;
-pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserSnapshot};
+pub use state::StateMetrics;
+pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserMetricsExt, UserSnapshot};
 
 /// A latency histogram that takes no memory before its first value.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +28,7 @@ impl Latency {
     const DIGITS: u8 = 2;
 
     /// Records a latency of `ns` nanoseconds for `count` rows.
+    #[inline]
     pub fn record(&mut self, ns: u64, count: u64) {
         let histogram = self.0.get_or_insert_with(|| {
             Box::new(hdrhistogram::Histogram::new(Self::DIGITS).expect("two digits are a legal precision"))
@@ -118,8 +119,8 @@ pub struct TaskMetrics {
 #[derive(Debug, Default)]
 pub struct NodeMetrics {
     tasks: Mutex<Vec<TaskMetrics>>,
-    pub(crate) event_times: EventTimes,
-    pub(crate) keys: KeySamples,
+    event_times: EventTimes,
+    keys: KeySamples,
     /// Rows received, by input.
     taken: Box<[std::sync::atomic::AtomicU64]>,
     blocked_ns: std::sync::atomic::AtomicU64,
@@ -159,6 +160,7 @@ impl NodeMetrics {
     }
 
     /// Locks and returns the per-task metrics.
+    #[inline]
     pub fn tasks(&self) -> MutexGuard<'_, Vec<TaskMetrics>> {
         // Only additions happen under the lock, so the data is valid after a panic.
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
@@ -175,6 +177,7 @@ impl NodeMetrics {
     }
 
     /// Records the start of a run.
+    #[inline]
     pub fn run_begins(&self, now_ns: u64) {
         self.running_since_ns.store(now_ns, std::sync::atomic::Ordering::Relaxed);
     }
@@ -209,6 +212,7 @@ impl NodeMetrics {
     }
 
     /// Records the start time of the oldest in-flight async call. Pass 0 if there is none.
+    #[inline]
     pub fn set_call_since(&self, ns: u64) {
         self.call_since_ns.store(ns, std::sync::atomic::Ordering::Relaxed);
     }
@@ -224,8 +228,30 @@ impl NodeMetrics {
     }
 
     /// Returns the start time of the current run in nanoseconds on the process clock, or `None` between runs.
+    #[inline]
     pub fn running_since(&self) -> Option<u64> {
         Some(self.running_since_ns.load(std::sync::atomic::Ordering::Relaxed)).filter(|ns| *ns != 0)
+    }
+}
+
+/// The methods of [`NodeMetrics`] that only the runtime calls.
+pub trait NodeMetricsExt {
+    /// Returns the event time of the tasks.
+    fn event_times(&self) -> &EventTimes;
+
+    /// Returns the keys of recent rows.
+    fn keys(&self) -> &KeySamples;
+}
+
+impl NodeMetricsExt for NodeMetrics {
+    #[inline]
+    fn event_times(&self) -> &EventTimes {
+        &self.event_times
+    }
+
+    #[inline]
+    fn keys(&self) -> &KeySamples {
+        &self.keys
     }
 }
 

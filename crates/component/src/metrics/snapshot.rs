@@ -3,7 +3,7 @@
 use squall_types::{ComponentId, StreamId, TaskId};
 
 use super::{Latency, TaskMetrics, UserSnapshot};
-use crate::api::ComponentIssue;
+use crate::health::ComponentIssue;
 
 /// The metrics of a slot at one point in time.
 #[derive(Clone, Debug, Default)]

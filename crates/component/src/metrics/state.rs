@@ -3,9 +3,10 @@
 use squall_state::StateStats;
 use squall_types::TaskId;
 
-use super::{Counter, Gauge, UserMetrics};
+use super::{Counter, Gauge, UserMetrics, UserMetricsExt as _};
 
-pub(crate) struct StateMetrics {
+/// The gauges and counters of one task's stored state.
+pub struct StateMetrics {
     keys: Gauge,
     memory: Gauge,
     disk: Gauge,
@@ -16,6 +17,7 @@ pub(crate) struct StateMetrics {
 }
 
 impl StateMetrics {
+    /// Registers the task's metrics.
     pub fn new(metrics: &UserMetrics, task: TaskId) -> Self {
         Self {
             keys: metrics.summed_gauge("state_keys", task),
@@ -28,6 +30,7 @@ impl StateMetrics {
         }
     }
 
+    /// Updates the metrics from the store's current statistics.
     pub fn publish(&mut self, stats: StateStats) {
         let before = std::mem::replace(&mut self.published, stats);
         if before != stats {

@@ -1,15 +1,16 @@
 //! User-defined counters, gauges, histograms and text metrics.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
-use crate::api::reporter::{FATAL_METRIC, HealthRegistry, ISSUES_METRIC, Report};
-use crate::api::{ComponentIssue, HealthReporter, TaskInfo};
+use crate::health::{ComponentIssue, FATAL_METRIC, HealthRegistry, HealthReporter, ISSUES_METRIC, Report};
 use crate::live::Live;
+use crate::task::TaskInfo;
 
 /// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
@@ -155,46 +156,6 @@ impl UserSnapshot {
 }
 
 impl UserMetrics {
-    /// Creates empty metrics. `failed` is set when a task reports a fatal error.
-    pub(crate) fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
-        Self { health: Arc::new(HealthRegistry::new(failed)), ..Self::default() }
-    }
-
-    /// Returns the component's taps and view.
-    pub(crate) fn live(&self) -> &Arc<Live> {
-        &self.live
-    }
-
-    /// Returns a new health reporter for a task.
-    pub(crate) fn health(&self, info: &TaskInfo) -> HealthReporter {
-        self.health.reporter(info.component.clone(), self.lane, info.task)
-    }
-
-    /// Returns the current fatal errors of this lane's tasks.
-    pub(crate) fn fatal_errors(&self) -> Vec<(TaskId, String)> {
-        self.health.fatal_errors(self.lane)
-    }
-
-    /// Returns `true` if a task has not finished its first attempt to open.
-    pub(crate) fn is_opening(&self) -> bool {
-        self.health.is_opening()
-    }
-
-    /// Returns the most severe current health report.
-    pub(crate) fn report(&self) -> Option<Report> {
-        self.health.worst()
-    }
-
-    /// Returns the issues that were raised recently.
-    pub(crate) fn recent_issues(&self) -> Vec<ComponentIssue> {
-        self.health.recent_issues()
-    }
-
-    /// Keeps the current problems for the final snapshot of a slot that is stopping.
-    pub(crate) fn close(&self) {
-        self.health.close();
-    }
-
     fn with<T>(&self, f: impl FnOnce(&mut Registry) -> T) -> T {
         f(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -209,39 +170,12 @@ impl UserMetrics {
         self.task_gauge(name, TaskId::new(0))
     }
 
-    /// Returns a handle to the same metrics for the tasks of one lane.
-    pub(crate) fn for_lane(&self, lane: u16) -> Self {
-        Self { lane, ..self.clone() }
-    }
-
     /// Returns a task's handle to the gauge with this name.
     pub(crate) fn task_gauge(&self, name: &str, task: TaskId) -> Gauge {
         self.with(|r| {
             let entry = r.gauges.entry(name.to_owned()).or_default();
             Gauge { shared: entry.shared.clone(), own: entry.tasks.entry((self.lane, task)).or_default().clone() }
         })
-    }
-
-    /// Returns a task's part of a gauge that snapshots sum over all tasks.
-    pub(crate) fn summed_gauge(&self, name: &str, task: TaskId) -> Gauge {
-        let Gauge { own, .. } = self.task_gauge(name, task);
-        self.with(|r| r.gauges.entry(name.to_owned()).or_default().summed = true);
-        Gauge { shared: own.clone(), own }
-    }
-
-    /// Withdraws the gauges and reports of a task that has left this lane, because its new slot reports them.
-    pub(crate) fn retire(&self, task: TaskId) {
-        self.health.retire(self.lane, task);
-        self.with(|r| {
-            r.gauges.retain(|_, entry| {
-                if let Some(own) = entry.tasks.remove(&(self.lane, task)) {
-                    let other = entry.tasks.values().map(|value| value.load(Relaxed)).find(|value| *value != 0);
-                    // Keep the value if another task has set it since.
-                    let _ = entry.shared.compare_exchange(own.load(Relaxed), other.unwrap_or(0), Relaxed, Relaxed);
-                }
-                !entry.tasks.is_empty()
-            });
-        });
     }
 
     /// Returns the named histogram, creating it if needed.
@@ -273,6 +207,100 @@ impl UserMetrics {
                 .chain(issues.map(|json| (ISSUES_METRIC.to_owned(), json)))
                 .collect(),
         })
+    }
+}
+
+/// The methods of [`UserMetrics`] that only the runtime calls.
+pub trait UserMetricsExt {
+    /// Creates empty metrics. `failed` is set when a task reports a fatal error.
+    fn new(failed: tokio::sync::watch::Sender<bool>) -> Self;
+
+    /// Returns the component's taps and view.
+    fn live(&self) -> &Arc<Live>;
+
+    /// Returns a new health reporter for a task.
+    fn health(&self, info: &TaskInfo) -> HealthReporter;
+
+    /// Returns the current fatal errors of this lane's tasks.
+    fn fatal_errors(&self) -> Vec<(TaskId, String)>;
+
+    /// Returns `true` if a task has not finished its first attempt to open.
+    fn is_opening(&self) -> bool;
+
+    /// Returns the most severe current health report.
+    fn report(&self) -> Option<Report>;
+
+    /// Returns the issues that were raised recently.
+    fn recent_issues(&self) -> Vec<ComponentIssue>;
+
+    /// Keeps the current problems for the final snapshot of a slot that is stopping.
+    fn close(&self);
+
+    /// Returns a handle to the same metrics for the tasks of one lane.
+    fn for_lane(&self, lane: u16) -> Self;
+
+    /// Returns a task's part of a gauge that snapshots sum over all tasks.
+    fn summed_gauge(&self, name: &str, task: TaskId) -> Gauge;
+
+    /// Withdraws the gauges and reports of a task that has left this lane, because its new slot reports them.
+    fn retire(&self, task: TaskId);
+}
+
+impl UserMetricsExt for UserMetrics {
+    fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
+        Self { health: Arc::new(HealthRegistry::new(failed)), ..Self::default() }
+    }
+
+    fn live(&self) -> &Arc<Live> {
+        &self.live
+    }
+
+    fn health(&self, info: &TaskInfo) -> HealthReporter {
+        self.health.reporter(info.component.clone(), self.lane, info.task)
+    }
+
+    fn fatal_errors(&self) -> Vec<(TaskId, String)> {
+        self.health.fatal_errors(self.lane)
+    }
+
+    fn is_opening(&self) -> bool {
+        self.health.is_opening()
+    }
+
+    fn report(&self) -> Option<Report> {
+        self.health.worst()
+    }
+
+    fn recent_issues(&self) -> Vec<ComponentIssue> {
+        self.health.recent_issues()
+    }
+
+    fn close(&self) {
+        self.health.close();
+    }
+
+    fn for_lane(&self, lane: u16) -> Self {
+        Self { lane, ..self.clone() }
+    }
+
+    fn summed_gauge(&self, name: &str, task: TaskId) -> Gauge {
+        let Gauge { own, .. } = self.task_gauge(name, task);
+        self.with(|r| r.gauges.entry(name.to_owned()).or_default().summed = true);
+        Gauge { shared: own.clone(), own }
+    }
+
+    fn retire(&self, task: TaskId) {
+        self.health.retire(self.lane, task);
+        self.with(|r| {
+            r.gauges.retain(|_, entry| {
+                if let Some(own) = entry.tasks.remove(&(self.lane, task)) {
+                    let other = entry.tasks.values().map(|value| value.load(Relaxed)).find(|value| *value != 0);
+                    // Keep the value if another task has set it since.
+                    let _ = entry.shared.compare_exchange(own.load(Relaxed), other.unwrap_or(0), Relaxed, Relaxed);
+                }
+                !entry.tasks.is_empty()
+            });
+        });
     }
 }
 

@@ -50,7 +50,7 @@ impl AckBatch {
 
     /// Returns a special root id which, in `extended`, tells a spout task that a slow sink is delaying its rows, so
     /// that none of its roots may time out yet.
-    pub(crate) const fn stall_marker(spout: TaskId) -> RootId {
+    pub const fn stall_marker(spout: TaskId) -> RootId {
         RootId::new(spout, Incarnation::new(u16::MAX), Sequence::new(u64::MAX - 1))
     }
 
@@ -219,6 +219,7 @@ impl AckOut {
     }
 
     /// Notes that records may have been added at `now_ns`. Their age counts from the first call after a flush.
+    #[inline]
     pub fn touch(&mut self, now_ns: u64) {
         if self.since_ns == u64::MAX && self.pending.iter().any(|batch| !batch.is_empty()) {
             self.since_ns = now_ns;

@@ -20,6 +20,7 @@ pub struct Moving<'a> {
 impl<'a> Moving<'a> {
     /// Takes all values of a buffer, which is empty afterwards.
     #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
+    #[inline]
     pub fn new(from: &'a mut Vec<Value>) -> Self {
         let end = from.len();
         // SAFETY: a length of 0 is within the capacity and needs no initialised values. Leaking this struct only leaks
@@ -57,6 +58,7 @@ impl<'a> Moving<'a> {
 
 impl Drop for Moving<'_> {
     #[allow(unsafe_code, reason = "measurably faster; see the documentation of `Moving`")]
+    #[inline]
     fn drop(&mut self) {
         let left = self.end - self.at;
         // SAFETY: values `at..end` are initialised and owned only by `self`, and are not used afterwards.
@@ -67,6 +69,7 @@ impl Drop for Moving<'_> {
 /// Clears a buffer whose values have `heap_bytes` of heap memory. If that is 0, nothing needs dropping, which saves 23
 /// of 772 instructions per word in the word count benchmark.
 #[allow(unsafe_code, reason = "measurably faster; see the function's documentation")]
+#[inline]
 pub fn empty(values: &mut Vec<Value>, heap_bytes: usize) {
     if heap_bytes > 0 {
         values.clear();

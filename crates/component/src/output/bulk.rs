@@ -2,8 +2,8 @@
 
 use squall_types::Value;
 
+use super::StreamHandle;
 use super::outputs::{Origin, Outputs};
-use crate::api::StreamHandle;
 
 impl Outputs {
     /// Appends `rows` rows to a stream that is not direct. `write` appends their values, and returns their heap memory.

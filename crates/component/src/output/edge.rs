@@ -8,13 +8,12 @@ use squall_types::cluster::AssignmentVersion;
 use squall_types::topology::Grouping;
 use squall_types::{Batch, KeyGroup, Mark, Route, TaskId, Value};
 
+use super::LaneNumber;
 use super::buffers::Chosen;
 use super::router::Router;
 use super::routing::{Names, RoutingTable};
-use super::target::{Blocked, FlushPolicy, Target};
-use crate::control::Control;
+use super::target::{Blocked, Feedback, FlushPolicy, Target};
 use crate::inbox::{Inbox, WakeReceiver};
-use crate::transport::LaneNumber;
 
 /// The location of a consumer's task: the index of its target, and its index in that target's lane.
 #[derive(Clone, Copy, Debug)]
@@ -29,19 +28,21 @@ pub struct Subscribed {
     pub component: usize,
     /// The index of the consumer's input.
     pub input: u16,
+    /// The consumer's grouping.
     pub grouping: Grouping,
     /// The number of values in a row.
     pub width: u16,
     /// The consumer's tasks.
     pub tasks: Arc<[TaskId]>,
-    /// The sending lane, and the tasks there that emit.
+    /// The sending lane.
     pub lane: LaneNumber,
     /// The assignment version whose migration created the sending lane.
     pub prepared: AssignmentVersion,
+    /// The tasks that emit in the sending lane.
     pub sources: Arc<[TaskId]>,
-    /// The slot's control, if the edge closes a cycle. Such an edge is unbounded, carries no marks, and reports its
-    /// queue length there.
-    pub feedback: Option<Arc<Control>>,
+    /// The slot's count of queued rows, if the edge closes a cycle. Such an edge is unbounded, carries no marks,
+    /// and reports its queue length there.
+    pub feedback: Option<Arc<dyn Feedback>>,
 }
 
 impl Subscribed {
@@ -60,7 +61,9 @@ impl Subscribed {
 
 /// A subscription, seen from the sending lane.
 pub struct Edge {
+    /// Selects the receivers of each row.
     pub router: Router,
+    /// The receiving lanes.
     pub targets: Vec<Target>,
     /// The place of each task that gets rows. A shuffle may use only the nearest tasks.
     pub places: Vec<Place>,
@@ -105,11 +108,13 @@ impl Edge {
     }
 
     /// Returns `true` if all rows go to one task, and carry no route.
+    #[inline]
     pub fn takes_all(&self) -> bool {
         self.places.len() == 1 && !self.routed && !matches!(self.router, Router::Direct | Router::Custom(_))
     }
 
     /// Returns the load of a consumer's task, for shuffles.
+    #[inline]
     pub fn load(targets: &[Target], place: Place) -> Load {
         let target = &targets[usize::from(place.target)];
         let queued_rows = target.inbox.queued_rows().saturating_add(target.batch.rows);

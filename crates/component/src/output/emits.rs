@@ -2,8 +2,8 @@
 
 use squall_types::{IntoRow, RowWriter, TaskId, Value};
 
+use super::StreamHandle;
 use super::outputs::{Origin, Outputs};
-use crate::api::StreamHandle;
 
 /// Rows in the order in which they were emitted.
 #[derive(Debug, Default)]
@@ -37,10 +37,12 @@ pub struct Emitted {
 struct Kept<'a>(&'a mut [Value]);
 
 impl IntoRow for Kept<'_> {
+    #[inline]
     fn fields() -> Option<&'static [&'static str]> {
         None
     }
 
+    #[inline]
     fn write(self, row: &mut RowWriter<'_>) {
         self.0.iter_mut().for_each(|value| row.push(std::mem::take(value)));
     }
@@ -60,11 +62,18 @@ impl Emits {
     }
 
     /// Returns the number of buffered rows.
+    #[inline]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
+    /// Returns `true` if no row is buffered.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+
     /// Emits the row at `index`, consuming its values. `outputs` records any error.
+    #[inline]
     pub fn emit(&mut self, index: usize, outputs: &mut Outputs, origin: &mut Origin<'_>) {
         let Emit { stream, fields, to, at } = self.rows[index];
         let end = self.rows.get(index + 1).map_or(self.values.len(), |next| next.at);

@@ -1,28 +1,36 @@
 //! The output side of a lane: buffers emitted rows and ack records, and routes them to their receivers.
+//!
+//! The generic functions here, including routing, are compiled in the crate that calls them. A function that they call
+//! for each row therefore needs `#[inline]`, even if it is private.
 
-pub mod acks;
+mod acks;
 mod buffers;
 mod bulk;
-pub mod edge;
-pub mod emits;
-pub mod heads;
-pub mod outputs;
+mod edge;
+mod emits;
+mod heads;
+mod outputs;
 mod pinned;
-pub mod router;
-pub mod routing;
-pub mod run;
+pub mod reject;
+mod router;
+mod routing;
+mod run;
 mod sampling;
 mod scatter;
-pub mod senders;
-pub mod target;
+mod senders;
+mod stream;
+mod target;
 
 pub use acks::{AckBatch, AckOut, AckRoutes};
 pub use edge::{Edge, Subscribed};
-pub use emits::{Emits, Emitted};
+pub use emits::Emits;
+pub(crate) use emits::Emitted;
 pub use heads::{Heads, NO_HEAD};
 pub use outputs::{Origin, OutStream, Outputs};
+pub use reject::{OnError, REJECTED, rejected_columns};
 pub use router::{CustomGrouping, Router};
 pub use routing::{Destination, Moving, Names, RouteSubscriber, RoutingTable, SharedRoutes};
 pub use run::Run;
-pub use senders::Senders;
-pub use target::{BATCH, BATCH_BYTES};
+pub use senders::{LaneNumber, Senders};
+pub use stream::{EmitError, RouteError, StreamHandle};
+pub use target::{BATCH, BATCH_BYTES, Blocked, Feedback, FlushPolicy};

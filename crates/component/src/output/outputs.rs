@@ -13,27 +13,33 @@ use super::buffers::Chosen;
 use super::edge::Edge;
 use super::heads::{Heads, NO_HEAD};
 use super::pinned::Pinned;
+use super::reject::Rejecter;
 use super::routing::RoutingTable;
 use super::target::{BATCH, BATCH_BYTES, Blocked, FlushPolicy};
-use crate::api::reject::Rejecter;
-use crate::api::{EmitError, RouteError, StreamHandle};
+use super::{EmitError, RouteError, StreamHandle};
 use crate::live::Live;
 use crate::tap::Tap;
 
 /// One output stream's rows, until they are routed.
 pub struct OutStream {
+    /// The stream's schema.
     pub schema: Arc<Schema>,
     width: usize,
     /// The address of the last list of fields that matched the schema.
     verified: usize,
+    /// Whether each row names its receiver.
     pub direct: bool,
+    /// The number of waiting rows.
     pub rows: u32,
     /// The number of rows when the current call began.
     pub(super) mark: u32,
+    /// The values, row after row.
     pub values: Vec<Value>,
+    /// The heap memory of `values`.
     pub heap_bytes: usize,
     /// Each row's anchor, if tuples are tracked and the stream leaves the chain.
     pub anchors: Vec<Anchor>,
+    /// The additional anchors, by row.
     pub more_anchors: Vec<(u32, Anchor)>,
     /// The rows that were behind their split's watermark, in ascending order.
     pub behind: Vec<(u32, Behind)>,
@@ -115,6 +121,7 @@ impl OutStream {
     }
 
     /// Returns `true` if all rows go to one task, so that the buffers can be passed on without routing each row.
+    #[inline]
     fn passes_through(&self) -> bool {
         self.chained.is_empty() && self.edges.len() == 1 && self.edges[0].takes_all()
     }
@@ -129,6 +136,7 @@ impl OutStream {
         }
     }
 
+    #[inline]
     fn clear(&mut self) {
         self.rows = 0;
         super::buffers::empty(&mut self.values, self.heap_bytes);
@@ -180,6 +188,7 @@ impl OutStream {
 pub struct Origin<'a> {
     /// The head row, or [`NO_HEAD`].
     pub head: u32,
+    /// The head row's first root.
     pub root: RootId,
     /// The XOR of the child edges that the current call has created.
     pub sum: &'a mut EdgeId,
@@ -191,6 +200,7 @@ pub struct Origin<'a> {
 
 impl Origin<'_> {
     /// Reborrows the origin for another row.
+    #[inline]
     pub fn again(&mut self) -> Origin<'_> {
         Origin { head: self.head, root: self.root, sum: self.sum, more: self.more, source: self.source }
     }
@@ -198,7 +208,9 @@ impl Origin<'_> {
 
 /// All of a component's output streams in one lane.
 pub struct Outputs {
+    /// The streams, in declaration order.
     pub streams: Vec<OutStream>,
+    /// The source of new edge IDs.
     pub ids: EdgeIds,
     /// The tasks that emit here.
     pub task_ids: Arc<[TaskId]>,
@@ -386,6 +398,7 @@ impl Outputs {
     }
 
     /// Returns `true` if a stream accepts rows with these fields. Otherwise, fails the call.
+    #[inline]
     pub fn accepts(&mut self, handle: StreamHandle, fields: Option<&'static [&'static str]>) -> bool {
         let Some(stream) = self.streams.get_mut(handle.index()) else {
             self.refuse(EmitError::NoSuchStream { stream: handle.index() });
@@ -512,6 +525,7 @@ impl Outputs {
     }
 
     /// Returns `true` if a grouping has failed rows.
+    #[inline]
     pub fn has_misrouted(&self) -> bool {
         self.streams.iter().any(|stream| !stream.misrouted.is_empty())
     }

@@ -2,9 +2,9 @@
 
 use squall_types::{KeyGroup, TaskId};
 
+use super::StreamHandle;
 use super::outputs::Outputs;
 use super::scatter::choose;
-use crate::api::StreamHandle;
 
 /// The receivers that were chosen for one row on one edge. Routing uses them instead of choosing again.
 pub struct Pinned {
@@ -16,6 +16,7 @@ pub struct Pinned {
 }
 
 /// Returns the entry for a row and an edge. `pinned` is sorted by both.
+#[inline]
 pub fn find(pinned: &[Pinned], row: usize, edge: usize) -> Option<&Pinned> {
     pinned.binary_search_by_key(&(row, edge), |it| (it.row as usize, it.edge)).ok().map(|index| &pinned[index])
 }

@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::REJECTION_METRIC;
 use squall_types::{Column, ComponentId, DataType, TaskId, Value};
 
-use super::{HealthReporter, StreamHandle, TaskInfo};
+use super::StreamHandle;
+use crate::health::HealthReporter;
 use crate::live::{Live, escape_record};
-use crate::metrics::{Counter, Text, UserMetrics};
+use crate::metrics::{Counter, Text, UserMetrics, UserMetricsExt as _};
+use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
 pub const REJECTED: &str = "rejected";
@@ -44,7 +46,7 @@ pub enum OnError {
 
 /// Counts, logs and reports one task's bad records.
 #[derive(Clone, Debug)]
-pub(crate) struct Rejecter {
+pub struct Rejecter {
     component: ComponentId,
     task: TaskId,
     live: Arc<Live>,
@@ -72,7 +74,7 @@ impl Rejecter {
     ///
     /// # Errors
     /// Fails if the bolt's policy setting is invalid.
-    pub fn of_bolt(info: &TaskInfo, metrics: &UserMetrics) -> super::Result<Option<(Self, StreamHandle)>> {
+    pub fn of_bolt(info: &TaskInfo, metrics: &UserMetrics) -> Result<Option<(Self, StreamHandle)>, String> {
         let stream = info.streams.iter().position(|it| it.id.as_str() == REJECTED && it.fields.iter().eq(FIELDS));
         let Some(stream) = stream else { return Ok(None) };
         let on_error = info.config.get(ON_ERROR).map(OnError::deserialize).transpose();
@@ -110,7 +112,7 @@ impl Rejecter {
 }
 
 /// Formats a row as a JSON object, with its fields in order.
-pub(crate) fn row_json<'a>(fields: impl IntoIterator<Item = &'a str>, values: &[Value]) -> String {
+pub fn row_json<'a>(fields: impl IntoIterator<Item = &'a str>, values: &[Value]) -> String {
     let members = fields.into_iter().zip(values).map(|(name, value)| {
         let json = match value {
             Value::Timestamp(at) => serde_json::to_string(&at.to_string()),

@@ -11,10 +11,10 @@ use squall_types::cluster::AssignmentVersion;
 use squall_types::{Batch, TaskId};
 use tokio::sync::Notify;
 
+use super::LaneNumber;
 use super::acks::AckRoutes;
 use super::senders::Senders;
 use crate::inbox::Inbox;
-use crate::transport::LaneNumber;
 
 /// The route to a task.
 #[derive(Clone)]

@@ -76,6 +76,7 @@ impl Run {
     }
 
     /// Records that the lane holds a tuple with these anchors, in a token or an asynchronous call.
+    #[inline]
     pub fn hold(&mut self, anchors: &[Anchor]) {
         for spout in anchors.iter().map(|anchor| anchor.root.task()) {
             if let Err(index) = self.held_spouts.binary_search(&spout) {
@@ -90,6 +91,7 @@ impl Run {
     }
 
     /// Records a returned token. `task` is set if the token counts for that task's tuple.
+    #[inline]
     pub fn give_back(&mut self, node: u16, task: Option<u16>) {
         if let Some(kept) = task.and_then(|task| self.kept.get_mut(&(node, task))) {
             *kept = kept.saturating_sub(1);

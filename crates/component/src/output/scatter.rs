@@ -8,13 +8,13 @@ use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::hash::{key_hash, value_hash};
 use squall_types::{Anchor, Behind, KeyGroup, Route, Value};
 
+use super::RouteError;
 use super::acks::AckOut;
 use super::buffers::{Chosen, Moving, distribute};
 use super::edge::Edge;
 use super::outputs::OutStream;
 use super::router::Router;
 use super::target::Target;
-use crate::api::RouteError;
 
 /// Routes all rows of a stream. The last edge moves the values, and earlier ones copy them.
 pub fn scatter(
@@ -48,6 +48,7 @@ pub fn scatter(
     stream.edges = edges;
 }
 
+#[inline]
 fn source(sources: &[u16], row: usize) -> u16 {
     sources.get(row).copied().unwrap_or(0)
 }
@@ -117,6 +118,7 @@ struct ByLessUsedGroup<'a> {
 }
 
 impl Choose for ByLessUsedGroup<'_> {
+    #[inline]
     fn choose(&mut self, row: &[Value]) -> Chosen {
         let group = self.choice.pick(key_hash(row, self.positions));
         self.by_group[group.index()]
@@ -198,6 +200,7 @@ fn move_runs(stream: &mut OutStream, edge: &mut Edge, tracked: bool, now_ns: u64
     }
 }
 
+#[inline]
 fn next_run(edge: &mut Edge, wanted: usize) -> (usize, usize) {
     let Edge { router, targets, places, .. } = edge;
     match router {
@@ -282,6 +285,7 @@ fn fail_row(stream: &mut OutStream, row: usize, error: RouteError, acks: &mut Ac
 }
 
 /// Splits a new edge id off a row's anchor.
+#[inline]
 fn take_edge(anchor: &mut Anchor, ids: &mut EdgeIds) -> Anchor {
     if !anchor.root.is_some() {
         return Anchor::NONE;
@@ -292,6 +296,7 @@ fn take_edge(anchor: &mut Anchor, ids: &mut EdgeIds) -> Anchor {
 }
 
 /// Pushes a row's receivers to `chosen`, as indices into the edge's places, and returns its key group.
+#[inline]
 pub(super) fn choose(
     edge: &mut Edge,
     edge_index: usize,

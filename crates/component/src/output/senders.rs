@@ -5,7 +5,37 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use squall_types::TaskId;
 use squall_types::cluster::{SlotId, SlotIncarnation};
 
-use crate::transport::LaneNumber;
+/// Identifies a lane within a slot's process. Numbers are never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LaneNumber(pub u16);
+
+impl LaneNumber {
+    const MARKS: u16 = 1 << 15;
+
+    /// Converts a lane's index. A process creates fewer lanes than there are numbers.
+    pub fn of(index: usize) -> Self {
+        let number = u16::try_from(index).ok().filter(|number| number & Self::MARKS == 0);
+        Self(number.expect("a process's threads and memory end long before its lanes are 32,768"))
+    }
+
+    /// Returns the number under which a lane sends marks after some of its tasks have left. The lane's rows keep the
+    /// original number, because they refer to its tasks by index.
+    #[must_use]
+    pub const fn for_marks(self) -> Self {
+        Self(self.0 | Self::MARKS)
+    }
+
+    /// Returns `true` if this number is used only for marks.
+    pub const fn is_for_marks(self) -> bool {
+        self.0 & Self::MARKS != 0
+    }
+
+    /// Returns the lane's original number.
+    #[must_use]
+    pub const fn lane(self) -> Self {
+        Self(self.0 & !Self::MARKS)
+    }
+}
 
 struct Sender {
     /// The sender's slot and its incarnation, or `None` for a lane of this slot.

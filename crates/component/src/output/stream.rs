@@ -16,6 +16,7 @@ impl StreamHandle {
         Self(u16::try_from(index).expect("a component has fewer than 65,536 streams"))
     }
 
+    #[inline]
     pub(crate) fn index(self) -> usize {
         usize::from(self.0)
     }

@@ -6,10 +6,9 @@ use std::task::Poll;
 
 use squall_types::{Anchor, Batch, Mark, Route, RowWriter, Value};
 
+use super::LaneNumber;
 use super::routing::Names;
-use crate::control::Control;
 use crate::inbox::{Inbox, Message, Size, WakeReceiver};
-use crate::transport::LaneNumber;
 
 /// The number of rows in a full batch.
 pub const BATCH: usize = 512;
@@ -17,18 +16,22 @@ pub const BATCH: usize = 512;
 pub const BATCH_BYTES: usize = 1 << 20;
 
 impl Message for Batch {
+    #[inline]
     fn rows(&self) -> usize {
         self.rows as usize
     }
 
+    #[inline]
     fn bytes(&self) -> usize {
         self.bytes()
     }
 
+    #[inline]
     fn sender(&self) -> (u16, u16) {
         sender_of(self.input, self.sender)
     }
 
+    #[inline]
     fn has_barrier(&self) -> bool {
         matches!(self.mark, Some(Mark::Barrier(_)))
     }
@@ -44,6 +47,7 @@ impl Message for Batch {
 }
 
 /// Returns the key under which an inbox counts a sender's batches.
+#[inline]
 fn sender_of(input: u16, sender: u16) -> (u16, u16) {
     (input, LaneNumber(sender).lane().0)
 }
@@ -75,6 +79,7 @@ impl FlushPolicy {
 
 impl FlushPolicy {
     /// Returns the condition on which this policy wakes receivers.
+    #[inline]
     pub fn wake(self) -> WakeReceiver {
         match self {
             Self::Busy(_) => WakeReceiver::Later,
@@ -105,6 +110,12 @@ impl Blocked {
     }
 }
 
+/// Counts the rows that are queued on edges that close a cycle.
+pub trait Feedback: Send + Sync {
+    /// Records rows that were added to such an edge, or removed if `rows` is negative.
+    fn add_feedback(&self, rows: i64);
+}
+
 /// A receiving lane, and the batch that is filled for it.
 pub struct Target {
     pub inbox: Arc<Inbox<Batch>>,
@@ -120,8 +131,8 @@ pub struct Target {
     pub mark_sender: Option<u16>,
     /// The receiver's numbering of its senders.
     pub names: Names,
-    /// The slot's control, if the edge closes a cycle. The edge reports its queue length there.
-    pub feedback: Option<Arc<Control>>,
+    /// The slot's count of queued rows, if the edge closes a cycle. The edge reports its queue length there.
+    pub feedback: Option<Arc<dyn Feedback>>,
     /// Whether the task has no route yet, so that its rows wait here.
     pub held: bool,
     /// Whether a batch was sent without waking the receiver.
@@ -132,7 +143,13 @@ pub struct Target {
 
 impl Target {
     /// Creates an empty target whose marks cover all of the sender's tasks.
-    pub fn new(inbox: Arc<Inbox<Batch>>, input: u16, sender: u16, width: u16, feedback: Option<Arc<Control>>) -> Self {
+    pub fn new(
+        inbox: Arc<Inbox<Batch>>,
+        input: u16,
+        sender: u16,
+        width: u16,
+        feedback: Option<Arc<dyn Feedback>>,
+    ) -> Self {
         Self {
             inbox,
             batch: Batch::default(),
@@ -171,6 +188,7 @@ impl Target {
     }
 
     /// Appends copies of a row's values.
+    #[inline]
     pub fn push_values(&mut self, values: &[Value]) {
         RowWriter::new(&mut self.batch.values, &mut self.batch.heap_bytes).copy(values);
     }
@@ -247,7 +265,7 @@ impl Target {
         }
         (batch.input, batch.sender, batch.width, batch.sent_ns) = (self.input, sender, self.width, now_ns);
         let sent = match &self.feedback {
-            Some(control) => self.inbox.push(batch, wake).inspect(|_| control.add_feedback(i64::from(rows))),
+            Some(feedback) => self.inbox.push(batch, wake).inspect(|_| feedback.add_feedback(i64::from(rows))),
             None => self.inbox.try_send(batch, wake),
         };
         match sent {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use squall_engine::state::Timer;
 use squall_types::{OwnedTuple, Timestamp, Tuple};
 
-use super::program::{Code, CodeKind};
+use super::{Code, CodeKind};
 use crate::api::{AsyncCollector, Bolt, BoltContext, Boxed, Collector, DynAsyncBolt, Failure, Result};
+use crate::clock::advance;
 
 /// A fault for one call of `execute`. Any delay comes first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,12 +46,6 @@ impl Code {
             other @ (CodeKind::Spout(..) | CodeKind::Sink(_)) => Self(other),
         }
     }
-}
-
-/// Advances a paused runtime's clock. It has no effect in real time.
-pub(crate) fn advance(by: Duration) {
-    // The clock advances at the first poll. The rest of the future only yields.
-    let _ = tokio::time::advance(by).now_or_never();
 }
 
 fn apply_fault(instead: Option<InjectedFault>) -> Result {

@@ -1,59 +1,79 @@
 //! Pairs a topology's description with the code of its components.
 
+mod inject;
+mod start_error;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use squall_types::topology::{Checked, Execution};
 use tokio::sync::watch;
 
-use crate::api::{AsyncBolt, Bolt, DynAsyncBolt, Spout, SpoutWaker, TaskInfo};
+use crate::api::{AsyncBolt, AsyncFactory, Bolt, BoltFactory, DynAsyncBolt, Spout, SpoutWaker};
 use crate::checkpoint::storage::{Setup, Storage};
 use crate::checkpoint::{Participant, UNSUPPORTED};
 use crate::health::Health;
-use crate::lane::{
-    AsyncFactory, BoltFactory, MakeSpout, Owner, RootIdSpace, SpoutCell, SpoutParts, SpoutTask, StartError,
-    ThreadedSpout,
-};
 use crate::metrics::{NodeMetrics, UserMetrics};
-use crate::output::BATCH;
-use crate::output::CustomGrouping;
+use crate::output::{BATCH, CustomGrouping};
 use crate::sink::{Sink, SinkFactory};
 use crate::source::{DynSource, Erased, Source, SourceRegistry, SourceSettings, SourceSpout};
+use crate::spout_task::{MakeSpout, Owner, RootIdSpace, SpoutCell, SpoutParts, SpoutTask, ThreadedSpout};
 use crate::store::{MemoryStore, Store};
 use crate::tap::Tap;
+use crate::task::TaskInfo;
+use crate::token::Notify;
+
+pub use inject::{Fault, InjectedFault, Injector};
+pub use start_error::{StartError, StartErrorExt};
 
 /// Creates a custom grouping for each sending lane.
 pub type GroupingFactory = Arc<dyn Fn() -> Box<dyn CustomGrouping> + Send + Sync>;
 
 /// The parts of a spout's cell that do not depend on its id type.
-pub(crate) struct CellParts {
+pub struct CellParts {
+    /// The task's description.
     pub info: TaskInfo,
+    /// The task's index in its lane.
     pub index: u16,
+    /// The timeout in nanoseconds and the limit of pending roots, if roots are tracked.
     pub tracking: Option<(u64, usize)>,
-    pub waker: SpoutWaker,
+    /// Wakes the lane.
+    pub lane: Arc<dyn Notify>,
+    /// The built-in metrics of the lane's spout tasks.
     pub metrics: Arc<NodeMetrics>,
+    /// The component's own metrics.
     pub user_metrics: UserMetrics,
+    /// Observes the task's roots.
     pub tap: Option<Arc<dyn Tap>>,
+    /// The minimum interval between calls of `next`, in nanoseconds.
     pub pace_ns: u64,
+    /// The slot's health.
     pub health: Health,
+    /// The shared state of the slot's sources.
     pub sources: Arc<SourceRegistry>,
+    /// Distinguishes the task's roots from those of its earlier incarnations.
     pub id_space: RootIdSpace,
     /// A blocking spout's thread holds this until it ends.
     pub running: watch::Receiver<()>,
 }
 
-type CellFactory = Arc<dyn Fn(CellParts, bool) -> Box<dyn SpoutCell> + Send + Sync>;
+/// Creates a spout task. The flag is `true` if the spout needs its own thread.
+pub type CellFactory = Arc<dyn Fn(CellParts, bool) -> Box<dyn SpoutCell> + Send + Sync>;
 
 /// The code of a component.
 #[derive(Clone)]
-pub struct Code(pub(crate) CodeKind);
+pub struct Code(CodeKind);
 
+/// The factory of each kind of component.
 #[derive(Clone)]
-pub(crate) enum CodeKind {
-    /// The flag is `true` if the spout can resume from a checkpoint.
+pub enum CodeKind {
+    /// A spout or a source. The flag is `true` if it can resume from a checkpoint.
     Spout(CellFactory, bool),
+    /// A synchronous or blocking bolt.
     Bolt(BoltFactory),
+    /// An async bolt.
     Async(AsyncFactory),
+    /// A sink.
     Sink(SinkFactory),
 }
 
@@ -150,21 +170,22 @@ impl Code {
 }
 
 fn with<S: Spout>(parts: CellParts, make: MakeSpout<S>) -> SpoutParts<S> {
-    let CellParts { info, index, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space, .. } = parts;
+    let CellParts { info, index, tracking, lane, metrics, user_metrics, tap, pace_ns, id_space, .. } = parts;
+    let waker = SpoutWaker::new(lane);
     SpoutParts { info, index, make, tracking, waker, metrics, user_metrics, tap, pace_ns, id_space }
 }
 
 /// A checked topology with the code of each component.
 #[derive(Clone)]
 pub struct Program {
-    pub(crate) topology: Arc<Checked>,
-    pub(crate) codes: Vec<Code>,
-    pub(crate) groupings: BTreeMap<Arc<str>, GroupingFactory>,
-    pub(crate) store: Option<Arc<dyn Store>>,
+    topology: Arc<Checked>,
+    codes: Vec<Code>,
+    groupings: BTreeMap<Arc<str>, GroupingFactory>,
+    store: Option<Arc<dyn Store>>,
     checkpoint_setup: Setup,
-    pub(crate) participant: Option<Participant>,
+    participant: Option<Participant>,
     /// The [scope](crate::Fencing::scope) of the fencing tokens, on a cluster.
-    pub(crate) fencing_scope: Option<u64>,
+    fencing_scope: Option<u64>,
 }
 
 impl Program {
@@ -244,15 +265,6 @@ impl Program {
         self.topology.checkpoint_problem().map_or(Ok(()), |problem| Err(self.unsupported(component, &problem)))
     }
 
-    /// Checks that a slot of this program can start.
-    pub(super) fn check_participant(&self) -> Result<(), StartError> {
-        self.check_checkpoints()?;
-        if self.topology.topology().checkpoints.is_some() && self.participant.is_none() {
-            return Err(self.unsupported(0, "a topology with checkpoints needs a coordinator; run it with Runner"));
-        }
-        Ok(())
-    }
-
     fn unsupported(&self, component: usize, problem: &str) -> StartError {
         StartError::Prepare {
             component: self.topology.component(component).id.clone(),
@@ -265,5 +277,74 @@ impl Program {
     /// The topology.
     pub fn topology(&self) -> &Checked {
         &self.topology
+    }
+}
+
+/// The methods of [`Program`] that only the runtime calls.
+pub trait ProgramExt {
+    /// Checks that a slot of this program can start.
+    ///
+    /// # Errors
+    /// Fails if the topology cannot take its checkpoints, or has no participant for them.
+    fn check_participant(&self) -> Result<(), StartError>;
+
+    /// Returns the topology, for an owner that outlives the program.
+    fn shared_topology(&self) -> &Arc<Checked>;
+
+    /// Returns the factory of the component at this index.
+    fn code(&self, component: usize) -> &CodeKind;
+
+    /// Returns the factory of the custom grouping with this name.
+    fn grouping(&self, name: &str) -> Option<&GroupingFactory>;
+
+    /// Returns the topology's store, if it has one.
+    fn store(&self) -> Option<&Arc<dyn Store>>;
+
+    /// Returns the slot's part in checkpoints, if it has one.
+    fn participant(&self) -> Option<&Participant>;
+
+    /// Returns the [scope](crate::Fencing::scope) of the fencing tokens, on a cluster.
+    fn fencing_scope(&self) -> Option<u64>;
+
+    /// Sets the scope of the fencing tokens.
+    #[must_use]
+    fn with_fencing_scope(self, scope: u64) -> Self;
+}
+
+impl ProgramExt for Program {
+    fn check_participant(&self) -> Result<(), StartError> {
+        self.check_checkpoints()?;
+        if self.topology.topology().checkpoints.is_some() && self.participant.is_none() {
+            return Err(self.unsupported(0, "a topology with checkpoints needs a coordinator; run it with Runner"));
+        }
+        Ok(())
+    }
+
+    fn shared_topology(&self) -> &Arc<Checked> {
+        &self.topology
+    }
+
+    fn code(&self, component: usize) -> &CodeKind {
+        &self.codes[component].0
+    }
+
+    fn grouping(&self, name: &str) -> Option<&GroupingFactory> {
+        self.groupings.get(name)
+    }
+
+    fn store(&self) -> Option<&Arc<dyn Store>> {
+        self.store.as_ref()
+    }
+
+    fn participant(&self) -> Option<&Participant> {
+        self.participant.as_ref()
+    }
+
+    fn fencing_scope(&self) -> Option<u64> {
+        self.fencing_scope
+    }
+
+    fn with_fencing_scope(self, scope: u64) -> Self {
+        Self { fencing_scope: Some(scope), ..self }
     }
 }

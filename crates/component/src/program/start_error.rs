@@ -2,7 +2,8 @@
 
 use squall_types::{Code, ComponentId, TaskId};
 
-use crate::api::{ContextError, Failure, TaskInfo};
+use crate::api::{ContextError, Failure};
+use crate::task::TaskInfo;
 
 /// An error that prevents a topology from starting.
 #[derive(Debug, thiserror::Error)]
@@ -75,8 +76,16 @@ impl StartError {
             Self::LaneEnded => "report this bug, and include the log",
         }
     }
+}
 
-    pub(crate) fn prepare(info: &TaskInfo, failure: &Failure) -> Self {
+/// The methods of [`StartError`] that only the runtime calls.
+pub trait StartErrorExt {
+    /// Creates the error of a task whose `prepare` or `open` has failed.
+    fn prepare(info: &TaskInfo, failure: &Failure) -> Self;
+}
+
+impl StartErrorExt for StartError {
+    fn prepare(info: &TaskInfo, failure: &Failure) -> Self {
         let own = failure.source().downcast_ref::<ContextError>();
         Self::Prepare {
             component: info.component.clone(),

@@ -3,10 +3,11 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use crate::api::{Result, Spout, SpoutContext, SpoutWaker, TaskInfo};
+use crate::api::{Result, Spout, SpoutContext, SpoutWaker, take_failure};
 use crate::clock::Clock;
-use crate::lane::Due;
 use crate::metrics::UserMetrics;
+use crate::spout_task::Due;
+use crate::task::TaskInfo;
 use crate::token::Notify;
 
 /// The context of `open`, saved for reopening the spout.
@@ -138,5 +139,5 @@ impl<S: Spout> Inner<S> {
 
 /// Runs user code, and converts a panic to an error.
 pub fn catch_panic<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
-    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(take_failure(&*panic)))
 }

@@ -14,13 +14,11 @@ use squall_types::{KeyGroup, Mark, OwnedTuple, Schema, TaskId, Value};
 
 pub use letter::{DeadLetter, Undelivered};
 
-use crate::api::{
-    Declarer, EmitError, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, StreamHandle,
-};
+use crate::api::{Declarer, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use crate::clock::Clock;
 use crate::clock::nanos;
-use crate::lane::Due;
-use crate::output::{Emits, Emitted};
+use crate::output::{EmitError, Emits, Emitted, StreamHandle};
+use crate::spout_task::Due;
 use held::HeldMarks;
 use inner::{Inner, catch_panic};
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AwsAuthorizer};
 use object_store::client::{HttpRequestBody, HttpResponse};
-use squall_runtime::store::StoreError;
 use squall_types::codes;
 
 use super::S3Store;
 use super::transport::{CONNECT_TIMEOUT, STALL, Transport};
-use crate::Secret;
+use crate::secret::Secret;
+use crate::store::StoreError;
 
 /// The variables through which ECS and EKS point to a container's role.
 const ROLE_VARIABLES: [&str; 6] = [

@@ -10,9 +10,10 @@ mod transport;
 
 use std::sync::Arc;
 
-use squall_runtime::checkpoint::storage::External;
-use squall_runtime::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 use squall_types::topology::{CheckpointStore, Topology};
+
+use crate::checkpoint::storage::External;
+use crate::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 
 #[cfg(feature = "s3")]
 pub use client::S3Client;

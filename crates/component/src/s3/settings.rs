@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use squall_types::topology::CheckpointStore;
 
-use crate::Secret;
+use crate::secret::Secret;
 
 /// A prefix in an S3 bucket that holds one topology's checkpoints.
 ///
@@ -41,6 +41,7 @@ impl S3Store {
     /// Creates the settings for `s3://BUCKET/PREFIX`. Add an access key or instance credentials before using them.
     ///
     /// ```
+    /// # use squall_component as squall;
     /// use squall::{Checkpoints, S3Store, Secret};
     ///
     /// let store = S3Store::new("s3://state/word-count")

@@ -15,7 +15,6 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _, PutMode, UpdateVersion};
-use squall_runtime::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 use squall_types::cluster::checkpoint_files::{MAX_FILE_BYTES, is_valid_name};
 use squall_types::codes;
 use tokio::runtime::Runtime;
@@ -23,6 +22,7 @@ use tokio::sync::OnceCell;
 
 use super::S3Store;
 use super::client::{self, Keys};
+use crate::store::{Bytes, Cell, Store, StoreError, StoreFuture, Swap};
 
 /// A client of one prefix. Requests run on its own thread, so that signing and TLS delay no rows or heartbeats.
 pub(super) struct Bucket {

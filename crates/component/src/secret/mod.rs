@@ -20,6 +20,7 @@ pub use resolve::SecretError;
 /// is stored in the topology's description, so use a reference on a cluster. `Debug` never shows the value.
 ///
 /// ```
+/// # use squall_component as squall;
 /// let secret: squall::Secret = serde_json::from_str(r#"{ "env": "SQUALL_SECRET_DB" }"#)?;
 /// assert_eq!(secret, squall::Secret::env("SQUALL_SECRET_DB"));
 /// # Ok::<(), serde_json::Error>(())

@@ -12,5 +12,5 @@ mod writer;
 pub use api::{BackgroundCommit, Batching, CommitId, Rejects, Rows, Sink, SinkError};
 pub use deferred::DEFER_SETTING;
 pub use parts::StagedParts;
-pub(crate) use transactional::SinkCheckpoints;
-pub(crate) use writer::{Chunk, Link, Progress, Rejected, SinkFactory, Writer};
+pub use transactional::SinkCheckpoints;
+pub use writer::{Chunk, DynSink, Link, Progress, Rejected, SinkFactory, Writer};

@@ -15,9 +15,9 @@ use squall_engine::state::{StateValue, decode_value, encode_around, encode_value
 use squall_types::KeyGroup;
 
 use super::{Sink, SinkError};
-use crate::api::HealthReporter;
 use crate::checkpoint::format::{Part, Section, SectionReader, SectionWriter};
 use crate::checkpoint::{STATE_FAILED, retry};
+use crate::health::HealthReporter;
 use crate::store::{Store, StoreError};
 
 pub(super) const GROUP: KeyGroup = KeyGroup::new(0);

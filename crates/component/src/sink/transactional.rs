@@ -12,10 +12,10 @@ use tracing::Instrument as _;
 use super::parts::{self, PartWriter};
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
 use super::{BackgroundCommit, CommitId, Rejects, Sink, StagedParts};
-use crate::api::TaskInfo;
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
 use crate::store::StoreError;
+use crate::task::TaskInfo;
 
 /// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier itself.
 /// A task's queues hold fewer, so a barrier that only waits behind queued rows causes no split. Each further part is
@@ -31,8 +31,10 @@ enum Output<T> {
 
 /// A sink task's connection to the checkpoints of its slot.
 #[derive(Clone)]
-pub(crate) struct SinkCheckpoints {
+pub struct SinkCheckpoints {
+    /// The slot's part in checkpoints.
     pub participant: Participant,
+    /// The task's description.
     pub info: TaskInfo,
     /// The schema of the rows that a commit rejects.
     pub schema: Arc<Schema>,

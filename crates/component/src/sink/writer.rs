@@ -13,12 +13,14 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::deferred::Deferred;
 use super::{Batching, Rejects, Rows, Sink, SinkCheckpoints, SinkError};
-use crate::api::reject::{Rejecter, row_json};
-use crate::api::{BoltContext, Boxed, HealthReporter, OnError, Result};
+use crate::api::{BoltContext, Boxed, Result};
 use crate::checkpoint::LaneReport;
 use crate::checkpoint::format::Section;
 use crate::clock::nanos;
+use crate::health::HealthReporter;
 use crate::metrics::{Counter, Gauge};
+use crate::output::OnError;
+use crate::output::reject::{Rejecter, row_json};
 use crate::token::Notify;
 
 /// The delay before a failed call is repeated. It doubles up to the maximum.
@@ -29,13 +31,17 @@ const OPEN_GRACE: Duration = Duration::from_secs(1);
 const CLOSE_ATTEMPTS: u32 = 6;
 
 /// Creates a sink.
-pub(crate) type SinkFactory = Arc<dyn Fn() -> Box<dyn DynSink> + Send + Sync>;
+pub type SinkFactory = Arc<dyn Fn() -> Box<dyn DynSink> + Send + Sync>;
 
 /// A dyn-compatible form of [`Sink`].
-pub(crate) trait DynSink: Send {
+pub trait DynSink: Send {
+    /// Calls [`Sink::batching`].
     fn batching(&self) -> Batching;
+    /// Calls [`Sink::is_transactional`].
     fn is_transactional(&self) -> bool;
+    /// Calls [`Sink::prepare`].
     fn prepare(&mut self, context: &mut BoltContext<'_>) -> Result;
+    /// Writes the driver's queue to the sink until the task closes or fails.
     fn run(self: Box<Self>, driver: Driver) -> Boxed<'static, Result<(), Stopped>>;
 }
 
@@ -58,10 +64,14 @@ impl<S: Sink> DynSink for S {
 }
 
 /// Rows that are written in one call.
-pub(crate) struct Chunk {
+pub struct Chunk {
+    /// The schema of the rows' stream.
     pub schema: Arc<Schema>,
+    /// The values, row after row.
     pub values: Vec<Value>,
+    /// The number of rows.
     pub rows: usize,
+    /// The memory that the rows take.
     pub bytes: usize,
 }
 
@@ -73,14 +83,16 @@ pub(super) enum Message {
 }
 
 /// A row for the `rejected` stream.
-pub(crate) type Rejected = [Value; 3];
+pub type Rejected = [Value; 3];
 
 /// A writer's results since the lane last took them.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// The number of chunks that have been committed. For a transactional sink, the number that have been written.
     pub chunks: usize,
+    /// The rows that the sink has refused.
     pub rejected: Vec<Rejected>,
+    /// The time spent in the sink's calls.
     pub busy_ns: u64,
     /// Whether a failed call is being retried.
     pub retrying: bool,
@@ -91,22 +103,29 @@ pub(crate) struct Progress {
 }
 
 /// The connection from a writer to its lane and its metrics.
-pub(crate) struct Link {
+pub struct Link {
+    /// Wakes the lane.
     pub lane: Arc<dyn Notify>,
+    /// Reports the task's problems.
     pub health: HealthReporter,
+    /// Counts and reports the refused rows.
     pub rejecter: Rejecter,
+    /// Counts the written rows.
     pub written: Counter,
     /// The rows of a completed checkpoint that are being committed. Their sources no longer count them as pending.
     pub committing: Gauge,
+    /// The results that the lane has not taken yet.
     pub progress: Mutex<Progress>,
     /// Whether the lane has received the final watermark.
     pub input_ended: AtomicBool,
+    /// The connection to checkpoints, if the topology takes them.
     pub checkpoints: Option<SinkCheckpoints>,
     /// Whether the sink has no transactions and [`DEFER_SETTING`](super::DEFER_SETTING) applies.
     pub defers: bool,
 }
 
 impl Link {
+    /// Locks and returns the results that the lane has not taken yet.
     pub fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -127,7 +146,7 @@ impl Link {
 }
 
 /// The writer has stopped. The cause is `None` if it has been reported already.
-pub(crate) struct Stopped(Option<String>);
+pub struct Stopped(Option<String>);
 
 impl Stopped {
     pub(super) fn new(cause: String) -> Self {
@@ -136,7 +155,7 @@ impl Stopped {
 }
 
 /// A handle to a sink task. Dropping it cancels the sink's current call.
-pub(crate) struct Writer {
+pub struct Writer {
     /// The queue of chunks. The lane limits its length by the number of uncommitted bytes.
     chunks: mpsc::UnboundedSender<Message>,
     /// The task, until it is started.
@@ -234,7 +253,7 @@ macro_rules! retry_call {
 pub(super) use retry_call;
 
 /// The writer's side of the queue.
-pub(crate) struct Driver {
+pub struct Driver {
     pub(super) queue: mpsc::UnboundedReceiver<Message>,
     pub(super) link: Arc<Link>,
     closing: CancellationToken,

@@ -11,10 +11,11 @@ use super::settings::Computed;
 use super::window::Run;
 use super::{EventTime, OnLate, RecordBatch, SourceSettings};
 use crate::api::late::LateTally;
-use crate::api::reject::{FIELDS, Rejecter, row_json};
-use crate::api::{LATE, OnError, REJECTED, Result, SpoutContext, StreamHandle};
+use crate::api::{LATE, Result, SpoutContext};
 use crate::live::escape_record;
 use crate::metrics::Counter;
+use crate::output::reject::{FIELDS, Rejecter, row_json};
+use crate::output::{OnError, REJECTED, StreamHandle};
 
 /// The number of late rows that each task logs.
 const LOGGED: u64 = 5;

@@ -28,12 +28,13 @@ pub use batch::{RecordBatch, RejectedRecord};
 pub use change::{CHANGE, Change, key_of_each_group};
 pub(crate) use erased::{DynSource, Erased};
 pub use settings::{EventTime, OnLate, Rewind, SourceSettings};
-pub(crate) use shared::{Followers, Shared, SourceRegistry};
+pub use shared::{Followers, Shared, SourceRegistry};
 pub(crate) use spout::SourceSpout;
-pub(crate) use throttle::BacklogMeter;
+pub use throttle::BacklogMeter;
 
-use crate::api::{Declarer, LATE, OnError};
+use crate::api::{Declarer, LATE};
 use crate::clock::nanos;
+use crate::output::OnError;
 
 /// Declares the streams of a source: default, late and rejected, in this order.
 #[doc(hidden)]

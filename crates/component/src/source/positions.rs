@@ -20,7 +20,7 @@ use squall_types::ComponentId;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Split;
-use crate::api::HealthReporter;
+use crate::health::HealthReporter;
 use crate::store::{Store, StoreError, Swap};
 
 const FORMAT: u32 = 1;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use squall_engine::event_time::Rules;
 use squall_types::{Timestamp, Value};
 
-use crate::api::OnError;
+use crate::output::OnError;
 
 /// The handling of a row that is behind its split's watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use crate::checkpoint::Participant;
 use crate::store::{MemoryStore, Store};
 
 /// The shared state of one source.
-pub(crate) struct Shared {
+pub struct Shared {
     pub(super) positions: Arc<Positions>,
     /// Whether the positions outlive the slot.
     pub(super) durable: bool,
@@ -79,7 +79,7 @@ impl Shared {
     }
 
     /// Returns the backlogs of the sink lanes that limit the source's rate.
-    pub(crate) fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
+    pub fn backlogs(&self) -> MutexGuard<'_, Vec<Arc<Backlog>>> {
         self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -111,7 +111,7 @@ impl Shared {
 }
 
 /// The shared state of a slot's sources.
-pub(crate) struct SourceRegistry {
+pub struct SourceRegistry {
     store: Arc<dyn Store>,
     durable: bool,
     slot_failed: watch::Receiver<bool>,

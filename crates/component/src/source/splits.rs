@@ -13,7 +13,8 @@ use super::erased::{DynSource, Position};
 use super::positions::{Progress, Saved};
 use super::shared::Shared;
 use super::{Discovery, Split, SplitHandle};
-use crate::api::{Failure, HealthReporter, SpoutContext, SpoutWaker};
+use crate::api::{Failure, SpoutContext, SpoutWaker};
+use crate::health::HealthReporter;
 
 /// The interval between discoveries while more splits may appear.
 const OPEN_NS: u64 = 500_000_000;

@@ -22,9 +22,10 @@ use super::splits::{Splits, Stop};
 use super::throttle::{Pressure, Throttle};
 use super::window::{Root, Window};
 use super::{EventTime, SourceCollector, SourceSettings, SplitHandle, nanos};
-use crate::api::{Boxed, Declarer, HealthReporter, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
+use crate::api::{Boxed, Declarer, FailureExt as _, Next, Result, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use crate::checkpoint::Rewindable;
 use crate::clock::Clock;
+use crate::health::HealthReporter;
 use crate::metrics::Gauge;
 
 /// The interval at which watermarks and gauges are updated.

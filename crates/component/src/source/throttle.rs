@@ -8,7 +8,8 @@
 //! small burst, and doubles that every few milliseconds until a sink is at its limit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use squall_types::Batch;
 
@@ -24,7 +25,7 @@ const STEP_NS: u64 = 5_000_000;
 const MAX_PAUSE_NS: u64 = 20 * STEP_NS;
 
 /// The rows that wait for one sink lane.
-pub(crate) struct Backlog {
+pub struct Backlog {
     inbox: Arc<Inbox<Batch>>,
     /// The rows that the lane has taken from its inbox and not committed.
     held: AtomicUsize,
@@ -52,7 +53,8 @@ impl Pressure {
 }
 
 /// Keeps a sink lane's [`Backlog`] up to date.
-pub(crate) struct BacklogMeter {
+pub struct BacklogMeter {
+    /// The measurements that the sources read.
     pub backlog: Arc<Backlog>,
     min_limit: usize,
     /// The start of the current measurement.

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use squall_types::{Behind, Timestamp};
 
 use super::RecordBatch;
-use crate::api::{SpoutCollector, StreamHandle};
+use crate::api::SpoutCollector;
+use crate::output::StreamHandle;
 
 /// Identifies a root, which consists of consecutive rows of one stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use squall_types::{EdgeId, Mark, RootId, TaskId};
 
-use crate::api::{Boxed, Failure, TaskInfo};
+use crate::api::{Boxed, Failure};
 use crate::checkpoint::SaveOutcome;
 use crate::checkpoint::format::TaskEntry;
 use crate::clock::Clock;
 use crate::output::{Heads, Outputs};
+use crate::task::TaskInfo;
 
 /// The time of a spout's next call, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +41,13 @@ impl Due {
 
 /// The parts of its lane that a spout task emits into.
 pub struct SpoutEnv<'a> {
+    /// The spout's output streams.
     pub outputs: &'a mut Outputs,
+    /// The anchors of the rows that enter the lane's chain.
     pub heads: &'a mut Heads,
+    /// The slot's clock.
     pub clock: &'a Clock,
+    /// The time of the call.
     pub now_ns: u64,
 }
 

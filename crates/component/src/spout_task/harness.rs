@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use squall_engine::edges::EdgeIds;
 use squall_engine::ledger::FailureKind;
-use squall_types::{EdgeId, Mark, RootId, Timestamp};
+use squall_types::{EdgeId, Mark, RootId, Schema, TaskId, Timestamp};
 
-use crate::api::{Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use crate::api::{Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker};
 use crate::clock::Clock;
 use crate::metrics::{UserMetrics, UserSnapshot};
-use crate::output::{AckOut, AckRoutes, Emits, NO_HEAD, Origin, Outputs};
+use crate::output::{AckOut, AckRoutes, Emits, NO_HEAD, Origin, OutStream, Outputs};
 use crate::tap::Tap;
+use crate::task::TaskInfo;
 use crate::token::Notify;
 
 /// The result of a call of `next`. The tap receives the rows, in the order of `ids`.
@@ -43,7 +45,7 @@ impl Notify for NoWaker {
 impl<S: Spout> SpoutDriver<S> {
     /// Creates a task that is not open yet.
     pub fn new(spout: S, info: TaskInfo, clock: Clock, tap: Arc<dyn Tap>) -> Self {
-        let outputs = super::outputs(&info, [info.task].into(), 0, tap);
+        let outputs = tapped_outputs(&info, [info.task].into(), 0, tap);
         let waker = SpoutWaker::new(Arc::new(NoWaker));
         Self { spout, info, clock, outputs, waker, metrics: UserMetrics::default(), idle: false }
     }
@@ -128,4 +130,16 @@ impl<S: Spout> SpoutDriver<S> {
     pub fn user_metrics(&self) -> UserSnapshot {
         self.metrics.snapshot()
     }
+}
+
+/// Returns outputs without receivers, whose rows only the tap sees.
+pub fn tapped_outputs(info: &TaskInfo, tasks: Arc<[TaskId]>, seed: u64, tap: Arc<dyn Tap>) -> Outputs {
+    let stream = |stream: &squall_types::topology::StreamDecl| {
+        let schema = Schema::new(info.component.clone(), stream.id.clone(), stream.fields.clone());
+        OutStream::new(Arc::new(schema), stream.direct, Vec::new(), Vec::new())
+    };
+    let mut outputs = Outputs::new(info.streams.iter().map(stream).collect(), EdgeIds::new(seed), true, tasks);
+    outputs.tap = Some(tap);
+    outputs.lead_nowhere = true;
+    outputs
 }

@@ -9,16 +9,20 @@ use squall_engine::backoff::RestartPolicy;
 use squall_engine::ledger::{Ledger, LedgerConfig};
 use squall_types::{EdgeId, Incarnation, Mark, RootId, Sequence, TaskId};
 
+use super::cell::{Due, SpoutCell, SpoutEnv};
 use super::room::Room;
-use super::spout_cell::{Due, SpoutCell, SpoutEnv};
-use super::spout_run::{Settle, SpoutRun};
-use crate::api::{Boxed, Failure, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use super::run::{Settle, SpoutRun};
+use crate::api::{
+    Boxed, Failure, FailureExt as _, LaneSink, Next, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker,
+    take_failure,
+};
 use crate::checkpoint::format::TaskEntry;
 use crate::checkpoint::{Rewindable, SaveOutcome};
 use crate::clock::Clock;
 use crate::metrics::{NodeMetrics, UserMetrics};
 use crate::output::AckBatch;
 use crate::tap::Tap;
+use crate::task::TaskInfo;
 
 /// Creates a spout. It is called for each task and each restart.
 pub type MakeSpout<S> = Arc<dyn Fn() -> S + Send + Sync>;
@@ -152,7 +156,7 @@ impl<S: Spout> SpoutTask<S> {
         match catch_unwind(AssertUnwindSafe(|| call(&mut self.spout))) {
             Ok(value) => Some(value),
             Err(panic) => {
-                self.record_error(&crate::panics::take_failure(&*panic), true);
+                self.record_error(&take_failure(&*panic), true);
                 None
             }
         }
@@ -228,7 +232,7 @@ impl<S: Spout> SpoutTask<S> {
         let make = self.make.clone();
         // Dropping the broken instance may panic too.
         let made = catch_unwind(AssertUnwindSafe(|| self.spout = make()));
-        let opened = made.map_err(|panic| crate::panics::take_failure(&*panic)).and_then(|()| self.open(env.clock));
+        let opened = made.map_err(|panic| take_failure(&*panic)).and_then(|()| self.open(env.clock));
         if let Err(failure) = opened {
             self.record_error(&failure, false);
             let delay = self.restart.after_panic(env.now_ns).max(RestartPolicy::FIRST_NS);
@@ -257,7 +261,7 @@ impl<S: Spout> SpoutTask<S> {
                 error: None,
             };
             let Err(panic) = catch_unwind(AssertUnwindSafe(|| work(ledger, &mut settle))) else { return };
-            self.record_error(&crate::panics::take_failure(&*panic), true);
+            self.record_error(&take_failure(&*panic), true);
         }
     }
 
@@ -310,7 +314,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
         let mut context = SpoutContext { info: &self.info, clock, metrics: &self.user_metrics, waker: &self.waker };
         let spout = &mut self.spout;
         let opened = catch_unwind(AssertUnwindSafe(|| spout.open(&mut context)))
-            .unwrap_or_else(|panic: Box<dyn Any + Send>| Err(crate::panics::take_failure(&*panic)));
+            .unwrap_or_else(|panic: Box<dyn Any + Send>| Err(take_failure(&*panic)));
         self.opened = opened.is_ok();
         opened
     }
@@ -431,7 +435,7 @@ impl<S: Spout> SpoutCell for SpoutTask<S> {
             }
             Err(panic) => {
                 env.heads.anchors.truncate(heads);
-                self.record_error(&crate::panics::take_failure(&*panic), true);
+                self.record_error(&take_failure(&*panic), true);
                 self.reset(first, env);
                 None
             }

@@ -12,17 +12,19 @@ use std::time::Duration;
 use squall_engine::backoff::RestartPolicy;
 use squall_engine::ledger::FailureKind;
 use squall_types::Mark;
-
 use tokio::sync::watch;
 
 use super::room::Room;
-use super::spout_task::MakeSpout;
-use crate::api::{Declarer, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, TaskInfo};
+use super::task::MakeSpout;
+use crate::api::{
+    Declarer, Failure, Next, Result, Sink, Spout, SpoutCollector, SpoutContext, SpoutWaker, take_failure,
+};
 use crate::clock::Clock;
 use crate::health::{Health, Stage};
 use crate::metrics::{NodeMetrics, UserMetrics};
-use crate::output::emits::Emits;
+use crate::output::Emits;
 use crate::panics::Panic;
+use crate::task::TaskInfo;
 use crate::token::Notify;
 
 /// A command from the lane to the thread.
@@ -297,7 +299,7 @@ enum Pause {
 impl<S: Spout> Thread<S> {
     fn run(mut self, opened: &std::sync::mpsc::SyncSender<Result>) {
         let caught = catch_unwind(AssertUnwindSafe(|| self.open()));
-        let spout = caught.unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)));
+        let spout = caught.unwrap_or_else(|panic| Err(take_failure(&*panic)));
         let (spout, open_result) = match spout {
             Ok(spout) => (Some(spout), Ok(())),
             Err(failure) => (None, Err(failure)),
@@ -429,7 +431,7 @@ impl<S: Spout> Thread<S> {
     fn user(&self, spout: &mut S, call: impl FnOnce(&mut S)) {
         self.owner.metrics.set_thread_since(self.clock.now_ns());
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| call(spout))) {
-            let failure = crate::panics::take_failure(&*panic);
+            let failure = take_failure(&*panic);
             let mut metrics = self.owner.metrics.tasks();
             let errors = &mut metrics[usize::from(self.owner.index)].errors;
             errors.panics += 1;

@@ -59,24 +59,37 @@ impl Fencing {
     pub fn scope(&self) -> Option<u64> {
         self.process.scope.get().copied()
     }
+}
 
+/// The methods of [`Fencing`] that only the runtime calls.
+pub trait FencingExt {
     /// Records the scope. Only the first call has an effect.
-    pub(crate) fn set_scope(&self, scope: u64) {
+    fn set_scope(&self, scope: u64);
+
+    /// Returns the token source for a task migrated here by assignment `version`.
+    fn since(&self, version: u64) -> Self;
+
+    /// Records the slot's incarnation, or the start time of a standalone process.
+    fn set_incarnation(&self, incarnation: u64);
+
+    /// Records the latest assignment version. Not called for assignments that migrate tasks away.
+    fn record_version(&self, version: u64);
+}
+
+impl FencingExt for Fencing {
+    fn set_scope(&self, scope: u64) {
         self.process.scope.get_or_init(|| scope);
     }
 
-    /// Returns the token source for a task migrated here by assignment `version`.
-    pub(crate) fn since(&self, version: u64) -> Self {
+    fn since(&self, version: u64) -> Self {
         Self { process: self.process.clone(), since: version }
     }
 
-    /// Records the slot's incarnation, or the start time of a standalone process.
-    pub(crate) fn set_incarnation(&self, incarnation: u64) {
+    fn set_incarnation(&self, incarnation: u64) {
         self.process.incarnation.fetch_max(incarnation, Ordering::AcqRel);
     }
 
-    /// Records the latest assignment version. Not called for assignments that migrate tasks away.
-    pub(crate) fn record_version(&self, version: u64) {
+    fn record_version(&self, version: u64) {
         self.process.version.fetch_max(version, Ordering::AcqRel);
     }
 }

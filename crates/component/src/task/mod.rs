@@ -1,11 +1,13 @@
-//! The static description of a task.
+//! A task's identity: its static description and its fencing tokens.
+
+mod fencing;
 
 use std::sync::Arc;
 
 use squall_types::topology::{Checked, Config, Keying, StreamDecl, Tables};
 use squall_types::{ComponentId, TaskId};
 
-use super::Fencing;
+pub use fencing::{Fencing, FencingExt, FencingToken};
 
 /// The static description of a task.
 #[derive(Clone, Debug)]

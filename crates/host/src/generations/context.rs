@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use squall_component::checkpoint::storage::{Storage, Watched};
+use squall_component::health::Health;
+use squall_component::program::Program;
+use squall_runtime::{Membership, Options};
 use squall_types::cluster::TopologyVersion;
-
-use crate::checkpoint::storage::{Storage, Watched};
-use crate::health::Health;
-use crate::{Membership, Options, Program};
 
 /// The inputs that all generations of a process share.
 pub struct Setup {

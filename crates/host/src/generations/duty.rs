@@ -5,7 +5,7 @@ use std::time::Duration;
 use squall_types::cluster::{Peer, Placement, Revision, SlotId, Step};
 use squall_types::{Backoff, TaskId};
 
-use crate::host::{Part, Wanted};
+use crate::{Part, Wanted};
 
 /// Returns the coordinator of a placement: the slot that runs task 1.
 pub(super) fn coordinator(placement: &Placement) -> Option<&SlotId> {

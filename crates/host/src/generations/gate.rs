@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use squall_engine::fencing::Identity;
+use squall_runtime::transport::{Acceptor, Channel, Hello, Inbound, Session, Welcome};
 use squall_types::cluster::{AssignmentVersion, Placement, Refusal, SlotId};
 use tokio::sync::mpsc;
 
 use super::duty;
 use super::messages::Invitation;
-use crate::transport::{Acceptor, Channel, Hello, Inbound, Session, Welcome};
 
 /// A session that the gate has admitted.
 pub(super) struct Admitted {

@@ -7,11 +7,10 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use squall_component::checkpoint::Report;
+use squall_component::checkpoint::storage::Storage;
+use squall_runtime::Monitor;
 use tokio::time::{Instant, sleep};
-
-use crate::Monitor;
-use crate::checkpoint::Report;
-use crate::checkpoint::storage::Storage;
 
 /// The time by which the leader has learnt of a rejected record. Slots send their metrics once a second.
 const REPORTED_IN: Duration = Duration::from_millis(2_500);
@@ -86,7 +85,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::*;
-    use crate::store::{MemoryStore, Store};
+    use squall_component::store::{MemoryStore, Store};
 
     #[tokio::test(start_paused = true)]
     async fn a_checkpoint_with_rejections_waits_for_the_leaders_verdict() {

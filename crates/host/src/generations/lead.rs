@@ -8,6 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use squall_component::checkpoint::storage::Claim;
+use squall_component::checkpoint::{Generation, Report};
+use squall_runtime::checkpoint::{self, Coordinator, Ended};
+use squall_runtime::transport::Session;
 use squall_types::cluster::{Peer, Placement, Revision, SlotId, Step};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
@@ -20,10 +24,7 @@ use super::messages::{Start, ToCoordinator, ToMember};
 use super::slot_sessions::{Receivers, Senders, gather};
 use super::status::{Failure, Origin, Status};
 use super::{Context, takeover};
-use crate::checkpoint::storage::Claim;
-use crate::checkpoint::{self, Coordinator, Ended, Generation, Report};
-use crate::host::{Part, Wanted};
-use crate::transport::Session;
+use crate::{Part, Wanted};
 
 /// The longest that a migration or an upgrade waits for the last checkpoint. Masters undo an upgrade after 20 s.
 const HANDOVER: Duration = Duration::from_secs(15);

@@ -7,6 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, OptionFuture};
+use squall_component::checkpoint::{Participant, Report};
+use squall_component::health::Stage;
+use squall_component::program::ProgramExt as _;
+use squall_runtime::transport::Session;
+use squall_runtime::{Membership, Monitor, Slot, SlotExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -15,11 +20,7 @@ use super::gate::{Admitted, Gate};
 use super::messages::{Start, ToCoordinator, ToMember, encode, receive};
 use super::totals::Totals;
 use super::{Context, held};
-use crate::checkpoint::{Participant, Report};
-use crate::health::Stage;
-use crate::host::{ControllerChange, Ended, HostError};
-use crate::transport::Session;
-use crate::{Membership, Monitor, Slot};
+use crate::{ControllerChange, Ended, HostError};
 
 /// The time that lanes have to stop in a rollback. After that the process exits, and its worker starts another.
 const ROLLBACK_GRACE: Duration = Duration::from_secs(3);
@@ -166,7 +167,7 @@ impl Member {
         if self.leaving.is_cancelled() {
             // Delete the local state. The slot may never run this topology again, and the checkpoint store has the same
             // data.
-            let folder = self.context.setup.program.store.as_ref().and_then(|store| store.state_folder());
+            let folder = self.context.setup.program.store().and_then(|store| store.state_folder());
             let _ = folder.map(std::fs::remove_dir_all);
             return Some(Ended::Whole);
         }

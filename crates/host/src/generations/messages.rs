@@ -7,9 +7,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use squall_component::checkpoint::{Command, Generation, Report};
 use squall_types::cluster::Placement;
-
-use crate::checkpoint::{Command, Generation, Report};
 
 /// Opens a session.
 #[derive(Debug, Serialize, Deserialize)]

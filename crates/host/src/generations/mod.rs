@@ -24,13 +24,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use squall_component::health::{Health, Issue};
 use squall_proto::{internal, v1};
+use squall_runtime::Slot;
+use squall_runtime::transport::Acceptor;
 use tokio::sync::watch;
 
-use super::{ControllerChange, Ended, Wanted};
-use crate::Slot;
-use crate::health::{Health, Issue};
-use crate::transport::Acceptor;
+use crate::{ControllerChange, Ended, Wanted};
 use context::Context;
 pub use context::Setup;
 use gate::Gate;

@@ -10,6 +10,8 @@ use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
+use squall_component::checkpoint::{Command, Report};
+use squall_runtime::transport::{Acceptor as _, ConnectError, Session};
 use squall_types::Backoff;
 use squall_types::cluster::{Placement, SlotId};
 use tokio::sync::mpsc;
@@ -19,8 +21,6 @@ use super::Context;
 use super::gate::Gate;
 use super::messages::{Invitation, ToCoordinator, ToMember, encode, receive};
 use super::status::Failure;
-use crate::checkpoint::{Command, Report};
-use crate::transport::{Acceptor as _, ConnectError, Session};
 
 /// The pause before a slot is invited again.
 const RETRY: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));

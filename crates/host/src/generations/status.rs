@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use squall_component::checkpoint::CheckpointError;
+use squall_component::health::Issue;
 use squall_proto::v1;
+use squall_runtime::PEER_LOST;
+use squall_runtime::checkpoint::{CheckpointStats, CoordinatorHandle};
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId};
 use tokio::time::Instant;
-
-use crate::checkpoint::{CheckpointError, CheckpointStats, CoordinatorHandle};
-use crate::health::Issue;
-use crate::slot::PEER_LOST;
 
 /// The longest cause that is reported. The slot's log has the rest.
 const MAX_CAUSE_BYTES: usize = 1 << 10;

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use squall_component::checkpoint::CheckpointError;
+use squall_component::checkpoint::format::{Manifest, SectionKind, SectionWriter, TaskEntry};
+use squall_component::checkpoint::storage::ClaimError;
+use squall_component::clock::Clock;
 use squall_engine::groups::KeyGroups;
+use squall_runtime::FAILED_SNAPSHOT;
+use squall_runtime::transport::{Ask, Transport};
 use squall_types::KeyGroup;
 use squall_types::cluster::{AssignmentVersion, Revision, SlotId};
 use squall_types::topology::Keying;
 
 use super::Context;
 use super::status::Failure;
-use crate::checkpoint::CheckpointError;
-use crate::checkpoint::format::{Manifest, SectionKind, SectionWriter, TaskEntry};
-use crate::checkpoint::storage::ClaimError;
-use crate::clock::Clock;
-use crate::lane::FAILED_SNAPSHOT;
-use crate::transport::{Ask, Transport};
 
 /// The pause before an old slot or the store is asked again.
 const RETRY: Duration = Duration::from_millis(100);

@@ -1,11 +1,11 @@
 //! Adds up the metrics of a process's generations. Each counts from zero, but clients expect cumulative counters.
 
 use squall_proto::v1;
+use squall_runtime::{Monitor, MonitorExt as _, Traffic};
 use squall_types::Spread;
 use tokio::time::Instant;
 
-use crate::host::stats;
-use crate::{Monitor, Traffic};
+use crate::stats;
 
 /// The metrics of one process.
 pub(super) struct Totals {

@@ -7,6 +7,9 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use squall_runtime::transport::{
+    Ask, ConnectError, Connection as _, Dialled, Hello, Session, StateDownload, Transport,
+};
 use squall_types::cluster::{Refusal, SlotId};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +20,6 @@ use super::dial::dial;
 use super::security::Security;
 use super::serve::Tracked;
 use super::settings::Settings;
-use crate::transport::{Ask, ConnectError, Connection as _, Dialled, Hello, Session, StateDownload, Transport};
 
 /// A transport that reaches other slots over gRPC.
 ///

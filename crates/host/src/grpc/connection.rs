@@ -15,6 +15,10 @@ use hyper::body::Incoming;
 use squall_proto::internal::generations_client::GenerationsClient;
 use squall_proto::internal::peers_client::PeersClient;
 use squall_proto::internal::{ControlMessage, Frame, LaneNotice};
+use squall_runtime::transport::{
+    Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Session, StateDownload, Welcome,
+};
+use squall_runtime::wire;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -28,10 +32,6 @@ use super::outbound::GrpcOutbound;
 use super::queue::queue;
 use super::settings::Settings;
 use super::{CHANNEL, SEND, control, convert};
-use crate::transport::{
-    Ask, Channel, ConnectError, Connection, Handed, Hello, Lost, Outbound, Session, StateDownload, Welcome,
-};
-use crate::wire;
 
 /// The origin of every request. HTTP requires a host, but its value is unused, because the hello identifies the peer.
 const ORIGIN: &str = "http://slot";

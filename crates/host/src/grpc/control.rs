@@ -3,11 +3,10 @@
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use squall_proto::internal::ControlMessage;
+use squall_runtime::transport::Session;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-
-use crate::transport::Session;
 
 /// The largest control message. A manifest holds source positions and small state inline.
 pub(super) const MAX_MESSAGE_BYTES: usize = 256 << 20;

@@ -4,11 +4,10 @@ use bytes::Bytes;
 use prost::Message as _;
 use squall_proto::internal as wire;
 use squall_proto::internal::peer_refusal::Reason;
+use squall_runtime::transport::{Ask, Channel, Hello, LaneNumber, RemoteLane, Welcome};
 use squall_types::TaskId;
 use squall_types::cluster::{AssignmentVersion, ClusterId, Refusal, Revision, SlotId, SlotIncarnation};
 use tonic::Status;
-
-use crate::transport::{Ask, Channel, Hello, LaneNumber, RemoteLane, Welcome};
 
 /// A message from the network has an invalid field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use bytes::{BufMut, BytesMut};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use squall_component::output::AckBatch;
+use squall_runtime::transport::{Lost, Outbound, Outgoing, Sent};
+use squall_runtime::wire::{self, Acks, Rows, Step};
 use squall_types::Batch;
 
 use super::queue::Sending;
-use crate::AckBatch;
-use crate::transport::{Lost, Outbound, Outgoing, Sent};
-use crate::wire::{self, Acks, Rows, Step};
 
 /// The size of a frame's fixed-length prefix: gRPC's flag and big-endian length, then the tag and length of `Frame`'s
 /// field `data`.

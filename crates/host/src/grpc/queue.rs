@@ -9,8 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
 use hyper::body::{Body, Frame};
-
-use crate::transport::Lost;
+use squall_runtime::transport::Lost;
 
 /// The queued bytes at which the sender waits.
 pub(super) const ROOM: usize = 128 << 10;

@@ -3,16 +3,16 @@
 use std::future::poll_fn;
 
 use bytes::Bytes;
+use squall_component::output::AckBatch;
 use squall_proto::internal::LaneNotice;
+use squall_runtime::transport::{Channel, Inbound, Incoming};
+use squall_runtime::wire::{self, FrameError, Kind};
 use squall_types::cluster::{Refusal, SlotId};
 use tonic::Status;
 
 use super::convert;
 use super::messages::Messages;
 use super::service::Open;
-use crate::AckBatch;
-use crate::transport::{Channel, Inbound, Incoming};
-use crate::wire::{self, FrameError, Kind};
 
 /// Receives the messages of a channel.
 pub(super) struct Receiver {

@@ -10,6 +10,8 @@ use squall_proto::internal::generations_server::{Generations, GenerationsServer}
 use squall_proto::internal::peers_server::{Peers, PeersServer};
 use squall_proto::internal::tuples_server::{Tuples, TuplesServer};
 use squall_proto::internal::{ControlMessage, Frame, LaneNotice, PeerAsk, PeerHello, PeerWelcome};
+use squall_runtime::transport::{Acceptor, Channel, Hello, Session};
+use squall_runtime::wire::{self, limits};
 use squall_types::cluster::Refusal;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
@@ -18,8 +20,6 @@ use super::messages::{Messages, RawBody};
 use super::receive::{Receiver, ReportedCost, receive};
 use super::security::Security;
 use super::{CHANNEL, control, convert};
-use crate::transport::{Acceptor, Channel, Hello, Session};
-use crate::wire::{self, limits};
 
 /// The size limit of a hello, which holds only a few names.
 const HELLO: usize = 4 << 10;

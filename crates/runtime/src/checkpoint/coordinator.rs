@@ -8,6 +8,11 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
+use squall_component::checkpoint::format::{CheckpointId, Manifest, TaskEntry};
+use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
+use squall_component::checkpoint::{CheckpointError, Command, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry};
+use squall_component::clock::{Clock, nanos};
+use squall_component::store::StoreError;
 use squall_engine::checkpoint::{self as protocol, Action, Ended, Event};
 use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
 use squall_types::topology::{Checked, Checkpoints};
@@ -16,14 +21,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::Instrument as _;
 
-use super::format::{CheckpointId, Manifest, TaskEntry};
+use super::CheckpointStats;
 use super::splits::Unassigned;
 use super::stats::extension_warning;
-use super::storage::{Claim, ClaimError, Storage};
-use super::{CheckpointError, CheckpointStats, Command, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry};
-use crate::clock::Clock;
-use crate::clock::nanos;
-use crate::store::StoreError;
 
 /// A checkpoint is late after this long, or after three intervals if that is longer.
 const LATE_AFTER: Duration = Duration::from_secs(10);
@@ -38,15 +38,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(180);
 const SMALL_BYTES: u64 = 64 << 10;
 /// The number of small checkpoints that share a deletion.
 const SMALL_PER_DELETION: u64 = 8;
-
-impl From<ClaimError> for CheckpointError {
-    fn from(error: ClaimError) -> Self {
-        match error {
-            ClaimError::Superseded => Self::Superseded,
-            ClaimError::Store(error) => Self::Store(error),
-        }
-    }
-}
 
 /// Begins the next generation. Retries while the store is unavailable.
 ///

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use squall_component::checkpoint::{CheckpointError, Generation, Participant, Report};
+use squall_component::program::{Program, StartError};
 use squall_types::ComponentId;
 use tokio::sync::mpsc;
 
-use super::{CheckpointError, Coordinator, CoordinatorHandle, Ended, Generation, Participant, Report, claim};
-use crate::lane::StartError;
-use crate::slot::{Options, Program, Slot};
+use super::{Coordinator, CoordinatorHandle, Ended, claim};
+use crate::slot::{Options, Slot};
 
 /// One generation of a local run: a slot that is connected directly to its coordinator.
 pub struct LocalRun {

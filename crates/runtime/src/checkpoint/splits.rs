@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::format::{SplitEntry, TaskEntry};
+use squall_component::checkpoint::format::{SplitEntry, TaskEntry};
 
 /// The positions of unassigned splits are dropped once a source has more than this many.
 const MAX_UNASSIGNED: usize = 1_000;

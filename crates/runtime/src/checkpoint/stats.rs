@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use squall_component::checkpoint::{LATE, LONG_PAUSES};
+use squall_component::health::Issue;
 use tokio::time::Instant;
-
-use super::error::{LATE, LONG_PAUSES};
-use crate::health::Issue;
 
 /// An extended interval is reported once it is at least this long and at least twice the configured interval.
 const REPORTED_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,7 +25,6 @@ pub(super) fn extension_warning(configured: Duration, effective: Duration, pause
 
 /// The state of a topology's checkpoints. Until the first one commits, it describes the restored checkpoint.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct CheckpointStats {
     /// The current generation.
     pub generation: u64,

@@ -4,18 +4,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use squall_component::api::{Bolt, BoltContext, Collector, Declarer, Next, Result, SpoutContext};
+use squall_component::output::OnError;
+use squall_component::program::{Code, Program};
+use squall_component::sink::{CommitId, Rejects, Rows, Sink, SinkError};
+use squall_component::source::{
+    Discovery, EventTime, RecordBatch, Source, SourceCollector, SourceSettings, Split, SplitHandle, declare_source,
+};
+use squall_component::store::{MemoryStore, Store};
 use squall_engine::state::{TimeDomain, Timer, TimerHandle};
 use squall_types::topology::{Checkpoints, Component, Execution, Fields, Grouping, Input, Kind, Topology};
 use squall_types::{StreamId, Timestamp, Tuple, Value, lock};
 use tokio::time::{sleep, timeout};
 
 use super::LocalRun;
-use crate::store::{MemoryStore, Store};
-use crate::{
-    Bolt, BoltContext, Code, Collector, CommitId, Declarer, Discovery, EventTime, Next, OnError, Options, Program,
-    RecordBatch, Rejects, Result, Rows, Sink, SinkError, Slot, Source, SourceCollector, SourceSettings, Split,
-    SplitHandle, SpoutContext, declare_source,
-};
+use crate::{MonitorExt as _, Options, Slot};
 
 const SECOND: Duration = Duration::from_secs(1);
 

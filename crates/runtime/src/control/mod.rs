@@ -5,13 +5,14 @@ mod barriers;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use squall_component::checkpoint::{LaneReport, Participant};
+use squall_component::health::{Health, Issue};
+use squall_component::output::Feedback;
+use squall_component::task::Fencing;
+use squall_component::token::Notify;
 use squall_types::{ComponentId, TaskId};
 
 use self::barriers::LocalBarriers;
-use crate::api::Fencing;
-use crate::checkpoint::{LaneReport, Participant};
-use crate::health::{Health, Issue};
-use crate::token::Notify;
 
 /// The phase of a slot's lanes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -284,20 +285,6 @@ impl Control {
         self.losses.lock().unwrap_or_else(PoisonError::into_inner)[seen..].to_vec()
     }
 
-    /// Records rows that were added to an edge that closes a cycle, or removed if `rows` is negative.
-    pub fn add_feedback(&self, rows: i64) {
-        let mut now = self.feedback_rows.fetch_add(rows, Ordering::SeqCst) + rows;
-        if now > self.feedback_limit {
-            self.holding.store(true, Ordering::SeqCst);
-            // Read the count again. A lane may have drained the rows before the pause was set, and then this call must
-            // end the pause.
-            now = self.feedback_rows.load(Ordering::SeqCst);
-        }
-        if now <= self.feedback_limit / 2 && self.holding.swap(false, Ordering::SeqCst) {
-            self.wake_all();
-        }
-    }
-
     /// Pauses the spouts because the local disk is full, or resumes them if `cause` is `None`. With checkpoints, the
     /// coordinator does the same in all other slots.
     pub fn set_full_disk(&self, cause: Option<&str>) {
@@ -327,5 +314,20 @@ impl Control {
     /// Returns `true` if spouts must wait, because too many rows are queued in cycles or the disk is full.
     pub fn holds_spouts(&self) -> bool {
         self.holding.load(Ordering::Acquire) || self.is_disk_full()
+    }
+}
+
+impl Feedback for Control {
+    fn add_feedback(&self, rows: i64) {
+        let mut now = self.feedback_rows.fetch_add(rows, Ordering::SeqCst) + rows;
+        if now > self.feedback_limit {
+            self.holding.store(true, Ordering::SeqCst);
+            // Read the count again. A lane may have drained the rows before the pause was set, and then this call must
+            // end the pause.
+            now = self.feedback_rows.load(Ordering::SeqCst);
+        }
+        if now <= self.feedback_limit / 2 && self.holding.swap(false, Ordering::SeqCst) {
+            self.wake_all();
+        }
     }
 }

@@ -2,20 +2,23 @@
 
 use std::sync::Arc;
 
+use squall_component::api::{Bolt, Failure};
+use squall_component::clock::Clock;
+use squall_component::inbox::{Bound, Inbox, Message, WakeReceiver};
+use squall_component::metrics::{NodeMetrics, TaskMetrics, UserMetrics, UserSnapshot};
+use squall_component::output::{AckBatch, AckOut, AckRoutes, Senders};
+use squall_component::panics;
+use squall_component::spout_task::tapped_outputs;
+use squall_component::tap::Tap;
+use squall_component::task::TaskInfo;
+use squall_component::token::Returns;
 use squall_engine::edges::EdgeIds;
 use squall_engine::ledger::{Ledger, LedgerConfig, Outcome, Settled};
 use squall_engine::state::{StateStore, TimeDomain};
 use squall_state::{Pool, PoolOptions, TaskState};
 use squall_types::{Anchor, Batch, Incarnation, KeyGroup, Route, Schema, TaskId, Timestamp, Value};
 
-use crate::api::{Bolt, Failure, TaskInfo};
-use crate::clock::Clock;
-use crate::inbox::{Bound, Inbox, Message, WakeReceiver};
 use crate::lane::{Chain, Intake, Node, Step, TaskCell};
-use crate::metrics::{NodeMetrics, TaskMetrics, UserMetrics, UserSnapshot};
-use crate::output::{AckBatch, AckOut, AckRoutes, Senders};
-use crate::tap::Tap;
-use crate::token::Returns;
 use crate::transport::LaneNumber;
 
 /// The task that the harness's rows appear to come from. It differs from the bolt's own task.
@@ -44,11 +47,11 @@ impl BoltDriver {
         clock: Clock,
         tap: Arc<dyn Tap>,
     ) -> Self {
-        crate::panics::install();
+        panics::install();
         let acks = Arc::new(Inbox::new(Bound::DEFAULT));
         let returns = Arc::new(Returns::new(acks.clone()));
         let (metrics, user_metrics) = (NodeMetrics::new(1), UserMetrics::default());
-        let outputs = super::outputs(&info, [info.task].into(), seed, tap);
+        let outputs = tapped_outputs(&info, [info.task].into(), seed, tap);
         let component = info.component.clone();
         let cell = TaskCell::new(info, make(), TaskState::new(Pool::new(PoolOptions::default()), groups, seed));
         let shared = (metrics.clone(), user_metrics.clone());
@@ -79,13 +82,13 @@ impl BoltDriver {
     /// # Errors
     /// Returns the error of the bolt's `prepare`.
     pub fn prepare(&mut self) -> Result<(), Failure> {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.prepare().map_err(|(_, failure)| failure)
     }
 
     /// Executes a row of one of the bolt's inputs. Returns the row's number.
     pub fn execute(&mut self, input: usize, group: KeyGroup, values: Vec<Value>) -> u64 {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         let now_ns = self.chain.wake();
         let row = self.fed;
         self.fed += 1;
@@ -108,7 +111,7 @@ impl BoltDriver {
 
     /// Ticks the bolt.
     pub fn tick(&mut self) {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.wake();
         self.chain.tick(0);
         self.pump();
@@ -116,7 +119,7 @@ impl BoltDriver {
 
     /// Calls the bolt's `flush`.
     pub fn flush(&mut self) {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.wake();
         self.chain.flush_bolts(0);
         self.pump();
@@ -124,7 +127,7 @@ impl BoltDriver {
 
     /// Fires the timers that are due in a domain. Stops early if the task is waiting to restart.
     pub fn fire_timers(&mut self, domain: TimeDomain) {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.wake();
         while let Some(until) = self.chain.due_timers(domain)
             && self.chain.restart(0).is_none()
@@ -139,14 +142,14 @@ impl BoltDriver {
         self.flush();
         self.chain.raise_watermark(0, to);
         self.fire_timers(TimeDomain::Event);
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.watermark(0, to);
         self.pump();
     }
 
     /// Restarts the bolt as if it had panicked between two rows.
     pub fn kill(&mut self) {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         self.chain.wake();
         self.chain.nodes[0].kill(0, &self.chain.run.clock);
         self.pump();

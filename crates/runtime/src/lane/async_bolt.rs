@@ -10,6 +10,15 @@ use std::task::{Context, Poll};
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesOrdered, FuturesUnordered, Stream};
+use squall_component::api::{
+    AsyncCollector, AsyncCollectorExt as _, AsyncFactory, BoltContext, BoltContextExt as _, DynAsyncBolt, Failure,
+    FailureExt as _, take_failure,
+};
+use squall_component::clock::Clock;
+use squall_component::inbox::Message;
+use squall_component::metrics::NodeMetrics;
+use squall_component::output::{FlushPolicy, NO_HEAD, Origin};
+use squall_component::task::TaskInfo;
 use squall_engine::backoff::RestartPolicy;
 use squall_types::{Anchor, Batch, EdgeId, OwnedTuple, TaskId};
 use tokio::time::sleep_until;
@@ -18,16 +27,7 @@ use super::calls::Calls;
 use super::chain::Chain;
 use super::driver::{Callback, Head, Lane, MAX_AGE_NS, Prepared};
 use super::input::BatchInput;
-use crate::api::{AsyncCollector, BoltContext, DynAsyncBolt, Failure, TaskInfo};
-use crate::clock::Clock;
 use crate::control::Control;
-use crate::inbox::Message;
-use crate::metrics::NodeMetrics;
-use crate::output::Origin;
-use crate::output::target::FlushPolicy;
-
-/// Creates an asynchronous bolt. It is called for each task and each restart.
-pub type AsyncFactory = Arc<dyn Fn() -> Box<dyn DynAsyncBolt> + Send + Sync>;
 
 /// A finished call.
 struct FinishedCall {
@@ -259,11 +259,11 @@ impl Lane<AsyncHead> {
         let (clock, metrics) = (&self.chain.run.clock, &self.chain.nodes[0].user_metrics);
         let prepared = async {
             let mut bolt = factory();
-            bolt.prepare(&mut BoltContext { info, clock, metrics, state: None, store: None }).await?;
+            bolt.prepare(&mut BoltContext::new(info, clock, metrics, None, None)).await?;
             Ok(Arc::from(bolt))
         };
         let caught = AssertUnwindSafe(prepared).catch_unwind().await;
-        caught.unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))
+        caught.unwrap_or_else(|panic| Err(take_failure(&*panic)))
     }
 
     /// Starts calls up to the limit. Ticks and rows take turns. Returns `true` if it started any.
@@ -304,7 +304,7 @@ impl Lane<AsyncHead> {
             };
             let caught = AssertUnwindSafe(call).catch_unwind().await;
             let panicked = caught.is_err();
-            let result = caught.unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)));
+            let result = caught.unwrap_or_else(|panic| Err(take_failure(&*panic)));
             FinishedCall { number, task, anchors, is_row, began_ns, sent_ns, out, result, panicked }
         }));
     }
@@ -332,15 +332,10 @@ impl Lane<AsyncHead> {
         let mut sums: Vec<Anchor> = more.iter().map(|a| Anchor { root: a.root, edge: EdgeId::ZERO }).collect();
         let mut sum = EdgeId::ZERO;
         head.outputs.begin();
-        for index in 0..called.out.emits.len() {
-            let mut origin = Origin {
-                head: crate::output::heads::NO_HEAD,
-                root: anchor.root,
-                sum: &mut sum,
-                more: &mut sums,
-                source: called.task,
-            };
-            called.out.emits.emit(index, &mut head.outputs, &mut origin);
+        for index in 0..called.out.emits().len() {
+            let mut origin =
+                Origin { head: NO_HEAD, root: anchor.root, sum: &mut sum, more: &mut sums, source: called.task };
+            called.out.emits().emit(index, &mut head.outputs, &mut origin);
         }
         let result = match head.outputs.error.take() {
             Some(error) => Err(Failure::from(*error)),
@@ -400,7 +395,7 @@ impl Lane<AsyncHead> {
             if let Some(bolt) = Arc::get_mut(&mut task.bolt)
                 && let Err(panic) = AssertUnwindSafe(bolt.cleanup()).catch_unwind().await
             {
-                self.chain.nodes[0].record_error(index, &crate::panics::take_failure(&*panic), true);
+                self.chain.nodes[0].record_error(index, &take_failure(&*panic), true);
             }
         }
     }

@@ -2,15 +2,13 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use squall_component::api::{Bolt, Collector, CollectorExt as _, Failure, Row, take_failure};
+use squall_component::metrics::StateMetrics;
+use squall_component::output::{AckOut, Outputs, Run};
 use squall_engine::state::TimeDomain;
 use squall_types::{KeyGroup, Timestamp};
 
 use super::node::{Node, TaskCell};
-use crate::api::{Bolt, Collector, Failure, Row};
-use crate::metrics::StateMetrics;
-use crate::output::acks::AckOut;
-use crate::output::outputs::Outputs;
-use crate::output::run::Run;
 
 /// The most timers that fire before the lane sends their output and may yield its core.
 const TIMERS_PER_STEP: usize = 64;
@@ -149,10 +147,10 @@ impl Node {
         if state.stored.is_used() {
             state.stored.set_now(run.clock.timestamp(run.began_ns));
         }
-        let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
+        let mut collector = Collector::new(&mut self.outputs, state, run, row);
         match catch_unwind(AssertUnwindSafe(|| call(&mut **bolt, &mut collector))) {
             Ok(result) => {
-                if collector.row.failed {
+                if collector.row().failed {
                     self.roll_back(task, "it failed a record outside `execute`");
                 }
                 let emitted = self.outputs.error.take().map(|error| Failure::from(*error));
@@ -166,7 +164,7 @@ impl Node {
             Err(panic) => {
                 self.outputs.withdraw(acks);
                 // If the restart is delayed, the next run completes it.
-                let _ = self.panicked(task, &crate::panics::take_failure(&*panic), &run.clock);
+                let _ = self.panicked(task, &take_failure(&*panic), &run.clock);
             }
         }
         self.metrics.tasks()[task].errors.outside += 1;

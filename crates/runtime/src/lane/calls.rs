@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use crate::metrics::NodeMetrics;
+use squall_component::metrics::NodeMetrics;
 
 /// The start times of the calls in flight.
 #[derive(Debug, Default)]

@@ -7,22 +7,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use squall_component::api::Failure;
+use squall_component::api::work::{Places, Rows};
+use squall_component::clock::{Clock, ClockExt as _};
+use squall_component::health::{Health, Stage};
+use squall_component::inbox::WakeReceiver;
+use squall_component::metrics::NodeMetricsExt as _;
+use squall_component::output::{
+    AckOut, Blocked, FlushPolicy, Moving, OutStream, RouteSubscriber, RoutingTable, Run, Senders,
+};
+use squall_component::task::TaskInfo;
+use squall_component::token::Returns;
 use squall_engine::state::TimeDomain;
 use squall_types::{Batch, KeyGroup, Mark, OwnedTuple, Schema, TaskId, Timestamp};
 
 use super::node::{Node, Stretch, TaskCell};
-use crate::api::work::{Places, Rows};
-use crate::api::{Failure, TaskInfo};
-use crate::clock::Clock;
 use crate::control::Control;
-use crate::health::{Health, Stage};
-use crate::inbox::WakeReceiver;
-use crate::output::acks::AckOut;
-use crate::output::routing::{Moving, RouteSubscriber, RoutingTable};
-use crate::output::run::Run;
-use crate::output::senders::Senders;
-use crate::output::target::{Blocked, FlushPolicy};
-use crate::token::Returns;
 use crate::transport::LaneNumber;
 
 /// An input of the chain's first node.
@@ -318,7 +318,7 @@ impl Chain {
 
     /// Routes the output of a node once its chained bolts have consumed it, which frees its streams for new rows.
     fn retire(&mut self, node: usize) {
-        let chained = |stream: &crate::output::outputs::OutStream| stream.rows > 0 && !stream.chained.is_empty();
+        let chained = |stream: &OutStream| stream.rows > 0 && !stream.chained.is_empty();
         if !self.nodes[node].outputs.streams.iter().any(chained) {
             return;
         }
@@ -412,7 +412,7 @@ impl Chain {
         match received {
             Mark::Floor(floor) => return times.report_floor(floor),
             Mark::Rewind(to) => times.rewind(to),
-            _ => self.nodes[node].metrics.event_times.set(received),
+            _ => self.nodes[node].metrics.event_times().set(received),
         }
         times.set_idle(matches!(received, Mark::Idle(_)), now);
     }

@@ -4,6 +4,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use squall_component::api::{Collector, CollectorExt as _, Failure, FailureExt as _, Row};
+use squall_component::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
+use squall_component::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
+use squall_component::clock::nanos;
+use squall_component::output::FlushPolicy;
+use squall_component::panics;
+use squall_component::program::StartError;
+use squall_component::store::StoreError;
 use squall_engine::event_time::BoltClock;
 use squall_engine::groups::KeyGroups;
 use squall_engine::hash::key_hash;
@@ -13,15 +21,9 @@ use squall_types::topology::{Checked, Keying, key_groups_of_task};
 use squall_types::{Code, Mark, TaskId, Timestamp, Value};
 use tracing::Instrument as _;
 
-use super::StartError;
 use super::chain::Chain;
 use super::driver::{Head, Lane};
 use super::node::Node;
-use crate::api::{Collector, Failure, Row};
-use crate::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
-use crate::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
-use crate::clock::nanos;
-use crate::output::target::FlushPolicy;
 
 /// The rate at which each task uploads large merged runs before they are in use, in bytes per second of the checkpoint
 /// interval.
@@ -133,7 +135,7 @@ impl<H: Head> Lane<H> {
             let task = cell.info.task;
             let mut reader =
                 manifest.read_state(participant.store().clone(), topology, component, checkpoints.locate(task).1);
-            let unreadable = |error: crate::store::StoreError| checkpoints.restore_error(task, error.code(), &error);
+            let unreadable = |error: StoreError| checkpoints.restore_error(task, error.code(), &error);
             while let Some((group, bytes)) = retry!(reader.next()).map_err(unreadable)? {
                 guarded(&mut cell.state, |state| state.restore(group, &bytes))
                     .map_err(|error| checkpoints.restore_error(task, STATE_FAILED, &error))?;
@@ -172,14 +174,14 @@ impl<H: Head> Lane<H> {
                 let group = groups.group_of(key_hash(key, &Vec::from_iter((0_u16..).take(key.len()))));
                 own.contains(&group.get()).then_some(group)
             };
-            let unreadable = |error: crate::store::StoreError| checkpoints.restore_error(task, error.code(), &error);
+            let unreadable = |error: StoreError| checkpoints.restore_error(task, error.code(), &error);
             let failed = |cause: &dyn std::fmt::Display| checkpoints.restore_error(task, STATE_FAILED, cause);
             for index in 0..groups.tasks() {
                 let mut reader = manifest.read_state(participant.store().clone(), topology, component, index);
                 while let Some((group, bytes)) = retry!(reader.next()).map_err(unreadable)? {
                     let mut old = StateStore::new(groups.groups(), 0);
                     old.restore(group, &bytes).map_err(|error| failed(&error))?;
-                    let mut out = Collector { outputs, state: &mut cell.state, run, row: Row::none(number) };
+                    let mut out = Collector::new(outputs, &mut cell.state, run, Row::none(number));
                     cell.bolt.rekey((old, group), &group_of, &mut out).map_err(|error| failed(&error.describe()))?;
                 }
             }
@@ -348,6 +350,6 @@ pub(super) fn guarded<T>(
     match catch_unwind(AssertUnwindSafe(|| action(state))) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(format!("{}: {error}", error.code())),
-        Err(panic) => Err(format!("the state type's serde code {}", crate::panics::take(&*panic))),
+        Err(panic) => Err(format!("the state type's serde code {}", panics::take(&*panic))),
     }
 }

@@ -4,22 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use squall_component::api::Failure;
+use squall_component::clock::Clock;
+use squall_component::health::Stage;
+use squall_component::metrics::UserMetricsExt as _;
+use squall_component::output::FlushPolicy;
+use squall_component::program::StartError;
+use squall_component::source::Followers;
+use squall_component::task::TaskInfo;
 use squall_engine::state::TimeDomain;
 use squall_types::{Mark, TaskId, Timestamp};
 use tokio::time::sleep_until;
 use tracing::Instrument as _;
 
-use super::StartError;
 use super::chain::{Chain, Step};
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::mailbox::LaneEvent;
 use super::transfer::Transfer;
-use crate::api::{Failure, TaskInfo};
-use crate::clock::Clock;
 use crate::control::{Control, Phase};
-use crate::health::Stage;
-use crate::output::target::FlushPolicy;
-use crate::source::Followers;
 
 /// A partial batch is sent once its first row is this old.
 pub const MAX_AGE_NS: u64 = 1_000_000;

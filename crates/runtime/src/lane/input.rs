@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use squall_component::inbox::{Inbox, Message};
+use squall_component::metrics::NodeMetricsExt as _;
+use squall_component::output::Feedback as _;
 use squall_types::{Batch, Mark};
 
 use super::chain::Chain;
 use super::mailbox::Mailbox;
 use super::marks::Marks;
 use crate::control::Control;
-use crate::inbox::{Inbox, Message};
 
 /// The inbox of a bolt's lane and the marks received through it.
 pub struct BatchInput {
@@ -33,7 +35,7 @@ impl BatchInput {
         self.bytes = batch.bytes();
         if !matches!(batch.mark, Some(Mark::Ended(_))) {
             chain.begin_batch(&batch);
-            chain.nodes[0].metrics.keys.offer(&batch, chain.now_ns());
+            chain.nodes[0].metrics.keys().offer(&batch, chain.now_ns());
         }
         Some(batch)
     }

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
+use squall_component::token::Notify;
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{KeyGroup, TaskId};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::token::Notify;
 use crate::transport::{Copied, LaneNumber};
 
 /// A command to a lane.

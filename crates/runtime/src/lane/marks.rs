@@ -1,11 +1,11 @@
 //! Merges the watermarks and barriers of a lane's senders.
 
+use squall_component::output::Moving;
 use squall_engine::marks::{Barriers, Watermarks};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{Mark, TaskId};
 
 use super::chain::Chain;
-use crate::output::routing::Moving;
 
 /// The senders whose marks one input waits for.
 #[derive(Clone, Debug, Default)]

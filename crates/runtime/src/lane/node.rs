@@ -5,26 +5,23 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::api::work::{Failed, Rows, RunCounts, Work};
+use squall_component::api::{
+    Bolt, BoltContext, BoltContextExt as _, BoltFactory, Collector, CollectorExt as _, Failure, FailureExt as _, Row,
+    take_failure,
+};
+use squall_component::checkpoint::Participant;
+use squall_component::clock::Clock;
+use squall_component::metrics::{NodeMetrics, StateMetrics, UserMetrics};
+use squall_component::output::reject::{Rejecter, row_json};
+use squall_component::output::{AckOut, BATCH, Blocked, FlushPolicy, OnError, Outputs, RoutingTable, Run};
+use squall_component::task::TaskInfo;
 use squall_engine::backoff::RestartPolicy;
 use squall_state::{StoredError, TaskState};
 use squall_types::topology::Input;
 use squall_types::{ComponentId, EdgeId, Tuple};
 
 use super::spacing::Spacing;
-use crate::api::reject::{Rejecter, row_json};
-use crate::api::work::{Failed, Rows, RunCounts, Work};
-use crate::api::{Bolt, BoltContext, Collector, Failure, OnError, Row, TaskInfo};
-use crate::checkpoint::Participant;
-use crate::clock::Clock;
-use crate::metrics::{NodeMetrics, StateMetrics, UserMetrics};
-use crate::output::acks::AckOut;
-use crate::output::routing::RoutingTable;
-use crate::output::run::Run;
-use crate::output::target::{Blocked, FlushPolicy};
-use crate::output::{BATCH, Outputs};
-
-/// Creates a bolt instance. It is called for each task, and again at each restart.
-pub type BoltFactory = Arc<dyn Fn() -> Box<dyn Bolt> + Send + Sync>;
 
 /// A task's bolt instance, its keyed state, and its counts for the current stretch of rows.
 pub struct TaskCell {
@@ -181,10 +178,12 @@ impl Node {
     #[expect(clippy::result_large_err, reason = "this runs once, when the lane starts")]
     pub fn prepare(&mut self, clock: &Clock) -> Result<(), (TaskInfo, Failure)> {
         for task in 0..self.tasks.len() {
-            let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics).and_then(|rejecter| {
-                self.outputs.rejects.extend(rejecter);
-                self.prepare_one(task, clock)
-            });
+            let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics)
+                .map_err(Failure::from)
+                .and_then(|rejecter| {
+                    self.outputs.rejects.extend(rejecter);
+                    self.prepare_one(task, clock)
+                });
             prepared.map_err(|failure| (self.tasks[task].info.clone(), failure))?;
         }
         if let Some(TaskCell { bolt, .. }) = self.tasks.first() {
@@ -199,16 +198,9 @@ impl Node {
 
     fn prepare_one(&mut self, task: usize, clock: &Clock) -> Result<(), Failure> {
         let cell = &mut self.tasks[task];
-        let mut context = BoltContext {
-            info: &cell.info,
-            clock,
-            metrics: &self.user_metrics,
-            state: Some(&mut cell.state),
-            store: None,
-        };
+        let mut context = BoltContext::new(&cell.info, clock, &self.user_metrics, Some(&mut cell.state), None);
         let bolt = &mut cell.bolt;
-        catch_unwind(AssertUnwindSafe(|| bolt.prepare(&mut context)))
-            .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))
+        catch_unwind(AssertUnwindSafe(|| bolt.prepare(&mut context))).unwrap_or_else(|panic| Err(take_failure(&*panic)))
     }
 
     /// Returns the number of rows that take about 100 µs.
@@ -254,7 +246,7 @@ impl Node {
                     None
                 }
                 Err(panic) => {
-                    let failure = crate::panics::take_failure(&*panic);
+                    let failure = take_failure(&*panic);
                     run.heads.fail(rows.places.at(self.cursor).head, Some(failure.describe().into()));
                     run.rejection = None;
                     self.outputs.withdraw(acks);
@@ -289,7 +281,7 @@ impl Node {
         if state.stored.is_used() {
             state.stored.set_now(run.clock.timestamp(run.began_ns));
         }
-        let collector = Collector { outputs: &mut self.outputs, state, run, row: Row::none(number) };
+        let collector = Collector::new(&mut self.outputs, state, run, Row::none(number));
         let mut work = Work::new(rows, (&mut self.cursor, end), collector, counts);
         catch_unwind(AssertUnwindSafe(|| {
             bolt.execute_rows(&mut work);
@@ -344,9 +336,9 @@ impl Node {
         let anchor = run.begin(head);
         let row = Row { head, anchor, ..Row::none(u16::try_from(task).expect("tasks fit u16")) };
         let TaskCell { state, run: counts, .. } = &mut self.tasks[task];
-        let mut collector = Collector { outputs: &mut self.outputs, state, run, row };
+        let mut collector = Collector::new(&mut self.outputs, state, run, row);
         collector.reject_record(&record, &position, reason);
-        let Row { sum, failed, .. } = collector.row;
+        let Row { sum, failed, .. } = collector.row();
         if sum != EdgeId::ZERO || !run.more.is_empty() {
             run.end(head, sum);
         }
@@ -412,7 +404,7 @@ impl Node {
             // Dropping the old instance and creating the new one both run user code, which may panic.
             let made = catch_unwind(AssertUnwindSafe(|| self.tasks[task].bolt = factory()));
             if let Err(panic) = made {
-                self.record_error(task, &crate::panics::take_failure(&*panic), true);
+                self.record_error(task, &take_failure(&*panic), true);
             }
         }
         let cell = &mut self.tasks[task];
@@ -527,7 +519,7 @@ impl Node {
         for task in (0..self.tasks.len()).filter(|task| !self.tasks[*task].gone).collect::<Vec<_>>() {
             let bolt = &mut *self.tasks[task].bolt;
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| bolt.cleanup())) {
-                self.record_error(task, &crate::panics::take_failure(&*panic), true);
+                self.record_error(task, &take_failure(&*panic), true);
             }
         }
     }
@@ -537,7 +529,7 @@ impl Node {
 struct MovedBolt;
 
 impl Bolt for MovedBolt {
-    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> crate::api::Result {
+    fn execute(&mut self, _: &Tuple<'_>, _: &mut Collector<'_>) -> Result<(), Failure> {
         Err(Failure::from("the task runs elsewhere"))
     }
 }
@@ -554,7 +546,7 @@ impl Node {
         // Dropping the bolt also runs user code.
         let dropped = catch_unwind(AssertUnwindSafe(|| drop(bolt)));
         for panic in [ended.err(), dropped.err()].into_iter().flatten() {
-            self.record_error(task, &crate::panics::take_failure(&*panic), true);
+            self.record_error(task, &take_failure(&*panic), true);
         }
     }
 

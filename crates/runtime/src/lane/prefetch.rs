@@ -1,9 +1,9 @@
 //! Prefetches the state of a batch's keys, because a task that waits for each read stalls its whole core.
 
+use squall_component::api::work::Rows;
 use squall_types::topology::{Grouping, Input};
 
 use super::node::Node;
-use crate::api::work::Rows;
 
 impl Node {
     /// Starts to fetch the state for all rows whose task has slow reads. It assumes that a row's state is keyed by

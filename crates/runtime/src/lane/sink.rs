@@ -5,6 +5,18 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use squall_component::api::{BoltContext, BoltContextExt as _, Failure, take_failure};
+use squall_component::clock::nanos;
+use squall_component::health::HealthReporter;
+use squall_component::metrics::UserMetricsExt as _;
+use squall_component::output::reject::Rejecter;
+use squall_component::output::{AckBatch, FlushPolicy, NO_HEAD, Origin, StreamHandle};
+use squall_component::sink::{
+    Batching, Chunk, DEFER_SETTING, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, Writer,
+};
+use squall_component::source::{BacklogMeter, Shared};
+use squall_component::store::Store;
+use squall_component::task::TaskInfo;
 use squall_types::{Anchor, Batch, EdgeId, Mark, Schema, TaskId, Timestamp, Value};
 use tokio::time::sleep_until;
 
@@ -12,15 +24,7 @@ use super::chain::Chain;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
 use super::input::BatchInput;
-use crate::api::reject::Rejecter;
-use crate::api::{BoltContext, Failure, HealthReporter, StreamHandle, TaskInfo};
-use crate::clock::nanos;
 use crate::control::{Control, Phase};
-use crate::output::target::FlushPolicy;
-use crate::output::{AckBatch, NO_HEAD, Origin};
-use crate::sink::{Batching, Chunk, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, Writer};
-use crate::source::{BacklogMeter, Shared};
-use crate::store::Store;
 
 /// The lane takes rows until it holds one full batch of the sink and this many bytes more.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -300,13 +304,13 @@ impl Lane<SinkHead> {
         let prepare = || {
             let mut sink = (self.head.parts.factory)();
             let (clock, store) = (&self.chain.run.clock, Some(&self.head.parts.store));
-            sink.prepare(&mut BoltContext { info, clock, metrics, state: None, store })?;
+            sink.prepare(&mut BoltContext::new(info, clock, metrics, None, store))?;
             Ok((sink.batching(), sink.is_transactional(), sink))
         };
-        let (limits, transactional, sink) = catch_unwind(AssertUnwindSafe(prepare))
-            .unwrap_or_else(|panic| Err(crate::panics::take_failure(&*panic)))?;
+        let (limits, transactional, sink) =
+            catch_unwind(AssertUnwindSafe(prepare)).unwrap_or_else(|panic| Err(take_failure(&*panic)))?;
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
-        let is_asked = info.config.get(crate::DEFER_SETTING).is_some_and(|value| *value == true);
+        let is_asked = info.config.get(DEFER_SETTING).is_some_and(|value| *value == true);
         let defers = is_asked && !transactional && self.checkpoints.is_some();
         let link = Arc::new(Link {
             defers,

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::Lane;
 use super::sink::SinkHead;
-use crate::checkpoint::LaneReport;
-use crate::checkpoint::format::TaskEntry;
-use crate::output::target::FlushPolicy;
+
+use squall_component::checkpoint::LaneReport;
+use squall_component::checkpoint::format::TaskEntry;
+use squall_component::output::FlushPolicy;
 
 /// A transactional task needs a checkpoint after it has written this many full batches, measured in bytes.
 const BATCHES_PER_CHECKPOINT: usize = 4;

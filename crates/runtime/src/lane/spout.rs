@@ -4,21 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::checkpoint::{LaneReport, Participant};
+use squall_component::clock::Clock;
+use squall_component::health::Stage;
+use squall_component::inbox::{Inbox, Message};
+use squall_component::metrics::NodeMetricsExt as _;
+use squall_component::output::{AckBatch, FlushPolicy, Run};
+use squall_component::program::StartError;
+use squall_component::spout_task::{Due, SpoutCell, SpoutEnv};
 use squall_engine::marks::Watermarks;
 use squall_types::{Mark, TaskId, Timestamp};
 
-use super::StartError;
 use super::chain::Chain;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::{Head, Lane, MAX_AGE_NS, Prepared};
-use super::spout_cell::{Due, SpoutCell, SpoutEnv};
-use crate::checkpoint::{LaneReport, Participant};
-use crate::clock::Clock;
 use crate::control::{Control, Phase};
-use crate::health::Stage;
-use crate::inbox::{Inbox, Message};
-use crate::output::target::FlushPolicy;
-use crate::output::{AckBatch, Run};
 
 /// The time that a leaving spout's pending roots have to complete. Roots that are still pending then fail as lost.
 pub const TREES: Duration = Duration::from_secs(10);
@@ -169,7 +169,7 @@ impl Head for SpoutHead {
             lane.chain.nodes[0].mark_changed();
         }
         if lane.head.active && !was_active {
-            lane.chain.nodes[0].metrics.event_times.activate(lane.head.cells.len(), lane.chain.now_ns());
+            lane.chain.nodes[0].metrics.event_times().activate(lane.head.cells.len(), lane.chain.now_ns());
         }
         for task in lane.control.take_kills(|task| lane.head.cells.iter().any(|cell| cell.task() == task)) {
             let mut env = env(&mut lane.chain);
@@ -343,7 +343,7 @@ impl Lane<SpoutHead> {
     }
 
     async fn advance_watermark(&mut self, index: usize, mark: Mark) {
-        self.chain.nodes[0].metrics.event_times.advance(index, mark, self.chain.now_ns());
+        self.chain.nodes[0].metrics.event_times().advance(index, mark, self.chain.now_ns());
         if let Some(mark) = self.head.watermarks.advance(index, mark) {
             self.pass_mark(mark).await;
         }

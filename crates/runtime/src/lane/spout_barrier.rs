@@ -2,14 +2,14 @@
 
 use std::sync::atomic::Ordering;
 
+use squall_component::checkpoint::{STATE_FAILED, SaveOutcome};
+use squall_component::output::FlushPolicy;
+use squall_component::program::StartError;
 use squall_types::Mark;
 
-use super::StartError;
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
 use super::driver::Lane;
 use super::spout::SpoutHead;
-use crate::checkpoint::{STATE_FAILED, SaveOutcome};
-use crate::output::target::FlushPolicy;
 
 impl Lane<SpoutHead> {
     /// Gives each task the restored entries of its component.

@@ -2,10 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use squall_component::api::{Bolt, Collector, Result};
+use squall_component::clock::Clock;
+use squall_component::inbox::{Bound, Inbox, WakeReceiver};
+use squall_component::metrics::{NodeMetrics, UserMetrics};
+use squall_component::output::{
+    AckBatch, AckOut, AckRoutes, BATCH, Destination, Edge, Feedback as _, FlushPolicy, Heads, NO_HEAD, Names, Origin,
+    OutStream, Outputs, Router, RoutingTable, Senders, StreamHandle, Subscribed,
+};
+use squall_component::task::{Fencing, TaskInfo};
+use squall_component::token::{Notify, Returns};
 use squall_engine::edges::EdgeIds;
 use squall_engine::nearness::Nearness;
 use squall_engine::shuffle::Shuffler;
@@ -22,20 +33,7 @@ use super::marks::{Marks, WatermarkSources};
 use super::node::{Node, TaskCell};
 use super::transfer::Transfer;
 use super::{BatchInput, BoltHead, Lane};
-use crate::api::{Bolt, Collector, Result, StreamHandle, TaskInfo};
-use crate::clock::Clock;
 use crate::control::{Control, Phase};
-use crate::inbox::{Bound, Inbox, WakeReceiver};
-use crate::metrics::{NodeMetrics, UserMetrics};
-use crate::output::acks::{AckBatch, AckOut, AckRoutes};
-use crate::output::edge::{Edge, Subscribed};
-use crate::output::heads::{Heads, NO_HEAD};
-use crate::output::router::Router;
-use crate::output::routing::{Destination, Names, RoutingTable};
-use crate::output::senders::Senders;
-use crate::output::target::FlushPolicy;
-use crate::output::{BATCH, Origin, OutStream, Outputs};
-use crate::token::{Notify, Returns};
 use crate::transport::LaneNumber;
 
 fn root(sequence: u64) -> RootId {
@@ -283,7 +281,7 @@ fn echo(index: u16, edges: Vec<Edge>, chained: Vec<usize>) -> Node {
         keeps: Arc::default(),
         tracked: false,
         checkpoints: false,
-        fencing: crate::Fencing::default(),
+        fencing: Fencing::default(),
     };
     let component_id = info.component.clone();
     let stream = OutStream::new(schema(), false, edges, chained);

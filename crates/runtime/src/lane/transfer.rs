@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use squall_component::health::{Health, Issue};
+use squall_component::metrics::UserMetricsExt as _;
 use squall_state::{StoredError, TaskState};
 use squall_types::cluster::AssignmentVersion;
 use squall_types::{Code, KeyGroup, Mark, TaskId, Timestamp};
@@ -15,7 +17,6 @@ use squall_types::{Code, KeyGroup, Mark, TaskId, Timestamp};
 use super::chain::Chain;
 use super::checkpoint::guarded;
 use super::mailbox::{LaneCommand, LaneEvent, Mailbox, SnapshotRequest};
-use crate::health::{Health, Issue};
 use crate::transport::Copied;
 
 /// The error code for keyed state that failed verification. Its task does not move.

@@ -5,6 +5,19 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use squall_component::clock::{Clock, nanos};
+use squall_component::inbox::Inbox;
+use squall_component::metrics::{NodeMetrics, UserMetrics, UserMetricsExt as _};
+use squall_component::output::{
+    AckBatch, AckOut, Edge, Feedback, OutStream, Outputs, RouteSubscriber, Router, RoutingTable, SharedRoutes,
+    Subscribed,
+};
+use squall_component::program::{CellParts, CodeKind, Program, ProgramExt as _, StartError};
+use squall_component::sink::SinkFactory;
+use squall_component::source::SourceRegistry;
+use squall_component::spout_task::SpoutCell;
+use squall_component::task::{FencingExt as _, TaskInfo};
+use squall_component::token::Returns;
 use squall_engine::edges::EdgeIds;
 use squall_engine::groups::{KeyGroups, PartialKey};
 use squall_engine::plan::Place as LanePlace;
@@ -18,25 +31,13 @@ use tokio::sync::watch;
 use super::incarnation::{IdSpace, mix};
 use super::lanes::{Inlet, LocalLane};
 use super::options::Options;
-use super::program::{CellParts, Code, CodeKind, Program};
 use super::registry::{AnyInbox, LaneEntry, NodeEntry, Registry};
 use super::start::{Prepared, run};
-use crate::api::{SpoutWaker, TaskInfo};
-use crate::clock::Clock;
-use crate::clock::nanos;
 use crate::control::Control;
-use crate::inbox::Inbox;
 use crate::lane::{
     AsyncHead, BatchInput, BoltHead, Chain, Intake, Lane, LaneCheckpoints, Marks, Node, SinkHead, SinkParts, SpoutHead,
-    StartError, TaskCell, Tick, Transfer,
+    TaskCell, Tick, Transfer,
 };
-use crate::metrics::{NodeMetrics, UserMetrics};
-use crate::output::{
-    AckBatch, AckOut, Edge, OutStream, Outputs, RouteSubscriber, Router, RoutingTable, SharedRoutes, Subscribed,
-};
-use crate::sink::SinkFactory;
-use crate::source::SourceRegistry;
-use crate::token::Returns;
 
 /// Under simulated time, a spout that always has more rows is called at this interval, because that time advances only
 /// while every lane waits.
@@ -83,7 +84,7 @@ impl Assembler {
         control: Arc<Control>,
         shared_routes: Arc<SharedRoutes>,
     ) -> Self {
-        let topology = &program.topology;
+        let topology = program.topology();
         let configs = topology.components().iter().map(|component| Arc::new(settings(program, component)));
         let tasks_of =
             |(index, component): (usize, &Component)| (component.id.clone(), topology.tasks_of(index).iter().collect());
@@ -91,9 +92,9 @@ impl Assembler {
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
             sources: Arc::new(SourceRegistry::new(
-                program.store.clone(),
+                program.store().cloned(),
                 control.failed.subscribe(),
-                program.participant.clone(),
+                program.participant().cloned(),
             )),
             user_metrics: topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect(),
             program: program.clone(),
@@ -149,7 +150,7 @@ impl Assembler {
         let waiting = if lane.prepared == AssignmentVersion::ZERO { BTreeSet::new() } else { lane.tasks().collect() };
         let transfer = Transfer::new(lane.mailbox.clone(), waiting);
         let (control, checkpoints) = (self.control.clone(), self.checkpoints(lane));
-        let (future, inbox): (LaneFuture, Arc<dyn AnyInbox>) = match (&lane.inlet, &self.program.codes[head].0) {
+        let (future, inbox): (LaneFuture, Arc<dyn AnyInbox>) = match (&lane.inlet, self.program.code(head)) {
             (Inlet::Acks(inbox), CodeKind::Spout(make, _)) => {
                 let cells = self.cells(lane, inbox, make.as_ref(), &entries[0].metrics, starting);
                 let head = SpoutHead::new(inbox.clone(), cells, &control);
@@ -157,13 +158,13 @@ impl Assembler {
                 (Box::pin(run(lane, prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Bolt(_)) => {
-                let followers = self.sources.followers(&self.program.topology, head, lane.number.0);
+                let followers = self.sources.followers(self.program.topology(), head, lane.number.0);
                 let head = BoltHead(self.input(lane, inbox));
                 let lane = Lane::new(head, chain, control, ticks, transfer).with_checkpoints(checkpoints);
                 (Box::pin(run(lane.with_followers(followers), prepared)), inbox.clone())
             }
             (Inlet::Batches(inbox), CodeKind::Async(factory)) => {
-                let calls = match self.program.topology.component(head).execution {
+                let calls = match self.program.topology().component(head).execution {
                     Execution::Async { in_flight, ordered } => (in_flight as usize, ordered),
                     Execution::Sync | Execution::Blocking => (1, true),
                 };
@@ -188,7 +189,7 @@ impl Assembler {
 
     /// Registers a lane with the slot's participant, if the topology takes checkpoints.
     fn checkpoints(&self, lane: &LocalLane) -> Option<LaneCheckpoints> {
-        let (participant, topology) = (self.control.participant.clone()?, self.program.topology.clone());
+        let (participant, topology) = (self.control.participant.clone()?, self.program.shared_topology().clone());
         let head = (topology.component(lane.head().component).id.clone(), lane.head().tasks[0]);
         let inbox = match &lane.inlet {
             Inlet::Batches(inbox) => Some(inbox.clone()),
@@ -198,7 +199,7 @@ impl Assembler {
     }
 
     fn sink_parts(&self, lane: &LocalLane, factory: &SinkFactory) -> SinkParts {
-        let (topology, head) = (&self.program.topology, lane.head());
+        let (topology, head) = (self.program.topology(), lane.head());
         let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![head.component]);
         while let Some(component) = unvisited.pop() {
             let inputs = 0..topology.component(component).inputs.len();
@@ -220,7 +221,7 @@ impl Assembler {
     }
 
     fn info(&self, lane: &LocalLane, component: usize, task: TaskId) -> TaskInfo {
-        let topology = &self.program.topology;
+        let topology = self.program.shared_topology();
         let tasks = topology.tasks_of(component);
         TaskInfo {
             component: topology.component(component).id.clone(),
@@ -247,15 +248,15 @@ impl Assembler {
         id_space: IdSpace,
     ) -> Result<(Node, NodeEntry), StartError> {
         let part = &lane.plan.nodes[at];
-        let inputs = if at == 0 { self.program.topology.component(part.component).inputs.len() } else { 0 };
+        let inputs = if at == 0 { self.program.topology().component(part.component).inputs.len() } else { 0 };
         let metrics = NodeMetrics::with_inputs(part.tasks.len(), inputs);
         let user = self.user_metrics[part.component].for_lane(lane.number.0);
         let outputs = self.outputs(lane, at, routing, id_space)?;
-        let factory = match &self.program.codes[part.component] {
-            Code(CodeKind::Bolt(factory)) => Some(factory.clone()),
+        let factory = match self.program.code(part.component) {
+            CodeKind::Bolt(factory) => Some(factory.clone()),
             _ => None,
         };
-        let groups = self.program.topology.topology().key_groups;
+        let groups = self.program.topology().topology().key_groups;
         let cells = factory.iter().flat_map(|factory| {
             part.tasks.iter().map(|task| {
                 let state = TaskState::new(self.state.clone(), groups, mix(id_space.seed, u64::from(task.get())));
@@ -263,20 +264,20 @@ impl Assembler {
             })
         });
         let number = u16::try_from(at).expect("a lane has fewer nodes than the topology components");
-        let id = self.program.topology.component(part.component).id.clone();
+        let id = self.program.topology().component(part.component).id.clone();
         let mut node = Node::new((id, number), cells.collect(), outputs, factory.clone(), (metrics.clone(), user));
-        let declared = self.program.topology.component(part.component);
+        let declared = self.program.topology().component(part.component);
         if !declared.keeps.is_empty() {
             node.inputs.clone_from(&declared.inputs);
         }
-        if self.program.topology.component(part.component).execution == Execution::Blocking {
+        if self.program.topology().component(part.component).execution == Execution::Blocking {
             node.set_blocking();
         }
         Ok((node, NodeEntry { component: part.component, tasks: part.tasks.clone(), metrics, chained: at > 0 }))
     }
 
     fn tracked(&self) -> bool {
-        self.program.topology.topology().is_tracked()
+        self.program.topology().topology().is_tracked()
     }
 
     fn outputs(
@@ -288,14 +289,14 @@ impl Assembler {
     ) -> Result<Outputs, StartError> {
         let nodes = &lane.plan.nodes;
         let part = &nodes[at];
-        let component = self.program.topology.component(part.component);
+        let component = self.program.topology().component(part.component);
         let sources: Arc<[TaskId]> = part.tasks.clone().into();
         let mut streams = Vec::new();
         for (number, stream) in component.streams.iter().enumerate() {
             let takes = |node: &squall_engine::plan::LaneNode| node.parent == Some((at, number));
             let chained: Vec<usize> = (0..nodes.len()).filter(|node| takes(&nodes[*node])).collect();
             let mut edges = Vec::new();
-            for consumer in self.program.topology.consumers(part.component, &stream.id) {
+            for consumer in self.program.topology().consumers(part.component, &stream.id) {
                 if !chained.iter().any(|node| nodes[*node].component == consumer.component) {
                     edges.push(self.edge(
                         lane,
@@ -324,7 +325,7 @@ impl Assembler {
         (component, input): (usize, usize),
         routing: &RoutingTable,
     ) -> Result<Edge, StartError> {
-        let topology = &self.program.topology;
+        let topology = self.program.topology();
         let declared = &topology.component(component).inputs[input];
         let tasks: Arc<[TaskId]> = topology.tasks_of(component).iter().collect();
         let router = self.router((source, sources[0]), component, declared, &tasks)?;
@@ -337,7 +338,7 @@ impl Assembler {
             lane: lane.number,
             prepared: lane.prepared,
             sources: sources.clone(),
-            feedback: topology.closes_cycle(component, input).then(|| self.control.clone()),
+            feedback: topology.closes_cycle(component, input).then(|| self.control.clone() as Arc<dyn Feedback>),
         };
         Ok(Edge::new(router, subscribed, routing))
     }
@@ -349,7 +350,7 @@ impl Assembler {
         input: &Input,
         tasks: &[TaskId],
     ) -> Result<Router, StartError> {
-        let topology = &self.program.topology;
+        let topology = self.program.topology();
         let groups = || KeyGroups::new(topology.topology().key_groups, number(tasks.len()));
         let positions = |key: &squall_types::topology::Fields| {
             let all = fields(topology, source, input);
@@ -367,7 +368,7 @@ impl Assembler {
             Grouping::Global => Router::Global,
             Grouping::Direct => Router::Direct,
             Grouping::Custom(name) => {
-                let make = self.program.groupings.get(name).ok_or_else(|| StartError::NoGrouping {
+                let make = self.program.grouping(name).ok_or_else(|| StartError::NoGrouping {
                     component: topology.component(component).id.clone(),
                     name: name.to_string(),
                 })?;
@@ -381,7 +382,7 @@ impl Assembler {
     }
 
     fn intake(&self, lane: &LocalLane, input: usize) -> Intake {
-        let topology = &self.program.topology;
+        let topology = self.program.topology();
         let source = topology.source(lane.head().component, input);
         let from = topology.component(source.component);
         let stream = &from.streams[source.stream];
@@ -390,12 +391,12 @@ impl Assembler {
     }
 
     fn input(&self, lane: &LocalLane, inbox: &Arc<Inbox<Batch>>) -> BatchInput {
-        let closes = |input| self.program.topology.closes_cycle(lane.head().component, input);
+        let closes = |input| self.program.topology().closes_cycle(lane.head().component, input);
         BatchInput::new(inbox.clone(), Marks::new(lane.sources.clone()), (0..lane.sources.len()).map(closes).collect())
     }
 
     fn ticks(&self, lane: &LocalLane) -> Vec<Tick> {
-        let every = |component: usize| self.program.topology.component(component).tick;
+        let every = |component: usize| self.program.topology().component(component).tick;
         lane.plan
             .nodes
             .iter()
@@ -412,11 +413,11 @@ impl Assembler {
         &self,
         lane: &LocalLane,
         inbox: &Arc<Inbox<AckBatch>>,
-        make: &(dyn Fn(CellParts, bool) -> Box<dyn crate::lane::SpoutCell> + Send + Sync),
+        make: &(dyn Fn(CellParts, bool) -> Box<dyn SpoutCell> + Send + Sync),
         metrics: &Arc<NodeMetrics>,
         starting: &Starting,
-    ) -> Vec<Box<dyn crate::lane::SpoutCell>> {
-        let topology = self.program.topology.topology();
+    ) -> Vec<Box<dyn SpoutCell>> {
+        let topology = self.program.topology().topology();
         let part = lane.head();
         let own_thread =
             topology.components[part.component].execution == Execution::Blocking && !self.options.one_thread;
@@ -427,7 +428,7 @@ impl Assembler {
                 info: self.info(lane, part.component, *task),
                 index: number(index),
                 tracking,
-                waker: SpoutWaker::new(inbox.clone()),
+                lane: inbox.clone(),
                 metrics: metrics.clone(),
                 user_metrics: self.user_metrics[part.component].for_lane(lane.number.0),
                 tap: self.options.tap.clone(),
@@ -457,7 +458,7 @@ fn fields<'t>(
 }
 
 fn settings(program: &Program, component: &Component) -> Config {
-    let mut config = program.topology.topology().config.clone();
+    let mut config = program.topology().topology().config.clone();
     config.extend(component.config.clone());
     config
 }

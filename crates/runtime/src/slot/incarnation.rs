@@ -1,10 +1,10 @@
 //! Derives seeds and root id ranges that differ between slots and between incarnations of a slot.
 
+use squall_component::spout_task::RootIdSpace;
 use squall_engine::edges::EdgeIds;
 use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation};
 use squall_types::{Incarnation, Sequence, TaskId};
 
-use crate::lane::RootIdSpace;
 use crate::transport::LaneNumber;
 
 /// The seeds and id ranges of one slot process.

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use squall_component::inbox::{Bound, Inbox};
+use squall_component::output::{AckBatch, AckRoutes, Destination, Names, RoutingTable, Senders};
+use squall_component::token::Notify;
 use squall_engine::nearness::Nearness;
 use squall_engine::plan::{Lane, LaneNode, Plan};
 use squall_types::cluster::AssignmentVersion;
@@ -10,10 +13,7 @@ use squall_types::topology::{Checked, Kind};
 use squall_types::{Batch, TaskId};
 use tokio::sync::mpsc;
 
-use crate::inbox::{Bound, Inbox};
 use crate::lane::{LaneEvent, Mailbox, WatermarkSources};
-use crate::output::{AckBatch, AckRoutes, Destination, Names, RoutingTable, Senders};
-use crate::token::Notify;
 use crate::transport::LaneNumber;
 
 /// The inbox of a lane.

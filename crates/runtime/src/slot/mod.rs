@@ -3,13 +3,11 @@
 mod assemble;
 mod deadlines;
 mod incarnation;
-mod inject;
 mod lanes;
 mod migration;
 mod options;
 mod peers;
 mod pool;
-mod program;
 mod registry;
 mod start;
 mod state;
@@ -18,27 +16,26 @@ mod threads;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::clock::Clock;
+use squall_component::health::{Health, Issue, Stage};
+use squall_component::metrics::{ComponentStatus, Snapshot, UserMetrics};
+use squall_component::program::{Program, ProgramExt as _, StartError};
+use squall_component::task::FencingExt as _;
 use squall_engine::moves::locals;
 use squall_engine::plan::{Plan, local_edges};
 use squall_types::cluster::{AssignmentVersion, Placement, Revision, SlotId, Step};
+use squall_types::topology::Checked;
 use squall_types::{ComponentId, TaskId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub(crate) use inject::advance;
-pub use inject::{Fault, InjectedFault, Injector};
 pub use migration::upgrade::Misread;
 pub use options::Options;
-pub(crate) use peers::PEER_LOST;
-pub use peers::{Membership, Traffic};
-pub use program::{Code, GroupingFactory, Program};
+pub use peers::{Membership, PEER_LOST, SlotExt, Traffic};
 pub use state::{STATE_MEMORY_SETTING, parse_state_memory};
 
-use crate::clock::Clock;
 use crate::control::Phase;
-use crate::health::{Health, Issue, Stage};
-use crate::lane::{StartError, TREES};
-use crate::metrics::Snapshot;
+use crate::lane::TREES;
 use crate::transport::Acceptor;
 use incarnation::IdSpace;
 use lanes::{LaneSettings, Lanes};
@@ -156,16 +153,6 @@ impl Monitor {
     pub fn totals(&self) -> Snapshot {
         self.registry.totals()
     }
-
-    /// Returns the topology, each component's user metrics, and the slot's clock.
-    pub(crate) fn parts(&self) -> (&squall_types::topology::Checked, &[crate::metrics::UserMetrics], Clock) {
-        self.registry.parts()
-    }
-
-    /// Returns each component's event time and health, in declaration order.
-    pub(crate) fn statuses(&self) -> Vec<crate::metrics::ComponentStatus> {
-        self.registry.statuses()
-    }
 }
 
 impl Slot {
@@ -174,7 +161,7 @@ impl Slot {
     /// # Errors
     /// Fails if a component cannot be prepared or a thread cannot be spawned.
     pub async fn start(program: &Program, options: &Options) -> Result<Self, StartError> {
-        let topology = &program.topology;
+        let topology = program.topology();
         let plan = Plan::new(topology, options.lane_cores());
         let local: Arc<[bool]> = local_edges(topology, None).into();
         let mut lanes = Lanes::default();
@@ -199,18 +186,18 @@ impl Slot {
     /// # Errors
     /// Fails if a component cannot be prepared or a thread cannot be spawned.
     pub async fn join(program: &Program, options: &Options, membership: Membership) -> Result<Self, StartError> {
-        Self::join_with_health(program, options, membership, Health::default()).await
+        Self::join_reporting_to(program, options, membership, Health::default()).await
     }
 
     /// Like [`join`](Self::join), but reports to `health`, which the caller can read while components are prepared.
-    pub(crate) async fn join_with_health(
+    async fn join_reporting_to(
         program: &Program,
         options: &Options,
         membership: Membership,
         health: Health,
     ) -> Result<Self, StartError> {
         let seed = options.seed()?;
-        let (topology, placement) = (&program.topology, &membership.placement);
+        let (topology, placement) = (program.shared_topology(), &membership.placement);
         let local: Arc<[bool]> = locals(topology, placement).into();
         let shape = topology.with_parallelism(&placement.parallelism);
         let begins = membership.initial_executors(topology, placement);
@@ -226,7 +213,7 @@ impl Slot {
         let id_space = membership.id_space(seed, placement.version);
         pool.control.fencing.set_incarnation(membership.incarnation.get());
         pool.control.fencing.record_version(placement.version.get());
-        if let Some(scope) = program.fencing_scope {
+        if let Some(scope) = program.fencing_scope() {
             pool.control.fencing.set_scope(scope);
         }
         let shared = (pool.control.clone(), pool.shared_routes.clone());
@@ -324,8 +311,8 @@ impl Slot {
 
     /// Returns the components that are chained when the program runs on `cores` cores.
     pub fn chained(program: &Program, cores: usize) -> Vec<ComponentId> {
-        let plan = Plan::new(&program.topology, cores);
-        let components = program.topology.components().iter().enumerate();
+        let plan = Plan::new(program.topology(), cores);
+        let components = program.topology().components().iter().enumerate();
         components.filter(|(index, _)| plan.is_chained(*index)).map(|(_, component)| component.id.clone()).collect()
     }
 
@@ -598,5 +585,24 @@ impl Drop for Slot {
     fn drop(&mut self) {
         self.pool.stop();
         self.peers.iter_mut().for_each(Peers::end);
+    }
+}
+
+/// The methods of [`Monitor`] that only the runtime and its host call.
+pub trait MonitorExt {
+    /// Returns the topology, each component's user metrics, and the slot's clock.
+    fn parts(&self) -> (&Checked, &[UserMetrics], Clock);
+
+    /// Returns each component's event time and health, in declaration order.
+    fn statuses(&self) -> Vec<ComponentStatus>;
+}
+
+impl MonitorExt for Monitor {
+    fn parts(&self) -> (&Checked, &[UserMetrics], Clock) {
+        self.registry.parts()
+    }
+
+    fn statuses(&self) -> Vec<ComponentStatus> {
+        self.registry.statuses()
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::inbox::Bound;
+use squall_component::program::StartError;
+use squall_component::tap::Tap;
 use squall_types::Timestamp;
 
 use crate::control::Phase;
-use crate::inbox::Bound;
-use crate::lane::StartError;
-use crate::tap::Tap;
 
 /// Runtime options for a slot. The defaults use all cores.
 #[derive(Clone, Debug)]

@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::clock::Clock;
+use squall_component::health::Health;
+use squall_component::output::{RoutingTable, SharedRoutes};
+use squall_component::panics;
+use squall_component::program::{Program, ProgramExt as _, StartError};
 use tokio::sync::{mpsc, watch};
 
 use super::assemble::{Assembler, Starting};
+use super::deadlines;
 use super::incarnation::IdSpace;
 use super::lanes::LocalLane;
 use super::options::Options;
-use super::program::Program;
 use super::registry::Registry;
 use super::threads::Threads;
-use crate::clock::Clock;
 use crate::control::{Control, Phase};
-use crate::health::{Deadlines, Health};
-use crate::lane::StartError;
-use crate::output::{RoutingTable, SharedRoutes};
 
 /// A slot's lanes, and the threads that run them.
 pub struct LanePool {
@@ -40,12 +41,12 @@ impl LanePool {
         health: Health,
     ) -> Result<Self, StartError> {
         program.check_participant()?;
-        crate::panics::install();
+        panics::install();
         let clock = options.epoch.map_or_else(Clock::system, Clock::starting_at);
-        health.set_deadlines(Deadlines::of(&program.topology)?);
-        let has_barriers = program.topology.topology().config.contains_key(squall_types::topology::BARRIERS_SETTING);
+        health.set_deadlines(deadlines::read(program.topology())?);
+        let has_barriers = program.topology().topology().config.contains_key(squall_types::topology::BARRIERS_SETTING);
         let control = Control::new(options.feedback_limit).with_health(health);
-        let control = Arc::new(control.with_participant(program.participant.clone()).with_barriers(has_barriers));
+        let control = Arc::new(control.with_participant(program.participant().cloned()).with_barriers(has_barriers));
         let shared_routes = Arc::new(SharedRoutes::new(routing));
         let state = super::state::pool(program, options, &control)?;
         let assembler = Assembler::new(program, options, clock, state, control.clone(), shared_routes.clone());

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use squall_component::clock::Clock;
+use squall_component::inbox::{Inbox, Message, Rest};
+use squall_component::metrics::{
+    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, NodeMetricsExt as _, Snapshot,
+    TaskLoad, TaskMetrics, TaskSnapshot, UserMetrics, UserMetricsExt as _,
+};
+use squall_component::program::{Program, ProgramExt as _};
 use squall_types::topology::{Checked, Execution, Input, Kind};
 use squall_types::{ComponentId, Mark, TaskId};
 
 use super::lanes::LocalLane;
-use super::program::Program;
-use crate::clock::Clock;
-use crate::inbox::{Inbox, Message, Rest};
-use crate::metrics::{
-    ComponentSnapshot, ComponentStatus, InputSnapshot, LaneSnapshot, NodeMetrics, Snapshot, TaskLoad, TaskMetrics,
-    TaskSnapshot, UserMetrics,
-};
 
 /// An inbox of any message type.
 pub trait AnyInbox: Send + Sync {
@@ -68,7 +68,7 @@ impl NodeEntry {
         let counts: Vec<_> = self.metrics.tasks().iter().map(counts).collect();
         let tasks = self.tasks.iter().copied().zip(counts).enumerate();
         tasks
-            .map(|(at, (task, (rows, busy_ns)))| TaskLoad { task, rows, busy_ns, top_key: self.metrics.keys.top(at) })
+            .map(|(at, (task, (rows, busy_ns)))| TaskLoad { task, rows, busy_ns, top_key: self.metrics.keys().top(at) })
             .collect()
     }
 
@@ -138,9 +138,9 @@ pub struct Registry {
 impl Registry {
     /// Creates a registry without lanes.
     pub fn new(program: &Program, clock: Clock, user: &[UserMetrics]) -> Self {
-        let past = vec![RetiredTotals::default(); program.topology.components().len()];
+        let past = vec![RetiredTotals::default(); program.topology().components().len()];
         let tables = RwLock::new(Tables { lanes: Vec::new(), past });
-        Self { topology: program.topology.clone(), clock, user: user.to_vec(), tables }
+        Self { topology: program.shared_topology().clone(), clock, user: user.to_vec(), tables }
     }
 
     /// Returns the topology, each component's user metrics, and the slot's clock.
@@ -150,7 +150,7 @@ impl Registry {
 
     /// Adds a lane.
     pub fn add(&self, lane: LaneEntry) {
-        lane.nodes.iter().for_each(|node| node.metrics.keys.start(&self.topology, node.component));
+        lane.nodes.iter().for_each(|node| node.metrics.keys().start(&self.topology, node.component));
         self.tables.write().unwrap_or_else(PoisonError::into_inner).lanes.push(Arc::new(lane));
     }
 
@@ -280,7 +280,7 @@ impl Registry {
         let mut statuses: Vec<_> = self.user.iter().map(status).collect();
         let mut marks = vec![Vec::new(); statuses.len()];
         for node in self.lanes().iter().filter(|lane| !lane.is_over()).flat_map(|lane| &lane.nodes) {
-            let times = &node.metrics.event_times;
+            let times = node.metrics.event_times();
             marks[node.component].push(times.get());
             statuses[node.component].task_times.extend(node.tasks.iter().copied().zip(times.tasks()));
             let is_spout = self.topology.component(node.component).kind == Kind::Spout;

@@ -1,8 +1,9 @@
 //! Starts a lane. Components are prepared on their own thread before any row flows.
 
+use squall_component::program::{StartError, StartErrorExt as _};
 use tokio::sync::mpsc;
 
-use crate::lane::{Head, Lane, StartError};
+use crate::lane::{Head, Lane};
 
 /// The channel on which each lane reports once that it is ready.
 pub type Prepared = mpsc::Sender<Result<(), StartError>>;

@@ -6,15 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytesize::ByteSize;
+use squall_component::checkpoint::Participant;
+use squall_component::checkpoint::format::Manifest;
+use squall_component::program::{Program, ProgramExt as _, StartError};
 use squall_state::{Pool, PoolOptions};
 use squall_types::Code;
 
 use super::options::Options;
-use super::program::Program;
-use crate::checkpoint::Participant;
-use crate::checkpoint::format::Manifest;
 use crate::control::Control;
-use crate::lane::StartError;
 
 /// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
 pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
@@ -37,7 +36,7 @@ pub fn parse_state_memory(text: &str) -> Result<u64, String> {
 /// Creates the pool of a slot's stored state, and deletes the local files that the restored checkpoint does not need.
 /// A full disk is reported to `control`.
 pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>) -> Result<Arc<Pool>, StartError> {
-    let memory = match program.topology.topology().config.get(STATE_MEMORY_SETTING) {
+    let memory = match program.topology().topology().config.get(STATE_MEMORY_SETTING) {
         Some(value) => parse_state_memory(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
             .map_err(|error| format!("setting {STATE_MEMORY_SETTING:?} is invalid: {error}"))
             .map_err(|what| StartError::of_topology(what, Some(INVALID_MEMORY)))?,
@@ -47,8 +46,8 @@ pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>)
     if memory < HUGE_PAGES_FROM_BYTES {
         crate::huge_pages::disable();
     }
-    let folder = program.store.as_ref().and_then(|store| store.state_folder());
-    let generation = program.participant.as_ref().map(Participant::generation);
+    let folder = program.store().and_then(|store| store.state_folder());
+    let generation = program.participant().map(Participant::generation);
     let keep_as = folder.as_ref().and(generation).map(|_| getrandom::u64()).transpose();
     let pool = Pool::new(PoolOptions {
         memory: usize::try_from(memory).unwrap_or(usize::MAX),

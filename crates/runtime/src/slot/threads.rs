@@ -5,6 +5,8 @@ use std::sync::{Arc, mpsc as std_mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use squall_component::panics;
+use squall_component::program::StartError;
 use squall_engine::plan::Place;
 use squall_types::ComponentId;
 use tokio::sync::{mpsc, watch};
@@ -12,7 +14,6 @@ use tokio::task::JoinSet;
 
 use super::assemble::{Assembled, LaneFuture};
 use super::registry::Registry;
-use crate::lane::StartError;
 
 /// The number of task polls between checks for lanes that another core has woken. With tokio's default, such a lane
 /// would wait for 31 turns of 100 µs each.
@@ -121,7 +122,7 @@ async fn log_panics(lanes: &mut JoinSet<()>) {
 async fn guarded(lane: LaneFuture) {
     let mut lane = lane;
     std::future::poll_fn(|cx| {
-        let _guard = crate::panics::guard();
+        let _guard = panics::guard();
         lane.as_mut().poll(cx)
     })
     .await;

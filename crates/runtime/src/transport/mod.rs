@@ -5,15 +5,16 @@
 //!
 //! The runtime sends through [`Outbound`], receives through [`Inbound`] and admits peers through [`Acceptor`].
 
-pub mod grpc;
 pub mod memory;
 mod session;
+mod unsendable;
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use squall_component::output::AckBatch;
 use squall_types::cluster::{
     AssignmentVersion, ClusterId, Placement, Refusal, Revision, SlotId, SlotIncarnation, TopologyName,
 };
@@ -22,41 +23,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 pub use session::Session;
-
-use crate::AckBatch;
-use crate::wire::Unsendable;
-
-/// Identifies a lane within a slot's process. Numbers are never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct LaneNumber(pub u16);
-
-impl LaneNumber {
-    const MARKS: u16 = 1 << 15;
-
-    /// Converts a lane's index. A process creates fewer lanes than there are numbers.
-    pub fn of(index: usize) -> Self {
-        let number = u16::try_from(index).ok().filter(|number| number & Self::MARKS == 0);
-        Self(number.expect("a process's threads and memory end long before its lanes are 32,768"))
-    }
-
-    /// Returns the number under which a lane sends marks after some of its tasks have left. The lane's rows keep the
-    /// original number, because they refer to its tasks by index.
-    #[must_use]
-    pub const fn for_marks(self) -> Self {
-        Self(self.0 | Self::MARKS)
-    }
-
-    /// Returns `true` if this number is used only for marks.
-    pub const fn is_for_marks(self) -> bool {
-        self.0 & Self::MARKS != 0
-    }
-
-    /// Returns the lane's original number.
-    #[must_use]
-    pub const fn lane(self) -> Self {
-        Self(self.0 & !Self::MARKS)
-    }
-}
+pub use squall_component::output::LaneNumber;
+pub use unsendable::Unsendable;
 
 /// A lane that receives rows, as announced to other slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,7 +172,7 @@ pub trait StateDownload: Send {
 
 /// An item in the stream of snapshots that a task sends during an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Copied {
+pub enum Copied {
     /// The snapshot of one key group.
     Group(TaskId, KeyGroup, Bytes),
     /// The task has sent all its groups.
@@ -225,7 +193,8 @@ impl StateResponse {
     /// The size of a part, which is small so that the connection's other channels do not wait long.
     const PART: usize = 64 << 10;
 
-    pub(crate) fn new(copied: mpsc::UnboundedReceiver<Copied>, tasks: usize, version: AssignmentVersion) -> Self {
+    /// Creates a response that ends once `tasks` tasks have sent all their groups.
+    pub fn new(copied: mpsc::UnboundedReceiver<Copied>, tasks: usize, version: AssignmentVersion) -> Self {
         Self { copied, tasks, version, rest: None }
     }
 

@@ -16,7 +16,7 @@ pub struct Session {
 
 impl Session {
     /// The number of messages that can wait to be sent.
-    pub(crate) const CAPACITY: usize = 16;
+    pub const CAPACITY: usize = 16;
 
     /// Creates both ends of a session within one process.
     pub fn pair() -> (Self, Self) {

@@ -9,13 +9,13 @@
 //! ```
 
 use bytes::{BufMut, BytesMut};
+use squall_component::output::AckBatch;
 use squall_types::{EdgeId, RootId};
 
 use super::header::{self, Kind, VERSION};
 use super::reader::Reader;
 use super::rows::{chunks, halves};
 use super::{FrameError, limits};
-use crate::AckBatch;
 
 const HEADER: usize = 16;
 

@@ -1,4 +1,4 @@
-//! Errors for malformed frames and for rows that cannot be sent.
+//! The error for a malformed frame.
 
 use squall_types::{Code, codes};
 
@@ -62,36 +62,6 @@ impl FrameError {
                 "build the topology once and submit that package, so that all its slots run the same binary"
             }
             _ => "check which program connects to this port; if it is a slot of this topology, report a bug",
-        }
-    }
-}
-
-/// The reason why a row cannot be sent to another slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unsendable {
-    /// The row is too large.
-    #[error("a tuple of over 64 MiB can't be sent to another slot")]
-    Large,
-    /// The row is nested too deeply.
-    #[error("a tuple with a value that nests deeper than 64 levels can't be sent to another slot")]
-    Deep,
-    /// The row has too many anchors.
-    #[error("a tuple anchored to over 65,536 others can't be sent to another slot")]
-    Anchors,
-}
-
-impl Unsendable {
-    /// Returns the stable error code.
-    pub const fn code(&self) -> Code {
-        codes::TUPLE_UNSENDABLE
-    }
-
-    /// Returns a suggested fix.
-    pub const fn next_step(&self) -> &'static str {
-        match self {
-            Self::Large => "split the value, or store it externally and emit a reference",
-            Self::Deep => "flatten the value before it is emitted",
-            Self::Anchors => "anchor to fewer tuples: join in stages, or use a window that stores state instead",
         }
     }
 }

@@ -24,10 +24,12 @@ mod values;
 mod words;
 
 pub use acks::{Acks, read_acks};
-pub use error::{FrameError, Unsendable};
+pub use error::FrameError;
 pub use handed::{read_ended, read_state, write_ended, write_state};
 pub use header::{Kind, kind};
 pub use packed::{pack, unpack};
 pub use placement::{read_placement, write_placement};
 pub use rows::{Rows, Step, read_rows};
 pub use words::{read_introduction, read_left, write_introduction, write_left};
+
+pub use crate::transport::Unsendable;

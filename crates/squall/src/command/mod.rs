@@ -11,6 +11,7 @@ mod table;
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use squall_component::environment::slot_folder;
 use squall_runtime::Options;
 use tracing_subscriber::filter::LevelFilter;
 
@@ -23,7 +24,6 @@ use self::diagnostics::{CommandError, write_stderr};
 pub(crate) use self::diagnostics::{RunProblem, errors, fatal, outside};
 use self::table::Table;
 use crate::TopologyBuilder;
-use crate::environment::slot_folder;
 use crate::run::{Outcome, Runner};
 
 /// Runs a topology as a command-line program. Call this from `fn main` and return its exit code.

@@ -4,7 +4,9 @@ use std::cell::RefCell;
 use std::path::Path;
 use std::process::ExitCode;
 
-use squall_runtime::host::{self, Build, Ended, Misfit};
+use squall_component::builder::TopologyBuilderExt as _;
+use squall_component::environment::slot_folder;
+use squall_host::{Build, Ended, Misfit};
 use squall_types::topology::Config;
 use tracing::{Level, Subscriber};
 use tracing_subscriber::filter::Targets;
@@ -22,7 +24,7 @@ use crate::TopologyBuilder;
 ///
 /// Returns exit code 2 if the process was not started by a worker, which sets `SQUALL_SLOT`.
 pub fn slot_main(build: impl Fn(&Config) -> Result<TopologyBuilder, String>) -> ExitCode {
-    let Some(folder) = crate::environment::slot_folder() else {
+    let Some(folder) = slot_folder() else {
         write_stderr("error: this program runs only as a slot; submit it with `squall submit`\n");
         return ExitCode::from(2);
     };
@@ -47,7 +49,7 @@ fn serve(folder: &Path, build: &Build<'_>) -> ExitCode {
     // Keep any subscriber that the program has already installed.
     let _ = tracing::subscriber::set_global_default(subscriber);
 
-    match host::run(folder, build, &set_level) {
+    match squall_host::run(folder, build, &set_level) {
         Ok(Ended::Whole) => ExitCode::SUCCESS,
         Ok(Ended::Hung) => super::leave(),
         Err(error) => {
@@ -87,7 +89,9 @@ mod tests {
             (None, false, true),
         ] {
             set_level(level);
+            assert_eq!(enabled!(target: "squall_component::sink", Level::DEBUG), own_debug);
             assert_eq!(enabled!(target: "squall_runtime::lane", Level::DEBUG), own_debug);
+            assert_eq!(enabled!(target: "squall_host::grpc", Level::DEBUG), own_debug);
             assert_eq!(enabled!(target: "h2", Level::INFO), other_info);
             assert!(!enabled!(target: "h2", Level::DEBUG));
         }

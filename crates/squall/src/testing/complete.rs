@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::builder::TopologyBuilderExt as _;
 use squall_engine::ledger::{FailureKind, Outcome};
 use squall_runtime::metrics::Snapshot;
 use squall_runtime::{Code, DeliveryStats, Options, Program, Slot, StartError};

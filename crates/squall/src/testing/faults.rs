@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use squall_component::builder::TopologyBuilderExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_engine::hash::value_hash;
 use squall_runtime::{Fault, InjectedFault, Injector, Slot};

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use futures_util::stream::BoxStream;
 use squall::{Cause, Monitor, Outcome, Program};
 use squall_dashboard::{Backend, Dashboard, LocalRun, Site};
+use squall_host::LiveSlot;
 use squall_pipeline::{ComponentOutline, Outline, Session};
 use squall_proto::v1;
-use squall_runtime::host::LiveSlot;
 use tokio::runtime::Runtime;
 use tonic::Status;
 

@@ -21,7 +21,7 @@ const EAGER_BYTES: usize = if cfg!(test) { 1 << 10 } else { 16 << 20 };
 
 /// The unfinished downloads of one slot.
 #[derive(Default)]
-pub(crate) struct Downloads {
+pub struct Downloads {
     segments: Mutex<Segments>,
     changed: Arc<Notify>,
 }

@@ -200,7 +200,7 @@ impl Manifest {
     }
 
     /// Returns the names of the files that other checkpoints may share.
-    pub(crate) fn run_files(&self) -> BTreeSet<String> {
+    pub fn run_files(&self) -> BTreeSet<String> {
         let sections = self.tasks.iter().flat_map(|task| task.runs.sections().chain(&task.runs.pending));
         sections.flat_map(|section| &section.parts).map(|part| part.name.clone()).collect()
     }

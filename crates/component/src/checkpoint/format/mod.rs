@@ -33,13 +33,13 @@ mod section;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub(crate) use download::Downloads;
+pub use download::Downloads;
 pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
 pub use inspect::{Item, KeyState};
 pub use manifest::{Manifest, SplitEntry, TaskEntry};
-pub use runs::Runs;
-pub(crate) use runs::{RunWriter, load_runs};
+pub(crate) use runs::RunWriter;
+pub use runs::{Runs, load_runs};
 pub use savepoint::{SavepointReader, write_last_savepoint, write_savepoint};
 pub use section::{Part, Section, SectionKind, SectionReader, SectionWriter};
 

@@ -57,7 +57,7 @@ impl Runs {
     }
 
     /// Iterates over the names that the segments' files had on the machine that wrote them.
-    pub(crate) fn local_files(&self) -> impl Iterator<Item = &str> {
+    pub fn local_files(&self) -> impl Iterator<Item = &str> {
         self.runs.iter().flat_map(|run| &run.segments).filter_map(|(info, _)| info.file.as_deref())
     }
 }
@@ -149,7 +149,7 @@ impl<U: Fn(Part) -> F, F: Future<Output = Result<(), StoreError>>> RunWriter<U> 
 ///
 /// A segment whose file is still on this machine is not downloaded. If `downloads` is given, most other segments are
 /// only queued there, so that the duration of this call does not depend on their size.
-pub(crate) async fn load_runs(
+pub async fn load_runs(
     store: &Arc<dyn Store>,
     pool: &Arc<Pool>,
     tasks: Vec<&Runs>,

@@ -24,7 +24,7 @@ use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 pub use claim::{Claim, ClaimError};
 pub use hold::Hold;
 pub use restore::restore_savepoint;
-pub(crate) use watched::Watched;
+pub use watched::Watched;
 
 use crate::store::{Store, StoreError};
 
@@ -76,12 +76,12 @@ impl Storage {
     ///
     /// A cluster needs this, because an automatic rollback has no operator who could restore the sink.
     #[must_use]
-    pub(crate) fn keeping_output(self) -> Self {
+    pub fn keeping_output(self) -> Self {
         Self { keeps_output: true, ..self }
     }
 
     /// Starts to record whether the external store answers. Returns `None` if there is no such store.
-    pub(crate) fn watch_external(&mut self) -> Option<Arc<Watched>> {
+    pub fn watch_external(&mut self) -> Option<Arc<Watched>> {
         let external = self.setup.external.as_mut()?;
         let watched = Arc::new(Watched::new(external));
         external.store = watched.clone();
@@ -89,7 +89,7 @@ impl Storage {
     }
 
     /// Returns the trial of a topology version, or `None` if it is not on trial.
-    pub(crate) async fn trial(&self, version: u64) -> Result<Option<Trial>, StoreError> {
+    pub async fn trial(&self, version: u64) -> Result<Option<Trial>, StoreError> {
         let cell = self.home.get(TRIAL_KEY).await?;
         Ok(cell.and_then(|cell| Trial::decode(&cell.value)).filter(|trial| trial.version == version))
     }

@@ -20,7 +20,7 @@ const SILENT_AFTER: Duration = Duration::from_secs(5);
 const RETRY_GAP: Duration = Duration::from_secs(2);
 
 /// A store that records whether its requests are answered.
-pub(crate) struct Watched {
+pub struct Watched {
     store: Arc<dyn Store>,
     url: String,
     requests: Mutex<Requests>,
@@ -64,7 +64,7 @@ impl Watched {
     }
 
     /// Returns an issue while the store is silent.
-    pub(crate) fn issue(&self) -> Option<Issue> {
+    pub fn issue(&self) -> Option<Issue> {
         let requests = self.requests();
         let is_silent = requests.is_waiting() && requests.waiting_since.elapsed() >= SILENT_AFTER;
 

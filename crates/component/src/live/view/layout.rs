@@ -17,7 +17,7 @@ const WEIGHT: &str = "squall.weight";
 
 /// A view's definition, resolved against its input. Positions other than `fields` refer to a stored row.
 #[derive(Debug, Default)]
-pub(super) struct Layout {
+pub(crate) struct Layout {
     kind: Kind,
     /// The input position of each stored value.
     pub fields: Vec<usize>,
@@ -180,7 +180,7 @@ fn compare(a: &Value, b: &Value) -> Ordering {
 }
 
 /// Removes one stored copy of each of the rows in `removed`, starting with the oldest.
-pub(super) fn remove_rows(values: &mut Vec<Value>, removed: &[Value], width: usize) {
+pub(crate) fn remove_rows(values: &mut Vec<Value>, removed: &[Value], width: usize) {
     let mut counts = std::collections::BTreeMap::<_, usize>::new();
     removed.chunks(width).for_each(|row| *counts.entry(row).or_default() += 1);
     let is_kept = |row: &&[Value]| counts.get_mut(*row).filter(|count| **count > 0).map(|count| *count -= 1).is_none();

@@ -1,16 +1,14 @@
-//! Views: a bolt that keeps the few rows that a chart shows, and shares them with readers.
+//! Views: the few rows that a chart shows, which a bolt writes and readers share.
 
-mod bolt;
 mod definition;
 mod downsample;
-mod layout;
+pub(crate) mod layout;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use squall_proto::v1;
 use squall_types::Value;
 
-pub use bolt::ViewBolt;
 pub use definition::View;
 use layout::Layout;
 
@@ -22,32 +20,32 @@ const MAX_UPDATE_BYTES: usize = 1 << 20;
 const MAX_SAVED_BYTES: usize = 1 << 20;
 
 /// The content in a checkpoint: `values`, `received`, `updated_ms` and `is_partial`. This is a stored format.
-type Saved = (Vec<Value>, u64, u64, bool);
+pub(crate) type Saved = (Vec<Value>, u64, u64, bool);
 
 /// A view's rows, written by its task and read by any number of viewers.
 #[derive(Debug, Default)]
-pub(super) struct SharedView {
+pub(crate) struct SharedView {
     content: Mutex<Content>,
     /// The latest update and its version, so that viewers share the work of rendering. Lanes never lock this.
     rendered: Mutex<(u64, v1::ViewUpdate)>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Content {
+pub(crate) struct Content {
     /// The content's version, which increases with each change. Zero if the view has never run in this slot.
-    version: u64,
-    name: String,
-    layout: Arc<Layout>,
+    pub version: u64,
+    pub name: String,
+    pub layout: Arc<Layout>,
     /// Rows in arrival order, as consecutive values.
-    values: Vec<Value>,
-    received: u64,
-    updated_ms: u64,
+    pub values: Vec<Value>,
+    pub received: u64,
+    pub updated_ms: u64,
     /// Whether rows have been dropped although no newer row replaced them.
-    is_partial: bool,
+    pub is_partial: bool,
 }
 
 impl SharedView {
-    fn content(&self) -> MutexGuard<'_, Content> {
+    pub fn content(&self) -> MutexGuard<'_, Content> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -79,7 +77,7 @@ impl Content {
         v1::ViewUpdate { view, columns, rows, received: self.received, updated_ms: self.updated_ms, partial }
     }
 
-    fn into_saved(mut self) -> Saved {
+    pub fn into_saved(mut self) -> Saved {
         self.is_partial |= self.layout.shrink(&mut self.values, MAX_SAVED_BYTES);
         (self.values, self.received, self.updated_ms, self.is_partial)
     }

@@ -1,5 +1,10 @@
 //! Tests that messages are delivered once and in order.
 
+use squall_component::output::AckBatch;
+use squall_runtime::transport::{
+    Channel, ConnectError, Incoming, Introduction, LaneNumber, Left, Outgoing, Sent, Transport as _,
+};
+use squall_runtime::wire::Unsendable;
 use squall_types::cluster::SlotIncarnation;
 use squall_types::{Batch, EdgeId, Mark, RootId, TaskId, Timestamp, Value};
 use tokio::net::TcpSocket;
@@ -7,12 +12,7 @@ use tokio::net::TcpSocket;
 use super::fake::{FURTHER, LANES, Slot, connect, hello, open, rows, send, slot, transport, try_connect, welcome};
 use super::line::Line;
 use super::soon;
-use crate::AckBatch;
-use crate::transport::grpc::{GrpcTransport, Security, Settings};
-use crate::transport::{
-    Channel, ConnectError, Incoming, Introduction, LaneNumber, Left, Outgoing, Sent, Transport as _,
-};
-use crate::wire::Unsendable;
+use crate::grpc::{GrpcTransport, Security, Settings};
 
 #[tokio::test]
 async fn messages_of_all_kinds_arrive_in_order_before_the_channel_ends() {

@@ -6,6 +6,10 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use squall_runtime::transport::{
+    Acceptor, Ask, Channel, ConnectError, Connection, Copied, Dialled, Hello, Inbound, Incoming, LaneNumber, Outbound,
+    Outgoing, RemoteLane, StateResponse, Transport as _, Welcome,
+};
 use squall_types::cluster::{AssignmentVersion, ClusterId, Refusal, SlotId, SlotIncarnation};
 use squall_types::{Batch, TaskId, Value};
 use tokio::net::TcpListener;
@@ -13,12 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
 use super::soon;
-use crate::transport::Copied;
-use crate::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
-use crate::transport::{
-    Acceptor, Ask, Channel, ConnectError, Connection, Dialled, Hello, Inbound, Incoming, LaneNumber, Outbound,
-    Outgoing, RemoteLane, StateResponse, Transport as _, Welcome,
-};
+use crate::grpc::{GrpcTransport, Security, Settings, serve, services};
 
 /// A received message, or the drop of a channel's receiver.
 #[derive(Debug)]

@@ -1,13 +1,12 @@
 //! Tests the transfer of state to a slot of another topology version, over a connection without a `Hello`.
 
 use bytes::Bytes;
+use squall_runtime::transport::{Ask, ConnectError, Copied, Handed, Lost, Part, StateDownload, Transport as _};
 use squall_types::cluster::{Refusal, Revision};
 use squall_types::{KeyGroup, TaskId};
 
 use super::fake::{Slot, hello, transport};
 use super::soon;
-use crate::transport::Copied;
-use crate::transport::{Ask, ConnectError, Handed, Lost, Part, StateDownload, Transport as _};
 
 fn ask() -> Ask {
     let (component, place) = ("count".into(), (2, 5));

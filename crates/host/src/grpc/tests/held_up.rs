@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use squall_runtime::transport::Outgoing;
 use tokio::sync::Semaphore;
 
 use super::fake::{Event, LANES, Slot, connect, open, rows, send};
-use crate::transport::Outgoing;
-use crate::transport::grpc::Settings;
-use crate::transport::grpc::queue::ROOM;
+use crate::grpc::Settings;
+use crate::grpc::queue::ROOM;
 
 const ROWS: u32 = 500;
 const BYTES: usize = 100;

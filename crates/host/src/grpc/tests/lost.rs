@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use squall_runtime::transport::{Channel, Lost, Outgoing};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::fake::{LANES, Slot, open, rows, send, try_connect};
 use super::line::Line;
 use super::soon;
-use crate::transport::grpc::{GrpcTransport, Security, Settings};
-use crate::transport::{Channel, Lost, Outgoing};
+use crate::grpc::{GrpcTransport, Security, Settings};
 
 #[tokio::test]
 async fn both_ends_detect_a_silent_connection_within_the_keepalive() {

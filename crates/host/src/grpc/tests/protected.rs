@@ -2,12 +2,12 @@
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::pki_types::CertificateDer;
+use squall_runtime::transport::ConnectError;
 use squall_types::cluster::SlotId;
 use tokio::runtime::Handle;
 
 use super::fake::{LANES, Slot, open, rows, send, slot, transport, try_connect};
-use crate::transport::ConnectError;
-use crate::transport::grpc::{Credential, GrpcTransport, Known, Security, Settings, fingerprint};
+use crate::grpc::{Credential, GrpcTransport, Known, Security, Settings, fingerprint};
 
 /// A self-signed certificate.
 struct Own {

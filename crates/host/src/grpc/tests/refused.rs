@@ -6,15 +6,15 @@ use bytes::Bytes;
 use squall_proto::internal::peers_client::PeersClient;
 use squall_proto::internal::tuples_client::TuplesClient;
 use squall_proto::internal::{Frame, LaneNotice};
+use squall_runtime::transport::{Channel, ConnectError, LaneNumber, Lost, Outgoing};
+use squall_runtime::wire::limits;
 use squall_types::cluster::{AssignmentVersion, Refusal, SlotIncarnation};
 use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status, Streaming};
 
 use super::fake::{LANES, Slot, connect, hello, open, rows, send, slot, transport, try_connect};
 use super::soon;
-use crate::transport::grpc::{CHANNEL, convert};
-use crate::transport::{Channel, ConnectError, LaneNumber, Lost, Outgoing};
-use crate::wire::limits;
+use crate::grpc::{CHANNEL, convert};
 
 #[tokio::test]
 async fn a_stale_slot_is_refused_with_the_reason() {

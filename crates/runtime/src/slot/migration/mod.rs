@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use squall_component::output::Moving;
 use squall_engine::fencing::Identity;
 use squall_engine::handover::{Handover, Route, SourceSlot};
 use squall_engine::moves::Moves;
@@ -23,7 +24,6 @@ use squall_types::{Batch, KeyGroup, Mark, TaskId};
 
 use crate::lane::STATE_NOT_MOVABLE;
 use crate::lane::{LaneCommand, LaneEvent};
-use crate::output::Moving;
 use crate::slot::lanes::{Inlet, Lanes, LocalLane};
 use crate::slot::peers::common::{Common, Incarnations};
 use crate::slot::peers::link::{SpoutNotice, end_of};

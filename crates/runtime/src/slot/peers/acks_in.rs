@@ -4,16 +4,15 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use squall_component::inbox::WakeReceiver;
+use squall_component::output::{AckBatch, AckOut, AckRoutes};
 use squall_engine::losses::LossNotice;
 use squall_types::Anchor;
 use squall_types::cluster::Refusal;
 
 use super::acceptor::lost_acks;
 use super::common::Common;
-use crate::AckBatch;
 use crate::control::Phase;
-use crate::inbox::WakeReceiver;
-use crate::output::{AckOut, AckRoutes};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Left};
 
 /// Receives a peer's acks.

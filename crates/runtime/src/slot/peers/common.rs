@@ -6,6 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use bytes::Bytes;
+use squall_component::clock::Clock;
+use squall_component::inbox::{Bound, Inbox, Message, WakeReceiver};
+use squall_component::output::{AckOut, SharedRoutes};
 use squall_engine::fencing::{Fence, Identity};
 use squall_engine::losses::LossNotice;
 use squall_engine::reach::Reach;
@@ -15,11 +18,8 @@ use squall_types::{Batch, KeyGroup, TaskId, lock};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::unreached::Unreached;
-use crate::clock::Clock;
 use crate::control::Control;
-use crate::inbox::{Bound, Inbox, Message, WakeReceiver};
 use crate::lane::LaneEvent;
-use crate::output::{AckOut, SharedRoutes};
 use crate::slot::lanes::Lanes;
 use crate::slot::registry::AnyInbox;
 use crate::transport::{Hello, LaneNumber};

@@ -6,15 +6,18 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use squall_component::health::Health;
+use squall_component::program::{Program, StartError};
 use squall_types::cluster::{AssignmentVersion, Refusal, SlotId};
 
-use super::Common;
-use crate::Slot;
+use super::{Common, Membership};
 use crate::control::Phase;
+use crate::slot::{Options, Slot};
 use crate::transport::Hello;
 
 /// The prefix of the error message for a failure that another slot or the network caused.
-pub(crate) const PEER_LOST: &str = "lost the connection";
+pub const PEER_LOST: &str = "lost the connection";
 
 impl Common {
     /// Returns the slot's generation, or 0 without checkpoints.
@@ -46,20 +49,47 @@ impl Common {
     }
 }
 
-impl Slot {
+/// The methods of [`Slot`] that only its host calls.
+pub trait SlotExt: Sized {
+    /// Like [`Slot::join`], but reports to `health`, which the caller can read while components are prepared.
+    ///
+    /// # Errors
+    /// Fails if a component cannot be prepared or a thread cannot be spawned.
+    fn join_with_health(
+        program: &Program,
+        options: &Options,
+        membership: Membership,
+        health: Health,
+    ) -> impl Future<Output = Result<Self, StartError>> + Send;
+
     /// Waits until this slot can send to all its receivers. The future does not borrow the slot.
-    pub(crate) fn linked(&self) -> impl Future<Output = ()> + use<> {
+    fn linked(&self) -> BoxFuture<'static, ()>;
+
+    /// Stops the slot without draining it. Returns `false` if a thread is still running after `grace`.
+    fn end_generation(self, grace: Duration) -> impl Future<Output = bool> + Send;
+}
+
+impl SlotExt for Slot {
+    async fn join_with_health(
+        program: &Program,
+        options: &Options,
+        membership: Membership,
+        health: Health,
+    ) -> Result<Self, StartError> {
+        Self::join_reporting_to(program, options, membership, health).await
+    }
+
+    fn linked(&self) -> BoxFuture<'static, ()> {
         let common = self.peers.as_ref().map(|peers| peers.common.clone());
-        async move {
+        Box::pin(async move {
             if let Some(common) = common {
                 // The wait cannot fail, because `common` owns the sender.
                 let _ = common.done.subscribe().wait_for(|done| *done != AssignmentVersion::ZERO).await;
             }
-        }
+        })
     }
 
-    /// Stops the slot without draining it. Returns `false` if a thread is still running after `grace`.
-    pub(crate) async fn end_generation(mut self, grace: Duration) -> bool {
+    async fn end_generation(mut self, grace: Duration) -> bool {
         self.pool.stop();
         self.peers.iter_mut().for_each(super::Peers::end);
         self.pool.end(grace).await

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::inbox::Inbox;
+use squall_component::output::{Destination, Names};
 use squall_engine::losses::{LossNotice, Losses};
 use squall_engine::moves::{Moves, locals};
 use squall_engine::nearness::{Nearness, are_zones_apart};
@@ -20,9 +22,7 @@ use super::link::{self, Channelled, Dial, ForSpouts, Reached};
 use super::reached::{covers, has_spouts, wanted_of, wants_acks};
 use super::state::{Link, LinkLane, PeerMap, PeerState, PendingDial};
 use crate::control::Phase;
-use crate::inbox::Inbox;
 use crate::lane::LaneEvent;
-use crate::output::{Destination, Names};
 use crate::slot::migration::Migration;
 use crate::slot::registry::AnyInbox;
 use crate::transport::{ConnectError, Hello, Left, Transport};

@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 pub(super) use common::Common;
 pub use common::Traffic;
-pub(crate) use generation::PEER_LOST;
+pub use generation::{PEER_LOST, SlotExt};
 
 use super::Applied;
 use super::incarnation::IdSpace;
@@ -84,13 +84,13 @@ impl Membership {
     }
 
     /// Returns the identity of the slot's process.
-    pub(crate) fn identity(&self) -> Identity {
+    pub fn identity(&self) -> Identity {
         let Self { cluster, incarnation, .. } = *self;
         Identity { cluster, topology: self.topology.clone(), slot: self.own.clone(), incarnation }
     }
 
     /// Returns the hello for a call that is not part of a generation's data flow.
-    pub(crate) fn hello(&self, version: AssignmentVersion, to: &SlotId) -> Hello {
+    pub fn hello(&self, version: AssignmentVersion, to: &SlotId) -> Hello {
         let Identity { cluster, topology, slot: from, incarnation } = self.identity();
         Hello { cluster, topology, version, from, incarnation, to: to.clone(), generation: 0 }
     }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use squall_component::inbox::{Inbox, Message, Size, WakeReceiver};
+use squall_component::output::Feedback as _;
 use squall_types::cluster::Refusal;
 use squall_types::{Batch, KeyGroup, Mark, TaskId};
 
 use super::common::Common;
 use crate::control::Phase;
-use crate::inbox::{Inbox, Message, Size, WakeReceiver};
 use crate::slot::lanes::{Inlet, LocalLane};
 use crate::transport::{Ended, Ending, Hello, Inbound, Incoming, Introduction};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use squall_component::inbox::Inbox;
 use squall_types::Batch;
 use squall_types::cluster::{SlotId, SlotIncarnation};
 use tokio::task::AbortHandle;
@@ -10,7 +11,6 @@ use tokio::time::Instant;
 
 use super::common::Common;
 use super::link::{ForSpouts, ForState};
-use crate::inbox::Inbox;
 use crate::transport::{Connection, RemoteLane};
 
 /// The other slots of the topology.

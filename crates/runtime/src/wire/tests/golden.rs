@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use squall_component::output::AckBatch;
 use squall_types::cluster::{AssignmentVersion, Change, ExecutorId, Peer, Placement, SlotId, SlotIncarnation, Step};
 use squall_types::{Batch, EdgeId, KeyGroup, Mark, RootId, Route, Str, TaskId, Timestamp, Value};
 
 use super::made::{anchor, frame};
-use crate::AckBatch;
 use crate::transport::{Introduction, LaneNumber, Left};
 use crate::wire::{Acks, pack, unpack, write_introduction, write_left, write_placement};
 

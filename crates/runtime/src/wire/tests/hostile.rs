@@ -2,10 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
+use squall_component::output::AckBatch;
 use squall_types::{Batch, Value};
 
 use super::made::{batch, frame, frames};
-use crate::AckBatch;
 use crate::wire::{
     FrameError, kind, limits, pack, read_acks, read_introduction, read_left, read_placement, read_rows, unpack,
 };

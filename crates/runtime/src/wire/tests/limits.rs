@@ -1,10 +1,10 @@
 //! Tests that large batches are split into bounded frames, and that the sender rejects oversized rows.
 
 use bytes::BytesMut;
+use squall_component::output::AckBatch;
 use squall_types::{Batch, EdgeId, KeyGroup, Mark, RootId, Route, Timestamp, Value};
 
 use super::made::{anchor, frames, shown};
-use crate::AckBatch;
 use crate::wire::{Acks, Rows, Step, Unsendable, limits, read_acks, read_rows};
 
 /// Concatenates batches.

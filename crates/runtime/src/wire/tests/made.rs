@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
+use squall_component::output::AckBatch;
 use squall_types::{Anchor, Batch, Behind, EdgeId, KeyGroup, Mark, RootId, Route, Str, Timestamp, Value};
 
-use crate::AckBatch;
 use crate::wire::{Rows, Step};
 
 pub fn anchor(root: u64, edge: u64) -> Anchor {

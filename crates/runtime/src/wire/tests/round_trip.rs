@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use bytes::BytesMut;
 use proptest::prelude::*;
+use squall_component::output::AckBatch;
 use squall_types::cluster::{AssignmentVersion, Change, ExecutorId, Peer, Placement, SlotId, SlotIncarnation, Step};
 use squall_types::{Batch, TaskId, Value};
 
 use super::made::{acks, batch, frames, shown};
-use crate::AckBatch;
 use crate::transport::{Introduction, LaneNumber, Left};
 use crate::wire::{
     Acks, Kind, kind, pack, read_acks, read_introduction, read_left, read_placement, read_rows, unpack,

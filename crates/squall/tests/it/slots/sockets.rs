@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::{Next, Program, Slot, SpoutCollector, TopologyBuilder, Value};
-use squall_runtime::transport::grpc::{GrpcTransport, Security, Settings, serve, services};
+use squall_host::grpc::{GrpcTransport, Security, Settings, serve, services};
 use squall_runtime::{Membership, SlotActivity};
 use squall_types::cluster::{ClusterId, Placement, SlotIncarnation, TopologyName};
 use tokio::net::TcpListener;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use squall_component::inbox::{Inbox, Message};
+use squall_component::output::{AckBatch, Feedback as _};
 use squall_types::cluster::{AssignmentVersion, SlotId, SlotIncarnation};
 use squall_types::{Batch, Mark, TaskId};
-
 use tokio::sync::Notify;
 
 use super::common::{Common, Counts};
-use crate::AckBatch;
-use crate::inbox::{Inbox, Message};
 use crate::transport::{
     Channel, ConnectError, Connection, Ended, Ending, Handed, Hello, Introduction, LaneNumber, Left, Lost, Outbound,
     Outgoing, Part, RemoteLane, Sent, Transport,

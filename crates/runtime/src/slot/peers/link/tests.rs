@@ -4,6 +4,11 @@ use std::task::{Context, Waker};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use squall_component::checkpoint::{Generation, Participant};
+use squall_component::clock::Clock;
+use squall_component::inbox::{Bound, WakeReceiver};
+use squall_component::output::SharedRoutes;
+use squall_component::store::MemoryStore;
 use squall_engine::fencing::{Fence, Identity};
 use squall_engine::plan::Plan;
 use squall_types::cluster::{ClusterId, Placement};
@@ -12,13 +17,8 @@ use squall_types::{Anchor, StreamId, Value};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::checkpoint::{Generation, Participant};
-use crate::clock::Clock;
 use crate::control::Control;
-use crate::inbox::{Bound, WakeReceiver};
-use crate::output::SharedRoutes;
 use crate::slot::lanes::{LaneSettings, Lanes};
-use crate::store::MemoryStore;
 use crate::wire::Unsendable;
 
 /// Returns a slot with a local spout `s` and a remote bolt `b`.
@@ -125,7 +125,8 @@ impl Outbound for Records {
 fn a_barrier_never_follows_a_row_that_was_left_out() {
     let barrier = Some(Mark::Barrier(7));
     let send = |left_out| {
-        let generation = Generation { number: 1, ..Generation::trial(None) };
+        let mut generation = Generation::trial(None);
+        generation.number = 1;
         let participant = Participant::new(Arc::new(MemoryStore::default()), generation);
         let inbox = Arc::new(Inbox::new(Bound::DEFAULT));
         let batch = Batch { rows: 1, width: 1, values: vec![Value::Int(0)], mark: barrier, ..Batch::default() };
