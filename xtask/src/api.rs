@@ -1,17 +1,18 @@
 //! `cargo xtask api`: compares the public Rust API with that of a release.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
+mod link;
 
+use std::fs::File;
+use std::path::Path;
+
+use self::link::Linked;
 use crate::error::Error;
 use crate::release::Release;
 use crate::shell::Cmd;
-use crate::steps::Steps;
 use crate::tools;
 use crate::workspace::{Metadata, SHARED_FEATURES, empty_folder};
 
-/// The libraries that users depend on, and those whose items they re-export. `cargo-semver-checks` does not follow a
-/// re-export into another crate.
+/// The libraries that users depend on, and those whose items they re-export.
 const PACKAGES: [&str; 9] = [
     "squall",
     "squall-connectors",
@@ -24,11 +25,19 @@ const PACKAGES: [&str; 9] = [
     "squall-types",
 ];
 
+/// The libraries of which only the items that [`PACKAGES`] re-export or [`MOVED`] lists are compared.
+const SOURCES: [&str; 2] = ["squall-component", "squall-host"];
+
+/// The old and new paths of modules that have moved to a higher crate, from which the old one cannot re-export them.
+/// No library for users re-exports these modules. Their items are compared at the new path.
+const MOVED: [(&str, &str); 2] =
+    [("squall_runtime::host", "squall_host"), ("squall_runtime::transport::grpc", "squall_host::grpc")];
+
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
 const INTERNAL_CHANGES: [&str; 3] = [
     "variant Event:Changed in crates/engine/src/checkpoint/coordinator.rs",
-    "variant Report:Changed in crates/runtime/src/checkpoint/message.rs",
-    "squall_runtime::host::run now takes 3 parameters instead of 2",
+    "variant Report:Changed in crates/component/src/checkpoint/message.rs",
+    "api::squall_runtime::host::run now takes 3 parameters instead of 2",
 ];
 
 /// Fails if a change since `commit` can break a program.
@@ -37,19 +46,15 @@ pub fn run(commit: &str) -> Result<(), Error> {
     let checker = tools::semver_checks()?;
     let release = Release::unpack(&metadata, commit)?;
 
-    let baseline = describe(&metadata, &release.tree, release.folder.join("api-baseline"))?;
-    let current = describe(&metadata, &metadata.workspace_root, release.folder.join("api-current"))?;
+    let baseline = release.folder.join("api-baseline.json");
+    let current = release.folder.join("api-current.json");
+    write(describe(&metadata, &release.tree)?, &[], &baseline)?;
+    write(describe(&metadata, &metadata.workspace_root)?, &MOVED, &current)?;
 
-    let mut steps = Steps::default();
-    for package in PACKAGES {
-        let file = json_file(package);
-        // By the version numbers alone, every release before 1.0 would be allowed to break programs.
-        let check = checker.clone().arg("--release-type=minor");
-        let check = check.arg("--baseline-rustdoc").arg(baseline.join(&file));
-        let check = check.arg("--current-rustdoc").arg(current.join(&file));
-        steps.run(package, || compare(&check, &current.join(format!("{package}.log"))));
-    }
-    steps.finish()
+    // By the version numbers alone, every release before 1.0 would be allowed to break programs.
+    let check = checker.arg("--release-type=minor");
+    let check = check.arg("--baseline-rustdoc").arg(baseline).arg("--current-rustdoc").arg(current);
+    compare(&check, &release.folder.join("api.log"))
 }
 
 /// Runs the checker with its output in `log`, and accepts a failure that lists only internal changes.
@@ -75,31 +80,47 @@ fn lists_only_internal_changes(report: &str) -> bool {
     !changes.is_empty() && changes.iter().all(|change| INTERNAL_CHANGES.iter().any(|known| change.starts_with(known)))
 }
 
-/// Writes rustdoc's JSON for the packages in `tree` into the folder `out`, and returns that folder.
+/// Returns rustdoc's description of the packages in `tree`.
 ///
-/// The checker could do this itself, but it would ignore `Cargo.lock` and compile the dependencies for each package.
-fn describe(metadata: &Metadata, tree: &Path, out: PathBuf) -> Result<PathBuf, Error> {
+/// The checker could run rustdoc itself, but it would ignore `Cargo.lock` and compile the dependencies for each package.
+fn describe(metadata: &Metadata, tree: &Path) -> Result<Linked, Error> {
+    let exists = |name: &&str| tree.join("crates").join(name.trim_start_matches("squall-")).exists();
+    let packages: Vec<_> = PACKAGES.into_iter().chain(SOURCES.into_iter().filter(exists)).collect();
+
     // Cargo does not track the JSON files, so it could keep those of the other tree.
     let docs = empty_folder(metadata.target_directory.join("doc"))?;
-    Cmd::cargo(&["doc", "--locked", "--no-deps", "--all-features", "--document-private-items", SHARED_FEATURES])
-        .args(PACKAGES.map(|name| format!("--package={name}")))
-        .env("CARGO_TARGET_DIR", &metadata.target_directory)
-        // With the same setting, both trees share their compiled dependencies.
-        .env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true")
-        .env("RUSTDOC", metadata.workspace_root.join("xtask/rustdoc-json"))
-        .within(tree.to_owned())
-        .run()?;
+    let rustdoc =
+        Cmd::cargo(&["doc", "--locked", "--no-deps", "--all-features", "--document-private-items", SHARED_FEATURES])
+            .args(packages.iter().map(|name| format!("--package={name}")))
+            .env("CARGO_TARGET_DIR", &metadata.target_directory)
+            // With the same setting, both trees share their compiled dependencies.
+            .env("CARGO_PROFILE_DEV_DEBUG_ASSERTIONS", "true")
+            .env("RUSTDOC", metadata.workspace_root.join("xtask/rustdoc-json"))
+            .within(tree.to_owned());
+    rustdoc.run()?;
 
-    let out = empty_folder(out)?;
-    for file in PACKAGES.map(json_file) {
-        let path = docs.join(&file);
-        std::fs::rename(&path, out.join(file)).map_err(|source| Error::File { path, source })?;
-    }
-    Ok(out)
+    let read = |package: &str| {
+        let path = docs.join(format!("{}.json", crate_name(package)));
+        let json = std::fs::read(&path).map_err(|source| Error::File { path, source })?;
+        serde_json::from_slice(&json).map_err(|source| Error::Json { command: rustdoc.to_string(), source })
+    };
+    Ok(Linked::new(packages.into_iter().map(read).collect::<Result<_, _>>()?))
 }
 
-fn json_file(package: &str) -> String {
-    format!("{}.json", package.replace('-', "_"))
+/// Writes a description that exports each of [`PACKAGES`], and each `moved` module at its old path.
+fn write(mut linked: Linked, moved: &[(&str, &str)], file: &Path) -> Result<(), Error> {
+    let crates = PACKAGES.map(crate_name);
+    let roots = crates.iter().map(|name| (name.as_str(), name.as_str()));
+    for (path, module) in roots.chain(moved.iter().copied()) {
+        if !linked.export(module, path) {
+            return Err(Error::NoModule { module: module.to_owned(), path: path.to_owned() });
+        }
+    }
+    std::fs::write(file, linked.to_json()).map_err(|source| Error::File { path: file.to_owned(), source })
+}
+
+fn crate_name(package: &str) -> String {
+    package.replace('-', "_")
 }
 
 #[cfg(test)]
@@ -109,7 +130,7 @@ mod tests {
     #[test]
     fn only_the_listed_changes_are_accepted() {
         let known = format!("Failed in:\n  {}:32\n", INTERNAL_CHANGES[0]);
-        let other = "  variant Next:Later in crates/runtime/src/api/spout.rs:9\n";
+        let other = "  variant Next:Later in crates/component/src/api/spout.rs:9\n";
 
         assert!(lists_only_internal_changes(&format!("{known}\n     Summary semver requires new major version")));
         assert!(!lists_only_internal_changes(&format!("{known}{other}")));
