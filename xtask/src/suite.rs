@@ -11,7 +11,7 @@ use crate::shell::Cmd;
 use crate::tools;
 use crate::workspace::{Metadata, SHARED_FEATURES};
 
-const RUNTIME: &str = "squall-runtime";
+const RUNTIME_PACKAGES: [&str; 3] = ["squall-component", "squall-runtime", "squall-host"];
 const ONNX_PACKAGES: [&str; 2] = ["squall-operators", "squall-pipeline"];
 
 /// Test binaries that are built. Running them does not wait for cargo's lock on the target folder.
@@ -72,22 +72,24 @@ impl Suite {
 /// The packages with ONNX support get a build of their own. That runtime would double the size of the `squall` binary,
 /// which every cluster test hashes, copies and starts.
 ///
-/// The runtime's unit tests are built without optimisation, which would take longer than it saves.
+/// The unit tests of the runtime's crates are built without optimisation, which would take longer than it saves. Each
+/// crate has its own build, so that it links the optimised libraries of the others.
 fn builds(package: Option<&str>) -> Vec<Vec<String>> {
     let select = |name: &str| format!("--package={name}");
     let with_onnx = |names: &[&str]| names.iter().copied().map(select).chain(["--features=onnx".to_owned()]).collect();
-    let unoptimised = format!("--config=profile.dev.package.{RUNTIME}.opt-level=0");
     // Without `--tests`, cargo would also build the library with that setting.
-    let runtime = vec![select(RUNTIME), "--tests".to_owned(), unoptimised];
+    let unoptimised = |name: &str| {
+        vec![select(name), "--tests".to_owned(), format!("--config=profile.dev.package.{name}.opt-level=0")]
+    };
 
     match package {
-        Some(RUNTIME) => vec![runtime],
+        Some(name) if RUNTIME_PACKAGES.contains(&name) => vec![unoptimised(name)],
         Some(name) if ONNX_PACKAGES.contains(&name) => vec![with_onnx(&[name])],
         Some(name) => vec![vec![select(name)]],
         None => {
-            let excluded = ONNX_PACKAGES.into_iter().chain([RUNTIME]).map(|name| format!("--exclude={name}"));
-            let others = ["--workspace".to_owned()].into_iter().chain(excluded).collect();
-            vec![others, with_onnx(&ONNX_PACKAGES), runtime]
+            let excluded = ONNX_PACKAGES.into_iter().chain(RUNTIME_PACKAGES).map(|name| format!("--exclude={name}"));
+            let others: Vec<_> = ["--workspace".to_owned()].into_iter().chain(excluded).collect();
+            [others, with_onnx(&ONNX_PACKAGES)].into_iter().chain(RUNTIME_PACKAGES.map(unoptimised)).collect()
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{deploy, python, structure, testing, tools, ui};
 pub enum Step {
     /// The sources are formatted.
     Format,
-    /// Crate layers, file lengths, error pages and the README's commands are correct.
+    /// Crate layers, module imports, file lengths, error pages and the README's commands are correct.
     Structure,
     /// The licences and sources of all dependencies are allowed by `deny.toml`.
     Deny,

@@ -7,6 +7,7 @@ use crate::workspace::{Files, Metadata, read_files};
 
 mod commands;
 mod crates;
+mod cycles;
 mod errors;
 mod finding;
 mod leaks;
@@ -30,11 +31,12 @@ pub fn run() -> Result<(), Error> {
     if found == 0 { Ok(()) } else { Err(Error::Findings(found)) }
 }
 
-fn checks(project: &Project) -> [(&'static str, Vec<Finding>); 7] {
+fn checks(project: &Project) -> [(&'static str, Vec<Finding>); 8] {
     let Project { metadata, files, sources } = project;
     [
         ("rings", rings::check(metadata)),
         ("crates", crates::check(metadata, files)),
+        ("module cycles", cycles::check(sources)),
         ("cores are pure", strays::check(metadata, sources)),
         ("file lengths", lengths::files(sources)),
         ("README and CI agree", commands::check(files)),

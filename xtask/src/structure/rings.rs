@@ -4,7 +4,7 @@ use super::Finding;
 use crate::workspace::{Dependency, Metadata, Package};
 
 /// Every allowed crate, with its ring. Ring 4 holds the project's tools, on which no product crate depends.
-const RINGS: [(&str, u8); 30] = [
+const RINGS: [(&str, u8); 32] = [
     ("squall-types", 0),
     ("squall-derive", 0),
     ("squall-proto", 0),
@@ -15,7 +15,9 @@ const RINGS: [(&str, u8); 30] = [
     ("squall-daemon", 2),
     ("squall-raft", 2),
     ("squall-state", 2),
+    ("squall-component", 2),
     ("squall-runtime", 2),
+    ("squall-host", 2),
     ("squall-master", 2),
     ("squall-worker", 2),
     ("squall-dashboard", 2),
@@ -42,7 +44,12 @@ const SIDEWAYS: &[(&str, &str)] = &[
     // The conversions between wire types and domain types are in the proto crate.
     ("squall-proto", "squall-types"),
     // Tasks keep their state in the store.
+    ("squall-component", "squall-state"),
     ("squall-runtime", "squall-state"),
+    // Lanes run components, and a slot process hosts lanes.
+    ("squall-runtime", "squall-component"),
+    ("squall-host", "squall-component"),
+    ("squall-host", "squall-runtime"),
     // The master hosts the Raft node.
     ("squall-master", "squall-raft"),
     // The daemons share configuration, certificates and monitoring.
@@ -58,9 +65,6 @@ const SIDEWAYS: &[(&str, &str)] = &[
     ("squall-cli", "squall"),
     ("squall-cli", "squall-demo"),
     // Pipelines are built on the public SDK.
-    ("squall-formats", "squall"),
-    ("squall-operators", "squall"),
-    ("squall-connectors", "squall"),
     ("squall-connectors", "squall-formats"),
     ("squall-subprocess", "squall"),
     ("squall-subprocess", "squall-formats"),
@@ -88,6 +92,12 @@ const SIDEWAYS: &[(&str, &str)] = &[
     // The simulation uses the linearizability checker of the process tests.
     ("squall-sim", "squall-tests"),
 ];
+
+/// The libraries of components. They must not depend on [`RUNNERS`], so that an edit there does not rebuild them.
+const COMPONENT_LIBRARIES: [&str; 3] = ["squall-formats", "squall-operators", "squall-connectors"];
+
+/// The crates that run components.
+const RUNNERS: [&str; 2] = ["squall-runtime", "squall-host"];
 
 /// Downward dependencies that are still forbidden, because the pure crates must not see wire types.
 const BARRED: [(&str, &str); 2] = [("squall-engine", "squall-proto"), ("squall-control", "squall-proto")];
@@ -144,6 +154,9 @@ fn check_edge(package: &Package, own: u8, dependency: &Dependency) -> Option<Fin
         None if own <= 1 && is_impure(to) && !is_wire(from, to) && !is_calendar(from, to) => Some(impure(from, to)),
         None => None,
         Some(_) if BARRED.contains(&(from, to)) => Some(upward(from, to, "wire types stay at the edges")),
+        Some(_) if COMPONENT_LIBRARIES.contains(&from) && RUNNERS.contains(&to) => {
+            Some(upward(from, to, "libraries of components use squall-component"))
+        }
         Some(below) if below < own || SIDEWAYS.contains(&(from, to)) => None,
         Some(ring) => Some(upward(from, to, &format!("ring {own} may not use ring {ring}"))),
     }
@@ -220,6 +233,12 @@ mod tests {
     #[test]
     fn a_core_on_wire_types_is_found_though_it_points_down() {
         assert_eq!(found(&[("squall-control", &["squall-proto"])]).len(), 1);
+    }
+
+    #[test]
+    fn a_library_of_components_may_not_use_the_crates_that_run_them() {
+        assert_eq!(found(&[("squall-operators", &["squall-component"])]), [""; 0]);
+        assert_eq!(found(&[("squall-operators", &["squall-runtime", "squall-host", "squall"])]).len(), 3);
     }
 
     #[test]
