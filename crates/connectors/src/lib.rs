@@ -1,5 +1,9 @@
 //! Sources and sinks for files, S3, message brokers, databases and web protocols.
 
+// The library needs only the part of the SDK that is below the runtime. Its tests use the whole SDK.
+#[cfg(not(test))]
+extern crate squall_component as squall;
+
 mod backoff;
 #[cfg(any(feature = "kafka", feature = "mqtt", feature = "nats", feature = "redis"))]
 mod batching;

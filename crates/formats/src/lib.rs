@@ -4,6 +4,10 @@
 //! message, into typed rows. The [`pool`] decodes chunks on all cores and returns the results in order. An
 //! [`Encoder`] turns rows back into bytes.
 
+// The library needs only the part of the SDK that is below the runtime. Its tests use the whole SDK.
+#[cfg(not(test))]
+extern crate squall_component as squall;
+
 mod convert;
 mod decode;
 mod dialect;

@@ -53,6 +53,10 @@
 //! The other operators read one stream. [Plan](OperatorOptions::plan) their options, such as [`AlertOptions`], and add
 //! the result with [`add_operator`].
 
+// The library needs only the part of the SDK that is below the runtime. Its tests use the whole SDK.
+#[cfg(not(test))]
+extern crate squall_component as squall;
+
 mod call;
 mod changes;
 mod closed;
