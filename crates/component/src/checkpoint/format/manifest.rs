@@ -1,0 +1,235 @@
+//! The table of contents of one checkpoint.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use squall_proto::live::VIEW_SETTING;
+use squall_types::KeyGroup;
+use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
+use squall_types::topology::{Checked, Keying, key_groups_of_task};
+
+use super::envelope::FORMAT;
+use super::fit::ComponentEntry;
+use super::{Checkpoint, CheckpointId, Runs, Section, SectionReader, SectionWriter, damaged};
+use crate::store::{Store, StoreError};
+
+/// Lists everything that a checkpoint contains, by component name, key group and split.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The checkpoint's identity.
+    pub id: CheckpointId,
+    /// The name of the topology that wrote it.
+    pub topology: String,
+    /// The version of that topology. 0 in a local run.
+    pub topology_version: u64,
+    /// The time at which the checkpoint began, in Unix milliseconds.
+    pub taken_at_ms: u64,
+    /// The time from its start until all tasks had saved their state.
+    pub duration_ms: u64,
+    pub(super) key_groups: u16,
+    pub(super) components: Vec<ComponentEntry>,
+    /// The tasks, sorted by component and index.
+    pub(super) tasks: Vec<TaskEntry>,
+    /// Set only in a savepoint of a topology that will not run again, and in its import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) abandoned: Option<Abandoned>,
+}
+
+/// The last committed output of another topology's sinks, which they may have left unfinished.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Abandoned {
+    /// The checkpoint that staged the output.
+    pub id: CheckpointId,
+    /// The sinks' tasks. Only their staged output is set.
+    pub tasks: Vec<TaskEntry>,
+}
+
+/// The saved state of one task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskEntry {
+    /// The name of the task's component.
+    pub component: String,
+    /// The task's index within its component.
+    pub index: u16,
+    /// The in-memory tables and timers: one record per key group.
+    pub state: Section,
+    /// The tables and timers in the state store.
+    #[serde(skip_serializing_if = "Runs::is_empty")]
+    pub runs: Runs,
+    /// A sink's output that may not be committed yet.
+    pub staged: Section,
+    /// The task's watermark, in microseconds.
+    pub watermark: Option<i64>,
+    /// The lowest time to which a bolt's watermark can go back, if its sources rewind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub floor: Option<i64>,
+    /// The highest watermark that the bolt or its receivers may have had, if its sources rewind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peak: Option<i64>,
+    /// A source's progress, by split ID.
+    pub splits: BTreeMap<String, SplitEntry>,
+}
+
+/// The progress of one split of a source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SplitEntry {
+    /// The position of the next record, as JSON.
+    pub position: String,
+    /// The highest event time before the position, in microseconds.
+    pub event_time: Option<i64>,
+    /// The number of records after the position that have already been read.
+    pub skip: u64,
+    /// Event times far ahead of `event_time` that later rows have not confirmed yet.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub jumps: Vec<i64>,
+}
+
+impl TaskEntry {
+    /// Returns the size of the task's data before compression.
+    pub fn bytes(&self) -> u64 {
+        let splits: usize = self.splits.iter().map(|(id, split)| id.len() + split.position.len()).sum();
+        let sections = self.state_sections().chain([&self.staged]);
+        sections.map(Section::bytes).fold(splits as u64, u64::saturating_add)
+    }
+
+    /// Returns `true` if the task has keyed state or timers.
+    pub fn has_state(&self) -> bool {
+        !self.state.is_empty() || !self.runs.is_empty()
+    }
+
+    /// Iterates over the sections that hold keyed state and timers.
+    pub(super) fn state_sections(&self) -> impl Iterator<Item = &Section> {
+        std::iter::once(&self.state).chain(self.runs.sections())
+    }
+}
+
+impl Manifest {
+    /// Creates the manifest of a checkpoint of `topology`. Tasks that saved nothing need no entry.
+    pub fn new(id: CheckpointId, topology: &Checked, mut tasks: Vec<TaskEntry>) -> Self {
+        tasks.sort_by(|a, b| (&a.component, a.index).cmp(&(&b.component, b.index)));
+        Self {
+            id,
+            topology: topology.topology().name.to_string(),
+            topology_version: 0,
+            taken_at_ms: 0,
+            duration_ms: 0,
+            key_groups: topology.topology().key_groups,
+            components: (0..topology.components().len()).map(|index| ComponentEntry::of(topology, index)).collect(),
+            tasks,
+            abandoned: None,
+        }
+    }
+
+    /// Reads the manifest of a committed checkpoint.
+    ///
+    /// # Errors
+    /// Fails if the store fails, or the manifest is missing or damaged.
+    pub async fn read(store: Arc<dyn Store>, checkpoint: &Checkpoint) -> Result<Self, StoreError> {
+        let record = SectionReader::new(store, &checkpoint.manifest).next().await?;
+        Self::decode(&record.map(|(_, json)| json).unwrap_or_default())
+    }
+
+    /// Returns the checkpoint's size before compression.
+    pub fn bytes(&self) -> u64 {
+        self.tasks.iter().map(TaskEntry::bytes).fold(0, u64::saturating_add)
+    }
+
+    /// Returns all entries, sorted by component and index.
+    pub fn tasks(&self) -> &[TaskEntry] {
+        &self.tasks
+    }
+
+    /// Returns the entries of one component, sorted by index.
+    pub fn tasks_of(&self, component: &str) -> &[TaskEntry] {
+        let rest = &self.tasks[self.tasks.partition_point(|task| task.component.as_str() < component)..];
+        &rest[..rest.partition_point(|task| task.component == component)]
+    }
+
+    /// Returns the entries of the saved tasks whose keys now belong to task `index` of a component of `topology`. For
+    /// an unkeyed component that has been rescaled, returns the entries of all its saved tasks.
+    pub fn predecessors<'a>(
+        &'a self,
+        topology: &Checked,
+        component: usize,
+        index: u16,
+    ) -> impl Iterator<Item = &'a TaskEntry> + use<'a> {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
+        let is_keyed =
+            matches!(topology.keying(component), Keying::Keyed { fields: 1.. } | Keying::PartialKeyed { .. });
+        let groups = key_groups_of_task(self.key_groups, count, index);
+        self.tasks_of(name).iter().filter(move |task| {
+            let old = key_groups_of_task(self.key_groups, before, task.index);
+            if before == count {
+                task.index == index
+            } else {
+                !is_keyed || old.start < groups.end && groups.start < old.end
+            }
+        })
+    }
+
+    /// Returns the key groups that task `index` of a component of `topology` takes from its predecessors.
+    pub fn inherited_groups(&self, topology: &Checked, component: usize, index: u16) -> Range<u16> {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let is_same = self.components.iter().any(|old| old.name == name && old.tasks == count);
+        if is_same { 0..u16::MAX } else { key_groups_of_task(self.key_groups, count, index) }
+    }
+
+    /// Returns a reader of the key groups that belong to task `index` of a component of `topology`.
+    ///
+    /// The component may have had another number of tasks, provided that [`check`](Self::check) accepts `topology`.
+    pub fn read_state(&self, store: Arc<dyn Store>, topology: &Checked, component: usize, index: u16) -> SectionReader {
+        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let saved = self.tasks_of(name).iter();
+        let old = self.components.iter().find(|old| old.name == name);
+        if let Some(table) = old.and_then(|old| old.tables.get(VIEW_SETTING)) {
+            let fits = index == 0 && super::fit::view_table(topology, component).as_ref() == Some(table);
+            return SectionReader::over(store, saved.filter(|_| fits).map(|task| &task.state), None);
+        }
+        if self.components.iter().any(|old| old.name == name && old.tasks == count) {
+            return SectionReader::over(store, saved.filter(|task| task.index == index).map(|task| &task.state), None);
+        }
+        let groups = key_groups_of_task(topology.topology().key_groups, count, index);
+        let sections = saved.map(|task| &task.state).filter(|section| section.overlaps(&groups));
+        SectionReader::over(store, sections, Some(groups.clone()))
+    }
+
+    /// Returns the names of the files that other checkpoints may share.
+    pub fn run_files(&self) -> BTreeSet<String> {
+        let sections = self.tasks.iter().flat_map(|task| task.runs.sections().chain(&task.runs.pending));
+        sections.flat_map(|section| &section.parts).map(|part| part.name.clone()).collect()
+    }
+
+    /// Returns the lowest format number that can represent the manifest. A manifest with runs needs a newer number, so
+    /// that release 0.2.0 refuses it instead of ignoring the runs.
+    pub(super) fn format(&self) -> u16 {
+        if self.tasks.iter().all(|task| task.runs.is_empty()) { FORMAT } else { FORMAT_WITH_RUNS }
+    }
+
+    /// Stores the manifest, and returns the entry for the head.
+    pub(crate) async fn write(&self, store: &dyn Store) -> Result<Checkpoint, StoreError> {
+        let mut writer = SectionWriter::named(self.id, "manifest".to_owned());
+        writer.push(KeyGroup::NONE, &self.encode()?);
+        let (manifest, mut parts) = writer.finish_in_files();
+        parts.iter_mut().for_each(|part| part.format = self.format());
+        try_join_all(parts.iter().map(|part| part.upload(store))).await?;
+        let Self { id, topology_version, taken_at_ms, duration_ms, .. } = *self;
+        Ok(Checkpoint { id, topology_version, taken_at_ms, duration_ms, bytes: self.bytes(), manifest })
+    }
+
+    pub(super) fn encode(&self) -> Result<Vec<u8>, StoreError> {
+        serde_json::to_vec(self).map_err(StoreError::permanent)
+    }
+
+    pub(super) fn decode(json: &[u8]) -> Result<Self, StoreError> {
+        let invalid = |cause: &dyn std::fmt::Display| damaged(format_args!("the manifest is damaged: {cause}"));
+        let manifest: Self = serde_json::from_slice(json).map_err(|error| invalid(&error))?;
+        let is_sorted = manifest.tasks.is_sorted_by_key(|task| (&task.component, task.index));
+        if is_sorted { Ok(manifest) } else { Err(invalid(&"its tasks are out of order")) }
+    }
+}

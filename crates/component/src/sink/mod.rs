@@ -1,0 +1,16 @@
+//! Sinks: the [`Sink`] trait, and the writer that drives one.
+//!
+//! A sink's lane takes whole batches from its inbox, keeps their anchors and queues the values for each task's
+//! [`Writer`]. The writer runs on its own thread, so the lane stays responsive while the sink blocks.
+
+mod api;
+mod deferred;
+mod parts;
+mod transactional;
+mod writer;
+
+pub use api::{BackgroundCommit, Batching, CommitId, Rejects, Rows, Sink, SinkError};
+pub use deferred::DEFER_SETTING;
+pub use parts::StagedParts;
+pub use transactional::SinkCheckpoints;
+pub use writer::{Chunk, DynSink, Link, Progress, Rejected, SinkFactory, Writer};

@@ -1,0 +1,308 @@
+//! The part of a sink's writer that stages at barriers and commits after checkpoints.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use squall_engine::state::decode_value;
+use squall_types::{KeyGroup, Schema};
+use tokio::time::{Instant, sleep_until};
+use tracing::Instrument as _;
+
+use super::parts::{self, PartWriter};
+use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
+use super::{BackgroundCommit, CommitId, Rejects, Sink, StagedParts};
+use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
+use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
+use crate::store::StoreError;
+use crate::task::TaskInfo;
+
+/// Output is split into parts if this many full batches arrive between a barrier's announcement and the barrier itself.
+/// A task's queues hold fewer, so a barrier that only waits behind queued rows causes no split. Each further part is
+/// one batch, because encoding and committing a part needs several times its size in memory.
+const BATCHES_BEFORE_PARTS: usize = 3;
+
+/// The output of one checkpoint.
+enum Output<T> {
+    Whole(Arc<T>),
+    /// The parts are in the checkpoint store.
+    Parts(Section),
+}
+
+/// A sink task's connection to the checkpoints of its slot.
+#[derive(Clone)]
+pub struct SinkCheckpoints {
+    /// The slot's part in checkpoints.
+    pub participant: Participant,
+    /// The task's description.
+    pub info: TaskInfo,
+    /// The schema of the rows that a commit rejects.
+    pub schema: Arc<Schema>,
+}
+
+impl SinkCheckpoints {
+    fn commit_id(&self, task_index: usize, checkpoint: u64) -> CommitId {
+        let lineage = self.participant.generation().lineage.to_string();
+        CommitId::new(&lineage, self.info.component.as_str(), task_index, checkpoint)
+    }
+
+    fn section_writer(&self, checkpoint: u64) -> SectionWriter {
+        SectionWriter::new(self.participant.generation().id(checkpoint), self.info.task, SectionKind::Staged)
+    }
+
+    /// Hands staged output to the uploader, after any earlier parts. Returns its place in the checkpoint.
+    async fn save<S: Sink>(
+        &self,
+        checkpoint: u64,
+        staged: S::Staged,
+        earlier: Option<PartWriter>,
+    ) -> Result<(Section, Output<S::Staged>), Stopped> {
+        let ((section, files), whole) = match earlier {
+            Some(mut parts) => {
+                parts.push::<S>(staged).await.map_err(unsaved)?;
+                (parts.finish(), None)
+            }
+            None => {
+                let (mut writer, staged) = (self.section_writer(checkpoint), Arc::new(staged));
+                writer.push_shared(KeyGroup::NONE, parts::encode::<S>(&staged).map_err(unsaved)?);
+                (writer.finish(), Some(staged))
+            }
+        };
+        files.into_iter().for_each(|file| self.participant.report(LaneReport::Part(file)));
+        let output = whole.map_or_else(|| Output::Parts(section.clone()), Output::Whole);
+        Ok((section, output))
+    }
+}
+
+fn commit_span(id: &CommitId, repeated: bool) -> tracing::Span {
+    tracing::debug_span!(
+        "commit",
+        checkpoint = id.checkpoint(),
+        component = id.component(),
+        index = id.task_index(),
+        repeated
+    )
+}
+
+fn unsaved(cause: String) -> Stopped {
+    Stopped::new(format!("cannot save the staged output: {cause}"))
+}
+
+impl Driver {
+    /// Lets the sink finish the output of the lost topology whose checkpoint this one starts from.
+    pub(super) async fn finish_abandoned<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<(), Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        let manifest = participant.generation().manifest.as_ref();
+        let Some(abandoned) = manifest.and_then(|manifest| manifest.abandoned.as_ref()) else { return Ok(()) };
+
+        for entry in &abandoned.tasks {
+            let index = usize::from(entry.index);
+            if entry.component != info.component.as_str() || index % info.tasks != info.index {
+                continue;
+            }
+
+            let unreadable = |error: StoreError| {
+                Stopped::new(format!("cannot restore the staged output: {}: {error}", error.code()))
+            };
+            let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
+            let mut record = retry!(reader.next()).map_err(unreadable)?;
+            if record.as_ref().is_some_and(|(group, _)| *group == parts::GROUP) {
+                // Only the first part continues the output of earlier checkpoints.
+                record = retry!(reader.next()).map_err(unreadable)?;
+            }
+
+            // An update may have given the name to another type of sink.
+            let Some(staged) = record.and_then(|(_, bytes)| decode_value::<S::Staged>(&bytes).ok()) else { continue };
+            let id = CommitId::new(&abandoned.id.lineage.to_string(), &entry.component, index, abandoned.id.number);
+            retry_call!(self, sink.finish_abandoned(id.clone(), &staged));
+        }
+        Ok(())
+    }
+
+    /// Repeats the commits of the restored checkpoint. A task also takes over those of tasks that no longer exist.
+    ///
+    /// After a clean stop, the output is committed, and the sink only verifies it.
+    pub(super) async fn repeat_commits<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<(), Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        let generation = participant.generation();
+        // Commit only output of this lineage, because a savepoint's output belongs to another topology.
+        let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
+        let Some(manifest) = own else { return Ok(()) };
+        let resumed = generation.resumed.iter().filter(|(_, entry)| entry.component == info.component.as_str());
+        let restored = manifest.tasks_of(info.component.as_str()).iter();
+        let entries: Vec<_> = resumed
+            .map(|(number, entry)| (*number, entry, true))
+            .chain(restored.map(|entry| (manifest.id.number, entry, generation.repeats_commits)))
+            .filter(|(_, entry, _)| usize::from(entry.index) % info.tasks == info.index)
+            .collect();
+        for (number, entry, repeats) in entries {
+            let unreadable = |cause: String| Stopped::new(format!("cannot restore the staged output: {cause}"));
+            let mut reader = SectionReader::new(participant.store().clone(), &entry.staged);
+            let record = retry!(reader.next()).map_err(|error| unreadable(format!("{}: {error}", error.code())))?;
+            let Some((group, bytes)) = record else { continue };
+            if !repeats {
+                // Skip output that cannot be decoded. After a clean stop, an update may have given the name to another
+                // type of sink.
+                if let Ok(committed) = decode_value::<S::Staged>(&bytes) {
+                    retry_call!(self, sink.verify(&committed));
+                }
+                continue;
+            }
+            let staged = match group == parts::GROUP {
+                true => Output::Parts(entry.staged.clone()),
+                false => {
+                    let decoded =
+                        decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
+                    Output::Whole(Arc::new(decoded))
+                }
+            };
+            let id = checkpoints.commit_id(entry.index.into(), number);
+            let span = commit_span(&id, true);
+            self.commit(sink, checkpoints, id, (&staged, Open::default()), &mut Open::default())
+                .instrument(span)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Writes, stages and commits until the last checkpoint is committed. Returns `false` if the slot stops first.
+    pub(super) async fn run_transactions<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+    ) -> Result<bool, Stopped> {
+        let SinkCheckpoints { participant, info, .. } = checkpoints;
+        // The rows since the last barrier, and the output that waits for its checkpoint.
+        let (mut open, mut waiting) = (Open::default(), None::<(u64, Output<S::Staged>, Open)>);
+        // The last barrier that has arrived, and the parts that precede the next.
+        let (mut arrived, mut parts) = (0, None::<PartWriter>);
+        // The size of the rows since the next barrier was announced, or since the last part.
+        let mut late_bytes = 0;
+        // The time at which the sink needs a commit without new rows.
+        let mut due_at = None;
+        loop {
+            let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
+            let message = tokio::select! {
+                biased;
+                () = participant.until(|progress| progress.committed >= awaited || progress.closed.is_some()) => None,
+                message = self.receive() => Some(message),
+                Some(()) = OptionFuture::from(due_at.map(sleep_until)) => {
+                    due_at = None;
+                    participant.mark_changed();
+                    continue;
+                }
+            };
+            match message {
+                Some(Some(Message::Rows(chunk))) => {
+                    let (began, announced) = (Instant::now(), participant.progress().barrier);
+                    late_bytes = if announced > arrived { late_bytes + chunk.bytes } else { 0 };
+                    self.write(sink, chunk, &mut open).await?;
+                    self.publish(&mut open, began.elapsed());
+                    let batches = if parts.is_some() { 1 } else { BATCHES_BEFORE_PARTS };
+                    if late_bytes > sink.batching().max_bytes.saturating_mul(batches) && sink.stages_in_parts() {
+                        let (staged, health) = (retry_call!(self, sink.stage()), self.link.health.clone());
+                        let create = || {
+                            PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
+                        };
+                        parts.get_or_insert_with(create).push::<S>(staged).await.map_err(unsaved)?;
+                        late_bytes = 0;
+                    }
+                }
+                Some(Some(Message::Barrier(checkpoint))) => {
+                    let staged = retry_call!(self, sink.stage());
+                    let (section, staged) = checkpoints.save::<S>(checkpoint, staged, parts.take()).await?;
+                    (self.link.progress().staged, arrived, late_bytes) = (Some(section), checkpoint, 0);
+                    self.link.lane.notify();
+                    waiting = Some((checkpoint, staged, std::mem::take(&mut open)));
+                }
+                Some(None) => return Ok(false),
+                None => {
+                    let Some((checkpoint, staged, rows)) = waiting.take() else { return Ok(true) };
+                    let id = checkpoints.commit_id(info.index, checkpoint);
+                    let span = commit_span(&id, false);
+                    // Only a further checkpoint can commit the rejected rows, even if this one was the last.
+                    if self.commit(sink, checkpoints, id, (&staged, rows), &mut open).instrument(span).await?
+                        && participant.progress().last
+                    {
+                        participant.report(LaneReport::Request);
+                    }
+                    due_at = sink.commit_due_in().and_then(|delay| Instant::now().checked_add(delay));
+                    participant.report(LaneReport::Committed(info.task));
+                }
+            }
+        }
+    }
+
+    /// Commits staged output and its rows. Returns `true` if that produced rows for the `rejected` stream. Rows that are
+    /// written meanwhile are added to `open`.
+    async fn commit<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        checkpoints: &SinkCheckpoints,
+        id: CommitId,
+        (staged, mut rows): (&Output<S::Staged>, Open),
+        open: &mut Open,
+    ) -> Result<bool, Stopped> {
+        let (began, mut rejects) = (Instant::now(), Rejects::default());
+        self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
+        match staged {
+            Output::Whole(staged) => {
+                let is_committed = match sink.background_commit(staged) {
+                    Some(commit) => self.commit_while_writing(sink, (commit, staged.clone()), rows.bytes, open).await?,
+                    None => false,
+                };
+                if !is_committed {
+                    retry_call!(self, sink.commit(Some(id.clone()), staged, cleared(&mut rejects)));
+                }
+            }
+            Output::Parts(section) => {
+                let mut parts = StagedParts::new(checkpoints.participant.store().clone(), section.clone());
+                retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
+            }
+        }
+        self.link.committing.set(0);
+        self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
+        self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);
+        tracing::debug!(rows = rows.rows, rejected = rows.refused, duration = ?began.elapsed(), "committed output");
+        let has_rejected = !rows.rejected.is_empty();
+        self.publish(&mut rows, began.elapsed());
+        Ok(has_rejected)
+    }
+
+    /// Runs a commit on another thread. Returns `false` if it must be repeated.
+    ///
+    /// Meanwhile, this writes rows until `open` has `max_bytes`, so a commit that hangs still causes back-pressure.
+    async fn commit_while_writing<S: Sink>(
+        &mut self,
+        sink: &mut S,
+        (commit, staged): (BackgroundCommit<S::Staged>, Arc<S::Staged>),
+        max_bytes: usize,
+        open: &mut Open,
+    ) -> Result<bool, Stopped> {
+        let mut committing = tokio::task::spawn_blocking(move || commit(&staged));
+        let joined = loop {
+            tokio::select! {
+                biased;
+                joined = &mut committing => break joined,
+                Some(message) = self.queue.recv(), if open.bytes < max_bytes && self.next.is_none() => match message {
+                    Message::Rows(chunk) => {
+                        self.write(sink, chunk, open).await?;
+                        // The caller counts the whole commit as busy time.
+                        self.publish(open, Duration::ZERO);
+                    }
+                    barrier @ Message::Barrier(_) => self.next = Some(barrier),
+                },
+            }
+        };
+        let Ok(result) = joined else { return Ok(false) };
+        Ok(self.check(result).await?.is_some())
+    }
+}
