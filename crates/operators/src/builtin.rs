@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::{
-    Bolt, BoltContext, BoltDeclarer, Collector, Declarer, KeyGroup, Result, StateStore, Timer, Timestamp,
-    TopologyBuilder, Tuple, Value, Work,
+    Bolt, BoltContext, BoltDeclarer, Collector, Declarer, Result, Timer, Timestamp, TopologyBuilder, Tuple, Work,
 };
 
 const NOT_OPEN: &str = "the bolt is not prepared";
@@ -53,27 +52,6 @@ pub(crate) trait Builtin: Sized + Send + 'static {
 
     fn buffers_rows(&self) -> bool {
         false
-    }
-
-    fn spaces_flushes(&self) -> bool {
-        false
-    }
-
-    fn emits_before_watermarks(&self) -> bool {
-        false
-    }
-
-    fn rekeys(&self) -> bool {
-        false
-    }
-
-    fn rekey(
-        &mut self,
-        _old: (StateStore, KeyGroup),
-        _group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        _out: &mut Collector<'_>,
-    ) -> Result {
-        Ok(())
     }
 }
 
@@ -147,26 +125,5 @@ impl<B: Builtin> Bolt for Host<B> {
 
     fn buffers_rows(&self) -> bool {
         self.operator.as_ref().is_some_and(B::buffers_rows)
-    }
-
-    fn spaces_flushes(&self) -> bool {
-        self.operator.as_ref().is_some_and(B::spaces_flushes)
-    }
-
-    fn emits_before_watermarks(&self) -> bool {
-        self.operator.as_ref().is_some_and(B::emits_before_watermarks)
-    }
-
-    fn rekeys(&self) -> bool {
-        self.operator.as_ref().is_some_and(B::rekeys)
-    }
-
-    fn rekey(
-        &mut self,
-        old: (StateStore, KeyGroup),
-        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        out: &mut Collector<'_>,
-    ) -> Result {
-        self.operator()?.rekey(old, group_of, out)
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{BoltContext, Collector, Declarer, LateRows, Result, StreamHandle, Timestamp, Tuple, Value};
+use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Accumulator, Aggregation, Window, WindowAggregate};
 
 use crate::Corrections;
@@ -203,6 +204,7 @@ impl Builtin for CombineBolt {
             bytes: 0,
         };
 
+        context.hints().spacing = Some(FlushSpacing::AlsoBeforeWatermarks);
         Ok(Self {
             late: LateRows::new(context)?,
             transformer: Transformer::open(&spec.setup, context)?,
@@ -249,14 +251,6 @@ impl Builtin for CombineBolt {
     }
 
     fn buffers_rows(&self) -> bool {
-        true
-    }
-
-    fn spaces_flushes(&self) -> bool {
-        true
-    }
-
-    fn emits_before_watermarks(&self) -> bool {
         true
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_engine::state::{StateStore, Timer};
-use squall_types::{KeyGroup, Timestamp, Tuple, Value};
+use squall_engine::state::Timer;
+use squall_types::{Timestamp, Tuple};
 
 use super::{BoltContext, Collector, Declarer, Result};
 
@@ -112,42 +112,6 @@ pub trait Bolt: Send + 'static {
     /// lane receives all rows between two flushes. Called once, after `prepare`.
     fn buffers_rows(&self) -> bool {
         false
-    }
-
-    /// Returns `true` if an idle lane should flush the bolt at most every 10 ms, so that it combines more rows. This
-    /// applies only under checkpoints, and never to the flush at a barrier. Called once, after `prepare`.
-    #[doc(hidden)]
-    fn spaces_flushes(&self) -> bool {
-        false
-    }
-
-    /// Returns `true` if [`watermark`](Self::watermark) emits the buffered rows that the watermark must not overtake.
-    /// The limit of `spaces_flushes` then also applies to the flush before a watermark. Called once, after `prepare`.
-    #[doc(hidden)]
-    fn emits_before_watermarks(&self) -> bool {
-        false
-    }
-
-    /// Returns `true` if the bolt needs [`rekey`](Self::rekey). Called once, after `prepare`.
-    #[doc(hidden)]
-    fn rekeys(&self) -> bool {
-        false
-    }
-
-    /// Moves restored in-memory state to new keys. After a restore, this is called for every key group of the component
-    /// that has in-memory tables, including the groups of other tasks.
-    ///
-    /// `old` identifies the group and holds a copy of its tables. `group_of` returns a key's group if the key belongs
-    /// to this task.
-    #[doc(hidden)]
-    fn rekey(
-        &mut self,
-        old: (StateStore, KeyGroup),
-        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        out: &mut Collector<'_>,
-    ) -> Result {
-        let _ = (old, group_of, out);
-        Ok(())
     }
 
     /// Called once on graceful shutdown.

@@ -10,8 +10,8 @@ use squall_state::{MapState, StoredError, StoredTimers, TaskState, ValueState};
 use squall_types::topology::{Checked, Config, Entry, Keying};
 use squall_types::{ComponentId, KeyGroup, TaskId, Timestamp};
 
-use super::ContextError;
 use super::declare::{MAPS, TIMERS, VALUES, stored_entry};
+use super::{ContextError, Hints, OwnKeys};
 use crate::clock::Clock;
 use crate::health::HealthReporter;
 use crate::metrics::{Counter, Gauge, Histogram, Text, UserMetrics, UserMetricsExt as _};
@@ -191,6 +191,7 @@ pub struct BoltContext<'a> {
     pub(crate) metrics: &'a UserMetrics,
     pub(crate) state: Option<&'a mut TaskState>,
     pub(crate) store: Option<&'a Arc<dyn Store>>,
+    hints: Hints,
 }
 
 impl BoltContext<'_> {
@@ -341,7 +342,7 @@ impl BoltContext<'_> {
     }
 }
 
-/// The methods of [`BoltContext`] that only the runtime calls.
+/// The methods of [`BoltContext`] that only the runtime and Squall's own operators call.
 pub trait BoltContextExt<'a> {
     /// Creates a context. Only a synchronous bolt has `state`, and only a sink has `store`.
     fn new(
@@ -351,6 +352,12 @@ pub trait BoltContextExt<'a> {
         state: Option<&'a mut TaskState>,
         store: Option<&'a Arc<dyn Store>>,
     ) -> Self;
+
+    /// Returns the requests that the task makes of the runtime.
+    fn hints(&mut self) -> &mut Hints;
+
+    /// Returns the task's key groups, or `None` if it runs outside a topology.
+    fn own_keys(&self) -> Option<OwnKeys>;
 }
 
 impl<'a> BoltContextExt<'a> for BoltContext<'a> {
@@ -361,7 +368,16 @@ impl<'a> BoltContextExt<'a> for BoltContext<'a> {
         state: Option<&'a mut TaskState>,
         store: Option<&'a Arc<dyn Store>>,
     ) -> Self {
-        Self { info, clock, metrics, state, store }
+        Self { info, clock, metrics, state, store, hints: Hints::default() }
+    }
+
+    fn hints(&mut self) -> &mut Hints {
+        &mut self.hints
+    }
+
+    fn own_keys(&self) -> Option<OwnKeys> {
+        let groups = self.topology()?.topology().key_groups;
+        Some(OwnKeys::new(groups, u16::try_from(self.tasks()).ok()?, u16::try_from(self.task_index()).ok()?))
     }
 }
 

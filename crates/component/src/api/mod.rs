@@ -9,6 +9,7 @@ mod context;
 mod context_error;
 mod declare;
 mod error;
+mod hints;
 pub(crate) mod late;
 mod spout;
 mod spout_collector;
@@ -21,6 +22,7 @@ pub use context::{BoltContext, BoltContextExt, Logger, SpoutContext, SpoutWaker}
 pub use context_error::ContextError;
 pub use declare::Declarer;
 pub use error::{Failure, FailureExt, Result, take_failure};
+pub use hints::{FlushSpacing, Hints, OwnKeys, Rekey};
 pub use late::{LATE, LATE_SETTING, LateRows};
 pub use spout::{Next, Spout};
 pub use spout_collector::SpoutCollector;

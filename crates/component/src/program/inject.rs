@@ -110,14 +110,6 @@ impl Bolt for Faulty {
         self.inner.buffers_rows()
     }
 
-    fn spaces_flushes(&self) -> bool {
-        self.inner.spaces_flushes()
-    }
-
-    fn emits_before_watermarks(&self) -> bool {
-        self.inner.emits_before_watermarks()
-    }
-
     fn cleanup(&mut self) {
         self.inner.cleanup();
     }

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use squall::{BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, TimeDomain, Value, ValueState};
+use squall_component::api::{BoltContextExt as _, OwnKeys};
 use squall_sql::physical::{Accumulator, Aggregation, DecimalSum};
 
 use super::arguments::Slot;
@@ -90,6 +91,12 @@ impl Released {
                 let count = keyed.convert(old, out, |group| usize::from(group.expires.is_none()))?;
                 lasting.add(out, count as i64)
             });
+
+            if let Some(own) = context.own_keys().filter(|_| !aggregation.json_keys.is_empty()) {
+                let merger = KeyMerger { keyed, lasting, aggregation: aggregation.clone(), own };
+                context.hints().rekey = Some(Box::new(move |group, old, out| merger.merge(group, old, out)));
+            }
+
             Tables::Upserts { keyed, removable: context.value_state("removable")?.compact(), lasting }
         } else {
             let expire = setup.node.output.is_append();
@@ -167,19 +174,19 @@ impl Released {
 
         Ok(keys)
     }
+}
 
-    pub fn rekeys(&self) -> bool {
-        matches!(self.tables, Tables::Upserts { .. }) && !self.aggregation.json_keys.is_empty()
-    }
+/// Release 0.2.0 kept the JSON keys `1.0` and `1` apart. The first joins the second, which may belong to another task.
+struct KeyMerger {
+    keyed: Keyed<Group>,
+    lasting: Counts,
+    aggregation: Aggregation,
+    own: OwnKeys,
+}
 
-    /// Release 0.2.0 kept `1.0` and `1` as two keys. The first joins the second, which may belong to another task.
-    pub fn rekey(
-        &self,
-        (mut old, old_group): (StateStore, KeyGroup),
-        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        out: &mut Collector<'_>,
-    ) -> Result {
-        let Tables::Upserts { keyed, lasting, .. } = self.tables else { return Ok(()) };
+impl KeyMerger {
+    fn merge(&self, old_group: KeyGroup, mut old: StateStore, out: &mut Collector<'_>) -> Result {
+        let Self { keyed, lasting, .. } = *self;
         let values = keyed.values();
 
         for (key, group) in old.take_unregistered::<Box<[Value]>, Group>(legacy::STATE, old_group)? {
@@ -188,13 +195,13 @@ impl Released {
                 continue;
             }
 
-            if let Some(own) = group_of(&key) {
+            if let Some(own) = self.own.group_of(&key) {
                 out.set_key_group(own);
                 let removed = values.remove(out, &key)?;
                 lasting.add(out, -i64::from(removed.is_some_and(|group| group.expires.is_none())))?;
             }
 
-            let Some(own) = group_of(&canonical) else { continue };
+            let Some(own) = self.own.group_of(&canonical) else { continue };
             out.set_key_group(own);
             if let Some(known) = values.get_mut(out, &canonical)? {
                 known.merge(group, &self.aggregation);

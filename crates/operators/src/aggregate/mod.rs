@@ -17,11 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::{
-    BoltContext, Collector, Declarer, KeyGroup, Result, StateStore, StoredTimers, TimeDomain, Timer, Timestamp, Tuple,
-    Value, ValueState,
+    BoltContext, Collector, Declarer, KeyGroup, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
+    ValueState,
 };
-use squall_engine::groups::KeyGroups;
-use squall_engine::hash::key_hash;
+use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Emit, GroupAggregate};
 
 use self::arguments::Arguments;
@@ -308,15 +307,6 @@ impl AggregateBolt {
     }
 }
 
-/// Returns the key group of [`GLOBAL_KEY`] if it belongs to this task.
-fn own_global_group(context: &BoltContext<'_>) -> Option<KeyGroup> {
-    let groups = KeyGroups::new(context.topology()?.topology().key_groups, u16::try_from(context.tasks()).ok()?);
-    let group = groups.group_of(key_hash(&GLOBAL_KEY, &[0]));
-    let own = squall_types::topology::key_groups_of_task(groups.groups(), groups.tasks(), context.task_index() as u16);
-
-    own.contains(&group.get()).then_some(group)
-}
-
 impl Builtin for AggregateBolt {
     type Spec = Planned<GroupAggregate>;
 
@@ -349,6 +339,10 @@ impl Builtin for AggregateBolt {
         let emit = if needs_each_row { Emit::EachRow } else { node.emit };
         let latest = (emit == Emit::EachRow && node.has_change_stream).then(|| context.stream(CHANGES)).transpose()?;
 
+        // Readers get changes only at barriers.
+        let can_wait = emit != Emit::EachRow && !node.output.is_append();
+        context.hints().spacing = can_wait.then_some(FlushSpacing::WhileIdle);
+
         Ok(Self {
             keys: node.keys,
             emit,
@@ -363,7 +357,7 @@ impl Builtin for AggregateBolt {
             lasting: Counts::open(context, "lasting")?,
             expiries: context.stored_timers("due")?,
             ends: context.stored_timers("end")?,
-            global: own_global_group(context).filter(|_| shape.is_global),
+            global: context.own_keys().filter(|_| shape.is_global).and_then(|keys| keys.group_of(&GLOBAL_KEY)),
             has_started: false,
             now: None,
             batch: Batch::default(),
@@ -422,24 +416,6 @@ impl Builtin for AggregateBolt {
     fn watermark(&mut self, _: Timestamp, out: &mut Collector<'_>) -> Result {
         self.output.flush(out);
         Ok(())
-    }
-
-    /// Readers get changes only at barriers.
-    fn spaces_flushes(&self) -> bool {
-        self.emit != Emit::EachRow && !self.output.node().output.is_append()
-    }
-
-    fn rekeys(&self) -> bool {
-        self.released.rekeys()
-    }
-
-    fn rekey(
-        &mut self,
-        old: (StateStore, KeyGroup),
-        group_of: &dyn Fn(&[Value]) -> Option<KeyGroup>,
-        out: &mut Collector<'_>,
-    ) -> Result {
-        self.released.rekey(old, group_of, out)
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 use squall::{BoltContext, Collector, Declarer, Result, StreamHandle, Tuple, Value};
+use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Accumulator, Aggregate, Aggregation, Item};
 use squall_types::{ComponentId, StreamId};
 
@@ -216,6 +217,8 @@ impl Builtin for PartialBolt {
             _ => true,
         });
 
+        context.hints().spacing = Some(FlushSpacing::WhileIdle);
+
         let needs_each_row = spec.shape.upserts.as_ref().is_some_and(|component| has_row_readers(context, component));
         Ok(Self {
             transformer: Transformer::open(&spec.setup, context)?,
@@ -260,10 +263,6 @@ impl Builtin for PartialBolt {
     }
 
     fn buffers_rows(&self) -> bool {
-        true
-    }
-
-    fn spaces_flushes(&self) -> bool {
         true
     }
 }

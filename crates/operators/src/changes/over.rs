@@ -8,6 +8,7 @@ use squall::{
     BoltContext, Collector, Declarer, LateRows, Result, StoredTimers, TimeDomain, Timer, Timestamp, Tuple, Value,
     ValueState,
 };
+use squall_component::api::{BoltContextExt as _, FlushSpacing};
 use squall_sql::physical::{Edge, Emit, OverCall, OverMode, OverWindow};
 
 use super::Output;
@@ -295,6 +296,9 @@ impl Builtin for OverBolt {
             OverMode::InOrder | OverMode::Updating => None,
         };
 
+        // Readers get changes only at barriers.
+        context.hints().spacing = setup.node.output.is_retract().then_some(FlushSpacing::WhileIdle);
+
         Ok(Self {
             keys: setup.node.keys,
             over: Arc::new(over.clone()),
@@ -337,11 +341,6 @@ impl Builtin for OverBolt {
                 Ok(())
             }
         }
-    }
-
-    /// Readers get changes only at barriers.
-    fn spaces_flushes(&self) -> bool {
-        self.output.node().output.is_retract()
     }
 
     fn flush(&mut self, out: &mut Collector<'_>) -> Result {

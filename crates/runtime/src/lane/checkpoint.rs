@@ -13,12 +13,10 @@ use squall_component::panics;
 use squall_component::program::StartError;
 use squall_component::store::StoreError;
 use squall_engine::event_time::BoltClock;
-use squall_engine::groups::KeyGroups;
-use squall_engine::hash::key_hash;
 use squall_engine::state::{StateStore, TimeDomain};
 use squall_state::{StoredError, TaskState};
-use squall_types::topology::{Checked, Keying, key_groups_of_task};
-use squall_types::{Code, Mark, TaskId, Timestamp, Value};
+use squall_types::topology::{Checked, Keying};
+use squall_types::{Code, Mark, TaskId, Timestamp};
 use tracing::Instrument as _;
 
 use super::chain::Chain;
@@ -157,32 +155,27 @@ impl<H: Head> Lane<H> {
     }
 
     /// Passes the restored in-memory tables of all of a component's tasks to each task in the node that
-    /// [rekeys](crate::Bolt::rekeys).
+    /// [rekeys](squall_component::api::Hints::rekey).
     async fn rekey_node(&mut self, checkpoints: &LaneCheckpoints, node: usize) -> Result<(), StartError> {
         let LaneCheckpoints { participant, topology, .. } = checkpoints;
         let Some(manifest) = &participant.generation().manifest else { return Ok(()) };
         let Chain { nodes, run, .. } = &mut self.chain;
-        let Node { tasks, outputs, .. } = &mut nodes[node];
-        for (number, cell) in (0..).zip(tasks) {
-            if !cell.bolt.rekeys() {
-                continue;
-            }
-            let (task, (component, position)) = (cell.info.task, checkpoints.locate(cell.info.task));
-            let groups = KeyGroups::new(topology.topology().key_groups, topology.tasks_of(component).count());
-            let own = key_groups_of_task(groups.groups(), groups.tasks(), position);
-            let group_of = |key: &[Value]| {
-                let group = groups.group_of(key_hash(key, &Vec::from_iter((0_u16..).take(key.len()))));
-                own.contains(&group.get()).then_some(group)
-            };
+        let Node { tasks, outputs, hints, .. } = &mut nodes[node];
+        let key_groups = topology.topology().key_groups;
+
+        for (number, (cell, hints)) in (0..).zip(tasks.iter_mut().zip(hints)) {
+            let Some(rekey) = &mut hints.rekey else { continue };
+            let task = cell.info.task;
+            let (component, _) = checkpoints.locate(task);
             let unreadable = |error: StoreError| checkpoints.restore_error(task, error.code(), &error);
             let failed = |cause: &dyn std::fmt::Display| checkpoints.restore_error(task, STATE_FAILED, cause);
-            for index in 0..groups.tasks() {
+            for index in 0..topology.tasks_of(component).count() {
                 let mut reader = manifest.read_state(participant.store().clone(), topology, component, index);
                 while let Some((group, bytes)) = retry!(reader.next()).map_err(unreadable)? {
-                    let mut old = StateStore::new(groups.groups(), 0);
+                    let mut old = StateStore::new(key_groups, 0);
                     old.restore(group, &bytes).map_err(|error| failed(&error))?;
                     let mut out = Collector::new(outputs, &mut cell.state, run, Row::none(number));
-                    cell.bolt.rekey((old, group), &group_of, &mut out).map_err(|error| failed(&error.describe()))?;
+                    rekey(group, old, &mut out).map_err(|error| failed(&error.describe()))?;
                 }
             }
         }

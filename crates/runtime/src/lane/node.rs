@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use squall_component::api::work::{Failed, Rows, RunCounts, Work};
 use squall_component::api::{
-    Bolt, BoltContext, BoltContextExt as _, BoltFactory, Collector, CollectorExt as _, Failure, FailureExt as _, Row,
-    take_failure,
+    Bolt, BoltContext, BoltContextExt as _, BoltFactory, Collector, CollectorExt as _, Failure, FailureExt as _,
+    FlushSpacing, Hints, Row, take_failure,
 };
 use squall_component::checkpoint::Participant;
 use squall_component::clock::Clock;
@@ -115,7 +115,9 @@ pub struct Node {
     /// The number of flushes so far, if the bolt buffers rows. The number selects the task that gets all chained rows
     /// until the next flush.
     pub(super) flushes: Option<usize>,
-    /// Set if the bolt [spaces its flushes](Bolt::spaces_flushes).
+    /// The requests that each task made when it was first prepared.
+    pub(super) hints: Vec<Hints>,
+    /// Set if the bolt [spaces its flushes](Hints::spacing).
     pub(super) spacing: Option<Spacing>,
     /// How far the forwarded watermark lags the received one.
     pub(super) watermark_delay: Duration,
@@ -151,6 +153,7 @@ impl Node {
             tick_emitted: false,
             timer_turn: 0,
             flushes: None,
+            hints: Vec::new(),
             spacing: None,
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
@@ -177,6 +180,7 @@ impl Node {
     /// Returns the first task that fails, with its error.
     #[expect(clippy::result_large_err, reason = "this runs once, when the lane starts")]
     pub fn prepare(&mut self, clock: &Clock) -> Result<(), (TaskInfo, Failure)> {
+        self.hints.clear();
         for task in 0..self.tasks.len() {
             let prepared = Rejecter::of_bolt(&self.tasks[task].info, &self.user_metrics)
                 .map_err(Failure::from)
@@ -184,23 +188,26 @@ impl Node {
                     self.outputs.rejects.extend(rejecter);
                     self.prepare_one(task, clock)
                 });
-            prepared.map_err(|failure| (self.tasks[task].info.clone(), failure))?;
+            self.hints.push(prepared.map_err(|failure| (self.tasks[task].info.clone(), failure))?);
         }
         if let Some(TaskCell { bolt, .. }) = self.tasks.first() {
             (self.flushes, self.watermark_delay) = (bolt.buffers_rows().then_some(0), bolt.watermark_delay());
             self.emits_on_event_timers = bolt.emits_on_event_timers();
             // Without a final barrier, the slot could stop while rows wait.
-            let is_spaced = bolt.spaces_flushes() && self.participant.is_some();
-            self.spacing = is_spaced.then(|| Spacing::new(bolt.emits_before_watermarks()));
+            let spacing = self.hints[0].spacing.filter(|_| self.participant.is_some());
+            self.spacing = spacing.map(|spacing| Spacing::new(spacing == FlushSpacing::AlsoBeforeWatermarks));
         }
         Ok(())
     }
 
-    fn prepare_one(&mut self, task: usize, clock: &Clock) -> Result<(), Failure> {
+    fn prepare_one(&mut self, task: usize, clock: &Clock) -> Result<Hints, Failure> {
         let cell = &mut self.tasks[task];
         let mut context = BoltContext::new(&cell.info, clock, &self.user_metrics, Some(&mut cell.state), None);
         let bolt = &mut cell.bolt;
-        catch_unwind(AssertUnwindSafe(|| bolt.prepare(&mut context))).unwrap_or_else(|panic| Err(take_failure(&*panic)))
+        catch_unwind(AssertUnwindSafe(|| bolt.prepare(&mut context)))
+            .unwrap_or_else(|panic| Err(take_failure(&*panic)))?;
+
+        Ok(std::mem::take(context.hints()))
     }
 
     /// Returns the number of rows that take about 100 µs.
@@ -422,7 +429,7 @@ impl Node {
             if self.tasks[task].restart_at.is_none_or(|at| at > now_ns) {
                 continue;
             }
-            let prepared = self.prepare_one(task, clock);
+            let prepared = self.prepare_one(task, clock).map(drop);
             let cell = &mut self.tasks[task];
             cell.restart_at =
                 prepared.is_err().then(|| now_ns + cell.restart.after_panic(now_ns).max(RestartPolicy::FIRST_NS));
