@@ -7,17 +7,10 @@ use std::str::FromStr;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-const UNITS: [(&str, u64); 7] = [
-    ("GiB", 1 << 30),
-    ("MiB", 1 << 20),
-    ("KiB", 1 << 10),
-    ("B", 1),
-    ("GB", 1_000_000_000),
-    ("MB", 1_000_000),
-    ("kB", 1_000),
-];
+/// The units in which a size is formatted. Every release can parse these.
+const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// A number of bytes, written as an integer or with a unit: `B`, `KiB`, `MiB`, `GiB`, `kB`, `MB` or `GB`.
+/// A number of bytes, written as an integer or with a unit, such as `"16MiB"` or `"1.5GB"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
@@ -25,14 +18,7 @@ impl FromStr for Size {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-        let unit = if unit.is_empty() { "B" } else { unit.trim() };
-        UNITS
-            .iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-            .and_then(|(_, bytes)| number.parse::<u64>().ok()?.checked_mul(*bytes))
-            .map(Self)
-            .ok_or_else(|| format!("{text:?} is not a size; write a whole number and a unit, such as \"16MiB\""))
+        squall_types::size::parse(text).map(Self).map_err(|error| error.to_string())
     }
 }
 

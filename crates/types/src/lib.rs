@@ -19,6 +19,7 @@ mod histogram;
 mod ids;
 mod nearest;
 mod row;
+pub mod size;
 mod sync;
 pub mod topology;
 mod tuple;

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bytesize::ByteSize;
+use squall_types::size;
+pub use squall_types::size::InvalidSize;
 
 /// Units and their sizes in bytes, largest first.
 const UNITS: [(&str, u64); 5] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
@@ -38,29 +39,11 @@ impl fmt::Display for Size {
     }
 }
 
-/// The text is not a size.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidSize {
-    /// The text is not a number with a unit.
-    #[error("invalid size {0:?}; expected a number and a unit, such as 64MiB, 512Mi or 1GB")]
-    Malformed(String),
-    /// The size does not fit in 64 bits.
-    #[error("size {0:?} is too large")]
-    TooLarge(String),
-}
-
 impl FromStr for Size {
     type Err = InvalidSize;
 
     fn from_str(text: &str) -> Result<Self, InvalidSize> {
-        // The unit is required, because a bare `512` is more often meant as mebibytes than as bytes.
-        let size = text.parse::<ByteSize>().ok().filter(|_| text.ends_with(char::is_alphabetic));
-        let size = Self(size.ok_or_else(|| InvalidSize::Malformed(text.to_owned()))?.as_u64());
-        // `ByteSize` saturates.
-        if size.0 == u64::MAX && size.to_string() != text {
-            return Err(InvalidSize::TooLarge(text.to_owned()));
-        }
-        Ok(size)
+        size::parse_with_unit(text).map(Self)
     }
 }
 
@@ -80,33 +63,15 @@ mod tests {
     }
 
     #[test]
-    fn binary_and_decimal_units_are_read() {
-        let known =
-            [("512Mi", 512 << 20), ("1GB", 1_000_000_000), ("1.5GiB", 3 << 29), ("64 mib", 64 << 20), ("2k", 2_000)];
-        for (text, bytes) in known {
-            assert_eq!(text.parse(), Ok(Size(bytes)), "{text}");
-        }
-    }
-
-    #[test]
-    fn invalid_sizes_are_rejected_with_their_text() {
-        for text in ["", "64", "MiB", "64MiBs", "-1B", "1,5GiB", "1.2.3GB"] {
-            assert_eq!(text.parse::<Size>(), Err(InvalidSize::Malformed(text.to_owned())));
-        }
-        for text in ["18446744073709551616B", "16777216TiB"] {
-            assert_eq!(text.parse::<Size>(), Err(InvalidSize::TooLarge(text.to_owned())));
-        }
+    fn a_size_needs_a_unit() {
+        assert_eq!("1.5GiB".parse(), Ok(Size(3 << 29)));
+        assert_eq!("64".parse::<Size>(), Err(InvalidSize::Malformed("64".to_owned())));
     }
 
     proptest! {
         #[test]
         fn sizes_round_trip(bytes: u64) {
             prop_assert_eq!(Size(bytes).to_string().parse(), Ok(Size(bytes)));
-        }
-
-        #[test]
-        fn parsing_arbitrary_text_never_panics(text: String) {
-            let _ = text.parse::<Size>();
         }
     }
 }

@@ -5,9 +5,9 @@ use std::fs::read_to_string;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytesize::ByteSize;
 use squall_state::{Pool, PoolOptions};
 use squall_types::Code;
+use squall_types::size::{self, InvalidSize};
 
 use super::options::Options;
 use super::program::Program;
@@ -29,9 +29,11 @@ const HUGE_PAGES_FROM_BYTES: u64 = 256 << 20;
 /// Returns a message if the text is not a size with a unit.
 #[doc(hidden)]
 pub fn parse_state_memory(text: &str) -> Result<u64, String> {
-    // The unit is required, because a bare `512` is more often meant as mebibytes than as bytes.
-    let size = text.parse::<ByteSize>().ok().filter(|size| size.0 > 0 && text.ends_with(char::is_alphabetic));
-    size.map(|size| size.0).ok_or_else(|| format!("expected a size with a unit, such as \"512MiB\", found {text:?}"))
+    match size::parse_with_unit(text) {
+        Ok(bytes @ 1..) => Ok(bytes),
+        Err(InvalidSize::TooLarge(_)) => Ok(u64::MAX),
+        _ => Err(format!("expected a size with a unit, such as \"512MiB\", found {text:?}")),
+    }
 }
 
 /// Creates the pool of a slot's stored state, and deletes the local files that the restored checkpoint does not need.

@@ -8,4 +8,5 @@ mod error_pages;
 mod ids;
 mod marks;
 mod rows;
+mod sizes;
 mod values;
