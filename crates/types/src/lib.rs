@@ -10,6 +10,7 @@
 mod backoff;
 mod batch;
 mod bidi;
+mod calendar;
 pub mod cluster;
 pub mod codes;
 mod column;

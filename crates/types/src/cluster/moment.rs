@@ -3,6 +3,9 @@
 use std::fmt;
 
 use super::UnixMillis;
+use crate::calendar::Date;
+
+const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// A time that displays in UTC with milliseconds, as `2026-06-01T00:00:00.123Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,18 +20,15 @@ impl UnixMillis {
 
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, of_day) = (self.0.get() / 86_400_000, self.0.get() % 86_400_000);
-        // Howard Hinnant's conversion from days to dates, which uses 400-year eras that start in March.
-        let shifted = days + 719_468;
-        let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
-        let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let months = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * months + 2) / 5 + 1;
-        let month = if months < 10 { months + 3 } else { months - 9 };
-        let year = year_of_era + era * 400 + u64::from(month <= 2);
-        let (hours, minutes, seconds, millis) =
-            (of_day / 3_600_000, of_day / 60_000 % 60, of_day / 1_000 % 60, of_day % 1_000);
+        let days = self.0.get() / MILLIS_PER_DAY;
+        let Date { year, month, day } = Date::from_days(days.cast_signed());
+
+        let of_day = self.0.get() % MILLIS_PER_DAY;
+        let hours = of_day / 3_600_000;
+        let minutes = of_day / 60_000 % 60;
+        let seconds = of_day / 1_000 % 60;
+        let millis = of_day % 1_000;
+
         write!(f, "{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{millis:03}Z")
     }
 }

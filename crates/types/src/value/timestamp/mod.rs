@@ -1,6 +1,5 @@
 //! Timestamps with microsecond precision, and their arithmetic.
 
-mod civil;
 mod rfc3339;
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};

@@ -8,7 +8,7 @@ const DAYS_PER_ERA: i64 = 400 * 365 + 97;
 const EPOCH: i64 = 719_468;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Date {
+pub(crate) struct Date {
     pub year: i64,
     pub month: i64,
     pub day: i64,
@@ -16,7 +16,7 @@ pub(super) struct Date {
 
 impl Date {
     /// Returns the date `days` after 1970-01-01.
-    pub(super) fn from_days(days: i64) -> Self {
+    pub(crate) fn from_days(days: i64) -> Self {
         let since_march_0000 = days + EPOCH;
         let era = since_march_0000.div_euclid(DAYS_PER_ERA);
         let day_of_era = since_march_0000.rem_euclid(DAYS_PER_ERA);
@@ -34,7 +34,7 @@ impl Date {
     }
 
     /// Returns the days since 1970-01-01, or `None` for an invalid date.
-    pub(super) fn to_days(self) -> Option<i64> {
+    pub(crate) fn to_days(self) -> Option<i64> {
         if self.day < 1 || self.day > days_in_month(self.year, self.month)? {
             return None;
         }
