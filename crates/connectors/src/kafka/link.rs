@@ -1,5 +1,5 @@
-//! Collects what the callbacks of a client report: connection errors, deliveries, statistics, and the topic's ID and
-//! leader epochs. Also supplies its OAuth tokens.
+//! Collects what the callbacks of a client report: connection errors, deliveries, and the topic's ID and leader epochs.
+//! Also supplies its OAuth tokens.
 //!
 //! A librdkafka request that fails reports only a timeout. The cause, such as a refused password, arrives separately
 //! as an error event.
@@ -42,8 +42,6 @@ struct Inner {
     /// The number of log lines, statistics, errors and requests for a token that the client has passed on.
     events: AtomicU64,
     topic: Mutex<Topic>,
-    /// The latest statistics, as JSON.
-    statistics: Mutex<Vec<u8>>,
     oauth: OnceLock<Sasl>,
     /// The failure of the last request for a token.
     token_fault: Mutex<Option<Fault>>,
@@ -63,8 +61,11 @@ struct Topic {
 }
 
 impl Topic {
-    /// Takes the ID or a leader epoch from a debug line of librdkafka, because rdkafka has no safe call for them. A
-    /// broker with outdated metadata can report earlier values again.
+    /// Takes the ID or a leader epoch from a debug line of librdkafka. A broker with outdated metadata can report
+    /// earlier values again.
+    ///
+    /// No call of librdkafka returns the epochs in the metadata. `DescribeTopics` returns the ID, but from another
+    /// response, so it cannot tell whether these epochs belong to an earlier topic with the same name.
     fn update(&mut self, line: &str) {
         if let Some((_, id)) = line.split_once(" changed id from ").and_then(|(_, ids)| ids.split_once(" to ")) {
             if id != NO_TOPIC_ID && !self.ids.iter().any(|known| known == id) {
@@ -132,7 +133,6 @@ impl Link {
             reported: Notify::new(),
             events: AtomicU64::new(0),
             topic: Mutex::default(),
-            statistics: Mutex::default(),
             oauth: OnceLock::new(),
             token_fault: Mutex::default(),
         }))
@@ -173,11 +173,6 @@ impl Link {
     /// Returns the leader epochs by partition, if the client runs with `debug = topic`.
     pub(super) fn leader_epochs(&self) -> BTreeMap<i32, i32> {
         lock(&self.0.topic).epochs.clone()
-    }
-
-    /// Returns the JSON of the latest statistics. It is empty if none have arrived since the last call.
-    pub(super) fn take_statistics(&self) -> Vec<u8> {
-        std::mem::take(&mut *lock(&self.0.statistics))
     }
 
     /// Handles the events of a consumer that fetches nothing, and whose context this is. Call this before a request,
@@ -299,8 +294,7 @@ impl ClientContext for Link {
         self.0.events.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn stats_raw(&self, statistics: &[u8]) {
-        *lock(&self.0.statistics) = statistics.to_vec();
+    fn stats_raw(&self, _: &[u8]) {
         self.0.events.fetch_add(1, Ordering::Relaxed);
     }
 

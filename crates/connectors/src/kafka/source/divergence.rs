@@ -3,16 +3,14 @@
 //! A log is truncated only when its leader changes, and each message has the epoch of the leader that wrote it. So a
 //! message before a position was not read if its epoch is later than the position's. Compaction only removes messages,
 //! and therefore never leaves such a message.
-//!
-//! rdkafka has no safe call for a message's epoch. A temporary consumer stores its position after the message, and
-//! librdkafka's statistics then report the epoch of that position.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
-use rdkafka::{Message, Offset};
+use rdkafka::message::BorrowedMessage;
+use rdkafka::{Message, Offset, bindings};
 use squall_types::lock;
 
 use super::monitor::Monitor;
@@ -38,7 +36,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("queued.min.messages", "1"),
     ("fetch.queue.backoff.ms", "5"),
     ("fetch.wait.max.ms", "10"),
-    ("statistics.interval.ms", "10"),
 ];
 
 /// The result of comparing a partition with a position.
@@ -56,7 +53,17 @@ pub(super) enum Comparison {
 #[derive(Clone, Copy)]
 struct Sample {
     offset: i64,
-    epoch: i64,
+    epoch: i32,
+}
+
+impl Sample {
+    #[allow(unsafe_code, reason = "rdkafka has no safe call for a message's epoch")]
+    fn of(message: &BorrowedMessage<'_>) -> Self {
+        // SAFETY: The pointer is valid while `message` is borrowed, and the call only reads from it. librdkafka
+        // requires a consumed message without an error, and `poll` returns no other kind as `Ok`.
+        let epoch = unsafe { bindings::rd_kafka_message_leader_epoch(message.ptr()) };
+        Self { offset: message.offset(), epoch }
+    }
 }
 
 /// Compares a partition that holds the offsets `log` with a position. The topic must have just been identified.
@@ -99,7 +106,7 @@ fn search<E>(
         let from = end.saturating_sub(step).max(start.midpoint(end));
         match sample(from)?.filter(|message| message.offset < end) {
             Some(message) if message.epoch < 0 => return Ok(Comparison::Unknown),
-            Some(message) if message.epoch <= i64::from(epoch) => start = message.offset + 1,
+            Some(message) if message.epoch <= epoch => start = message.offset + 1,
             Some(message) => (comparison, end) = (Comparison::DivergesAt(message.offset), from),
             None => end = from,
         }
@@ -116,28 +123,20 @@ fn first_message(
     from: i64,
 ) -> KafkaResult<Option<Sample>> {
     consumer.assign(&monitor.list([(number, Offset::Offset(from))])?)?;
-    let (began, mut stored) = (Instant::now(), None);
+
+    let began = Instant::now();
     while began.elapsed() < SAMPLE_TIMEOUT && monitor.shared.sleep(Duration::ZERO) {
-        match (consumer.poll(POLL_TIMEOUT), stored) {
-            (Some(Ok(message)), None) if message.offset() >= from => {
-                consumer.store_offsets(&consumer.position()?)?;
-                stored = Some(message.offset());
-            }
-            (Some(Err(KafkaError::PartitionEOF(_))), None) => return Ok(None),
+        match consumer.poll(POLL_TIMEOUT) {
+            Some(Ok(message)) if message.offset() >= from => return Ok(Some(Sample::of(&message))),
+            Some(Err(KafkaError::PartitionEOF(_))) => return Ok(None),
             // Retention has just deleted the offset. librdkafka retries after other errors.
-            (Some(Err(error)), None) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset) => {
+            Some(Err(error)) if error.rdkafka_error_code() == Some(RDKafkaErrorCode::AutoOffsetReset) => {
                 return Err(error);
             }
             _ => {}
         }
-        let statistics = serde_json::from_slice::<serde_json::Value>(&consumer.context().take_statistics());
-        if let (Some(offset), Ok(statistics)) = (stored, statistics) {
-            let partition = &statistics["topics"][monitor.topic()]["partitions"][number.to_string()];
-            if partition["stored_offset"].as_i64() == Some(offset + 1) {
-                return Ok(Some(Sample { offset, epoch: partition["stored_leader_epoch"].as_i64().unwrap_or(-1) }));
-            }
-        }
     }
+
     Err(KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut))
 }
 
@@ -160,7 +159,7 @@ mod tests {
         for present in 0..1_u32 << 9 {
             for first_later in 0..=9 {
                 let offsets = (0..9_i64).filter(|offset| (present >> *offset) & 1 == 1);
-                let sample = |offset| Sample { offset, epoch: 1 + i64::from(offset >= first_later) };
+                let sample = |offset| Sample { offset, epoch: 1 + i32::from(offset >= first_later) };
                 let log = Vec::from_iter(offsets.map(sample));
                 let unread = log.iter().find(|it| (first_later..8).contains(&it.offset));
                 let expected = unread.map_or(Comparison::Intact, |it| Comparison::DivergesAt(it.offset));
