@@ -12,6 +12,8 @@ use squall::Timestamp;
 use crate::TimeUnit;
 use crate::error::quote;
 
+/// The start of Unix time, without a zone.
+pub(crate) const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// The microseconds of the years -9999 to 9999.
 pub(crate) const YEARS: Range<i64> = -377_705_116_800_000_000..253_402_300_800_000_000;
 /// The calendar repeats after 400 years. jiff's instants end on 9999-12-30, so later times are resolved a cycle early.

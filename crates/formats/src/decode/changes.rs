@@ -7,6 +7,7 @@ use squall::{Change, DataType, Timestamp, Value};
 use super::debezium::{self, Encoding, Members};
 use super::{Decoded, Decoder, KEPT_PREFIX, Output, field_error};
 use crate::error::quote;
+use crate::schema::Selection;
 
 /// Appends a change to each row, and replaces its key.
 struct Changed<'a, O> {
@@ -67,7 +68,10 @@ impl Decoder {
             ([field], None) if plan.converters[*field].data_type == DataType::Bytes => {
                 return Ok(vec![(*field, Value::Bytes(key.into()))]);
             }
-            (_, Some(schemas)) => schemas.to_json(key).map_err(|reason| format!("cannot read the key: {reason}"))?,
+            (_, Some(schemas)) => {
+                let tree = schemas.read(key, &Selection::ALL);
+                tree.map_err(|reason| format!("cannot read the key: {reason}"))?.to_json()
+            }
             (_, None) => String::from_utf8(key.to_vec())
                 .map_err(|_| "the key is not text; use a `key_column` of bytes as `key`".to_owned())?,
         };

@@ -260,7 +260,7 @@ impl Decoder {
         let result = if self.plan.format == Format::Bytes {
             emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
         } else if let Some(schemas) = &self.plan.schemas {
-            schemas.to_json(bytes).and_then(|json| self.json(&json, out))
+            schemas.read(bytes, &self.plan.selection).and_then(|record| self.tree_row(&record, bytes, out))
         } else {
             match self.plan.encoding.unwrap_or(encoding_rs::UTF_8).decode(bytes) {
                 (text, _, false) if self.plan.format == Format::Csv => {
@@ -386,14 +386,7 @@ impl Decoder {
             self.tally.add_complete();
         }
         if !self.all_fields_seen {
-            self.all_fields_seen = plan.presence.observe(has, || {
-                let mut names = Vec::new();
-                // A record that is not an object has no names to suggest.
-                let _ = json::leaves(text, 4, &mut Vec::new(), &mut |keys, _| {
-                    names.extend((1..=keys.len()).map(|depth| json::format_path(&keys[..depth])));
-                });
-                names
-            });
+            self.all_fields_seen = plan.presence.observe(has, || names_in(text));
         }
         let find = |field: usize| {
             let mut ranges = plan.slots[field].iter().map(|&slot| &slots[slot]);
@@ -450,6 +443,16 @@ impl Decoder {
             Ok(())
         })
     }
+}
+
+/// Returns the paths in a JSON record, as suggestions for a field that it lacks.
+fn names_in(record: &str) -> Vec<String> {
+    let mut names = Vec::new();
+    // A record that is not an object has no names to suggest.
+    let _ = json::leaves(record, 4, &mut Vec::new(), &mut |keys, _| {
+        names.extend((1..=keys.len()).map(|depth| json::format_path(&keys[..depth])));
+    });
+    names
 }
 
 /// The error is the reason for rejecting the record.

@@ -14,7 +14,7 @@ use super::{Filter, Pushdown};
 use crate::convert::{Converter, time};
 use crate::dialect::Quoting;
 use crate::pattern::Pattern;
-use crate::schema::{self, Schemas};
+use crate::schema::{self, Schemas, Selection};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, SourceOptions, options};
 
 pub(crate) struct Plan {
@@ -41,6 +41,10 @@ pub(crate) struct Plan {
     pub has_trees: bool,
     /// The schemas of Avro or Protobuf messages.
     pub(super) schemas: Option<Schemas>,
+    /// The parts of an Avro or Protobuf message that the fields need.
+    pub(super) selection: Selection,
+    /// The alternative paths of each field, split into keys.
+    pub(super) split_paths: Vec<Vec<Vec<String>>>,
     /// Set if the format is `regex`.
     pub(super) pattern: Option<Pattern>,
     pub(super) has_registry: bool,
@@ -86,7 +90,8 @@ impl Plan {
             return Err(errors);
         }
 
-        let (tree, slots, slot_count) = paths_tree(&fields);
+        let split_paths: Vec<_> = fields.iter().map(split_paths).collect();
+        let (tree, slots, slot_count) = paths_tree(&split_paths);
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
         let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
         let order = if options.columns.is_empty() { &declared } else { &options.columns };
@@ -131,6 +136,8 @@ impl Plan {
             local_times,
             has_trees,
             schemas,
+            selection: selection(&split_paths),
+            split_paths,
             has_registry: source.registry.is_some(),
             key,
             pattern,
@@ -216,16 +223,24 @@ fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pa
     }
 }
 
+fn split_paths((name, field): (&str, &Field)) -> Vec<Vec<String>> {
+    let own = field.path.is_empty().then(|| vec![name.to_owned()]);
+    field.path.iter().filter_map(|path| json::parse_path(path)).chain(own).collect()
+}
+
 /// Returns the tree of the fields' JSON paths, the slots of each field, and the number of slots.
-fn paths_tree(fields: &Fields) -> (Node, Vec<Vec<usize>>, usize) {
-    let (mut tree, mut slot_count) = (Node::default(), 0);
-    let slots = fields.iter().map(|(name, field)| {
-        let own = field.path.is_empty().then(|| vec![name.to_owned()]);
-        let paths = field.path.iter().filter_map(|path| json::parse_path(path)).chain(own);
-        paths.map(|keys| tree.insert(&keys, &mut slot_count)).collect()
-    });
+fn paths_tree(fields: &[Vec<Vec<String>>]) -> (Node, Vec<Vec<usize>>, usize) {
+    let mut tree = Node::default();
+    let mut slot_count = 0;
+    let slots = fields.iter().map(|paths| paths.iter().map(|keys| tree.insert(keys, &mut slot_count)).collect());
     let slots = slots.collect();
     (tree, slots, slot_count)
+}
+
+fn selection(fields: &[Vec<Vec<String>>]) -> Selection {
+    let mut selection = Selection::default();
+    fields.iter().flatten().for_each(|path| selection.insert(path));
+    selection
 }
 
 fn records(path: Option<&str>, format: Format) -> Result<Vec<String>, FormatError> {

@@ -8,6 +8,7 @@ use super::client::{Registry, SchemaId};
 use super::codec::{Codec, unframe};
 use super::options::{Location, NO_SCHEMA, RegistryError};
 use super::parse::{parse, read_file};
+use super::tree::{Selection, Tree};
 use crate::{Format, FormatError};
 
 /// The limit on the text of all cached schemas. None is evicted, because a queued message may still need it.
@@ -65,13 +66,13 @@ impl Schemas {
         }
     }
 
-    /// Converts a message whose schema has been loaded. The error is the reason for rejecting it.
-    pub fn to_json(&self, message: &[u8]) -> Result<String, String> {
+    /// Decodes a message whose schema has been loaded. The error is the reason for rejecting it.
+    pub fn read(&self, message: &[u8], selection: &Selection) -> Result<Tree, String> {
         match &self.0 {
             Origin::File(format, codec) => {
-                codec.to_json(message, false).map_err(|cause| format!("invalid {}: {cause}", name(*format)))
+                codec.read(message, false, selection).map_err(|cause| format!("invalid {}: {cause}", name(*format)))
             }
-            Origin::Registry(cache) => cache.to_json(message),
+            Origin::Registry(cache) => cache.read(message, selection),
         }
     }
 }
@@ -105,7 +106,7 @@ impl Cache {
         Ok(())
     }
 
-    fn to_json(&self, message: &[u8]) -> Result<String, String> {
+    fn read(&self, message: &[u8], selection: &Selection) -> Result<Tree, String> {
         let (id, data) = unframe(message).ok_or(
             "the message does not start with a zero byte and a schema id; check `format`, and that the producer uses \
              the schema registry",
@@ -113,7 +114,7 @@ impl Cache {
         let schema = self.known.read().unwrap_or_else(PoisonError::into_inner).schemas.get(&SchemaId(id)).cloned();
         match schema {
             Some(Ok(schema)) => schema
-                .to_json(data, true)
+                .read(data, true, selection)
                 .map_err(|cause| format!("invalid {} for schema {id}: {cause}", name(self.format))),
             Some(Err(cause)) => Err(format!("cannot use schema {id}: {cause}")),
             None => Err(format!("the registry has no schema {id}; check that the producer uses the same registry")),

@@ -2,6 +2,7 @@
 
 use squall::{Column, DataType, Decimal, FromValue as _, Timestamp, Value};
 
+use super::tree::{Selection, Tree};
 use crate::{parse_text, write_text};
 
 /// The limit on nesting. The libraries recurse with large frames, which must fit the stack of a decoding thread.
@@ -27,7 +28,7 @@ impl Definition {
 
 /// A parsed schema. `is_framed` tells that the data follows a schema id. Each error is a reason for the user.
 pub(super) trait Codec: Send + Sync {
-    fn to_json(&self, data: &[u8], is_framed: bool) -> Result<String, String>;
+    fn read(&self, data: &[u8], is_framed: bool, selection: &Selection) -> Result<Tree, String>;
 
     /// Checks that rows with these columns can be written.
     fn check_columns(&self, columns: &[Column]) -> Result<(), String>;

@@ -3,6 +3,7 @@
 use squall::{Column, Value};
 
 use super::options::{Location, RegistryError};
+use super::tree::{Selection, Tree};
 use crate::FormatError;
 
 pub(crate) enum Schemas {}
@@ -16,7 +17,7 @@ impl Schemas {
         match *self {}
     }
 
-    pub fn to_json(&self, _: &[u8]) -> Result<String, String> {
+    pub fn read(&self, _: &[u8], _: &Selection) -> Result<Tree, String> {
         match *self {}
     }
 }

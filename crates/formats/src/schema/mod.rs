@@ -1,7 +1,7 @@
 //! Avro and Protobuf, whose schemas are in a file or in a Confluent schema registry.
 //!
-//! A message is converted to JSON with its writer's schema, and then decoded like any JSON record. So fields are
-//! matched by name, whichever version of the schema wrote them.
+//! A message is decoded with its writer's schema into a tree, in which the declared fields are found by their paths. So
+//! fields are matched by name, whichever version of the schema wrote them.
 //!
 //! Decoding never waits for the registry. A source first calls [`Decoder::load_schema`](crate::Decoder::load_schema)
 //! on a thread of its own, where it can retry and report an outage.
@@ -21,6 +21,8 @@ mod options;
 mod parse;
 #[cfg(feature = "protobuf")]
 mod protobuf;
+#[cfg_attr(not(feature = "avro"), allow(dead_code, reason = "only the codecs build trees"))]
+mod tree;
 #[cfg(feature = "schemas")]
 mod writer;
 
@@ -39,6 +41,7 @@ pub(crate) use self::disabled::Schemas;
 use self::disabled::Writer;
 use self::options::Location;
 pub use self::options::{IMPORT_ROOT, IMPORTS_SUFFIX, RegistryError, SchemaRegistryOptions};
+pub(crate) use self::tree::{Selection, Tree};
 #[cfg(feature = "schemas")]
 use self::writer::Writer;
 use crate::{DecodeOptions, EncodeError, Format, FormatError};

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::sample::select;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 use serde_json::{Value as Json, json};
 use squall::{RecordBatch, Value};
@@ -306,4 +307,183 @@ fn a_damaged_avro_file_gives_all_its_records_or_an_error() {
         Ok(())
     });
     result.unwrap();
+}
+
+const TYPES: [&str; 14] = [
+    "text",
+    "bool",
+    "int",
+    "float",
+    "bytes",
+    "timestamp",
+    "date",
+    "decimal",
+    "decimal(20,2)",
+    "json",
+    "text[]",
+    "int[]",
+    "timestamp[]",
+    "json[]",
+];
+
+/// Returns the options of a source with one field, which has any type, one of `paths`, and options that change values.
+fn declarations(paths: &'static [&'static str]) -> impl Strategy<Value = Json> {
+    let nulls = prop_oneof![3 => Just(json!([])), 1 => Just(json!(["true", "NaN", "1", "", "AA=="]))];
+    let zone = prop::option::of(Just("Asia/Tokyo"));
+    (select(&TYPES[..]), select(paths), nulls, zone).prop_map(|(kind, path, nulls, zone)| {
+        json!({ "fields": { "x": { "type": kind, "path": path } }, "null_values": nulls, "timezone": zone })
+    })
+}
+
+/// Asserts that `message` gives the same row as `expected` holds, or is rejected for the same reason.
+fn assert_same(declared: Json, message: &[u8], expected: &RecordBatch) {
+    let mut batch = RecordBatch::new(1);
+    open(declared, None).message(message, &[], String::new, &mut batch);
+
+    let reasons = |batch: &RecordBatch| Vec::from_iter(batch.rejected().iter().map(|it| it.reason.clone()));
+    assert_eq!(Vec::from_iter(batch.rows()), Vec::from_iter(expected.rows()));
+    assert_eq!(reasons(&batch), reasons(expected));
+}
+
+const MIXED: &str = r#"{"type":"record","name":"Mixed","fields":[{"name":"text","type":"string"},
+    {"name":"flag","type":["null","boolean"]},{"name":"long","type":"long"},{"name":"double","type":"double"},
+    {"name":"raw","type":"bytes"},{"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":30,"scale":2}},
+    {"name":"day","type":{"type":"int","logicalType":"date"}},
+    {"name":"local","type":{"type":"long","logicalType":"local-timestamp-millis"}},
+    {"name":"times","type":{"type":"array","items":{"type":"long","logicalType":"timestamp-millis"}}}]}"#;
+
+fn avro_long(number: i64) -> Vec<u8> {
+    let mut zigzag = ((number << 1) ^ (number >> 63)).cast_unsigned();
+    let mut bytes = Vec::new();
+    while zigzag >= 0x80 {
+        bytes.push(zigzag as u8 | 0x80);
+        zigzag >>= 7;
+    }
+    bytes.push(zigzag as u8);
+    bytes
+}
+
+fn avro_bytes(bytes: &[u8]) -> Vec<u8> {
+    [&avro_long(bytes.len() as i64), bytes].concat()
+}
+
+/// Encodes a record of [`MIXED`].
+fn mixed(text: &str, long: i64, double: f64, millis: i64) -> Vec<u8> {
+    let flag = if long % 3 == 0 { vec![0] } else { vec![2, u8::from(long % 2 == 0)] };
+    let times = [avro_long(2), avro_long(0), avro_long(millis), avro_long(0)].concat();
+    [
+        avro_bytes(text.as_bytes()),
+        flag,
+        avro_long(long),
+        double.to_le_bytes().into(),
+        avro_bytes(text.as_bytes()),
+        avro_bytes(&(i128::from(long) * 10).to_be_bytes()),
+        avro_long(millis / 86_400_000),
+        avro_long(millis),
+        times,
+    ]
+    .concat()
+}
+
+/// Reads a record of [`MIXED`] from a container file.
+fn read_mixed_file(declared: &Json, record: &[u8]) -> RecordBatch {
+    let metadata = [avro_bytes(b"avro.schema"), avro_bytes(MIXED.as_bytes())].concat();
+    let content = [&b"Obj\x01\x02"[..], &metadata, &[0], &[7; 16], &[2], &avro_bytes(record), &[7; 16]].concat();
+    read_in_pieces(&mut decoder(declared.clone()), &content, usize::MAX).unwrap()
+}
+
+#[test]
+fn an_avro_message_gives_the_same_row_as_a_file() {
+    const PATHS: &[&str] =
+        &["$", "text", "flag", "long", "double", "raw", "price", "day", "local", "times", "times[1]", "text.none"];
+    let folder = tempfile::tempdir().unwrap();
+    let path = file(folder.path(), "mixed.avsc", MIXED);
+
+    let text = r#"[a1"é\\ \x00]{0,4}|AP8=|\[1\]|true|2026-03-04"#;
+    let long = prop_oneof![-2..3_i64, any::<i64>()];
+    let double = prop_oneof![Just(f64::NAN), Just(1.0), -1e9..1e9_f64, any::<f64>()];
+    let millis = (-300_000_000_000..250_000_000_000_i64, select(&[0, 500, 123][..]));
+    let cases = (declarations(PATHS), text, long, double, millis);
+
+    let mut runner = TestRunner::new(Config { cases: 1_000, ..config() });
+    let result = runner.run(&cases, |(mut declared, text, long, double, (seconds, millis))| {
+        let record = mixed(&text, long, double, seconds * 1_000 + millis);
+        declared["format"] = json!("avro");
+        let expected = read_mixed_file(&declared, &record);
+
+        declared["schema_file"] = json!(path);
+        assert_same(declared, &record, &expected);
+        Ok(())
+    });
+    result.unwrap();
+}
+
+/// Saved positions are offsets in this text.
+#[test]
+fn the_json_of_an_avro_file_is_stable() {
+    let declared = json!({ "format": "avro", "fields": { "text": "int" } });
+    let batch = read_mixed_file(&declared, &mixed("é\"", 4, 1.0, 1_500));
+
+    let expected = concat!(
+        r#"{"text":"é\"","flag":true,"long":4,"double":1.0,"raw":"w6ki","price":0.40,"day":"1970-01-01","#,
+        r#""local":"1970-01-01T00:00:01.5","times":["1970-01-01T00:00:00Z","1970-01-01T00:00:01.5Z"]}"#,
+    );
+    assert_eq!(String::from_utf8_lossy(&batch.rejected()[0].record), expected);
+}
+
+#[test]
+fn a_protobuf_message_gives_the_same_row_as_its_json() {
+    const PATHS: &[&str] = &[
+        "$",
+        "id",
+        "name",
+        "share",
+        "state",
+        "sizes",
+        "sizes[1]",
+        "at",
+        "lines",
+        "lines.k.count",
+        "parent.id",
+        "big",
+        "price",
+        "day",
+        "doc",
+        "doc.a[2].b",
+        "gift",
+        "card",
+    ];
+    let record = concat!(
+        r#"{"id":1,"name":"[1]","share":0.1,"state":"PAID","sizes":[1,300],"at":"1970-01-01T00:01:00.500Z","#,
+        r#""lines":{"k":{"count":-2}},"parent":null,"big":18446744073709551615,"price":-123456789012345678.25,"#,
+        r#""day":"1969-12-31","doc":{"a":[1.5,null,{"b":true}]},"gift":true,"card":"AA==","bank":null}"#,
+    );
+    let fields = json!({
+        "at": "timestamp", "big": "decimal", "card": "bytes", "day": "date", "doc": "json", "gift": "bool", "id": "int",
+        "lines": "json", "name": "text", "price": "decimal(20,2)", "share": "float", "sizes": "int[]", "state": "text",
+    });
+    let encoder = encoder(Format::Protobuf, Some((ORDER, Some("Order"))), None, &fields).unwrap();
+    let message = encode(&encoder, &row_of(&fields, record).0).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let path = file(folder.path(), "order.proto", ORDER);
+
+    let result = TestRunner::new(Config { cases: 128, ..config() }).run(&declarations(PATHS), |mut declared| {
+        let expected = read(declared.clone(), record);
+        declared["format"] = json!("protobuf");
+        declared["schema_file"] = json!(path);
+        declared["message_type"] = json!("Order");
+        assert_same(declared, &message, &expected);
+        Ok(())
+    });
+    result.unwrap();
+}
+
+#[test]
+fn only_declared_fields_are_decoded_but_all_are_suggested() {
+    let time_out_of_range = b"\x32\x0a\x08\xff\xff\xff\xff\xff\xff\xff\xff\x7f";
+    assert_eq!(decode(&mut orders(json!({ "id": "int" })), time_out_of_range).unwrap(), "0");
+
+    let mut decoder = orders(json!({ "nmae": "text" }));
+    assert_eq!(decode(&mut decoder, b"").unwrap(), "null");
+    assert!(decoder.warnings()[0].contains(r#"did you mean "name"?"#));
 }

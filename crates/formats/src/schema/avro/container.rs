@@ -1,4 +1,4 @@
-//! Reads an Avro container file as JSON lines.
+//! Reads an Avro container file as JSON lines. Saved positions are offsets in these lines.
 //!
 //! The library's own reader refuses the schemas that [`tolerance`](super::tolerance) accepts, and does not limit the size
 //! of a decompressed block.
@@ -11,6 +11,7 @@ use squall::DataType;
 use super::datum::AvroSchema;
 use crate::FieldType;
 use crate::schema::codec::{Definition, MAX_MEMORY};
+use crate::schema::tree::Selection;
 
 /// Starts a line that holds the reason for rejecting a record.
 pub(crate) const BAD_RECORD: char = '!';
@@ -161,7 +162,7 @@ impl<R: Read> Container<R> {
         let (reader, mut lines) = (self.schema.reader().map_err(damaged)?, Vec::new());
         let mut data = &self.block.get_ref()[self.block.position() as usize..];
         while self.records > 0 && lines.len() < OUTPUT_BYTES {
-            let json = reader.next(&mut data).map_err(damaged)?;
+            let json = reader.next(&mut data, &Selection::ALL).map_err(damaged)?.map(|tree| tree.to_json());
             lines.extend(json.unwrap_or_else(|reason| format!("{BAD_RECORD}{}", reason.escape_debug())).into_bytes());
             lines.push(b'\n');
             self.records -= 1;

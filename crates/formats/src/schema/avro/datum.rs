@@ -1,4 +1,4 @@
-//! Converts Avro data to JSON.
+//! Decodes Avro data.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,12 @@ use apache_avro::schema::{Name, ResolvedSchema};
 use apache_avro::types::Value as Avro;
 use apache_avro::{BigDecimal, Schema, util};
 use jiff::SignedDuration;
-use jiff::civil::DateTime;
 use squall::Value;
 
 use super::tolerance::{accept_any_name, without_defaults};
-use crate::convert::time::YEARS;
+use crate::convert::time::{EPOCH, YEARS};
 use crate::schema::codec::{Definition, MAX_DEPTH, MAX_MEMORY, MICROS_PER_DAY};
-use crate::write_json;
+use crate::schema::tree::{Selection, Tree};
 
 /// Printing a decimal takes quadratic time in its length.
 const MAX_DECIMAL_BITS: u64 = 1_024;
@@ -73,123 +72,119 @@ pub(super) struct Reader<'a> {
     datums: GenericDatumReader<'a>,
 }
 
-impl Reader<'_> {
-    /// Removes a record from the start of `data`, and returns it as JSON. After the inner error, the next record can
-    /// still be read.
-    pub fn next(&self, data: &mut &[u8]) -> Result<Result<String, String>, String> {
+impl<'a> Reader<'a> {
+    /// Removes a record from the start of `data`, and returns its selected parts. After the inner error, the next
+    /// record can still be read.
+    pub fn next(&self, data: &mut &[u8], selection: &Selection) -> Result<Result<Tree, String>, String> {
         let value = self.datums.read_value(data).map_err(describe)?;
-        let mut writer = JsonWriter { names: &self.names, json: Vec::with_capacity(256) };
-        let written = writer.write(value, self.root, None);
-        Ok(written.and_then(|()| String::from_utf8(writer.json).map_err(|error| error.to_string())))
+        Ok(self.tree(value, self.root, None, selection))
     }
-}
 
-struct JsonWriter<'a> {
-    names: &'a HashMap<Name, &'a Schema>,
-    json: Vec<u8>,
-}
-
-impl<'a> JsonWriter<'a> {
-    /// Writes a value. It follows the schema too, because only that has the scale of a decimal.
-    fn write(&mut self, value: Avro, schema: &'a Schema, namespace: Option<&str>) -> Result<(), String> {
+    /// Converts a value. This follows the schema too, because only that has the scale of a decimal.
+    fn tree(
+        &self,
+        value: Avro,
+        schema: &'a Schema,
+        namespace: Option<&str>,
+        selection: &Selection,
+    ) -> Result<Tree, String> {
         match (value, schema) {
             (value, Schema::Ref { name }) => {
                 let name = name.fully_qualified_name(namespace);
                 let schema = *self.names.get(&*name).ok_or_else(|| format!("the type {name} is not defined"))?;
-                self.write(value, schema, name.namespace())
+                self.tree(value, schema, name.namespace(), selection)
             }
             (Avro::Union(index, value), Schema::Union(union)) => {
-                self.write(*value, union.variants().get(index as usize).ok_or("invalid union index")?, namespace)
+                let schema = union.variants().get(index as usize).ok_or("invalid union index")?;
+                self.tree(*value, schema, namespace, selection)
             }
             (Avro::Record(values), Schema::Record(record)) => {
                 let name = record.name.fully_qualified_name(namespace);
-                let fields = values.into_iter().zip(&record.fields);
-                self.members(*b"{}", fields.map(|((key, it), field)| (Some(key), it, &field.schema)), name.namespace())
+                let fields = values.into_iter().zip(&record.fields).map(|((key, it), field)| (key, it, &field.schema));
+                self.record(fields, name.namespace(), selection)
             }
             (Avro::Map(values), Schema::Map(map)) => {
-                self.members(*b"{}", values.into_iter().map(|(key, it)| (Some(key), it, &*map.types)), namespace)
+                self.record(values.into_iter().map(|(key, it)| (key, it, &*map.types)), namespace, selection)
             }
             (Avro::Array(values), Schema::Array(array)) => {
-                self.members(*b"[]", values.into_iter().map(|it| (None, it, &*array.items)), namespace)
+                let items = values.into_iter().enumerate().map(|(index, value)| match selection.item(index) {
+                    Some(part) => self.tree(value, &array.items, namespace, part),
+                    None => Ok(Tree::NULL),
+                });
+                items.collect::<Result<_, _>>().map(Tree::List)
             }
-            (Avro::Decimal(unscaled), Schema::Decimal(decimal)) => {
-                let scale = i64::try_from(decimal.scale).map_err(|_| "the scale of a decimal is too large")?;
-                self.decimal(&BigDecimal::new(unscaled.into(), scale))
+            (Avro::Decimal(unscaled), Schema::Decimal(declared)) => {
+                let scale = i64::try_from(declared.scale).map_err(|_| "the scale of a decimal is too large")?;
+                decimal(&BigDecimal::new(unscaled.into(), scale))
             }
-            (Avro::BigDecimal(number), _) => self.decimal(&number),
-            (value, _) => scalar(value).map(|value| write_json(&value, &mut self.json)),
+            (Avro::BigDecimal(number), _) => decimal(&number),
+            (value, _) => scalar(value),
         }
     }
 
-    fn members(
-        &mut self,
-        [open, close]: [u8; 2],
-        members: impl Iterator<Item = (Option<String>, Avro, &'a Schema)>,
+    fn record(
+        &self,
+        fields: impl Iterator<Item = (String, Avro, &'a Schema)>,
         namespace: Option<&str>,
-    ) -> Result<(), String> {
-        self.json.push(open);
-        for (index, (key, value, schema)) in members.enumerate() {
-            if index > 0 {
-                self.json.push(b',');
+        selection: &Selection,
+    ) -> Result<Tree, String> {
+        let mut selected = Vec::new();
+        for (name, value, schema) in fields {
+            if let Some(part) = selection.field(&name) {
+                selected.push((name.into(), self.tree(value, schema, namespace, part)?));
             }
-            if let Some(key) = key {
-                write_json(&Value::Str(key.into()), &mut self.json);
-                self.json.push(b':');
-            }
-            self.write(value, schema, namespace)?;
         }
-        self.json.push(close);
-        Ok(())
-    }
 
-    fn decimal(&mut self, number: &BigDecimal) -> Result<(), String> {
-        if number.as_bigint_and_exponent().0.bits() > MAX_DECIMAL_BITS {
-            return Err(format!("a decimal has more than {MAX_DECIMAL_BITS} bits"));
-        }
-        if number.fractional_digit_count().unsigned_abs() > MAX_DECIMAL_SCALE {
-            return Err(format!("a decimal has a scale beyond {MAX_DECIMAL_SCALE}"));
-        }
-        // Zero with a negative scale would be printed as `000`, which is not JSON.
-        let number = number.with_scale(number.fractional_digit_count().max(0));
-        self.json.extend_from_slice(number.to_plain_string().as_bytes());
-        Ok(())
+        Ok(Tree::Record(selected))
     }
 }
 
-fn scalar(value: Avro) -> Result<Value, String> {
-    const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+fn decimal(number: &BigDecimal) -> Result<Tree, String> {
+    if number.as_bigint_and_exponent().0.bits() > MAX_DECIMAL_BITS {
+        return Err(format!("a decimal has more than {MAX_DECIMAL_BITS} bits"));
+    }
+    if number.fractional_digit_count().unsigned_abs() > MAX_DECIMAL_SCALE {
+        return Err(format!("a decimal has a scale beyond {MAX_DECIMAL_SCALE}"));
+    }
+
+    // Zero with a negative scale would be printed as `000`, which is not JSON.
+    let number = number.with_scale(number.fractional_digit_count().max(0));
+    Ok(Tree::Number(number.to_plain_string()))
+}
+
+fn scalar(value: Avro) -> Result<Tree, String> {
     let local = |count: i64, micros: i64| {
         let micros = count.checked_mul(micros).filter(|micros| YEARS.contains(micros));
         let time = micros.and_then(|micros| EPOCH.checked_add(SignedDuration::from_micros(micros)).ok());
         time.ok_or_else(|| format!("the time {count} is outside the years -9999 to 9999"))
     };
-    let instant = |count: i64, micros: i64| local(count, micros).map(|time| format!("{time}Z"));
-    let text = match value {
-        Avro::Null => return Ok(Value::Null),
-        Avro::Boolean(truth) => return Ok(Value::Bool(truth)),
-        Avro::Int(number) => return Ok(Value::Int(number.into())),
-        Avro::Long(number) => return Ok(Value::Int(number)),
-        Avro::Float(number) => return Ok(Value::Float(number.into())),
-        Avro::Double(number) => return Ok(Value::Float(number)),
-        Avro::Bytes(bytes) | Avro::Fixed(_, bytes) => return Ok(Value::Bytes(bytes.as_slice().into())),
+
+    Ok(match value {
+        Avro::Null => Tree::NULL,
+        Avro::Boolean(truth) => Tree::Scalar(Value::Bool(truth)),
+        Avro::Int(number) => Tree::Scalar(Value::Int(number.into())),
+        Avro::Long(number) => Tree::Scalar(Value::Int(number)),
+        Avro::Float(number) => Tree::Scalar(Value::Float(number.into())),
+        Avro::Double(number) => Tree::Scalar(Value::Float(number)),
+        Avro::Bytes(bytes) | Avro::Fixed(_, bytes) => Tree::Scalar(Value::Bytes(bytes.as_slice().into())),
         Avro::Duration(it) => {
             let parts: [u32; 3] = [it.months().into(), it.days().into(), it.millis().into()];
-            return Ok(Value::List(parts.map(|part| Value::Int(part.into())).into()));
+            Tree::List(parts.map(|part| Tree::Scalar(Value::Int(part.into()))).into())
         }
-        Avro::String(text) | Avro::Enum(_, text) => text,
-        Avro::Uuid(id) => id.to_string(),
-        Avro::Date(days) => local(days.into(), MICROS_PER_DAY)?.date().to_string(),
-        Avro::TimeMillis(millis) => local(millis.into(), 1_000)?.time().to_string(),
-        Avro::TimeMicros(micros) => local(micros, 1)?.time().to_string(),
-        Avro::TimestampMillis(millis) => instant(millis, 1_000)?,
-        Avro::TimestampMicros(micros) => instant(micros, 1)?,
-        Avro::TimestampNanos(nanos) => instant(nanos.div_euclid(1_000), 1)?,
-        Avro::LocalTimestampMillis(millis) => local(millis, 1_000)?.to_string(),
-        Avro::LocalTimestampMicros(micros) => local(micros, 1)?.to_string(),
-        Avro::LocalTimestampNanos(nanos) => local(nanos.div_euclid(1_000), 1)?.to_string(),
+        Avro::String(text) | Avro::Enum(_, text) => Tree::text(text),
+        Avro::Uuid(id) => Tree::text(id.to_string()),
+        Avro::TimeMillis(millis) => Tree::text(local(millis.into(), 1_000)?.time().to_string()),
+        Avro::TimeMicros(micros) => Tree::text(local(micros, 1)?.time().to_string()),
+        Avro::TimestampMillis(millis) => Tree::Instant(local(millis, 1_000)?),
+        Avro::TimestampMicros(micros) => Tree::Instant(local(micros, 1)?),
+        Avro::TimestampNanos(nanos) => Tree::Instant(local(nanos.div_euclid(1_000), 1)?),
+        // These have no zone. As text, they are resolved in the source's `timezone`.
+        Avro::Date(days) => Tree::text(local(days.into(), MICROS_PER_DAY)?.date().to_string()),
+        Avro::LocalTimestampMillis(millis) => Tree::text(local(millis, 1_000)?.to_string()),
+        Avro::LocalTimestampMicros(micros) => Tree::text(local(micros, 1)?.to_string()),
+        Avro::LocalTimestampNanos(nanos) => Tree::text(local(nanos.div_euclid(1_000), 1)?.to_string()),
         Avro::Union(..) | Avro::Record(_) | Avro::Map(_) | Avro::Array(_) | Avro::Decimal(_) | Avro::BigDecimal(_) => {
             return Err("a value does not match its schema".to_owned());
         }
-    };
-    Ok(Value::Str(text.into()))
+    })
 }

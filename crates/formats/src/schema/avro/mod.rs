@@ -10,11 +10,12 @@ use squall::{Column, Value};
 pub(super) use self::datum::AvroSchema;
 pub(super) use self::write::derive;
 use super::codec::Codec;
+use super::tree::{Selection, Tree};
 
 impl Codec for AvroSchema {
-    fn to_json(&self, mut data: &[u8], _: bool) -> Result<String, String> {
-        let json = self.reader()?.next(&mut data)?;
-        if data.is_empty() { json } else { Err(format!("{} bytes follow the record", data.len())) }
+    fn read(&self, mut data: &[u8], _: bool, selection: &Selection) -> Result<Tree, String> {
+        let tree = self.reader()?.next(&mut data, selection)?;
+        if data.is_empty() { tree } else { Err(format!("{} bytes follow the record", data.len())) }
     }
 
     fn check_columns(&self, columns: &[Column]) -> Result<(), String> {

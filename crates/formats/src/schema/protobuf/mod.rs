@@ -13,6 +13,7 @@ use squall::{Column, Value};
 
 pub(super) use self::compile::imports;
 use super::codec::{Codec, Definition, Typed, check_names, unframe};
+use super::tree::{Selection, Tree};
 use crate::error::quote;
 
 pub(super) struct ProtoSchema {
@@ -71,16 +72,16 @@ impl ProtoSchema {
 }
 
 impl Codec for ProtoSchema {
-    fn to_json(&self, data: &[u8], is_framed: bool) -> Result<String, String> {
+    fn read(&self, data: &[u8], is_framed: bool, selection: &Selection) -> Result<Tree, String> {
         // No message starts with a zero byte, so a source with a schema file can read a registry's messages too.
         let Some(mut data) = (if is_framed { Some(data) } else { unframe(data).map(|(_, data)| data) }) else {
-            return read::to_json(&self.message, data);
+            return read::decode(&self.message, data, selection);
         };
         let message = self.select(&mut data).ok_or("the message names a type that the schema does not have")?;
         if !is_framed && message != self.message {
             return Err(format!("the message has the type {}, not {}", message.name(), self.message.name()));
         }
-        read::to_json(&message, data)
+        read::decode(&message, data, selection)
     }
 
     fn check_columns(&self, columns: &[Column]) -> Result<(), String> {

@@ -1,23 +1,21 @@
-//! Converts Protobuf messages to JSON.
+//! Decodes Protobuf messages.
 
 use protox::prost::encoding::{WireType, decode_key, decode_varint};
 use protox::prost_reflect::{DynamicMessage, Kind, MapKey, MessageDescriptor, ReflectMessage as _, Value as Proto};
-use squall::{DataType, Decimal, Timestamp, Value};
+use squall::{Decimal, Str, Timestamp, Value};
 
 use crate::convert::number::from_twos_complement;
 use crate::convert::time::YEARS;
 use crate::schema::codec::{MAX_DEPTH, MAX_MEMORY};
-use crate::{write_json, write_typed_json};
+use crate::schema::tree::{Selection, Tree};
 
 /// One byte of a message can become a value of about 64 bytes.
 const MAX_VALUES: usize = MAX_MEMORY / 64;
 
-pub(super) fn to_json(descriptor: &MessageDescriptor, data: &[u8]) -> Result<String, String> {
+pub(super) fn decode(descriptor: &MessageDescriptor, data: &[u8], selection: &Selection) -> Result<Tree, String> {
     measure(&mut &data[..], Some(descriptor), 1, &mut 0)?;
-    let decoded = DynamicMessage::decode(descriptor.clone(), data).map_err(|error| error.to_string())?;
-    let mut json = Vec::with_capacity(data.len() * 4);
-    message(&decoded, &mut json)?;
-    String::from_utf8(json).map_err(|error| error.to_string())
+    let message = DynamicMessage::decode(descriptor.clone(), data).map_err(|error| error.to_string())?;
+    Builder::default().message(&message, selection)
 }
 
 /// Checks the nesting and the number of values, before the library allocates them.
@@ -57,123 +55,140 @@ fn measure(
     Ok(())
 }
 
-fn text(text: &str, out: &mut Vec<u8>) {
-    write_json(&Value::Str(text.into()), out);
+/// Builds the tree of one message, within a limit on its memory.
+#[derive(Default)]
+struct Builder {
+    bytes: usize,
 }
 
-/// Writes `items` between brackets, with commas between them.
-fn list<T>(
-    [open, close]: [u8; 2],
-    items: impl IntoIterator<Item = T>,
-    out: &mut Vec<u8>,
-    write: impl Fn(T, &mut Vec<u8>) -> Result<(), String>,
-) -> Result<(), String> {
-    out.push(open);
-    for (index, item) in items.into_iter().enumerate() {
-        out.extend((index > 0).then_some(b','));
-        write(item, out)?;
-        // Defaults make the JSON of an empty message as large as its schema.
-        if out.len() > MAX_MEMORY {
+impl Builder {
+    /// Counts a value and its payload. Defaults make the tree of an empty message as large as its schema.
+    fn count(&mut self, payload: usize) -> Result<(), String> {
+        self.bytes += size_of::<Value>() + payload;
+        if self.bytes > MAX_MEMORY {
             return Err(format!("the decoded message takes more than {} MiB", MAX_MEMORY >> 20));
         }
-    }
-    out.push(close);
-    Ok(())
-}
 
-fn message(message: &DynamicMessage, out: &mut Vec<u8>) -> Result<(), String> {
-    let descriptor = message.descriptor();
-    if let Some(result) = well_known(message, &descriptor, out) {
-        return result;
+        Ok(())
     }
-    list(*b"{}", descriptor.fields(), out, |field, out| {
-        text(field.name(), out);
-        out.push(b':');
-        let has_default = field.field_descriptor_proto().default_value.is_some();
-        if field.supports_presence() && !has_default && !message.has_field(&field) {
-            out.extend_from_slice(b"null");
-            return Ok(());
+
+    fn field(&mut self, name: &str, value: Tree) -> Result<(Str, Tree), String> {
+        let name = Str::new(name);
+        self.count(name.heap_bytes())?;
+        Ok((name, value))
+    }
+
+    fn message(&mut self, message: &DynamicMessage, selection: &Selection) -> Result<Tree, String> {
+        let descriptor = message.descriptor();
+        if let Some(result) = self.well_known(message, &descriptor, selection) {
+            return result;
         }
-        value(&message.get_field(&field), &field.kind(), out)
-    })
-}
 
-/// Writes a message that stands for one value. Returns `None` for other messages.
-fn well_known(
-    message: &DynamicMessage,
-    descriptor: &MessageDescriptor,
-    out: &mut Vec<u8>,
-) -> Option<Result<(), String>> {
-    let int = |number| {
-        let found = message.get_field_by_number(number);
-        found.and_then(|it| it.as_i64().or(it.as_i32().map(i64::from))).unwrap_or_default()
-    };
-    let out_of_range = || Some(Err(format!("a {} is out of range", descriptor.full_name())));
-    match (descriptor.package_name(), descriptor.name()) {
-        ("google.protobuf", "Timestamp") => {
-            let micros = int(1).saturating_mul(1_000_000).saturating_add(int(2).div_euclid(1_000));
-            if !YEARS.contains(&micros) {
-                return out_of_range();
+        let mut fields = Vec::new();
+        for field in descriptor.fields() {
+            let Some(part) = selection.field(field.name()) else { continue };
+            let has_default = field.field_descriptor_proto().default_value.is_some();
+            let value = if field.supports_presence() && !has_default && !message.has_field(&field) {
+                self.count(0).map(|()| Tree::NULL)?
+            } else {
+                self.value(&message.get_field(&field), &field.kind(), part)?
+            };
+            fields.push(self.field(field.name(), value)?);
+        }
+
+        Ok(Tree::Record(fields))
+    }
+
+    /// Converts a message that stands for one value. Returns `None` for other messages.
+    fn well_known(
+        &mut self,
+        message: &DynamicMessage,
+        descriptor: &MessageDescriptor,
+        selection: &Selection,
+    ) -> Option<Result<Tree, String>> {
+        let int = |number| {
+            let found = message.get_field_by_number(number);
+            found.and_then(|it| it.as_i64().or(it.as_i32().map(i64::from))).unwrap_or_default()
+        };
+        let out_of_range = || format!("a {} is out of range", descriptor.full_name());
+
+        Some(match (descriptor.package_name(), descriptor.name()) {
+            ("google.protobuf", "Timestamp") => {
+                let micros = int(1).saturating_mul(1_000_000).saturating_add(int(2).div_euclid(1_000));
+                let time = YEARS.contains(&micros).then(|| Timestamp::from_micros(micros));
+                time.map(|time| Tree::Scalar(Value::Timestamp(time))).ok_or_else(out_of_range)
             }
-            write_json(&Value::Timestamp(Timestamp::from_micros(micros)), out);
-        }
-        ("google.protobuf", "Duration") => {
-            let seconds = Decimal::new(i128::from(int(1)) * 1_000_000_000 + i128::from(int(2)), 9)?;
-            out.extend(seconds.to_string().into_bytes());
-        }
-        ("google.protobuf", "Value") => match message.fields().next() {
-            Some((field, inner)) if field.number() > 1 => return Some(value(inner, &field.kind(), out)),
-            _ => out.extend_from_slice(b"null"),
-        },
-        ("google.protobuf", name) if is_wrapper(name) || name == "Struct" || name == "ListValue" => {
-            let field = descriptor.get_field(1)?;
-            return Some(value(&message.get_field(&field), &field.kind(), out));
-        }
-        ("google.type", "Date") => text(&format!("{:04}-{:02}-{:02}", int(1), int(2), int(3)), out),
-        ("confluent.type", "Decimal") => {
-            let digits = message.get_field_by_number(1)?;
-            let Some(number) = from_twos_complement(digits.as_bytes()?, int(3)) else { return out_of_range() };
-            out.extend(number.to_string().into_bytes());
-        }
-        _ => return None,
+            ("google.protobuf", "Duration") => {
+                let seconds = Decimal::new(i128::from(int(1)) * 1_000_000_000 + i128::from(int(2)), 9)?;
+                Ok(Tree::Number(seconds.to_string()))
+            }
+            ("google.protobuf", "Value") => match message.fields().next() {
+                Some((field, inner)) if field.number() > 1 => self.value(inner, &field.kind(), selection),
+                _ => Ok(Tree::NULL),
+            },
+            ("google.protobuf", name) if is_wrapper(name) || name == "Struct" || name == "ListValue" => {
+                let field = descriptor.get_field(1)?;
+                self.value(&message.get_field(&field), &field.kind(), selection)
+            }
+            ("google.type", "Date") => Ok(Tree::text(format!("{:04}-{:02}-{:02}", int(1), int(2), int(3)))),
+            ("confluent.type", "Decimal") => {
+                let digits = message.get_field_by_number(1)?;
+                let number = from_twos_complement(digits.as_bytes()?, int(3));
+                number.map(|number| Tree::Number(number.to_string())).ok_or_else(out_of_range)
+            }
+            _ => return None,
+        })
     }
-    Some(Ok(()))
+
+    fn value(&mut self, proto: &Proto, kind: &Kind, selection: &Selection) -> Result<Tree, String> {
+        let tree = match proto {
+            Proto::Bool(truth) => Tree::Scalar(Value::Bool(*truth)),
+            Proto::I32(number) => Tree::Scalar(Value::Int((*number).into())),
+            Proto::U32(number) => Tree::Scalar(Value::Int((*number).into())),
+            Proto::I64(number) => Tree::Scalar(Value::Int(*number)),
+            Proto::U64(number) => match i64::try_from(*number) {
+                Ok(number) => Tree::Scalar(Value::Int(number)),
+                Err(_) => Tree::Number(number.to_string()),
+            },
+            // The shortest digits of 0.1 are those that its writer meant, unlike 0.10000000149.
+            Proto::F32(number) => Tree::Scalar(Value::Float(number.to_string().parse().unwrap_or(f64::NAN))),
+            Proto::F64(number) => Tree::Scalar(Value::Float(*number)),
+            Proto::String(text) => Tree::text(text),
+            Proto::Bytes(bytes) => Tree::Scalar(Value::Bytes(bytes[..].into())),
+            Proto::EnumNumber(number) => match kind.as_enum().and_then(|symbols| symbols.get_value(*number)) {
+                Some(symbol) => Tree::text(symbol.name()),
+                None => Tree::Scalar(Value::Int((*number).into())),
+            },
+            Proto::Message(inner) => self.message(inner, selection)?,
+            Proto::List(items) => {
+                let items = items.iter().enumerate().map(|(index, item)| match selection.item(index) {
+                    Some(part) => self.value(item, kind, part),
+                    None => Ok(Tree::NULL),
+                });
+                Tree::List(items.collect::<Result<_, _>>()?)
+            }
+            Proto::Map(entries) => {
+                let kind = kind.as_message().ok_or("a map has no entry type")?.map_entry_value_field().kind();
+                let mut fields = Vec::new();
+                for (key, item) in entries {
+                    let key = key_text(key);
+                    let Some(part) = selection.field(&key) else { continue };
+                    let value = self.value(item, &kind, part)?;
+                    fields.push(self.field(&key, value)?);
+                }
+                Tree::Record(fields)
+            }
+        };
+
+        self.count(if let Tree::Scalar(value) = &tree { value.heap_bytes() } else { 0 })?;
+        Ok(tree)
+    }
 }
 
 /// Returns `true` if a type of the package `google.protobuf` only makes a scalar optional.
 pub(super) fn is_wrapper(name: &str) -> bool {
     let scalars = ["Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes"];
     name.strip_suffix("Value").is_some_and(|scalar| scalars.contains(&scalar))
-}
-
-fn value(proto: &Proto, kind: &Kind, out: &mut Vec<u8>) -> Result<(), String> {
-    match proto {
-        Proto::Bool(truth) => write_json(&Value::Bool(*truth), out),
-        Proto::I32(number) => write_json(&Value::Int((*number).into()), out),
-        Proto::U32(number) => write_json(&Value::Int((*number).into()), out),
-        Proto::I64(number) => write_json(&Value::Int(*number), out),
-        Proto::U64(number) => out.extend_from_slice(itoa::Buffer::new().format(*number).as_bytes()),
-        // The shortest digits of 0.1 are those that its writer meant, unlike 0.10000000149.
-        Proto::F32(number) => write_json(&Value::Float(number.to_string().parse().unwrap_or(f64::NAN)), out),
-        Proto::F64(number) => write_json(&Value::Float(*number), out),
-        Proto::String(string) => text(string, out),
-        Proto::Bytes(bytes) => write_typed_json(&Value::Bytes(bytes[..].into()), DataType::Bytes, out),
-        Proto::EnumNumber(number) => match kind.as_enum().and_then(|symbols| symbols.get_value(*number)) {
-            Some(symbol) => text(symbol.name(), out),
-            None => write_json(&Value::Int((*number).into()), out),
-        },
-        Proto::Message(inner) => return message(inner, out),
-        Proto::List(items) => return list(*b"[]", items, out, |item, out| value(item, kind, out)),
-        Proto::Map(entries) => {
-            let kind = kind.as_message().ok_or("a map has no entry type")?.map_entry_value_field().kind();
-            return list(*b"{}", entries, out, |(key, item), out| {
-                text(&key_text(key), out);
-                out.push(b':');
-                value(item, &kind, out)
-            });
-        }
-    }
-    Ok(())
 }
 
 fn key_text(key: &MapKey) -> String {
