@@ -2,11 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::run::Outcome;
+use crate::run::{Outcome, STEPS};
 use crate::scenario::Kind;
 
+/// The command that runs this simulation.
+pub const COMMAND: &str = "cargo xtask sim";
+
 /// A seed's result.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub seed: u64,
     /// The kinds of fault, and the migration and upgrade steps, that occurred.
@@ -25,22 +28,32 @@ impl Report {
         let Outcome { faults, commands, violation, .. } = outcome;
         Self { seed, kinds, faults: *faults, commands: *commands, violation: violation.clone() }
     }
+}
 
-    /// Returns the report of a seed that panicked.
-    pub fn of_panic(seed: u64, panic: &str) -> Self {
-        let violation = Some(panic.split_whitespace().collect::<Vec<_>>().join(" "));
-        Self { seed, kinds: Vec::new(), faults: 0, commands: 0, violation }
-    }
+/// Describes the amount of work in a run.
+pub fn totals(reports: &[Report]) -> String {
+    let changes: usize = reports.iter().map(|it| it.commands).sum();
+    let faults: usize = reports.iter().map(|it| it.faults).sum();
+    format!("{changes} changes, {faults} faults")
+}
 
-    /// Encodes the report as one line.
-    pub fn line(&self) -> String {
-        serde_json::to_string(self).expect("plain data is written as JSON")
-    }
+/// Returns the kinds of fault and the steps that no seed had. In 50 seeds, the chance of missing one at random is less
+/// than one in a million.
+pub fn missing(reports: &[Report]) -> Vec<String> {
+    let wanted = Kind::all().map(Kind::name).chain(STEPS).map(str::to_owned);
+    wanted.filter(|kind| !reports.iter().any(|it| it.kinds.contains(kind))).collect()
+}
 
-    /// Parses the report in a process's output.
-    pub fn parse(seed: u64, text: &str) -> Self {
-        let last = text.lines().last().unwrap_or_default();
-        let nothing = || Self::of_panic(seed, "the simulation ended without a word; see stderr");
-        serde_json::from_str(last).unwrap_or_else(|_| nothing())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_of_fault_is_missing_unless_some_seed_had_it() {
+        let all = missing(&[]);
+        let report = |kinds: &[String]| Report { kinds: kinds.to_vec(), ..Report::default() };
+
+        assert_eq!(missing(&[report(&all[1..])]), ["partition"]);
+        assert_eq!(missing(&[report(&all[1..]), report(&all[..1])]), [""; 0]);
     }
 }

@@ -16,18 +16,21 @@ mod fault;
 mod frozen_clock;
 mod lines;
 mod machine;
-mod many;
 mod masters;
 mod operator;
 mod oracle;
 mod plant;
 mod process;
 mod random;
+mod report;
+#[path = "../../src/seeds.rs"]
+mod seeds;
 mod slow;
 mod story;
 mod topology;
 mod world;
 
+use std::io;
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -35,8 +38,8 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use cli::{Cli, Command};
-use many::Report;
 use plant::Bug;
+use report::Report;
 use story::Story;
 use world::{Outcome, Scenario, World};
 
@@ -53,28 +56,21 @@ struct Args {
     story: Option<Story>,
 }
 
-fn main() -> ExitCode {
+fn main() -> io::Result<ExitCode> {
     let Args { cli, checkpoints, story } = Args::parse();
     let only = story.map(Scenario::Story).or(checkpoints.then_some(Scenario::Checkpoints));
 
-    let holds = match cli.command {
+    match cli.command {
         Command::Run { seed, trace, plant } => {
-            print(seed, trace, &only.map_or_else(|| simulate(seed, plant), |scenario| run(seed, plant, scenario)))
+            let outcome = only.map_or_else(|| simulate(seed, plant), |scenario| run(seed, plant, scenario));
+            if trace {
+                print!("{}", outcome.trace);
+            }
+            Ok(seeds::print(&Report::of(seed, &outcome)))
         }
-        Command::Many { from, seeds } => many::many(from, seeds),
-        Command::Hunt { bug, seeds } => many::hunt(bug, seeds),
-    };
-    if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-/// Prints a seed's outcome. Returns `true` if all invariants held.
-fn print(seed: u64, trace: bool, outcome: &Outcome) -> bool {
-    if trace {
-        print!("{}", outcome.trace);
+        Command::Many { from, seeds } => seeds::many(from, seeds),
+        Command::Hunt { bug, seeds } => seeds::hunt(bug, seeds),
     }
-    let report = Report::of(seed, outcome);
-    println!("{}", report.line());
-    report.violation.is_none()
 }
 
 fn simulate(seed: u64, plant: Bug) -> Outcome {
