@@ -4,19 +4,19 @@ Each pipeline follows one file, counts its rows by key with checkpoints, and wri
 addresses 127.0.77.1 to 127.0.77.3.
 """
 
-import argparse
 import json
 import os
 import signal
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from harness.options import executable, positive_int
+from harness.options import base_parser, parse, positive_int
+from harness.process import wait_for
 from harness.report import print_table, spread
 
 PIPELINE = """name = "NAME"
@@ -27,16 +27,6 @@ sink.out = { type = "file", input = "counts", path = "out/NAME.jsonl", shared = 
 ROW = '{"key":1}\n'
 NODES = 3
 NEW_PIPELINES = 5
-
-
-def wait_for(condition: Callable[[], bool]) -> float:
-    """Returns the seconds until the condition holds."""
-    start = time.monotonic()
-    while not condition():
-        if time.monotonic() - start > 300:
-            raise TimeoutError("the cluster did not reach the expected state in 5 minutes")
-        time.sleep(0.02)
-    return time.monotonic() - start
 
 
 def proc_value(process: Path, file: str, label: str) -> int:
@@ -161,13 +151,10 @@ def measure(cluster: Cluster, count: int, seconds: int) -> list[list[str]]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="cargo xtask bench fleet", description=__doc__, allow_abbrev=False)
-    parser.add_argument("--squall", metavar="BIN", type=executable, required=True, help="the binary to measure")
+    parser = base_parser("fleet", __doc__)
     parser.add_argument("--pipelines", metavar="N", type=positive_int, default=100, help="default: %(default)s")
     parser.add_argument("--seconds", metavar="S", type=positive_int, default=180, help="time to measure while idle")
-    parser.add_argument("--cache", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    options = parse(parser)
 
     # /tmp may be in memory, where writes are not counted.
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:

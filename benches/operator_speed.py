@@ -1,22 +1,20 @@
 """Measures the `alert`, `learn`, `anomaly` and `onnx` bolts against their baselines, on synthetic data.
 
-Everything runs on one core. A rate is rows per second of CPU time, and is the median of the repeats.
+Everything runs on one core. A rate is rows per second of CPU time, and is the median of the rounds.
 
 Squall's rate is that of a whole `squall run`, including its start and the decoding of a CSV file. river and
 onnxruntime get their rows in memory. For `onnx`, a second ratio subtracts the time of a run without the bolt.
 
-Needs numpy, river, scikit-learn, skl2onnx and onnxruntime. Takes about 90 seconds with a release build.
+The binary needs the feature `onnx`. Takes about 90 seconds with a release build.
 """
 
-import argparse
-import os
 import resource
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -31,6 +29,9 @@ from sklearn.ensemble import RandomForestClassifier
 from sklearn.linear_model import LogisticRegression
 from sklearn.neural_network import MLPClassifier
 
+from harness.options import base_parser, parse, positive_int
+from harness.report import Comparison, print_comparisons
+
 KEYS = 100_000
 BATCH_SIZE = 256
 FEATURES = [f"x{index}" for index in range(10)]
@@ -44,7 +45,7 @@ class Bench:
     squall: Path
     folder: Path
     scale: float
-    repeats: int
+    rounds: int
 
     def rows(self, count: int) -> int:
         return max(int(count * self.scale), 1_000)
@@ -61,7 +62,7 @@ class Bench:
             work()
             return clock() - start
 
-        return statistics.median(once() for _ in range(self.repeats))
+        return statistics.median(once() for _ in range(self.rounds))
 
     def run(self, spout: str, bolt: str, rare: str = "") -> float:
         """Returns the CPU time of a topology. A `rare` condition keeps the sink from dominating it."""
@@ -79,12 +80,7 @@ class Bench:
             sys.exit(done.stderr.decode())
 
 
-def report(name: str, rate: float, baseline: str, baseline_rate: float, target: float) -> None:
-    ratio = f"{rate / baseline_rate:8.2f}x (target {target}x)"
-    print(f"{name:<32}{rate:>13,.0f}/s  {baseline:<12}{baseline_rate:>13,.0f}/s {ratio}", flush=True)
-
-
-def measure_alert(bench: Bench) -> None:
+def measure_alert(bench: Bench) -> Iterator[Comparison]:
     count = bench.rows(2_000_000)
     devices, temps = RANDOM.integers(0, KEYS, count).tolist(), RANDOM.uniform(0, 100, count).tolist()
     with (bench.folder / "readings.csv").open("w") as file:
@@ -95,7 +91,7 @@ def measure_alert(bench: Bench) -> None:
     alert = 'type = "alert"\ninput = "rows"\nkey = ["device"]\nwhen = "temp > 99.9"'
     for name, order in [("arrival order", ""), ("event time", 'event_time = { field = "at", max_delay = "1s" }')]:
         plain = bench.run(spout + order, 'sql = "SELECT * FROM rows WHERE temp > 99.9"')
-        report(f"alert, {name}", count / bench.run(spout + order, alert), "filter", count / plain, 0.5)
+        yield Comparison(f"alert, {name}", [count / bench.run(spout + order, alert)], "filter", [count / plain])
 
 
 def write_samples(bench: Bench) -> tuple[str, NDArray[np.float64], NDArray[np.int64]]:
@@ -108,7 +104,9 @@ def write_samples(bench: Bench) -> tuple[str, NDArray[np.float64], NDArray[np.in
     return f'path = "samples.csv"\nfields = {{ {fields}, y = "int" }}', values, labels
 
 
-def measure_learning(bench: Bench, spout: str, values: NDArray[np.float64], labels: NDArray[np.int64]) -> None:
+def measure_learning(
+    bench: Bench, spout: str, values: NDArray[np.float64], labels: NDArray[np.int64]
+) -> Iterator[Comparison]:
     rows = [dict(zip(FEATURES, row, strict=True)) for row in values[: bench.rows(20_000)].tolist()]
 
     def logistic() -> None:
@@ -134,7 +132,7 @@ def measure_learning(bench: Bench, spout: str, values: NDArray[np.float64], labe
         ),
     ]:
         seconds = bench.run(spout, f'{options}\ninput = "rows"\nfeatures = {FEATURES}', f"{output} > 1")
-        report(name, len(values) / seconds, "river", len(rows) / bench.seconds(work), 20)
+        yield Comparison(name, [len(values) / seconds], "river", [len(rows) / bench.seconds(work)])
 
 
 def score(session: onnxruntime.InferenceSession, batches: list[NDArray[np.float32]]) -> None:
@@ -142,7 +140,9 @@ def score(session: onnxruntime.InferenceSession, batches: list[NDArray[np.float3
         session.run(None, {"X": batch})
 
 
-def measure_onnx(bench: Bench, spout: str, values: NDArray[np.float64], labels: NDArray[np.int64]) -> None:
+def measure_onnx(
+    bench: Bench, spout: str, values: NDArray[np.float64], labels: NDArray[np.int64]
+) -> Iterator[Comparison]:
     count, floats = len(values), values.astype(np.float32)
     batches = [floats[start : start + BATCH_SIZE] for start in range(0, count, BATCH_SIZE)]
     settings = onnxruntime.SessionOptions()
@@ -160,29 +160,31 @@ def measure_onnx(bench: Bench, spout: str, values: NDArray[np.float64], labels: 
         (bench.folder / "model.onnx").write_bytes(exported.SerializeToString())
         session = onnxruntime.InferenceSession(exported.SerializeToString(), settings)
         theirs, ours = bench.seconds(partial(score, session, batches)), bench.run(spout, bolt, "risk > 2")
-        report(f"onnx, {name}, whole run", count / ours, "onnxruntime", count / theirs, 0.5)
+        yield Comparison(f"onnx, {name}, whole run", [count / ours], "onnxruntime", [count / theirs])
         if ours > without:
-            report(f"onnx, {name}, bolt only", count / (ours - without), "onnxruntime", count / theirs, 0.5)
+            yield Comparison(f"onnx, {name}, bolt only", [count / (ours - without)], "onnxruntime", [count / theirs])
 
 
 def main() -> None:
     parts = ["alert", "learning", "onnx"]
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("squall", type=Path, help="the path of a squall binary with the feature onnx")
+    parser = base_parser("operators", __doc__)
+    parser.set_defaults(cores=1)
     parser.add_argument("--scale", type=float, default=1.0, help="multiplies the numbers of rows")
-    parser.add_argument("--repeats", type=int, default=3)
+    parser.add_argument("--rounds", metavar="N", type=positive_int, default=3, help="default: %(default)s")
     parser.add_argument("--only", nargs="+", choices=parts, default=parts)
-    args = parser.parse_args()
-    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
+    options = parse(parser)
+
+    comparisons: list[Comparison] = []
     with tempfile.TemporaryDirectory() as folder:
-        bench = Bench(args.squall.resolve(), Path(folder), args.scale, args.repeats)
-        if "alert" in args.only:
-            measure_alert(bench)
+        bench = Bench(options.squall, Path(folder), options.scale, options.rounds)
+        if "alert" in options.only:
+            comparisons += measure_alert(bench)
         samples = write_samples(bench)
-        if "learning" in args.only:
-            measure_learning(bench, *samples)
-        if "onnx" in args.only:
-            measure_onnx(bench, *samples)
+        if "learning" in options.only:
+            comparisons += measure_learning(bench, *samples)
+        if "onnx" in options.only:
+            comparisons += measure_onnx(bench, *samples)
+    print_comparisons(comparisons)
 
 
 if __name__ == "__main__":

@@ -7,11 +7,9 @@ the process, and storing every row. Exits with 1 if the median of a ratio is bel
 Needs the programs of PostgreSQL 13 or later. As root, the server runs as the user `postgres`.
 """
 
-import argparse
 import json
 import os
 import shutil
-import socket
 import statistics
 import subprocess
 import sys
@@ -22,7 +20,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-TARGET = 0.5
+from harness.options import base_parser, parse, positive_int
+from harness.process import free_port
+from harness.report import Comparison, print_comparisons
+
+MIN_RATIO = 0.5
 ROWS_PER_TRANSACTION = 100
 PIPELINE = """
 name = "bench"
@@ -69,9 +71,7 @@ class Server:
 def start_server() -> Iterator[Server]:
     installed = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb")) or [Path(shutil.which("initdb") or "initdb")]
     programs, user = installed[-1].parent, "postgres" if os.geteuid() == 0 else None
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
+    port = free_port()
     with tempfile.TemporaryDirectory() as folder:
         if user:
             shutil.chown(folder, user)
@@ -123,20 +123,24 @@ def measure(squall: Path, rows: int) -> dict[str, tuple[float, float]]:
         return {"snapshot": snapshot, "stream": (follow(squall, server, folder, 2 * rows), baseline)}
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("squall", type=Path, help="a release build of squall")
-    parser.add_argument("--rows", type=int, default=1_000_000, help="rows in the table [default: 1000000]")
-    parser.add_argument("--rounds", type=int, default=3, help="rounds, each with a new server [default: 3]")
-    args = parser.parse_args()
-    rounds = [measure(args.squall.resolve(), args.rows) for _ in range(args.rounds)]
-    ratios = []
+def main() -> None:
+    parser = base_parser("cdc", __doc__)
+    add = parser.add_argument
+    add("--rows", metavar="N", type=positive_int, default=1_000_000, help="rows in the table (default: %(default)s)")
+    add("--rounds", metavar="N", type=positive_int, default=3, help="each has a new server (default: %(default)s)")
+    options = parse(parser)
+
+    rounds = [measure(options.squall, options.rows) for _ in range(options.rounds)]
+    comparisons = []
     for name, baseline in [("snapshot", "COPY TO"), ("stream", "pg_recvlogical")]:
-        own, other = (args.rows / statistics.median(it[name][side] for it in rounds) / 1e6 for side in (0, 1))
-        ratios.append(statistics.median(it[name][1] / it[name][0] for it in rounds))
-        print(f"{name}: {own:.2f} M rows/s; {baseline}: {other:.2f} M rows/s; ratio {ratios[-1]:.2f}, target {TARGET}")
-    return int(min(ratios) < TARGET)
+        own, other = ([options.rows / it[name][side] for it in rounds] for side in (0, 1))
+        comparisons.append(Comparison(name, own, baseline, other))
+    print_comparisons(comparisons)
+
+    for name in rounds[0]:
+        if statistics.median(it[name][1] / it[name][0] for it in rounds) < MIN_RATIO:
+            sys.exit(f"{name}: the ratio is below {MIN_RATIO}")
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -4,7 +4,6 @@ Each case loads a table, and then updates all its rows in one transaction. The s
 another table, a file, or a pipe that is read at 80 MB/s. Needs Linux, and the programs of PostgreSQL 14 or later.
 """
 
-import argparse
 import os
 import subprocess
 import sys
@@ -12,6 +11,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from harness.options import base_parser, parse
+from harness.report import print_table
 from postgres_cdc import Server, start_server
 
 # The rows, the bytes of text in each, and the sink.
@@ -100,12 +101,9 @@ def measure(squall: Path, rows: int, size: int, sink: str) -> list[int]:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("squall", type=Path, help="a release build of squall")
-    squall = parser.parse_args().squall.resolve()
-    for rows, size, sink in CASES:
-        snapshot, transaction = measure(squall, rows, size, sink)
-        print(f"{rows} rows of {size} bytes to a {sink}: {snapshot} MB, then {transaction} MB", flush=True)
+    options = parse(base_parser("cdc-memory", __doc__))
+    rows = ([str(cell) for cell in (*case, *measure(options.squall, *case))] for case in CASES)
+    print_table(["rows", "bytes of text", "sink", "MB after the snapshot", "MB after the update"], rows)
 
 
 if __name__ == "__main__":

@@ -4,17 +4,13 @@ Everything runs on one core, which must be idle. A rate is rows per second of el
 child process that its parent does not wait for. Each round times Squall and then its baseline, and the report gives the
 medians and the range of the rounds' ratios. The times of Squall and Bytewax are those of whole runs, less that of a run over
 1,000 rows. They read and write JSON files. The bare loop only reads and parses one, and the model gets its rows in memory.
-
-Needs numpy, scikit-learn, bytewax and orjson.
 """
 
-import argparse
 import json
 import os
 import pickle
 import random
 import shutil
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -26,6 +22,9 @@ from typing import Any
 
 import numpy as np
 from sklearn.ensemble import RandomForestClassifier
+
+from harness.options import base_parser, parse, positive_int
+from harness.report import Comparison, print_comparisons
 
 KEYS = 10_000
 BATCH_SIZE = 1_000
@@ -80,13 +79,13 @@ class Bench:
     rows: int
     rounds: int
 
-    def compare(self, name: str, ours: Callable[[], float], baseline: str, theirs: Callable[[], float]) -> None:
-        """Measures two rates in alternation, and prints them with their ratio."""
-        pairs = [(ours(), theirs()) for _ in range(self.rounds)]
-        rate, baseline_rate = map(statistics.median, zip(*pairs))
-        ratios = [first / second for first, second in pairs]
-        ratio = f"{statistics.median(ratios):.2f}x ({min(ratios):.2f}-{max(ratios):.2f})"
-        print(f"{name:<44}{rate:>10,.0f}/s  {baseline:<24}{baseline_rate:>10,.0f}/s  {ratio}", flush=True)
+    def compare(self, name: str, ours: Callable[[], float], baseline: str, theirs: Callable[[], float]) -> Comparison:
+        """Measures two rates in alternation."""
+        comparison = Comparison(name, [], baseline, [])
+        for _ in range(self.rounds):
+            comparison.rates.append(ours())
+            comparison.baseline_rates.append(theirs())
+        return comparison
 
     def rate(self, work: Callable[[], object]) -> float:
         return self.rows / elapsed(work)
@@ -141,7 +140,7 @@ def write_rows(count: int) -> list[dict[str, Any]]:
     return rows
 
 
-def measure_rows(bench: Bench) -> None:
+def measure_rows(bench: Bench) -> Comparison:
     functions: dict[str, Any] = {}
     exec(FUNCTIONS, functions)  # noqa: S102
     convert = functions["convert"]
@@ -152,32 +151,32 @@ def measure_rows(bench: Bench) -> None:
                 convert(json.loads(line))
 
     bolt = 'script = "functions.py"\nfunction = "convert"\nfields = { user = "text", section = "text", cents = "int" }'
-    name = "function for each row (target 0.7x)"
-    bench.compare(name, lambda: bench.pipeline(bolt), "a loop that parses JSON", lambda: bench.rate(loop))
+    name = "function for each row"
+    return bench.compare(name, lambda: bench.pipeline(bolt), "a loop that parses JSON", lambda: bench.rate(loop))
 
 
-def measure_count(bench: Bench) -> None:
+def measure_count(bench: Bench) -> Comparison:
     bolt = 'script = "functions.py"\nfunction = "count"\nkey = ["user"]\nfields = { user = "text", n = "int" }'
     Path("flow.py").write_text(BYTEWAX)
     command = [sys.executable, "-m", "bytewax.run", "flow:flow", "-r", "work/state", "-s", "1", "-b", "0"]
     set_up = [sys.executable, "-m", "bytewax.recovery", "work/state", "1"]
-    bench.compare(
-        "keyed count with checkpoints (target 1.5x)",
+    return bench.compare(
+        "keyed count with checkpoints",
         lambda: bench.pipeline(bolt, "--state", "work/state"),
         "Bytewax",
         lambda: bench.net_rate(lambda _: command, set_up),
     )
 
 
-def measure_model(bench: Bench, rows: list[dict[str, Any]]) -> None:
+def measure_model(bench: Bench, rows: list[dict[str, Any]]) -> Comparison:
     features = np.array([[row["amount"], row["hour"]] for row in rows])
     labels = features[:5_000, 0] * np.random.default_rng(1).uniform(size=5_000) > 200
     model = RandomForestClassifier(50, max_depth=8, random_state=1).fit(features[:5_000], labels)
     Path("model.pickle").write_bytes(pickle.dumps(model))
     Path("model.py").write_text(MODEL)
     batches = [features[start : start + BATCH_SIZE] for start in range(0, len(rows), BATCH_SIZE)]
-    bench.compare(
-        "batch function (target 0.5x)",
+    return bench.compare(
+        "batch function",
         lambda: bench.pipeline('script = "model.py"\nfunction = "score"\nbatch = true\nfields = { risk = "float" }'),
         "predict_proba",
         lambda: bench.rate(lambda: list(map(model.predict_proba, batches))),
@@ -185,24 +184,27 @@ def measure_model(bench: Bench, rows: list[dict[str, Any]]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("squall", type=Path, help="the path of a squall binary")
-    parser.add_argument("--rows", type=int, default=500_000)
-    parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--only", choices=["rows", "count", "model"], help="run one comparison")
-    args = parser.parse_args()
-    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-    bench = Bench(args.squall.resolve(), args.rows, args.rounds)
+    parts = ["rows", "count", "model"]
+    parser = base_parser("python", __doc__)
+    parser.set_defaults(cores=1)
+    parser.add_argument("--rows", metavar="N", type=positive_int, default=500_000, help="default: %(default)s")
+    parser.add_argument("--rounds", metavar="N", type=positive_int, default=5, help="default: %(default)s")
+    parser.add_argument("--only", nargs="+", choices=parts, default=parts)
+    options = parse(parser)
+
+    bench = Bench(options.squall, options.rows, options.rounds)
+    comparisons = []
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         rows = write_rows(bench.rows)
         Path("functions.py").write_text(FUNCTIONS)
-        if args.only in (None, "rows"):
-            measure_rows(bench)
-        if args.only in (None, "count"):
-            measure_count(bench)
-        if args.only in (None, "model"):
-            measure_model(bench, rows)
+        if "rows" in options.only:
+            comparisons.append(measure_rows(bench))
+        if "count" in options.only:
+            comparisons.append(measure_count(bench))
+        if "model" in options.only:
+            comparisons.append(measure_model(bench, rows))
+    print_comparisons(comparisons)
 
 
 if __name__ == "__main__":

@@ -4,18 +4,19 @@ A master and three workers run on loopback. A running count over all keys feeds 
 SIGKILL until the file grows again, so it includes the first checkpoint after the restore.
 """
 
-import argparse
 import json
 import os
 import signal
-import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+
+from harness.options import base_parser, parse, positive_int
+from harness.process import free_port, wait_for
+from harness.report import figure, print_table
 
 ROWS_PER_SECOND = 200_000
 # The keys have the form of a UUID, and consecutive ones lie far apart in the state.
@@ -41,20 +42,11 @@ path = "{path}"
 
 
 def free_address() -> str:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{probe.getsockname()[1]}"
+    return f"127.0.0.1:{free_port()}"
 
 
-def wait_until(condition: str, is_met: Callable[[], bool], seconds: float = 60) -> None:
-    deadline = time.monotonic() + seconds
-    while not is_met():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"timed out waiting for {condition}")
-        time.sleep(0.01)
-
-
-def measure(squall: str, keys: int, folder: Path, cleanup: ExitStack) -> None:
+def measure(squall: str, keys: int, folder: Path, cleanup: ExitStack) -> list[list[str]]:
+    """Returns a row of the report for each fault."""
     master, output = free_address(), folder / "out.json"
 
     def start(role: str, name: str, *more: str) -> subprocess.Popen[bytes]:
@@ -69,16 +61,17 @@ def measure(squall: str, keys: int, folder: Path, cleanup: ExitStack) -> None:
 
     def wait_for_output() -> None:
         size = output.stat().st_size
-        wait_until("more output", lambda: output.stat().st_size > size)
+        wait_for(lambda: output.stat().st_size > size)
 
     start("master", "master", "--listen", master)
     workers = {name: start("worker", name, "--listen", free_address(), "--masters", master) for name in "abc"}
-    wait_until("the workers", lambda: len(ask("workers")["workers"]) == len(workers))
+    wait_for(lambda: len(ask("workers")["workers"]) == len(workers))
     (folder / "counts.toml").write_text(TOPOLOGY.format(rate=ROWS_PER_SECOND, keys=keys, path=output))
     ask("submit", str(folder / "counts.toml"), "--wait")
     cleanup.callback(ask, "kill", "counts", "--after", "0s", "--wait")
-    wait_until("all keys", lambda: output.exists() and b'"n":2' in output.read_bytes(), 60 + keys / ROWS_PER_SECOND)
+    wait_for(lambda: output.exists() and b'"n":2' in output.read_bytes(), 60 + keys / ROWS_PER_SECOND)
 
+    rows = []
     for turn, fault in enumerate(["slot", "slot", "slot", "node"]):
         wait_for_output()
         # The commit is over by now, so any further output comes from a restored topology.
@@ -92,16 +85,18 @@ def measure(squall: str, keys: int, folder: Path, cleanup: ExitStack) -> None:
             if slot is victim or (fault == "node" and slot["slot"]["worker"] == worker):
                 os.kill(slot["pid"], signal.SIGKILL)
         wait_for_output()
-        print(f"{fault} killed, of {len(slots)} slots: output resumed after {time.monotonic() - began:.2f} s")
+        rows.append([fault, str(len(slots)), figure(time.monotonic() - began)])
+    return rows
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("squall", help="a release build of squall")
-    parser.add_argument("--million-keys", type=int, default=1, help="the size of the state (default: 1)")
-    options = parser.parse_args()
+    parser = base_parser("recovery", __doc__)
+    parser.add_argument("--million-keys", metavar="N", type=positive_int, default=1, help="default: %(default)s")
+    options = parse(parser)
+
     with tempfile.TemporaryDirectory() as folder, ExitStack() as cleanup:
-        measure(options.squall, options.million_keys * 1_000_000, Path(folder), cleanup)
+        rows = measure(str(options.squall), options.million_keys * 1_000_000, Path(folder), cleanup)
+        print_table(["killed", "slots", "seconds until output resumed"], rows)
 
 
 if __name__ == "__main__":

@@ -1,1 +1,1 @@
-"""Code shared by the benchmarks that run whole jobs on Squall and on other engines."""
+"""Code shared by all benchmarks: options, packages, processes, rounds and reports."""

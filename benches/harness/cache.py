@@ -11,6 +11,7 @@ from pathlib import Path
 
 from harness.process import prepare
 
+BYTEWAX = ["bytewax==0.21.1", "orjson==3.13.0"]
 DUCKDB = "duckdb==2.0.1"
 
 

@@ -21,7 +21,7 @@ BASELINE_ROUNDS = 5
 
 
 class Options(argparse.Namespace):
-    """Parsed options. Those from `jobs` on are set only by `parse_comparison`."""
+    """Parsed options. Only `squall`, `cache` and `cores` are set for every benchmark."""
 
     squall: Path
     cache: Cache
@@ -62,19 +62,33 @@ def positive_int(text: str) -> int:
     raise argparse.ArgumentTypeError(f"{text} is not a positive integer")
 
 
-def new_parser(name: str, description: str | None, events: int) -> argparse.ArgumentParser:
-    """Returns a parser with the options of every benchmark. `events` is the default size of the input."""
+def base_parser(name: str, description: str | None) -> argparse.ArgumentParser:
+    """Returns a parser with the options of every benchmark."""
     # xtask looks for `--squall` in the arguments, and would miss an abbreviation.
     parser = argparse.ArgumentParser(prog=f"cargo xtask bench {name}", description=description, allow_abbrev=False)
     cores = len(os.sched_getaffinity(0))
     add = parser.add_argument
     add("--squall", metavar="BIN", type=executable, help="measure this binary instead of building one")
-    add("--events", metavar="N", type=positive_int, default=events, help="input events (default: %(default)s)")
-    add("--seed", metavar="N", type=positive_int, default=1, help="seed of the input (default: %(default)s)")
     add("--cores", metavar="N", type=int, choices=range(1, cores + 1), default=cores, help="use only N cores")
-    add("--timeout", metavar="S", type=positive_int, default=600, help="limit for one run (default: %(default)s)")
     add("--cache", metavar="DIR", type=lambda text: Cache(Path(text).resolve()), help="keep packages and data here")
     return parser
+
+
+def new_parser(name: str, description: str | None, events: int) -> argparse.ArgumentParser:
+    """Returns a parser for a benchmark that reads generated events. `events` is their default number."""
+    parser = base_parser(name, description)
+    add = parser.add_argument
+    add("--events", metavar="N", type=positive_int, default=events, help="input events (default: %(default)s)")
+    add("--seed", metavar="N", type=positive_int, default=1, help="seed of the input (default: %(default)s)")
+    add("--timeout", metavar="S", type=positive_int, default=600, help="limit for one run (default: %(default)s)")
+    return parser
+
+
+def add_saving(parser: argparse.ArgumentParser) -> None:
+    """Adds the options of `harness.saved`."""
+    add = parser.add_argument
+    add("--json", metavar="FILE", type=Path, help="append a line to this file for each timed run")
+    add("--resume", action="store_true", help="reuse the runs in the --json file instead of repeating them")
 
 
 def parse(parser: argparse.ArgumentParser) -> Options:
@@ -82,8 +96,8 @@ def parse(parser: argparse.ArgumentParser) -> Options:
     options = parser.parse_args(namespace=Options())
     if not options.squall or not options.cache:
         parser.error("--squall and --cache are required when this is not run through cargo xtask")
-    if not shutil.which("time"):
-        parser.error("GNU time is not installed; Debian's package is `time`")
+    if getattr(options, "resume", False) and not options.json:
+        parser.error("--resume requires --json")
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[: options.cores])
     # Handle SIGTERM like Ctrl-C, so that the running engine is killed too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -111,11 +125,8 @@ def parse_comparison(
     )
     add("--topologies", metavar="DIR", type=existing_folder, help="files here replace topologies with the same name")
     add("--heap", metavar="SIZE", default=heap, help="Flink's heap, which holds its state (default: %(default)s)")
-    add("--json", metavar="FILE", type=Path, help="append a line to this file for each timed run")
-    add("--resume", action="store_true", help="reuse the runs in the --json file instead of repeating them")
+    add_saving(parser)
     options = parse(parser)
-    if options.resume and not options.json:
-        parser.error("--resume requires --json")
     if options.peers is None:
         options.peers = [] if options.baseline else list(default_peers)
     if options.rounds is None:

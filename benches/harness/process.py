@@ -1,12 +1,14 @@
 """Runs programs and measures their cost."""
 
 import os
+import shutil
 import signal
+import socket
 import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,11 +44,30 @@ def prepare(command: Command, folder: Path, stdout: IO[bytes] | None = None) -> 
         sys.exit(f"error: `{' '.join(map(str, command))}` failed with exit code {error.returncode}")
 
 
+def free_port() -> int:
+    """Returns a loopback port that is not in use."""
+    with socket.socket() as probe:
+        probe.bind(("127.0.0.1", 0))
+        return int(probe.getsockname()[1])
+
+
+def wait_for(condition: Callable[[], bool], timeout: float = 300) -> float:
+    """Returns the seconds until the condition holds."""
+    start = time.monotonic()
+    while not condition():
+        if time.monotonic() - start > timeout:
+            raise TimeoutError(f"the expected state was not reached in {timeout:.0f} s")
+        time.sleep(0.02)
+    return time.monotonic() - start
+
+
 class TimedProcess:
     """A child in its own process group, whose cost is measured. Use `start` to create one."""
 
     def __init__(self, command: Command, folder: Path, piped: bool) -> None:
         # GNU time measures the peak, because that of a direct child starts at the size of this interpreter.
+        if not shutil.which("time"):
+            sys.exit("error: GNU time is not installed; Debian's package is `time`")
         self._peak_file = folder / "peak"
         with open(folder / "log", "wb") as log:
             self.started = time.perf_counter()

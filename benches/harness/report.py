@@ -37,9 +37,26 @@ class Result:
 Results = Mapping[tuple[str, str], Result]
 
 
+@dataclass
+class Comparison:
+    """The rates of Squall and of a baseline in rows per second. Each list has one entry for each round."""
+
+    name: str
+    rates: list[float]
+    baseline: str
+    baseline_rates: list[float]
+
+
+def figure(value: float) -> str:
+    """Formats a value with three significant digits, or as a whole number if it has more."""
+    return f"{value:,.0f}" if abs(value) >= 99.95 else f"{value:#.3g}"
+
+
 def spread(values: Sequence[float]) -> str:
     """Formats the median and the range."""
-    return f"{median(values):.3f} ({min(values):.3f}–{max(values):.3f})" if values else "too short"
+    if len(values) == 1:
+        return figure(values[0])
+    return f"{figure(median(values))} ({figure(min(values))}–{figure(max(values))})" if values else "too short"
 
 
 def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> str:
@@ -51,6 +68,14 @@ def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     print()
     for row in [headings, ["---"] * len(headings), *rows]:
         print("|", " | ".join([*row, *[""] * (len(headings) - len(row))]), "|")
+
+
+def print_comparisons(comparisons: Iterable[Comparison]) -> None:
+    rows = [
+        [it.name, spread(it.rates), it.baseline, spread(it.baseline_rates), ratios(it.rates, it.baseline_rates)]
+        for it in comparisons
+    ]
+    print_table(["measurement", "rows/s", "baseline", "rows/s", "ratio"], rows)
 
 
 def cost_cells(result: Result, events: int) -> list[str]:

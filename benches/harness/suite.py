@@ -1,16 +1,15 @@
 """Runs jobs on several engines in alternating rounds, and checks every output."""
 
-import json
 import re
 import shutil
 import subprocess
 import sys
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness import flink, process, report
+from harness import flink, process, report, saved
 from harness.cache import preload
 from harness.options import BASELINE, NO_STATE, SQUALL, STARTUP_EVENTS, Options
 from harness.process import Command, Cost, RunError
@@ -82,9 +81,9 @@ class Suite(ABC):
         options, label = self.options, f"round {number}: {job} on {engine}"
         settings = {"events": options.events, "cores": options.cores, "state": self._uses_state(engine)}
         run = {"round": number, "job": job, "engine": engine, **settings}
-        if saved := self._saved_costs(run):
-            result.startup.append(saved[0])
-            result.full.append(saved[1])
+        if earlier := saved.find(options, run):
+            result.startup.append(Cost(**earlier["startup"]))
+            result.full.append(Cost(**earlier["full"]))
             return
         try:
             if options.rounds:
@@ -95,19 +94,8 @@ class Suite(ABC):
             print(f"{label}: {error}", file=sys.stderr)
             return
         print(f"{label}: correct, {result.full[-1].wall_seconds:.2f} s", file=sys.stderr)
-        if options.json and options.rounds:
-            costs = {"startup": asdict(result.startup[-1]), "full": asdict(result.full[-1])}
-            with options.json.open("a") as file:
-                print(json.dumps({**run, **costs}), file=file)
-
-    def _saved_costs(self, run: Mapping[str, object]) -> tuple[Cost, Cost] | None:
-        """With `--resume`, returns the start-up and full costs that the `--json` file last recorded for `run`."""
-        path = self.options.json
-        if self.options.resume and path and path.exists():
-            for saved in map(json.loads, reversed(path.read_text().splitlines())):
-                if run.items() <= saved.items():
-                    return Cost(**saved["startup"]), Cost(**saved["full"])
-        return None
+        if options.rounds:
+            saved.append(options, {**run, "startup": asdict(result.startup[-1]), "full": asdict(result.full[-1])})
 
     def _uses_state(self, engine: str) -> bool:
         return self.options.state and engine in (SQUALL, BASELINE)

@@ -3,12 +3,11 @@
 from pathlib import Path
 
 from harness import flink
+from harness.cache import BYTEWAX
 from harness.options import new_parser, parse_comparison
 from harness.process import Command
 from harness.suite import Suite
 from pipeline.data import EVENTS_FILE, HERE, JOBS, dataset, duckdb_command
-
-BYTEWAX = ["bytewax==0.21.1", "orjson==3.13.0"]
 
 
 class Pipeline(Suite):

@@ -12,12 +12,10 @@ use crate::{
     memory, null, rare, remote, words,
 };
 
-/// A benchmark with its name, its baseline and the targets of its metrics.
+/// A benchmark with its name and the targets of its metrics.
 pub struct Bench {
     /// The benchmark's name.
     pub name: String,
-    /// The variant of `squall-bench-probe` to compare with.
-    pub probe: Option<&'static str>,
     /// The default duration of the measurement, in seconds.
     pub seconds: f64,
     rows: Vec<Value>,
@@ -30,12 +28,7 @@ pub type Measure = Box<dyn Fn(f64) -> Result<Figures, Error>>;
 
 impl Bench {
     fn new(name: impl Into<String>, seconds: f64, run: impl Fn(f64) -> Result<Figures, Error> + 'static) -> Self {
-        Self { name: name.into(), probe: None, seconds, rows: Vec::new(), run: Box::new(run) }
-    }
-
-    fn probe(mut self, variant: &'static str) -> Self {
-        self.probe = Some(variant);
-        self
+        Self { name: name.into(), seconds, rows: Vec::new(), run: Box::new(run) }
     }
 
     /// Adds a metric for which lower is better.
@@ -60,7 +53,7 @@ impl Bench {
 
     /// Returns the benchmark's entry in the output of `list`.
     pub fn json(&self) -> Value {
-        json!({ "name": self.name, "probe": self.probe, "rows": self.rows })
+        json!({ "name": self.name, "rows": self.rows })
     }
 }
 
@@ -128,24 +121,21 @@ fn mode(delivery: Delivery) -> &'static str {
 }
 
 fn word_counts() -> Vec<Bench> {
-    let count = |name: &str, delivery, chained, probe| {
-        let bench = Bench::new(name, 3.0, move |seconds| words::run(delivery, chained, seconds)).probe(probe);
-        bench.lower("cpu_s_per_m", "CPU-s/M words", json!({ "ratio_max": 1.6 }), json!({ "ratio_max": 1.25 }))
+    let count = |name: &str, delivery, chained| {
+        Bench::new(name, 3.0, move |seconds| words::run(delivery, chained, seconds))
+            .told("mwords_s", "M words/s")
+            .told("cpu_s_per_m", "CPU-s/M words")
     };
-    let chained =
-        |bench: Bench| bench.higher("mwords_s", "M words/s", json!({ "ratio_min": 0.6 }), json!({ "ratio_min": 0.8 }));
-    let unchained = |bench: Bench| bench.told("mwords_s", "M words/s");
     vec![
-        chained(count("word-count-at-most-once", AtMostOnce, true, "chained")),
-        chained(count("word-count-at-least-once", AtLeastOnce, true, "chained-acked")).lower(
+        count("word-count-at-most-once", AtMostOnce, true),
+        count("word-count-at-least-once", AtLeastOnce, true).lower(
             "complete_ms",
             "ms, mean",
             json!({ "max": 2.0 }),
             json!({ "max": 0.3 }),
         ),
-        unchained(count("word-count-unchained-at-most-once", AtMostOnce, false, "queued")),
-        unchained(count("word-count-unchained-at-least-once", AtLeastOnce, false, "queued-acked"))
-            .told("complete_ms", "ms, mean"),
+        count("word-count-unchained-at-most-once", AtMostOnce, false),
+        count("word-count-unchained-at-least-once", AtLeastOnce, false).told("complete_ms", "ms, mean"),
         Bench::new("word-count-one-spout", 6.0, words::run_one_spout)
             .told("mwords_s", "M words/s")
             .told("cpu_s_per_m", "CPU-s/M words"),

@@ -10,7 +10,6 @@ use squall::{
     Source, SourceCollector, SourceSettings, SplitHandle, Spout, SpoutCollector, SpoutContext, StateHandle, Timestamp,
     TopologyBuilder, Tuple, Value,
 };
-use squall_benches::SENTENCES;
 use squall_proto::live::MAX_TAP_RATE;
 use squall_proto::v1::TapRequest;
 
@@ -19,6 +18,14 @@ use crate::harness::{Bench, Figures, block_on, figures};
 use crate::meter::cpu_seconds;
 use crate::pair::Pair;
 use crate::tally::Tally;
+
+const SENTENCES: [&str; 5] = [
+    "the cow jumped over the moon",
+    "an apple a day keeps the doctor away",
+    "four score and seven years ago",
+    "snow white and the seven dwarfs",
+    "i am at two with nature",
+];
 
 /// The number of executors of each component.
 const PARALLELISM: u32 = 2;

@@ -55,14 +55,6 @@ pub enum Error {
     /// A test in a `soak` module is not marked as ignored.
     #[error("`cargo test` would start the soak test {0}; mark it with #[ignore = \"soak\"]")]
     UnmarkedSoak(String),
-    /// There is no bench of this name.
-    #[error("there is no bench `{name}`; there are: {known}")]
-    NoBench {
-        /// The name that was asked for.
-        name: String,
-        /// The valid names.
-        known: String,
-    },
     /// The workspace has no crate of this name.
     #[error("unknown crate `{name}`; choose one of: {known}")]
     NoCrate {
@@ -88,9 +80,6 @@ pub enum Error {
     /// The dashboard's checks and browser tests cannot run.
     #[error("the dashboard's checks and tests need Node.js 20 or later, with npm; install it and run them again")]
     NoNode,
-    /// This many required targets were missed. The table lists them.
-    #[error("{0} benchmark targets were missed")]
-    NotMet(usize),
 }
 
 /// Prints an error and each of its causes once.
