@@ -10,6 +10,7 @@
 mod backoff;
 mod batch;
 mod bidi;
+mod calendar;
 pub mod cluster;
 pub mod codes;
 mod column;
@@ -19,6 +20,7 @@ mod histogram;
 mod ids;
 mod nearest;
 mod row;
+pub mod size;
 mod sync;
 pub mod topology;
 mod tuple;
