@@ -52,7 +52,7 @@ impl Pressure {
     }
 }
 
-/// Keeps a sink lane's [`Backlog`] up to date.
+/// Keeps a sink lane's backlog up to date.
 pub struct BacklogMeter {
     /// The measurements that the sources read.
     pub backlog: Arc<Backlog>,
