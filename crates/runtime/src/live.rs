@@ -2,6 +2,7 @@
 
 use futures_util::stream::BoxStream;
 use squall_component::live;
+use squall_component::metrics::UserMetricsExt as _;
 use squall_proto::{Failure, v1};
 
 pub use squall_component::live::{ALERT_SETTING, AlertList, GUARANTEES_SETTING, VIEW_SETTING, View};
@@ -14,11 +15,11 @@ use crate::slot::{Monitor, MonitorExt as _};
 /// Fails if the stream does not exist, the rate is too high, or the component has too many open taps.
 pub fn tap(monitor: &Monitor, request: &v1::TapRequest) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
     let (topology, metrics, clock) = monitor.parts();
-    live::tap(topology, metrics, clock, request)
+    live::tap(topology, |index| metrics[index].live().clone(), clock, request)
 }
 
 /// Streams the [views and alert lists](live::views) of the slot.
 pub fn views(monitor: &Monitor) -> BoxStream<'static, v1::ViewUpdate> {
     let (topology, metrics, _) = monitor.parts();
-    live::views(topology, metrics)
+    live::views(topology, |index| metrics[index].live().clone())
 }

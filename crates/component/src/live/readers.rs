@@ -15,7 +15,6 @@ use tokio::time::{Instant, sleep};
 use super::taps::OpenTap;
 use super::{Live, cell, samples, taps};
 use crate::clock::Clock;
-use crate::metrics::{UserMetrics, UserMetricsExt as _};
 
 /// The interval at which readers collect rows.
 const POLL: Duration = Duration::from_millis(50);
@@ -24,19 +23,20 @@ const POLL: Duration = Duration::from_millis(50);
 const REPORT_SKIPPED: Duration = Duration::from_secs(1);
 
 /// Opens a tap on a stream. The first batch is sent at once, and dropping the stream closes the tap.
+/// `live_of` returns the live data of the component at an index.
 ///
 /// # Errors
 /// Fails if the stream does not exist, the rate is too high, or the component has too many open taps.
 pub fn tap(
     topology: &Checked,
-    metrics: &[UserMetrics],
+    live_of: impl Fn(usize) -> Arc<Live>,
     clock: Clock,
     request: &v1::TapRequest,
 ) -> Result<BoxStream<'static, v1::TapBatch>, Failure> {
     let (component, stream) = squall_proto::live::tapped_stream(topology, request)?;
-    let Some(stream) = stream else { return Ok(tap_samples(metrics[component].live().clone(), clock)) };
+    let Some(stream) = stream else { return Ok(tap_samples(live_of(component), clock)) };
     let rate = if request.rate == 0 { DEFAULT_TAP_RATE } else { request.rate.min(MAX_TAP_RATE) };
-    let tap = OpenTap::new(metrics[component].live().clone(), stream, rate).ok_or_else(|| too_many(request))?;
+    let tap = OpenTap::new(live_of(component), stream, rate).ok_or_else(|| too_many(request))?;
     let fields = topology.component(component).streams[stream].fields.iter().map(str::to_owned).collect();
     let empty = v1::TapBatch { fields, ..v1::TapBatch::default() };
     let batches = stream::unfold((tap, empty.clone()), move |(mut tap, empty)| async move {
@@ -93,9 +93,9 @@ fn too_many(request: &v1::TapRequest) -> Failure {
 /// Streams the content of the views that run in this slot: once at the start, then after each change.
 ///
 /// The stream also has the alert list of each task of an `alert` bolt, once, as soon as the task has its state.
-pub fn views(topology: &Checked, metrics: &[UserMetrics]) -> BoxStream<'static, v1::ViewUpdate> {
+pub fn views(topology: &Checked, live_of: impl Fn(usize) -> Arc<Live>) -> BoxStream<'static, v1::ViewUpdate> {
     let follow = |index: usize| {
-        let live = metrics[index].live().clone();
+        let live = live_of(index);
         let updates = stream::unfold((live, 0), |(live, seen): (Arc<Live>, u64)| async move {
             if seen > 0 {
                 sleep(POLL).await;
@@ -109,7 +109,7 @@ pub fn views(topology: &Checked, metrics: &[UserMetrics]) -> BoxStream<'static, 
         });
         updates.boxed()
     };
-    let alerts = squall_proto::live::alert_components(topology).map(|index| alert_lists(metrics[index].live().clone()));
+    let alerts = squall_proto::live::alert_components(topology).map(|index| alert_lists(live_of(index)));
     let views = stream::select_all(squall_proto::live::view_components(topology).map(follow).chain(alerts));
     views.chain(stream::pending()).boxed()
 }
