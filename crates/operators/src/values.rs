@@ -10,6 +10,12 @@ pub(crate) fn append<'a>(to: &mut Vec<Value>, values: impl IntoIterator<Item = &
     heap_bytes
 }
 
+/// Returns `true` if two rows are equal, and so are the signs of their zeros, which an expression can tell apart.
+pub(crate) fn is_identical(a: &[Value], b: &[Value]) -> bool {
+    let is_negative_zero = |value: &Value| matches!(value, Value::Float(it) if it.to_bits() == (-0.0_f64).to_bits());
+    a == b && a.iter().map(is_negative_zero).eq(b.iter().map(is_negative_zero))
+}
+
 /// A row that an iterator yields, so that its values go to the output without another copy.
 pub(crate) struct Values<I>(pub I);
 

@@ -298,6 +298,12 @@ impl Group {
             }
         }
 
+        for (call, aggregate) in self.calls.iter_mut().zip(&shape.aggregates) {
+            if let Total::Plain(accumulator) = &mut call.total {
+                aggregate.discard_excess(accumulator);
+            }
+        }
+
         Ok(self.needs_pages() || self.calls.iter().any(|call| call.slot().is_some()))
     }
 
@@ -385,7 +391,7 @@ impl Group {
 }
 
 /// The result of a group, in a buffer that is reused.
-#[derive(Default, PartialEq)]
+#[derive(Default)]
 pub(super) struct Outcome {
     /// The key and the results, up to the first that has failed. It is empty if the group has no result.
     pub row: Vec<Value>,

@@ -4,6 +4,7 @@ use hashbrown::HashMap;
 use squall::{Collector, StreamHandle, Value};
 
 use crate::transform::Transformer;
+use crate::values::is_identical;
 
 /// The results that have changed since the last flush. An empty row stands for no result.
 pub(super) struct Latest {
@@ -40,7 +41,7 @@ impl Latest {
         }
 
         self.positions.clear();
-        for (old, new) in self.results.drain(..).filter(|(old, new)| old != new) {
+        for (old, new) in self.results.drain(..).filter(|(old, new)| !is_identical(old, new)) {
             for (row, weight) in [(old, -1), (new, 1)].into_iter().filter(|(row, _)| !row.is_empty()) {
                 // The default stream has rejected a result that fails.
                 let _ = transformer.emit_change(&row, weight, self.stream, out);

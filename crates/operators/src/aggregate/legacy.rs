@@ -19,6 +19,9 @@ use crate::setup::Setup;
 
 pub(super) const DECODER: Decoder = decode::<Group>;
 
+/// Stands for the rows that a group has not counted. A window may retract some of them, which must not empty the group.
+const UNCOUNTED_ROWS: i64 = 1 << 62;
+
 /// A group whose results were upserts.
 #[derive(Serialize, Deserialize)]
 struct Group {
@@ -244,8 +247,7 @@ impl Group {
             });
         }
 
-        // The number of rows is unknown, but it only has to stay positive.
-        Ok(group::Group { rows: 1, checksum: None, calls, has_removals: false, expires: self.expires })
+        Ok(group::Group { rows: UNCOUNTED_ROWS, checksum: None, calls, has_removals: false, expires: self.expires })
     }
 
     /// Converts a group whose removable arguments are stored by the position of their call.
@@ -275,7 +277,7 @@ impl Group {
             });
         }
 
-        let rows = removable.rows + i64::from(removable.base.is_some());
+        let rows = removable.rows + if removable.base.is_some() { UNCOUNTED_ROWS } else { 0 };
         Ok(group::Group { rows, checksum: None, calls, has_removals: true, expires: self.expires })
     }
 }

@@ -35,6 +35,7 @@ use crate::changes::{Batch, CHANGES, Output, with_weight};
 use crate::decoder::{Decoder, decode};
 use crate::keyed::Counts;
 use crate::setup::Planned;
+use crate::values::is_identical;
 
 pub(crate) const DECODERS: &[Decoder] = &[decode::<Group>, decode::<Page>, legacy::DECODER];
 
@@ -112,6 +113,11 @@ impl AggregateBolt {
             self.old.clear();
         }
 
+        // Upserts read only the retractions of windows, which never overtake their row. A key's first change can still be
+        // one, if an update has added this bolt after that row.
+        let skips_removals = is_new && self.output.node().output.is_upsert();
+        let changes = changes.skip_while(move |(_, weight)| skips_removals && *weight < 0);
+
         if group.apply(&self.shape, changes.clone())? {
             let mut taken = std::mem::take(group);
             taken.apply_stored(&self.shape, &changes, key, &mut self.stores, out)?;
@@ -126,7 +132,10 @@ impl AggregateBolt {
         let had_no_expiry = std::mem::replace(&mut group.expires, expires).is_none();
 
         if is_removed {
-            self.groups.remove(out, key)?;
+            // Only a checksum proves that the other tables have nothing left.
+            if let Some(group) = self.groups.remove(out, key)?.filter(|group| group.checksum.is_none()) {
+                group.clear(key, &mut self.stores, out)?;
+            }
         } else if let Some(at) = expires.filter(|_| had_no_expiry) {
             self.expiries.set(out, key, Timestamp::from_micros(at))?;
         }
@@ -172,7 +181,7 @@ impl AggregateBolt {
             }
             return;
         }
-        if self.old == self.new {
+        if self.old.error == self.new.error && is_identical(&self.old.row, &self.new.row) {
             return;
         }
 

@@ -283,6 +283,18 @@ fn a_group_keeps_the_rows_that_it_got_while_retractions_were_off() {
 }
 
 #[test]
+fn a_new_group_ignores_the_retraction_of_a_result_that_it_never_got() {
+    // The window is closed by idleness before the update, and corrected after it.
+    let scenario = Scenario::of([(0, 0), (300, 1)].map(|(stored, time)| entry(stored, (time, "x", 1), time)).into());
+    let windows = ("w", "SELECT k, window_start, count(*) AS c FROM TUMBLE(a, at, '10s') GROUP BY k, window_start");
+    let totals = ("q", "SELECT k, sum(c) AS c FROM w GROUP BY k");
+
+    let versions = [&[windows][..], &[windows, totals]].map(|it| scenario.pipeline(Corrections::None).retracting(it));
+    let done = run_updates(versions.into(), &[200]);
+    assert_eq!(rows(&done, "q").pop(), Some(vec!["x".into(), Value::Int(2)]));
+}
+
+#[test]
 fn large_distinct_counts_keep_their_values_when_retractions_begin() {
     // The second window repeats 100 values of the first. It is closed by idleness, and then corrected.
     let window =

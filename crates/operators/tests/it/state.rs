@@ -69,7 +69,7 @@ fn a_ttl_applies_to_an_aggregate_that_does_not_select_its_key() {
         let old = Mock::rows([event("x", 1, 0), event("y", 2, 0)]).wait(Duration::from_secs(100));
 
         let done = pipeline.query("q", sql).run(old.row(event("x", 4, 0)), Mock::new());
-        crate::common::result(&done, "q", plan(sql).output())
+        result(&done, "q", plan(sql).output())
     };
 
     assert_eq!(run("SELECT upper(k), sum(n) FROM a GROUP BY k"), [vec![Value::from("X"), 4.into()]]);
@@ -77,6 +77,19 @@ fn a_ttl_applies_to_an_aggregate_that_does_not_select_its_key() {
     // Here the TTL is that of DISTINCT, and the totals stay.
     let totals = run("SELECT upper(k), sum(n) FROM (SELECT DISTINCT k, n FROM a) t GROUP BY k");
     assert_eq!(totals, [vec![Value::from("X"), 5.into()], vec!["Y".into(), 2.into()]]);
+}
+
+#[test]
+fn a_removal_repeats_the_sign_of_a_zero() {
+    let sql = "SELECT x::text FROM (SELECT k, arg_max(x, n) AS x FROM a GROUP BY k) t";
+    let input = [0.0, -0.0, 1.5].into_iter().zip(0..).fold(Mock::new(), |mock, (x, n)| {
+        let mut row = event("x", n, 0);
+        row[3] = Value::Float(x);
+        mock.row(row).wait(Duration::from_secs(1))
+    });
+
+    let done = Pipeline::new(1, 1).query("q", sql).run(input, Mock::new());
+    assert_eq!(result(&done, "q", plan(sql).output()), [[Value::from("1.5")]]);
 }
 
 #[test]

@@ -96,6 +96,17 @@ fn an_update_that_would_give_stored_values_another_meaning_is_refused() {
 }
 
 #[test]
+fn a_master_that_compares_only_versions_accepts_an_added_aggregate() {
+    let component = |list: &str| {
+        let builder = Pipeline::new(1, 1).query("q", &format!("SELECT k, {list} FROM a GROUP BY k")).builder;
+        builder.topology().components.last().expect("the aggregate").clone()
+    };
+
+    let written = component("count(*)").state.version;
+    assert_eq!(component("count(*), sum(n)").takes_over(written, None), Ok(Some("sum(n)".to_owned())));
+}
+
+#[test]
 fn an_update_may_add_more_aggregates_than_a_list_of_versions_could_name() {
     let added = Vec::from_iter((0..80).map(|number| format!("max(n + {number}) AS m{number}"))).join(", ");
     let [old, new] = ["count(*)".to_owned(), format!("count(*), {added}")];

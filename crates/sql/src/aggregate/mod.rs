@@ -296,6 +296,18 @@ impl Aggregate {
         }
     }
 
+    /// Drops arguments of a list that has too many for its result. It keeps enough for that result to fail.
+    #[doc(hidden)]
+    #[inline]
+    pub fn discard_excess(&self, accumulator: &mut Accumulator) {
+        if let Function::Collect(Collect::List | Collect::JsonArray | Collect::JsonObject | Collect::Text, _) =
+            self.function
+            && let State::Items(items) = &mut accumulator.0
+        {
+            items.truncate(MAX_ITEMS + 1);
+        }
+    }
+
     /// Returns the aggregate's value for a group.
     ///
     /// # Errors
@@ -323,5 +335,21 @@ impl Aggregate {
     pub fn is_collection(&self) -> bool {
         self.distinct
             || matches!(self.function, Function::ApproxDistinct | Function::ApproxQuantile(_) | Function::Collect(..))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_that_is_too_long_stops_growing_and_still_fails() {
+        let list = Aggregate::new(Function::Collect(Collect::List, Order::default()), false);
+        let mut accumulator = list.start();
+        accumulator.add(&Value::Int(1), MAX_ITEMS as i64 + 10);
+
+        list.discard_excess(&mut accumulator);
+        assert!(matches!(&accumulator.0, State::Items(items) if items.len() == MAX_ITEMS + 1));
+        assert_eq!(list.finish(&accumulator), Err(AggregateError::TooLarge));
     }
 }

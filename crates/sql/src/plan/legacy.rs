@@ -17,10 +17,11 @@ pub fn layout_version(layout: &str) -> u32 {
 /// Returns the version that a node with this layout writes. A new format has a new version, so that a release which
 /// cannot read it refuses it.
 pub(super) fn version(layout: &StateLayout) -> u32 {
-    match layout.format {
-        1 => released_version(layout),
-        format => layout_version(&format!("{} in format {format}", text(layout))),
-    }
+    hash(&text(layout), layout.format)
+}
+
+fn hash(text: &str, format: u32) -> u32 {
+    if format == 1 { layout_version(text) } else { layout_version(&format!("{text} in format {format}")) }
 }
 
 /// Returns the version of this layout in the first format.
@@ -30,18 +31,18 @@ pub(super) fn released_version(layout: &StateLayout) -> u32 {
 
 /// Returns the other versions that a node with this layout reads, each with the labels of the parts that it lacks.
 pub(super) fn earlier_versions(layout: &StateLayout) -> Vec<(u32, String)> {
-    let converted = (layout.format > 1).then(|| (released_version(layout), String::new()));
-    converted.into_iter().chain(versions_before_additions(layout)).collect()
+    let converted = (1..layout.format).map(|format| (hash(&text(layout), format), String::new()));
+    converted.chain((1..=layout.format).flat_map(|format| versions_before_additions(layout, format))).collect()
 }
 
-/// Returns the released versions of the layout without some of its parts, each with the labels of those.
-pub(super) fn versions_before_additions(layout: &StateLayout) -> Vec<(u32, String)> {
+/// Returns the versions in one format of the layout without some of its parts, each with the labels of those.
+pub(super) fn versions_before_additions(layout: &StateLayout, format: u32) -> Vec<(u32, String)> {
     let without = |added: Vec<usize>| {
         let kept = layout.parts.iter().enumerate().filter(|(at, _)| !added.contains(at));
         let kept: Vec<_> = kept.map(|(_, part)| part.id.as_str()).collect();
         let labels: Vec<_> = added.iter().map(|at| layout.parts[*at].label.as_str()).collect();
 
-        (layout_version(&text_with(layout, &kept)), labels.join(", "))
+        (hash(&text_with(layout, &kept), format), labels.join(", "))
     };
 
     added_sets(&layout.parts).into_iter().map(without).collect()

@@ -63,7 +63,7 @@ impl Stage {
             reads_retractions: node.input.is_retract() && matches!(operator, Operator::Group(_) | Operator::TopN(_)),
             operator,
             state_version: node.layout.as_ref().map(legacy::released_version),
-            earlier_versions: node.layout.iter().flat_map(legacy::versions_before_additions).collect(),
+            earlier_versions: node.layout.iter().flat_map(|it| legacy::versions_before_additions(it, 1)).collect(),
             closes_windows: node.closes_windows(),
             drops_late_rows: node.drops_late_rows(),
             can_expire: node.always_expires(),
