@@ -65,9 +65,11 @@ impl CurrentBolt {
 
     /// Joins one page of each key in one key group.
     fn join_some(&mut self, out: &mut Collector<'_>) -> Result {
-        let (State { sides: [left, right], pending }, mut keys) = (self.state, Vec::new());
+        let State { sides: [left, right], pending } = self.state;
         let Some(group) = self.groups.pop_first() else { return Ok(()) };
         out.set_key_group(KeyGroup::new(group));
+
+        let mut keys = Vec::new();
         pending.for_each_in_group(out, |key, _| keys.push(key.to_vec()))?;
         for key in keys {
             let stored = right.scan(out, &key, .., usize::MAX)?;

@@ -177,7 +177,9 @@ impl DeliveryBolt {
 
     /// Adds the pending changes to those in the state store.
     fn spill(&mut self, out: &mut Collector<'_>) -> Result {
-        let ((state, _), pending) = (self.state.ok_or(NO_KEY)?, std::mem::take(&mut self.pending));
+        let (state, _) = self.state.ok_or(NO_KEY)?;
+        let pending = std::mem::take(&mut self.pending);
+
         for (group, key, changes) in pending.iter() {
             out.set_key_group(group);
             let rows = state.get_or_insert_with(out, key, Vec::new)?;
@@ -191,7 +193,9 @@ impl DeliveryBolt {
     /// Stores the pending changes, and then emits and removes some of the stored ones.
     fn emit_spilled(&mut self, out: &mut Collector<'_>) -> Result {
         self.spill(out)?;
-        let ((state, _), mut bytes) = (self.state.ok_or(NO_KEY)?, 0);
+        let (state, _) = self.state.ok_or(NO_KEY)?;
+
+        let mut bytes = 0;
         while let Some(group) = self.spilled.first().copied().filter(|_| bytes < EMIT_BYTES) {
             out.set_key_group(KeyGroup::new(group));
             match self.drain.next(state, out)? {

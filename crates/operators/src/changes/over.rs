@@ -104,7 +104,8 @@ impl OverBolt {
     }
 
     fn update(&mut self, changes: &Changes<'_>, out: &mut Collector<'_>) -> Result {
-        let (State { partitions, progress, timers }, over) = (self.state, Arc::clone(&self.over));
+        let State { partitions, progress, timers } = self.state;
+        let over = Arc::clone(&self.over);
         let (key, mut net) = (changes.key, Entries::new());
         out.set_key_group(changes.group);
 
@@ -175,8 +176,11 @@ impl OverBolt {
 
     /// Emits the rows of a partition that are before `until`, and forgets those that no later frame can reach.
     fn advance(&mut self, key: &[Value], until: i64, out: &mut Collector<'_>) -> Result {
-        let (State { partitions, progress, timers }, over) = (self.state, Arc::clone(&self.over));
-        let (end, unlimited) = (sort_key(&over, &[timestamp(until)]), OverWindow { limit: None, ..(*over).clone() });
+        let State { partitions, progress, timers } = self.state;
+        let over = Arc::clone(&self.over);
+
+        let end = sort_key(&over, &[timestamp(until)]);
+        let unlimited = OverWindow { limit: None, ..(*over).clone() };
         let entries = partitions.load(&unlimited, key, &Excluded(end.clone()), out)?;
         let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
         let (_, all) = rows(&unlimited, &entries);

@@ -86,7 +86,9 @@ fn sums(calls: &Aggregation, first: usize, partial: &Columns) -> Option<Columns>
     (are_arguments && calls.aggregates.iter().all(Aggregate::is_sum)).then(Columns::new)
 }
 
-/// Returns the output columns that copy a partial one. Fails if there is none, or if anything is computed from one.
+/// Returns the output columns that copy a partial aggregate.
+///
+/// Returns `None` if no output column does, or if the transform computes a value from a partial aggregate.
 fn project(transform: &Transform, partial: &Columns) -> Option<Columns> {
     let reads = |expr: &Expr| expr.columns().iter().any(|column| partial.contains(column));
     let is_used = |step: &Step| match step {

@@ -7,8 +7,9 @@ use crate::plan::changelog::Changelog;
 use crate::plan::nodes::{Origin, PhysicalPlan};
 use crate::plan::transform::user_functions;
 
-/// Rewrites a plan whose streams have such retractions if `retracts` says so. Returns whether its results gain them, or
-/// `None` if an operator cannot remove a row.
+/// Makes the windows of a plan retract their results. `retracts` returns `true` for the input streams that already do.
+///
+/// Returns `Some(true)` if this adds removals to the plan's output, and `None` if an operator cannot remove a row.
 pub(in crate::plan) fn retract_windows(plan: &mut PhysicalPlan, retracts: impl Fn(&str) -> bool) -> Option<bool> {
     // For each earlier node, whether its output has removals that it did not have before.
     let mut gains_removals: Vec<bool> = Vec::new();
