@@ -169,6 +169,12 @@ fn a_query_over_a_live_pipe_prints_changes() {
 #[test]
 fn the_shell_completes_remembers_and_stops_queries() {
     let folder = Folder::with(&[("trips.csv", TRIPS), ("ticks.toml", TICKS)]);
+    std::fs::create_dir_all(folder.path("state/squall")).unwrap();
+    std::fs::write(
+        folder.path("state/squall/sql_history"),
+        "SELECT count(*) * 0 + 42 * 100 AS earlier FROM 'trips.csv';\n",
+    )
+    .unwrap();
     // Python opens the terminal, and copies between it and its own pipes.
     let script = "import pty, sys; sys.exit(pty.spawn(sys.argv[1:]) != 0)";
     let mut command = Command::new("python3");
@@ -188,7 +194,11 @@ fn the_shell_completes_remembers_and_stops_queries() {
     enter("\x1b[A\x1b[A\r", &["4000.0", "squall> "]);
     enter("SELECT count(*) AS n FROM ticks;\r", &["1 row(s) so far", "1 row(s) so far"]);
     enter("\x03", &["squall> "]);
-    enter(".save last.toml\r", &["created last.toml", "squall> "]);
+    // At a prompt, Ctrl-C drops the earlier lines of the statement too.
+    enter("SELECT nope\r", &["...> "]);
+    enter("FROM\x03", &["squall> "]);
+    enter(".sa\t last.toml\r", &["created last.toml", "squall> "]);
+    enter("\x12earlier\r", &["4200", "squall> "]);
     enter("help\r", &["list the functions", "squall> "]);
     enter("\x04", &[]);
     assert!(running.0.wait().unwrap().success());

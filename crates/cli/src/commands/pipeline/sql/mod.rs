@@ -1,5 +1,6 @@
 //! `squall sql`: runs ad hoc queries.
 
+mod editor;
 mod execute;
 mod grid;
 mod printer;
