@@ -102,8 +102,11 @@ impl Declarer {
     /// Returns the component settings that the declarations imply.
     #[doc(hidden)]
     pub fn settings(&self) -> Config {
-        let on_error = self.on_error.filter(|policy| *policy != OnError::default());
-        on_error.into_iter().map(|policy| (reject::ON_ERROR.to_owned(), serde_json::json!(policy))).collect()
+        let mut config = Config::new();
+        if let Some(policy) = self.on_error.filter(|policy| *policy != OnError::default()) {
+            reject::ON_ERROR.write(&mut config, policy);
+        }
+        config
     }
 
     /// Deprecated name of `keyed_state`.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use squall_types::{Behind, TaskId, Timestamp, Value, codes, duration};
 
 use super::{BoltContext, Collector, Declarer, Result};
@@ -13,6 +13,7 @@ use crate::live::Live;
 use crate::metrics::{Counter, Gauge, UserMetrics, UserMetricsExt as _};
 use crate::output::reject::{FIELDS, row_json};
 use crate::output::{OnError, StreamHandle};
+use crate::setting::Setting;
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's late rows.
@@ -23,13 +24,14 @@ pub const LATE: &str = "late";
 /// The setting that controls what a component does with late rows. `"report"` raises a health issue even if the late
 /// stream has a subscriber, and `"fail"` fails on the first late row.
 pub const LATE_SETTING: &str = "squall.on_late";
+const ON_LATE: Setting<Policy> = Setting::new(LATE_SETTING);
 
 /// The share of late rows is computed over about this many recent rows.
 const RECENT_ROWS: u64 = 10_000;
 /// Health never turns red with fewer recent late rows than this.
 const MIN_FOR_RED: u64 = 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Policy {
     Report,
@@ -66,9 +68,8 @@ impl LateTally {
     /// # Errors
     /// Fails if [`LATE_SETTING`] is invalid.
     pub fn new(info: &TaskInfo, metrics: &UserMetrics) -> Result<Self> {
-        let policy = info.config.get(LATE_SETTING).map(Policy::deserialize).transpose();
         Ok(Self {
-            policy: policy.map_err(|error| format!("setting {LATE_SETTING:?} is invalid: {error}"))?,
+            policy: ON_LATE.read(&info.config)?,
             stream: format!("{}.{LATE}", info.component.as_str().split('.').next().unwrap_or_default()),
             task: info.task,
             live: metrics.live().clone(),

@@ -10,6 +10,7 @@ use super::StreamHandle;
 use crate::health::HealthReporter;
 use crate::live::{Live, escape_record};
 use crate::metrics::{Counter, Text, UserMetrics, UserMetricsExt as _};
+use crate::setting::{InvalidSetting, Setting};
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].
@@ -18,7 +19,7 @@ pub const REJECTED: &str = "rejected";
 /// The fields of the [`REJECTED`] stream.
 pub(crate) const FIELDS: [&str; 3] = ["record", "position", "reason"];
 /// The setting that holds a bolt's [`OnError`] policy.
-pub(crate) const ON_ERROR: &str = "squall.on_error";
+pub(crate) const ON_ERROR: Setting<OnError> = Setting::new("squall.on_error");
 /// The number of bad records that each component logs in one slot.
 const LOGGED: u64 = 5;
 /// The length at which the latest reason is truncated in metrics.
@@ -74,11 +75,10 @@ impl Rejecter {
     ///
     /// # Errors
     /// Fails if the bolt's policy setting is invalid.
-    pub fn of_bolt(info: &TaskInfo, metrics: &UserMetrics) -> Result<Option<(Self, StreamHandle)>, String> {
+    pub fn of_bolt(info: &TaskInfo, metrics: &UserMetrics) -> Result<Option<(Self, StreamHandle)>, InvalidSetting> {
         let stream = info.streams.iter().position(|it| it.id.as_str() == REJECTED && it.fields.iter().eq(FIELDS));
         let Some(stream) = stream else { return Ok(None) };
-        let on_error = info.config.get(ON_ERROR).map(OnError::deserialize).transpose();
-        let on_error = on_error.map_err(|error| format!("setting {ON_ERROR:?} is invalid: {error}"))?;
+        let on_error = ON_ERROR.read(&info.config)?;
         Ok(Some((Self::new(info, metrics, on_error.unwrap_or_default()), StreamHandle::new(stream))))
     }
 

@@ -8,11 +8,14 @@ use squall_types::{ComponentId, Schema, StreamId, Value};
 
 use super::{Batching, CommitId, Rejects, Rows, Sink, SinkError, StagedParts};
 use crate::api::Result;
+use crate::setting::Setting;
 
 /// The setting that makes a sink without transactions write rows only after their checkpoint is durable.
 ///
 /// A rollback then never discards a row that was written. The rows of the last checkpoint can still be written twice.
 pub const DEFER_SETTING: &str = "squall.write_after_checkpoint";
+/// The typed form of [`DEFER_SETTING`].
+pub const WRITE_AFTER_CHECKPOINT: Setting<bool> = Setting::new(DEFER_SETTING);
 
 /// Rows of one stream that the inner sink takes in one batch. Checkpoints store this type.
 #[derive(Serialize, Deserialize)]

@@ -10,7 +10,7 @@ mod transactional;
 mod writer;
 
 pub use api::{BackgroundCommit, Batching, CommitId, Rejects, Rows, Sink, SinkError};
-pub use deferred::DEFER_SETTING;
+pub use deferred::{DEFER_SETTING, WRITE_AFTER_CHECKPOINT};
 pub use parts::StagedParts;
 pub use transactional::SinkCheckpoints;
 pub use writer::{Chunk, DynSink, Link, Progress, Rejected, SinkFactory, Writer};

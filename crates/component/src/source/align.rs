@@ -11,9 +11,11 @@ use squall_types::Timestamp;
 
 use super::SourceEvent;
 use super::erased::Position;
+use crate::setting::Setting;
 
 /// The setting with which a bolt asks its sources to stay within this distance of its watermark, such as `"15s"`.
 pub const LEAD_SETTING: &str = "squall.max_lead";
+pub(super) const MAX_LEAD: Setting<Duration> = Setting::duration(LEAD_SETTING);
 
 /// The source is asked to pause a split that has this many parked bytes.
 const PAUSE_BYTES: usize = 2 << 20;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use squall_engine::event_time::Alignment;
 use squall_types::topology::{Checked, Kind};
-use squall_types::{ComponentId, Timestamp, duration};
+use squall_types::{ComponentId, Timestamp};
 use tokio::sync::watch;
 
-use super::align::{Consumers, LEAD_SETTING};
+use super::align::{Consumers, MAX_LEAD};
 use super::positions::Positions;
 use super::rate::RateLimiter;
 use super::throttle::Backlog;
@@ -136,12 +136,13 @@ impl SourceRegistry {
         self.store.clone()
     }
 
-    /// Makes a bolt's upstream sources follow the watermark of one of its lanes, if the bolt has [`LEAD_SETTING`].
+    /// Makes a bolt's upstream sources follow the watermark of one of its lanes, if the bolt has
+    /// [`LEAD_SETTING`](super::LEAD_SETTING).
     ///
     /// Sources do not follow a bolt that is downstream of another stateful bolt, because its watermark lags behind even
     /// the slowest source.
     pub fn followers(&self, topology: &Checked, bolt: usize, lane: u16) -> Option<Followers> {
-        let lead = duration::parse(topology.component(bolt).config.get(LEAD_SETTING)?.as_str()?).ok()?;
+        let lead = MAX_LEAD.read(&topology.component(bolt).config).ok().flatten()?;
         let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![bolt]);
         while let Some(component) = unvisited.pop() {
             let inputs = 0..topology.component(component).inputs.len();

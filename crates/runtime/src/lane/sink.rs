@@ -12,7 +12,7 @@ use squall_component::metrics::UserMetricsExt as _;
 use squall_component::output::reject::Rejecter;
 use squall_component::output::{AckBatch, FlushPolicy, NO_HEAD, Origin, StreamHandle};
 use squall_component::sink::{
-    Batching, Chunk, DEFER_SETTING, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, Writer,
+    Batching, Chunk, Link, Progress, Rejected, SinkCheckpoints, SinkFactory, WRITE_AFTER_CHECKPOINT, Writer,
 };
 use squall_component::source::{BacklogMeter, Shared};
 use squall_component::store::Store;
@@ -310,7 +310,7 @@ impl Lane<SinkHead> {
         let (limits, transactional, sink) =
             catch_unwind(AssertUnwindSafe(prepare)).unwrap_or_else(|panic| Err(take_failure(&*panic)))?;
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
-        let is_asked = info.config.get(DEFER_SETTING).is_some_and(|value| *value == true);
+        let is_asked = matches!(WRITE_AFTER_CHECKPOINT.read(&info.config), Ok(Some(true)));
         let defers = is_asked && !transactional && self.checkpoints.is_some();
         let link = Arc::new(Link {
             defers,

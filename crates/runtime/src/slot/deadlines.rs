@@ -4,22 +4,26 @@ use std::time::Duration;
 
 use squall_component::health::Deadlines;
 use squall_component::program::StartError;
+use squall_component::setting::Setting;
+use squall_types::TaskId;
 use squall_types::topology::Checked;
-use squall_types::{TaskId, duration};
+
+const PREPARE_TIMEOUT: Setting<Duration> = Setting::duration("squall.prepare_timeout");
+const CLEANUP_TIMEOUT: Setting<Duration> = Setting::duration("squall.cleanup_timeout");
 
 /// Reads the deadlines from a topology's settings.
 ///
 /// # Errors
 /// A setting is not a duration. The error names the first component, since the settings apply to all.
 pub(super) fn read(topology: &Checked) -> Result<Deadlines, StartError> {
-    let setting = |key: &str, default: Duration| {
-        let Some(value) = topology.topology().config.get(key) else { return Ok(default) };
-        duration::deserialize(value).map_err(|error| StartError::Prepare {
+    let or_default = |setting: Setting<Duration>, default: Duration| {
+        let value = setting.read(&topology.topology().config).map_err(|error| StartError::Prepare {
             component: topology.component(0).id.clone(),
             task: TaskId::new(1),
-            what: format!("setting {key:?} must be a duration such as \"90s\": {error}"),
+            what: error.to_string(),
             code: None,
-        })
+        });
+        value.map(|value| value.unwrap_or(default))
     };
     // Validate `watermark_timeout` here. Only masters use it, but they cannot refuse to start the topology.
     for (index, component) in topology.components().iter().enumerate() {
@@ -31,8 +35,5 @@ pub(super) fn read(topology: &Checked) -> Result<Deadlines, StartError> {
         })?;
     }
     let Deadlines { prepare, cleanup } = Deadlines::default();
-    Ok(Deadlines {
-        prepare: setting("squall.prepare_timeout", prepare)?,
-        cleanup: setting("squall.cleanup_timeout", cleanup)?,
-    })
+    Ok(Deadlines { prepare: or_default(PREPARE_TIMEOUT, prepare)?, cleanup: or_default(CLEANUP_TIMEOUT, cleanup)? })
 }

@@ -9,6 +9,7 @@ use bytesize::ByteSize;
 use squall_component::checkpoint::Participant;
 use squall_component::checkpoint::format::Manifest;
 use squall_component::program::{Program, ProgramExt as _, StartError};
+use squall_component::setting::Setting;
 use squall_state::{Pool, PoolOptions};
 use squall_types::Code;
 
@@ -17,6 +18,14 @@ use crate::control::Control;
 
 /// The topology setting with the memory budget of each process's stored state, such as `"512MiB"`.
 pub const STATE_MEMORY_SETTING: &str = "squall.state.memory";
+const STATE_MEMORY: Setting<u64> = Setting::custom(
+    STATE_MEMORY_SETTING,
+    |value| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        parse_state_memory(&text).map_err(|error| format!("is invalid: {error}"))
+    },
+    |bytes| format!("{bytes}B").into(),
+);
 const INVALID_MEMORY: Code = Code::new(2317);
 /// Transparent huge pages are turned off if the budget is below this size.
 #[cfg(target_os = "linux")]
@@ -36,12 +45,10 @@ pub fn parse_state_memory(text: &str) -> Result<u64, String> {
 /// Creates the pool of a slot's stored state, and deletes the local files that the restored checkpoint does not need.
 /// A full disk is reported to `control`.
 pub(super) fn pool(program: &Program, options: &Options, control: &Arc<Control>) -> Result<Arc<Pool>, StartError> {
-    let memory = match program.topology().topology().config.get(STATE_MEMORY_SETTING) {
-        Some(value) => parse_state_memory(&value.as_str().map_or_else(|| value.to_string(), str::to_owned))
-            .map_err(|error| format!("setting {STATE_MEMORY_SETTING:?} is invalid: {error}"))
-            .map_err(|what| StartError::of_topology(what, Some(INVALID_MEMORY)))?,
-        None => default_memory(cgroup_limit(), machine_memory()),
-    };
+    let memory = STATE_MEMORY
+        .read(&program.topology().topology().config)
+        .map_err(|error| StartError::of_topology(error.to_string(), Some(INVALID_MEMORY)))?
+        .unwrap_or_else(|| default_memory(cgroup_limit(), machine_memory()));
     #[cfg(target_os = "linux")]
     if memory < HUGE_PAGES_FROM_BYTES {
         crate::huge_pages::disable();

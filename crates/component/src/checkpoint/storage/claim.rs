@@ -11,6 +11,7 @@ use super::shared::SharedFiles;
 use super::{Storage, hold, open};
 use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, TaskEntry, damaged};
 use crate::health::Issue;
+use crate::setting::Setting;
 use crate::store::{Store, StoreError, Swap};
 
 /// The share of the store's size limit at which status warns.
@@ -18,7 +19,7 @@ const WARNING_PERCENT: u64 = 60;
 /// The maximum number of checkpoints that are kept for the output of removed sinks.
 const MAX_KEPT: usize = 2;
 /// The topology setting with the number of a checkpoint whose kept output is discarded.
-const DISCARD_SETTING: &str = "squall.discard_output";
+const DISCARD_OUTPUT: Setting<u64> = Setting::new("squall.discard_output");
 /// The error code for output that is kept for a removed sink.
 const OUTPUT_KEPT: Code = Code::new(2948);
 
@@ -290,7 +291,7 @@ impl Claim {
             kept.retain(|kept| kept.checkpoint != checkpoint);
             kept.extend((!sinks.is_empty()).then_some(KeptOutput { checkpoint, sinks }));
         }
-        let discarded = topology.topology().config.get(DISCARD_SETTING).and_then(serde_json::Value::as_u64);
+        let discarded = DISCARD_OUTPUT.read(&topology.topology().config).ok().flatten();
         kept.retain(|kept| Some(kept.checkpoint.id.number) != discarded);
         self.update(|head| (head.kept != kept).then(|| Head { kept: kept.clone(), ..head.clone() })).await?;
         for KeptOutput { checkpoint, mut sinks } in kept {
