@@ -1,8 +1,10 @@
 //! Converts a slot's metrics to the message that its worker expects.
 
 use prost::Message as _;
-use squall_component::health::{FATAL_METRIC, ISSUES_METRIC, Severity};
-use squall_component::metrics::{ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot};
+use squall_component::health::Severity;
+use squall_component::metrics::{
+    ComponentSnapshot, ComponentStatus, Latency, Snapshot, TaskLoad, UserSnapshot, UserSnapshotExt as _,
+};
 use squall_proto::v1;
 use squall_runtime::Traffic;
 use squall_types::Spread;
@@ -58,7 +60,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         cause: it.cause.clone(),
         next_step: it.next_step.clone(),
     });
-    let UserSnapshot { counters, gauges, spreads, texts, .. } = &it.user;
+    let UserSnapshot { counters, gauges, spreads, .. } = &it.user;
     v1::ComponentStats {
         component: it.id.to_string(),
         is_spout: it.is_spout,
@@ -90,7 +92,7 @@ fn component(it: &ComponentSnapshot, status: &ComponentStatus, now_ns: u64) -> v
         counters: counters.clone().into_iter().collect(),
         gauges: gauges.clone().into_iter().collect(),
         histograms: spreads.iter().map(|(name, spread)| (name.clone(), v1::Spread::from(spread))).collect(),
-        texts: texts.clone().into_iter().filter(|(name, _)| name != FATAL_METRIC && name != ISSUES_METRIC).collect(),
+        texts: it.user.text_metrics().map(|(name, text)| (name.clone(), text.clone())).collect(),
         event_time: status.mark.map(Into::into),
         task_times: task_times.collect(),
         opening: status.is_opening,

@@ -25,7 +25,7 @@ pub use slot::{
     Applied, DeliveryStats, Membership, Misread, Monitor, MonitorExt, Options, PEER_LOST, STATE_MEMORY_SETTING, Slot,
     SlotActivity, SlotExt, Traffic, parse_state_memory,
 };
-pub use squall_component::health::{FATAL_METRIC, Health, Issue};
+pub use squall_component::health::{Health, Issue};
 pub use squall_component::output::AckBatch;
 pub use squall_component::program::{Code, Fault, GroupingFactory, InjectedFault, Injector};
 pub use squall_component::source::declare_source;

@@ -10,7 +10,7 @@ use squall_types::{Code, ComponentId};
 use tokio::time::Instant;
 
 pub(crate) use reporter::HealthRegistry;
-pub use reporter::{ComponentIssue, FATAL_METRIC, HealthReporter, ISSUES_METRIC, Report, Severity};
+pub use reporter::{ComponentIssue, HealthReporter, Report, Severity};
 
 /// An issue is shown for this long after it was last reported.
 const SHOWN_FOR: Duration = Duration::from_secs(15 * 60);

@@ -10,12 +10,8 @@ use squall_types::{Code, ComponentId, TaskId, codes};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The text metric that holds a component's first fatal error.
-pub const FATAL_METRIC: &str = "squall.fatal";
 /// Longer causes are truncated to this many bytes.
 const LONGEST: usize = 1 << 10;
-/// The text metric that holds a component's open issues as JSON.
-pub const ISSUES_METRIC: &str = "squall.issues";
 /// A cluster's status shows an issue for this long after it was last raised.
 const SHOWN_FOR: Duration = Duration::from_secs(10 * 60);
 /// The most issues that are shown for one component.

@@ -17,7 +17,7 @@ pub use event_time::{ComponentStatus, EventTimes, TaskTime};
 pub use keys::{KeySamples, TaskLoad};
 pub use snapshot::{ComponentSnapshot, InputSnapshot, LaneSnapshot, LatencySnapshot, Snapshot, TaskSnapshot};
 pub use state::StateMetrics;
-pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserMetricsExt, UserSnapshot};
+pub use user::{Counter, Gauge, Histogram, Text, UserMetrics, UserMetricsExt, UserSnapshot, UserSnapshotExt};
 
 /// A latency histogram that takes no memory before its first value.
 #[derive(Clone, Debug, Default)]

@@ -8,9 +8,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use squall_types::{Spread, TaskId};
 
 use super::{Latency, LatencySnapshot};
-use crate::health::{ComponentIssue, FATAL_METRIC, HealthRegistry, HealthReporter, ISSUES_METRIC, Report};
+use crate::health::{ComponentIssue, HealthRegistry, HealthReporter, Report};
 use crate::live::Live;
 use crate::task::TaskInfo;
+
+/// The text metric that holds a component's first fatal error.
+const FATAL_METRIC: &str = "squall.fatal";
+/// The text metric that holds a component's open issues as JSON.
+const ISSUES_METRIC: &str = "squall.issues";
 
 /// A monotonically increasing counter.
 #[derive(Clone, Debug, Default)]
@@ -153,6 +158,11 @@ impl UserSnapshot {
     pub fn issues(&self) -> Vec<ComponentIssue> {
         self.texts.get(ISSUES_METRIC).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
     }
+
+    /// Returns the first [fatal](HealthReporter::fatal) error of the component's tasks.
+    pub fn fatal_error(&self) -> Option<&str> {
+        self.texts.get(FATAL_METRIC).map(String::as_str)
+    }
 }
 
 impl UserMetrics {
@@ -190,7 +200,8 @@ impl UserMetrics {
 
     /// Returns the current values.
     pub fn snapshot(&self) -> UserSnapshot {
-        // The issues travel as a text metric. `UserSnapshot` cannot get another field, because users construct it.
+        // The fatal error and the issues are stored among the texts, where released programs read them. `UserSnapshot`
+        // cannot get another field, because users construct it.
         let issues = Some(self.health.open_issues()).filter(|issues| !issues.is_empty());
         let issues = issues.and_then(|issues| serde_json::to_string(&issues).ok());
         self.with(|r| UserSnapshot {
@@ -301,6 +312,25 @@ impl UserMetricsExt for UserMetrics {
                 !entry.tasks.is_empty()
             });
         });
+    }
+}
+
+/// The methods of [`UserSnapshot`] that only the runtime calls.
+pub trait UserSnapshotExt {
+    /// Sets the component's [fatal error](UserSnapshot::fatal_error).
+    fn set_fatal_error(&mut self, cause: String);
+
+    /// Returns the text metrics, without the entries that hold the fatal error and the issues.
+    fn text_metrics(&self) -> impl Iterator<Item = (&String, &String)>;
+}
+
+impl UserSnapshotExt for UserSnapshot {
+    fn set_fatal_error(&mut self, cause: String) {
+        self.texts.insert(FATAL_METRIC.to_owned(), cause);
+    }
+
+    fn text_metrics(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.texts.iter().filter(|(name, _)| ![FATAL_METRIC, ISSUES_METRIC].contains(&name.as_str()))
     }
 }
 

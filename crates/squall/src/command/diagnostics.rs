@@ -151,7 +151,7 @@ impl RunProblem {
 /// Describes the first component that reported a fatal error.
 pub fn fatal(last: &Snapshot) -> Option<String> {
     last.components.iter().find_map(|component| {
-        let cause = component.user.texts.get(squall_runtime::FATAL_METRIC)?;
+        let cause = component.user.fatal_error()?;
         Some(format!("component {} failed: {cause}", component.id))
     })
 }

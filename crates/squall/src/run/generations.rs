@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use squall_component::metrics::UserSnapshotExt as _;
+use squall_runtime::Options;
 use squall_runtime::checkpoint::{CheckpointError, Ended, LocalRun};
 use squall_runtime::metrics::Snapshot;
-use squall_runtime::{FATAL_METRIC, Options};
 use squall_types::ComponentId;
 use squall_types::topology::Delivery;
 use tokio::time::{Instant, sleep};
@@ -47,7 +48,7 @@ pub(crate) fn record_fatal(last: &mut Snapshot, component: Option<&ComponentId>,
     if fatal(last).is_none()
         && let Some(component) = last.components.iter_mut().find(|it| component.is_none_or(|id| it.id == *id))
     {
-        component.user.texts.insert(FATAL_METRIC.to_owned(), format!("{}: {error}", error.code()));
+        component.user.set_fatal_error(format!("{}: {error}", error.code()));
     }
 }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 use squall::{Cause, ComponentIssue, Outcome};
-use squall_pipeline::{ComponentOutline, FATAL_METRIC, Outline, Role};
+use squall_pipeline::{ComponentOutline, Outline, Role};
 
 use crate::error::PipelineError;
 use crate::output::{Grouped, View};
@@ -77,7 +77,7 @@ impl<'a> Summary<'a> {
         let sinks: Vec<_> = self.outline.components.iter().filter(|it| it.role == Role::Sink).collect();
         let [sink] = sinks.as_slice() else { return false };
         let mut others = self.outcome.last.components.iter().filter(|part| !sink.includes(part.id.as_str()));
-        others.all(|part| part.total.errors.last.is_none() && !part.user.texts.contains_key(FATAL_METRIC))
+        others.all(|part| part.total.errors.last.is_none() && part.user.fatal_error().is_none())
     }
 
     /// Returns the issues, errors and warnings, without the counts.
