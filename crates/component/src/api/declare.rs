@@ -99,16 +99,6 @@ impl Declarer {
         self
     }
 
-    /// Returns the component settings that the declarations imply.
-    #[doc(hidden)]
-    pub fn settings(&self) -> Config {
-        let mut config = Config::new();
-        if let Some(policy) = self.on_error.filter(|policy| *policy != OnError::default()) {
-            reject::ON_ERROR.write(&mut config, policy);
-        }
-        config
-    }
-
     /// Deprecated name of `keyed_state`.
     #[deprecated(note = "renamed to `keyed_state`")]
     pub fn keeps<K: StateKey, V: StateValue>(&mut self, table: &str) -> &mut Self {
@@ -121,5 +111,21 @@ impl Declarer {
             self.stream(REJECTED, reject::FIELDS);
         }
         (self.streams, self.keeps)
+    }
+}
+
+/// The methods of [`Declarer`] that only the runtime calls.
+pub trait DeclarerExt {
+    /// Returns the component settings that the declarations imply.
+    fn settings(&self) -> Config;
+}
+
+impl DeclarerExt for Declarer {
+    fn settings(&self) -> Config {
+        let mut config = Config::new();
+        if let Some(policy) = self.on_error.filter(|policy| *policy != OnError::default()) {
+            reject::ON_ERROR.write(&mut config, policy);
+        }
+        config
     }
 }

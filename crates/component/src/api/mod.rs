@@ -19,7 +19,7 @@ pub use bolt::{Bolt, BoltFactory};
 pub use collector::{Collector, CollectorExt, Emitter, Row};
 pub use context::{BoltContext, BoltContextExt, Logger, SpoutContext, SpoutWaker};
 pub use context_error::ContextError;
-pub use declare::Declarer;
+pub use declare::{Declarer, DeclarerExt};
 pub use error::{Failure, FailureExt, Result, take_failure};
 pub use late::{LATE, LATE_SETTING, LateRows};
 pub use spout::{Next, Spout};

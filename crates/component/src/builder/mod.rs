@@ -14,11 +14,11 @@ use squall_types::topology::{
 };
 use squall_types::{ComponentId, StreamId};
 
-use crate::api::{AsyncBolt, Bolt, Declarer, Spout};
+use crate::api::{AsyncBolt, Bolt, Declarer, DeclarerExt as _, Spout};
 use crate::attachment::attachment;
 use crate::checkpoint::storage::Setup;
 use crate::output::{CustomGrouping, OnError};
-use crate::program::{Code, GroupingFactory, Program};
+use crate::program::{Code, GroupingFactory, Program, ProgramExt as _};
 use crate::sink::Sink;
 use crate::source::{Source, SourceSettings, declare_source};
 

@@ -126,7 +126,7 @@ struct Shared {
     has_changed: AtomicBool,
 }
 
-/// One slot's part in one generation. Attach it with [`Program::with_participant`](crate::Program::with_participant),
+/// One slot's part in one generation. [Attach](crate::program::ProgramExt::with_participant) it to the program,
 /// start the slot, and poll [`serve`](Self::serve).
 #[derive(Clone)]
 pub struct Participant(Arc<Shared>);

@@ -115,7 +115,6 @@ impl Code {
     }
 
     /// Marks the code of a spout that implements `Spout::rewindable`.
-    #[doc(hidden)]
     #[must_use]
     pub fn rewindable(self) -> Self {
         match self.0 {
@@ -221,34 +220,6 @@ impl Program {
         Self { store: Some(store), ..self }
     }
 
-    /// Returns the settings for an external checkpoint store and a savepoint.
-    #[doc(hidden)]
-    pub fn checkpoint_setup(&mut self) -> &mut Setup {
-        &mut self.checkpoint_setup
-    }
-
-    /// Returns the place for the topology's checkpoints. Without a store, each call returns a new one in memory.
-    #[doc(hidden)]
-    pub fn checkpoint_storage(&self) -> Storage {
-        let home = self.store.clone().unwrap_or_else(|| Arc::new(MemoryStore::default()));
-        Storage::new(home).with_setup(self.checkpoint_setup.clone())
-    }
-
-    /// Gives the program an in-memory store unless it has a store, so that all its generations share one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_default_store(mut self) -> Self {
-        self.store.get_or_insert_with(|| Arc::new(MemoryStore::default()));
-        self
-    }
-
-    /// Makes the program's slot restore and take part in one generation of checkpoints.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_participant(self, participant: Participant) -> Self {
-        Self { participant: Some(participant), ..self }
-    }
-
     /// Checks that the topology can take the checkpoints that it asks for.
     ///
     /// # Errors
@@ -282,6 +253,20 @@ impl Program {
 
 /// The methods of [`Program`] that only the runtime calls.
 pub trait ProgramExt {
+    /// Returns the settings for an external checkpoint store and a savepoint.
+    fn checkpoint_setup(&mut self) -> &mut Setup;
+
+    /// Returns the place for the topology's checkpoints. Without a store, each call returns a new one in memory.
+    fn checkpoint_storage(&self) -> Storage;
+
+    /// Gives the program an in-memory store unless it has a store, so that all its generations share one.
+    #[must_use]
+    fn with_default_store(self) -> Self;
+
+    /// Makes the program's slot restore and take part in one generation of checkpoints.
+    #[must_use]
+    fn with_participant(self, participant: Participant) -> Self;
+
     /// Checks that a slot of this program can start.
     ///
     /// # Errors
@@ -312,6 +297,24 @@ pub trait ProgramExt {
 }
 
 impl ProgramExt for Program {
+    fn checkpoint_setup(&mut self) -> &mut Setup {
+        &mut self.checkpoint_setup
+    }
+
+    fn checkpoint_storage(&self) -> Storage {
+        let home = self.store.clone().unwrap_or_else(|| Arc::new(MemoryStore::default()));
+        Storage::new(home).with_setup(self.checkpoint_setup.clone())
+    }
+
+    fn with_default_store(mut self) -> Self {
+        self.store.get_or_insert_with(|| Arc::new(MemoryStore::default()));
+        self
+    }
+
+    fn with_participant(self, participant: Participant) -> Self {
+        Self { participant: Some(participant), ..self }
+    }
+
     fn check_participant(&self) -> Result<(), StartError> {
         self.check_checkpoints()?;
         if self.topology.topology().checkpoints.is_some() && self.participant.is_none() {

@@ -45,12 +45,6 @@ fn blame(component: &ComponentId, task: TaskId) -> String {
 }
 
 impl StartError {
-    /// Creates an error that concerns the whole topology, such as a checkpoint that cannot be restored.
-    #[doc(hidden)]
-    pub fn of_topology(what: String, code: Option<Code>) -> Self {
-        Self::Prepare { component: "".into(), task: TaskId::new(1), what, code }
-    }
-
     /// Returns the stable error code.
     pub fn code(&self) -> Code {
         match self {
@@ -80,11 +74,18 @@ impl StartError {
 
 /// The methods of [`StartError`] that only the runtime calls.
 pub trait StartErrorExt {
+    /// Creates an error that concerns the whole topology, such as a checkpoint that cannot be restored.
+    fn of_topology(what: String, code: Option<Code>) -> Self;
+
     /// Creates the error of a task whose `prepare` or `open` has failed.
     fn prepare(info: &TaskInfo, failure: &Failure) -> Self;
 }
 
 impl StartErrorExt for StartError {
+    fn of_topology(what: String, code: Option<Code>) -> Self {
+        Self::Prepare { component: "".into(), task: TaskId::new(1), what, code }
+    }
+
     fn prepare(info: &TaskInfo, failure: &Failure) -> Self {
         let own = failure.source().downcast_ref::<ContextError>();
         Self::Prepare {

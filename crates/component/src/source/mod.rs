@@ -37,7 +37,6 @@ use crate::clock::nanos;
 use crate::output::OnError;
 
 /// Declares the streams of a source: default, late and rejected, in this order.
-#[doc(hidden)]
 pub fn declare_source(source: &impl Source, settings: &SourceSettings, streams: &mut Declarer) {
     declare_streams(&settings.fields(source.fields()), streams);
 }

@@ -170,8 +170,7 @@ impl StoreError {
     }
 
     /// Converts the error for a slot's health report.
-    #[doc(hidden)]
-    pub fn issue(&self) -> Issue {
+    pub(crate) fn issue(&self) -> Issue {
         Issue { code: self.code, cause: self.message.clone(), next_step: self.next_step() }
     }
 }

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use squall_component::health::{Health, Issue};
+use squall_component::program::ProgramExt as _;
 use squall_proto::{internal, v1};
 use squall_runtime::Slot;
 use squall_runtime::transport::Acceptor;

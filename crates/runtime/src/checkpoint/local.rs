@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use squall_component::checkpoint::{CheckpointError, Generation, Participant, Report};
-use squall_component::program::{Program, StartError};
+use squall_component::program::{Program, ProgramExt as _, StartError, StartErrorExt as _};
 use squall_types::ComponentId;
 use tokio::sync::mpsc;
 

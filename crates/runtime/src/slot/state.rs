@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytesize::ByteSize;
 use squall_component::checkpoint::Participant;
 use squall_component::checkpoint::format::Manifest;
-use squall_component::program::{Program, ProgramExt as _, StartError};
+use squall_component::program::{Program, ProgramExt as _, StartError, StartErrorExt as _};
 use squall_component::setting::Setting;
 use squall_state::{Pool, PoolOptions};
 use squall_types::Code;

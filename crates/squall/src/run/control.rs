@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::program::StartErrorExt as _;
 use squall_runtime::metrics::Snapshot;
 use squall_runtime::store::DirectoryStore;
 use squall_runtime::{DeliveryStats, Monitor, Program, Slot, StartError};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use squall_component::metrics::UserSnapshotExt as _;
+use squall_component::program::ProgramExt as _;
 use squall_runtime::Options;
 use squall_runtime::checkpoint::{CheckpointError, Ended, LocalRun};
 use squall_runtime::metrics::Snapshot;

@@ -9,6 +9,7 @@ mod stops;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use squall_component::program::{ProgramExt as _, StartErrorExt as _};
 use squall_runtime::metrics::Snapshot;
 use squall_runtime::{Monitor, Options, Program, StartError};
 use squall_types::codes;

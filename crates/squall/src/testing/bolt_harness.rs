@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use squall_component::api::DeclarerExt as _;
 use squall_engine::groups::KeyGroups;
 use squall_engine::hash::key_hash;
 use squall_engine::ledger::Outcome;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use squall_component::program::ProgramExt as _;
 use squall_runtime::checkpoint::LocalRun;
 use squall_runtime::{Options, Program};
 use tokio::time::{Instant, sleep_until};

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use squall::{Cause, Runner, StartError, Stopper};
+use squall_component::program::StartErrorExt as _;
 use squall_pipeline::{Pipeline, Session};
 use squall_types::duration;
 use tokio::sync::oneshot;

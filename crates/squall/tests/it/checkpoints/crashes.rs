@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use squall::testing::{EPOCH, simulate};
 use squall::{Checkpoints, OnError, Options, Program, SourceSettings, Value};
+use squall_component::program::ProgramExt as _;
 use squall_engine::edges::EdgeIds;
 use squall_runtime::checkpoint::{Ended, LocalRun};
 use tokio::task::JoinSet;
