@@ -6,7 +6,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
-use squall_proto::live::{ALERT_LIST_PREFIX, ALERT_SETTING, MAX_ALERTS};
+use squall_proto::live::{ALERT_LIST_PREFIX, IS_ALERT, MAX_ALERTS};
 use squall_proto::v1;
 use squall_types::topology::Topology;
 
@@ -76,7 +76,7 @@ impl TaskLists {
     /// Starts with no lists.
     pub fn new(topology: &v1::Topology) -> Self {
         let expected = serde_json::from_str::<Topology>(&topology.description).ok().map(|described| {
-            let rules = described.components.iter().filter(|it| it.config.contains_key(ALERT_SETTING));
+            let rules = described.components.iter().filter(|it| IS_ALERT.is_set(&it.config));
             let tasks = rules.map(|rule| {
                 // Count tasks from the executors, because a rebalance does not change the description. A local run has
                 // no executors.

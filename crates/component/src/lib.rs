@@ -29,7 +29,6 @@ pub mod program;
 mod replay;
 mod s3;
 mod secret;
-pub mod setting;
 pub mod sink;
 pub mod source;
 pub mod spout_task;

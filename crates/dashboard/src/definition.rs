@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use squall_proto::live::PIPELINE_SETTING;
+use squall_types::topology::settings::{GUARANTEES, OUTLINE, PIPELINE};
 
-/// The setting in which `squall-pipeline` stores the columns.
-const OUTLINE_SETTING: &str = "squall.outline";
 /// The attachment that holds a file's literal secrets. It is salted, so its hash differs in every version.
 const SECRETS_ATTACHMENT: &str = "pipeline-secrets.json";
 /// The start of the placeholder of a literal secret.
@@ -76,8 +74,9 @@ impl Definition {
     /// Reads a redacted description. `overrides` are the settings from `--set`.
     pub fn new(version: u64, package: &str, mut description: Value, overrides: BTreeMap<String, String>) -> Self {
         let mut take = |object: &str, key: &str| description.get_mut(object)?.as_object_mut()?.remove(key);
-        let (stored, outline) = (take("config", PIPELINE_SETTING), take("config", OUTLINE_SETTING));
-        take("config", squall_proto::live::GUARANTEES_SETTING);
+        let stored = take("config", PIPELINE.key());
+        let outline = take("config", OUTLINE.key());
+        take("config", GUARANTEES.key());
         take("attachments", SECRETS_ATTACHMENT);
         let outline = outline.and_then(|it| Vec::<Outlined>::deserialize(it).ok()).unwrap_or_default();
         let readable = stored.as_ref().and_then(|it| StoredFile::deserialize(it).ok());

@@ -1,13 +1,13 @@
 //! Adds a bolt for each node of a query's physical plan, and chooses their parallelism.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
 use squall_sql::physical::{Demand, Emit, Input, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window};
-use squall_types::topology::{
-    Component, EARLIER_STATE_SETTING, Execution, Kind, SAME_KEY_SETTING, STATE_LAYOUT_SETTING,
-};
+use squall_types::topology::settings::{EARLIER_STATE, SAME_KEY, STATE_LAYOUT};
+use squall_types::topology::{Component, Execution, Kind};
 
 use crate::aggregate::{AggregateBolt, Partial, PartialBolt};
 use crate::builtin::add;
@@ -113,7 +113,7 @@ impl Instance<'_> {
                     None => bolt.custom(stream, Pinned::default),
                 };
                 if input.shuffle == Shuffle::SameKey {
-                    bolt = bolt.config(SAME_KEY_SETTING, component.as_str());
+                    bolt = bolt.set(&SAME_KEY, component.as_str().to_owned());
                 }
             }
         }
@@ -255,11 +255,10 @@ fn planned<T>(setup: Setup, shape: T) -> Planned<T> {
 /// Records the meaning of a node's keyed state, by which a restore or an update decides whether the state fits.
 fn describe_state<'a>(mut bolt: BoltDeclarer<'a>, node: &PhysicalNode) -> BoltDeclarer<'a> {
     let Some((layout, version)) = node.state_layout().zip(node.state_version()) else { return bolt };
-    bolt = bolt.state_version(version, version).config(STATE_LAYOUT_SETTING, serde_json::json!(layout));
+    bolt = bolt.state_version(version, version).set(&STATE_LAYOUT, layout);
 
-    let earlier = node.earlier_versions().into_iter().map(|(version, added)| (version.to_string(), added.into()));
-    let earlier = serde_json::Map::from_iter(earlier);
-    if earlier.is_empty() { bolt } else { bolt.config(EARLIER_STATE_SETTING, earlier) }
+    let earlier = BTreeMap::from_iter(node.earlier_versions());
+    if earlier.is_empty() { bolt } else { bolt.set(&EARLIER_STATE, earlier) }
 }
 
 fn find<'a>(builder: &'a TopologyBuilder, id: &str) -> Option<&'a Component> {

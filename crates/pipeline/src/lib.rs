@@ -43,6 +43,3 @@ pub use outline::{ComponentOutline, Outline, Role};
 pub use problem::{InvalidFile, Problem};
 pub use scaffold::scaffold;
 pub use schema::{option_schemas, option_types, schema};
-
-/// The text metric in which the runtime records a component's fatal error.
-pub const FATAL_METRIC: &str = "squall.fatal";

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use squall_types::setting::Setting;
 use squall_types::topology::Checked;
+use squall_types::topology::settings::PIPELINE;
 use squall_types::{Code, Retry, StreamId, codes, nearest};
 
 use crate::{Failure, v1};
@@ -12,6 +14,9 @@ pub const VIEW_SETTING: &str = "squall.view";
 
 /// The component setting that marks an `alert` bolt. Each of its tasks sends its firing alerts on the views stream.
 pub const ALERT_SETTING: &str = "squall.alert";
+
+/// The typed form of [`ALERT_SETTING`].
+pub const IS_ALERT: Setting<bool> = Setting::new(ALERT_SETTING);
 
 /// The start of the name of a task's alert list on the views stream. No component can have such a name.
 pub const ALERT_LIST_PREFIX: &str = "__alerts/";
@@ -29,7 +34,7 @@ pub const STAGED_METRIC: &str = "staged_rows";
 pub const GUARANTEES_SETTING: &str = squall_types::topology::GUARANTEES_SETTING;
 
 /// The topology setting that holds the file from which a pipeline was built.
-pub const PIPELINE_SETTING: &str = "squall.pipeline";
+pub const PIPELINE_SETTING: &str = PIPELINE.key();
 
 /// The name under which a tap reads a component's recent rejected, skipped and late records.
 pub const SAMPLES_STREAM: &str = "__samples";
@@ -50,7 +55,7 @@ pub fn view_components(topology: &Checked) -> impl Iterator<Item = usize> {
 
 /// Returns the indices of the components that are `alert` bolts.
 pub fn alert_components(topology: &Checked) -> impl Iterator<Item = usize> {
-    (0..topology.components().len()).filter(|index| topology.component(*index).config.contains_key(ALERT_SETTING))
+    (0..topology.components().len()).filter(|index| IS_ALERT.is_set(&topology.component(*index).config))
 }
 
 /// Returns `true` if a component's stream leads to a bolt that is not a view and that passes on no results.
@@ -77,7 +82,7 @@ pub fn reaches_sink(topology: &Checked, component: usize, stream: &str) -> bool 
 
 /// Returns the name by which the user knows a component. In a pipeline, a stage such as `q.combine` belongs to `q`.
 pub fn declared_name<'a>(topology: &Checked, component: &'a str) -> &'a str {
-    let is_pipeline = topology.topology().config.contains_key(PIPELINE_SETTING);
+    let is_pipeline = PIPELINE.is_set(&topology.topology().config);
     component.split_once('.').filter(|_| is_pipeline).map_or(component, |(owner, _)| owner)
 }
 

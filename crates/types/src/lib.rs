@@ -20,6 +20,7 @@ mod histogram;
 mod ids;
 mod nearest;
 mod row;
+pub mod setting;
 pub mod size;
 mod sync;
 pub mod topology;

@@ -145,7 +145,7 @@ impl TopologyArgs {
             prepared.submission.attach(name, path)?;
         }
         if self.ignore_failures {
-            prepared.submission.set("squall.rollback_on_failures", false.into());
+            prepared.submission.set(squall_types::topology::settings::ROLLBACK_ON_FAILURES.key(), false.into());
         }
         for (key, value) in
             [(Policy::WINDOW, self.autoscale_window), (Policy::SHRINK_AFTER, self.autoscale_shrink_after)]

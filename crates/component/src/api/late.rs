@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use squall_types::setting::Setting;
 use squall_types::{Behind, TaskId, Timestamp, Value, codes, duration};
 
 use super::{BoltContext, Collector, Declarer, Result};
@@ -13,7 +14,6 @@ use crate::live::Live;
 use crate::metrics::{Counter, Gauge, UserMetrics, UserMetricsExt as _};
 use crate::output::reject::{FIELDS, row_json};
 use crate::output::{OnError, StreamHandle};
-use crate::setting::Setting;
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's late rows.

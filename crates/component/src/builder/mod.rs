@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, FORMAT_WITH_RUNS, SAVEPOINT_ATTACHMENT as SAVEPOINT};
+use squall_types::cluster::checkpoint_files::{FORMAT_WITH_RUNS, NEWEST_FORMAT, SAVEPOINT_ATTACHMENT as SAVEPOINT};
+use squall_types::setting::Setting;
+use squall_types::topology::settings::WATERMARK_TIMEOUT;
 use squall_types::topology::{
     Checked, Checkpoints, Component, Delivery, Execution, Fields, Grouping, Input, Invalid, Kind, NoSuchComponent,
     Topology,
@@ -73,7 +75,7 @@ impl TopologyBuilder {
     /// recreated, so their own fields are lost. A topology with a cycle or a [`Spout`] fails to start.
     pub fn checkpoints(&mut self, checkpoints: Checkpoints) -> &mut Self {
         self.topology.checkpoints = Some(checkpoints);
-        self.config(FORMAT_SETTING, FORMAT_WITH_RUNS)
+        self.set(&NEWEST_FORMAT, FORMAT_WITH_RUNS)
     }
 
     /// Sets how long a root may stay pending before it times out. Defaults to 30 s.
@@ -126,6 +128,12 @@ impl TopologyBuilder {
         self
     }
 
+    /// Sets a typed configuration value for all components.
+    pub fn set<T>(&mut self, setting: &Setting<T>, value: T) -> &mut Self {
+        setting.write(&mut self.topology.config, value);
+        self
+    }
+
     /// Adds a spout.
     pub fn spout<S: Spout>(&mut self, id: &str, make: impl Fn() -> S + Send + Sync + 'static) -> SpoutDeclarer<'_> {
         let mut streams = Declarer::new();
@@ -148,7 +156,7 @@ impl TopologyBuilder {
         let Some(timeout) = idle_after.map(|after| after.saturating_add(Checked::WATERMARK_TIMEOUT)) else {
             return source;
         };
-        source.config("squall.watermark_timeout", format!("{}s", timeout.as_secs().min(u32::MAX.into())))
+        source.set(&WATERMARK_TIMEOUT, Duration::from_secs(timeout.as_secs().min(u32::MAX.into())))
     }
 
     /// Adds a sink, with the stream [`rejected`](crate::REJECTED). `on_error` applies to the rows that it refuses.
@@ -273,6 +281,12 @@ macro_rules! component_settings {
         /// Sets a configuration value for this component, overriding the topology's value.
         pub fn config(self, key: &str, value: impl Into<serde_json::Value>) -> Self {
             self.$($to)+.config.insert(key.to_owned(), value.into());
+            self
+        }
+
+        /// Sets a typed configuration value for this component, overriding the topology's value.
+        pub fn set<T>(self, setting: &Setting<T>, value: T) -> Self {
+            setting.write(&mut self.$($to)+.config, value);
             self
         }
 

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall_proto::live::REJECTION_METRIC;
+use squall_types::setting::{InvalidSetting, Setting};
 use squall_types::{Column, ComponentId, DataType, TaskId, Value};
 
 use super::StreamHandle;
 use crate::health::HealthReporter;
 use crate::live::{Live, escape_record};
 use crate::metrics::{Counter, Text, UserMetrics, UserMetricsExt as _};
-use crate::setting::{InvalidSetting, Setting};
 use crate::task::TaskInfo;
 
 /// The name of the stream that carries a component's rejected records. See [`rejected_columns`].

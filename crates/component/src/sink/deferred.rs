@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use squall_types::setting::Setting;
 use squall_types::topology::Fields;
 use squall_types::{ComponentId, Schema, StreamId, Value};
 
 use super::{Batching, CommitId, Rejects, Rows, Sink, SinkError, StagedParts};
 use crate::api::Result;
-use crate::setting::Setting;
 
 /// The setting that makes a sink without transactions write rows only after their checkpoint is durable.
 ///

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use squall_engine::event_time::{Lead, Pace};
 use squall_types::Timestamp;
+use squall_types::setting::Setting;
 
 use super::SourceEvent;
 use super::erased::Position;
-use crate::setting::Setting;
 
 /// The setting with which a bolt asks its sources to stay within this distance of its watermark, such as `"15s"`.
 pub const LEAD_SETTING: &str = "squall.max_lead";

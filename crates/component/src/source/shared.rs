@@ -142,7 +142,7 @@ impl SourceRegistry {
     /// Sources do not follow a bolt that is downstream of another stateful bolt, because its watermark lags behind even
     /// the slowest source.
     pub fn followers(&self, topology: &Checked, bolt: usize, lane: u16) -> Option<Followers> {
-        let lead = MAX_LEAD.read(&topology.component(bolt).config).ok().flatten()?;
+        let lead = MAX_LEAD.get(&topology.component(bolt).config)?;
         let (mut upstream, mut unvisited) = (BTreeSet::new(), vec![bolt]);
         while let Some(component) = unvisited.pop() {
             let inputs = 0..topology.component(component).inputs.len();

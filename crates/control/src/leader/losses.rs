@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use squall_types::cluster::{ExecutorId, SlotId, Step, TopologyName, WorkerName};
-use squall_types::topology::{GUARANTEES_SETTING, Keying};
+use squall_types::topology::Keying;
+use squall_types::topology::settings::GUARANTEES;
 
 use super::reports::SlotReports;
 use crate::{Audit, Command, Deployed, Line, Migration, State};
@@ -58,8 +59,8 @@ fn loss(topology: &Deployed, slot: &SlotId, executors: impl IntoIterator<Item = 
     let indexes = executors.into_iter().filter_map(|executor| checked.component_of(executor.first));
 
     // A pipeline's sink has a key only to keep that key's rows in order.
-    let sinks = checked.topology().config.get(GUARANTEES_SETTING);
-    let is_sink = |index: usize| sinks.is_some_and(|sinks| sinks.get(checked.component(index).id.as_str()).is_some());
+    let sinks = GUARANTEES.get(&checked.topology().config).unwrap_or_default();
+    let is_sink = |index: usize| sinks.contains_key(checked.component(index).id.as_str());
 
     let keyed = indexes.filter(|index| !matches!(checked.keying(*index), Keying::No(_)) && !is_sink(*index));
     let components: BTreeSet<String> = keyed.map(|index| checked.component(index).id.to_string()).collect();
@@ -110,7 +111,7 @@ mod tests {
     #[test]
     fn a_pipelines_sink_with_a_key_has_no_state_to_lose() {
         let mut history = words();
-        history.submits_edited("copy", None, &[], |it| it["config"][GUARANTEES_SETTING]["count"] = "any".into());
+        history.submits_edited("copy", None, &[], |it| it["config"][GUARANTEES.key()]["count"]["level"] = "any".into());
         history.assigns("copy", &[slot("w2", 0)]);
 
         assert_eq!(of_slot(&history.state, &slot("w2", 0), &topology("copy"), &SlotReports::default()), None);

@@ -5,12 +5,11 @@ use std::time::Duration;
 use squall_types::cluster::UnixMillis;
 use squall_types::cluster::checkpoint_files::{TRIAL_KEY, Trial};
 use squall_types::topology::Delivery;
+use squall_types::topology::settings::ROLLBACK_ON_FAILURES;
 
 use super::cells;
 use crate::{Command, Deployed, Stage, State};
 
-/// The topology setting that turns the comparison off when it is `false`.
-const SETTING: &str = "squall.rollback_on_failures";
 /// The minimum time after the switch before a new version can pass its trial. A version is rolled back only if it has
 /// been worse for this long.
 pub const OBSERVE: Duration = Duration::from_secs(3);
@@ -19,7 +18,7 @@ pub const MIN_PENDING: Duration = Duration::from_secs(5);
 
 /// Returns `true` unless the version's settings turn the comparison off.
 pub fn is_compared(new: &Deployed) -> bool {
-    new.shape().checked().topology().config.get(SETTING).and_then(serde_json::Value::as_bool) != Some(false)
+    ROLLBACK_ON_FAILURES.get(&new.shape().checked().topology().config) != Some(false)
 }
 
 /// Returns the time for which a version's roots may be pending without an ack, or `None` if it does not ack roots.

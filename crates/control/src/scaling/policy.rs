@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use squall_types::topology::Topology;
+use squall_types::topology::{Topology, settings};
 use squall_types::{ComponentId, duration};
 
 /// The lowest and highest parallelism of a component, written as `MIN..MAX`.
@@ -97,11 +97,11 @@ impl Default for Policy {
 
 impl Policy {
     /// The component setting that holds its [`Range`].
-    pub const RANGE: &str = "squall.autoscale";
+    pub const RANGE: &str = settings::AUTOSCALE.key();
     /// The topology setting for [`window`](Self::window).
-    pub const WINDOW: &str = "squall.autoscale_window";
+    pub const WINDOW: &str = settings::AUTOSCALE_WINDOW.key();
     /// The topology setting for [`shrink_after`](Self::shrink_after).
-    pub const SHRINK_AFTER: &str = "squall.autoscale_shrink_after";
+    pub const SHRINK_AFTER: &str = settings::AUTOSCALE_SHRINK_AFTER.key();
 
     /// Reads the policy from a topology's settings.
     ///
@@ -115,13 +115,15 @@ impl Policy {
                 policy.ranges.insert(component.id.clone(), range);
             }
         }
-        for (key, field, min, max) in
-            [(Self::WINDOW, &mut policy.window, 6, 3_600), (Self::SHRINK_AFTER, &mut policy.shrink_after, 1, 86_400)]
-        {
-            let Some(value) = topology.config.get(key) else { continue };
-            let bounds = Duration::from_secs(min)..=Duration::from_secs(max);
-            let parsed = value.as_str().and_then(|text| duration::parse(text).ok());
-            *field = parsed.filter(|it| bounds.contains(it)).ok_or(InvalidPolicy::Duration { key, bounds })?;
+        for (setting, field, min, max) in [
+            (settings::AUTOSCALE_WINDOW, &mut policy.window, 6, 3_600),
+            (settings::AUTOSCALE_SHRINK_AFTER, &mut policy.shrink_after, 1, 86_400),
+        ] {
+            if setting.is_set(&topology.config) {
+                let bounds = Duration::from_secs(min)..=Duration::from_secs(max);
+                let value = setting.get(&topology.config).filter(|it| bounds.contains(it));
+                *field = value.ok_or(InvalidPolicy::Duration { key: setting.key(), bounds })?;
+            }
         }
         Ok(policy)
     }

@@ -1,7 +1,7 @@
 //! Extracts the graph and the views from a topology's description. Other settings are never copied.
 
 use serde::Deserialize;
-use squall_proto::live::{ALERT_SETTING, VIEW_SETTING};
+use squall_proto::live::{IS_ALERT, VIEW_SETTING};
 use squall_proto::v1;
 use squall_types::topology::{Component, Fields, Grouping, Kind, Topology};
 
@@ -47,7 +47,7 @@ impl Declared {
             delivery: serde_json::json!(described.delivery).as_str().unwrap_or_default().to_owned(),
             graph: Graph { nodes, edges: edges.collect() },
             views: described.components.iter().filter_map(view).collect(),
-            lacks_alerts: !described.components.iter().any(|it| it.config.contains_key(ALERT_SETTING)),
+            lacks_alerts: !described.components.iter().any(|it| IS_ALERT.is_set(&it.config)),
         }
     }
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use squall_control::plan::WorkerStatus;
 use squall_control::{Deployed, EventKind, LivenessChange, State};
-use squall_proto::live::GUARANTEES_SETTING;
 use squall_proto::v1;
 use squall_types::Code;
 use squall_types::cluster::{TopologyName, UnixMillis, WorkerName};
+use squall_types::topology::settings::GUARANTEES;
 
 use super::components::printable;
 use super::issues::amber;
@@ -85,16 +85,15 @@ pub(super) fn concerns(state: &State, view: &View, now: UnixMillis, only: Option
 }
 
 /// Returns the sinks to which an isolated process keeps writing. Only a pipeline describes its sinks.
-fn unfenced_sinks(topology: &Deployed) -> Vec<&str> {
+fn unfenced_sinks(topology: &Deployed) -> Vec<String> {
     let description = topology.shape().checked().topology();
-    let sinks = description.config.get(GUARANTEES_SETTING).filter(|_| description.isolated.is_none());
+    let sinks = GUARANTEES.get(&description.config).filter(|_| description.isolated.is_none());
 
-    // Earlier releases do not state `fenced`.
-    let sinks = sinks.and_then(serde_json::Value::as_object).into_iter().flatten();
-    sinks.filter(|(_, it)| it["level"] != "exactly once" && it["fenced"] != true).map(|(name, _)| &**name).collect()
+    let unfenced = sinks.into_iter().flatten().filter(|(_, it)| it.level != "exactly once" && !it.fenced);
+    unfenced.map(|(name, _)| name).collect()
 }
 
-fn concern(topology: &TopologyName, worker: &WorkerName, sinks: &[&str]) -> v1::Concern {
+fn concern(topology: &TopologyName, worker: &WorkerName, sinks: &[String]) -> v1::Concern {
     let cause = format!(
         "its work has moved off worker {worker}, which does not respond; if that machine is only cut off, the old copy \
          may still be writing to {}",
@@ -123,7 +122,7 @@ mod tests {
             history.registers(name, 1, "w:7500");
         }
         history.submits_edited("words", None, &[], |description| {
-            description["config"][GUARANTEES_SETTING] = json!({ "count": sink });
+            description["config"][GUARANTEES.key()] = json!({ "count": sink });
             isolated.inspect(|setting| description["isolated"] = json!(setting));
         });
         history.assigns("words", &[slot("a", 0)]);

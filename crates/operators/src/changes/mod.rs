@@ -39,7 +39,7 @@ pub const WEIGHT: &str = squall_sql::physical::WEIGHT;
 
 /// Returns `true` if the topology sends barriers, with or without checkpoints.
 fn has_barriers(context: &squall::BoltContext<'_>) -> bool {
-    context.has_checkpoints() || context.config().contains_key(squall_types::topology::BARRIERS_SETTING)
+    context.has_checkpoints() || squall_types::topology::settings::BARRIERS.is_set(context.config())
 }
 
 /// Returns the fields of a stream of changes.

@@ -114,7 +114,7 @@ impl Pipeline {
             || (plan.looks_up_changes() && !matches!(target, Target::Cluster))
         {
             // Without checkpoints, these let readers get net changes all the same.
-            builder.topology.config(squall_types::topology::BARRIERS_SETTING, true);
+            builder.topology.set(&squall_types::topology::settings::BARRIERS, true);
         }
         Ok(builder.topology)
     }

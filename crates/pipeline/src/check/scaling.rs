@@ -5,16 +5,13 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use squall::duration;
+use squall_types::topology::settings::{AUTOSCALE, AUTOSCALE_SHRINK_AFTER, AUTOSCALE_WINDOW};
 use squall_types::topology::{Checked, Grouping, Topology};
 
 use crate::document::{Item, Node};
 use crate::keys::{MAX_TASKS, Period};
 use crate::model::{Component, Kind, Pipeline, owner};
 use crate::options::Reader;
-
-/// The component setting from which the masters read a range.
-pub(crate) const RANGE: &str = "squall.autoscale";
 
 /// Autoscaling on a cluster.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
@@ -104,11 +101,14 @@ pub(crate) fn apply(pipeline: &Pipeline, checked: Checked) -> Topology {
     }
     let mut topology = checked.into_topology();
     for (part, range) in topology.components.iter_mut().zip(ranges) {
-        part.config.extend(range.map(|range| (RANGE.to_owned(), range.as_str().into())));
+        if let Some(range) = range {
+            AUTOSCALE.write(&mut part.config, range.as_str().to_owned());
+        }
     }
-    for (key, value) in [("squall.autoscale_window", keys.window), ("squall.autoscale_shrink_after", keys.shrink_after)]
-    {
-        topology.config.extend(value.map(|value| (key.to_owned(), duration::format(value.0).into())));
+    for (setting, value) in [(AUTOSCALE_WINDOW, keys.window), (AUTOSCALE_SHRINK_AFTER, keys.shrink_after)] {
+        if let Some(period) = value {
+            setting.write(&mut topology.config, period.0);
+        }
     }
     topology
 }

@@ -10,9 +10,12 @@ mod summary;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
 use squall::{Column, TopologyBuilder};
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
+use squall_types::setting::Setting;
+use squall_types::topology::settings::{
+    GUARANTEES, OUTLINE, PIPELINE, PipelineFile, ROLLBACK_ON_FAILURES, SinkGuarantee,
+};
 use squall_types::topology::{Config, Topology};
 
 pub use self::mask::Literals;
@@ -21,16 +24,15 @@ pub use self::submitted::{Compiled, Submitted, recompile};
 use crate::build::Target;
 use crate::check::scaling;
 use crate::files::Readable;
+use crate::guarantee::Guarantee;
 use crate::keys::DeployKeys;
 use crate::model::{Component, Kind, Pipeline, Table, owner};
 use crate::outline::ComponentOutline;
 use crate::problem::{InvalidFile, Problems, Span};
 use crate::{codes, scripts};
 
-/// The key of the [`Portable`] file in the topology's configuration. The dashboard reads its `file` and `tables`.
-const CONFIG_KEY: &str = "squall.pipeline";
-/// The key of the components' types and columns, which only the dashboard reads.
-const OUTLINE_KEY: &str = "squall.outline";
+/// The whole value of [`PIPELINE`] in a submission.
+const PORTABLE: Setting<Portable> = Setting::new(PIPELINE.key());
 /// The size limit of the columns in a description.
 const MAX_OUTLINE_BYTES: usize = 128 << 10;
 /// The highest default parallelism on a cluster.
@@ -74,8 +76,8 @@ pub struct Deployment {
 
 /// Builds the topology of a submitted file in a slot. Returns `None` if `config` is not that of a pipeline file.
 pub fn rebuild(config: &Config) -> Option<Result<TopologyBuilder, String>> {
-    config.get(CONFIG_KEY).map(|portable| {
-        let portable = Portable::deserialize(portable).map_err(|error| format!("invalid {CONFIG_KEY}: {error}"))?;
+    PORTABLE.read(config).transpose().map(|portable| {
+        let portable = portable.map_err(|error| error.to_string())?;
         let pipeline = portable.parse(&portable.params(squall::attachment)?, Readable::Any);
 
         pipeline.and_then(|it| it.build(portable.parallelism, Target::Cluster)).map_err(|invalid| {
@@ -157,21 +159,21 @@ impl Pipeline {
     /// Builds the topology that a slot builds from `portable`, and adds the settings that the cluster reads.
     fn describe(&self, portable: &Portable, parsed: &Self) -> Result<Topology, InvalidFile> {
         let mut topology = parsed.build(portable.parallelism, Target::Cluster)?.topology().clone();
-        topology.config.insert(CONFIG_KEY.to_owned(), serde_json::json!(portable));
-        topology.config.insert(OUTLINE_KEY.to_owned(), self.columns_setting());
+        PORTABLE.write(&mut topology.config, portable.clone());
+        OUTLINE.write(&mut topology.config, self.columns_setting());
+
         let guarantees = self.components.iter().filter_map(|sink| {
-            let mut guarantee = serde_json::json!(self.guarantee(sink)?);
-            guarantee["fenced"] = self.is_fenced(sink).into();
-            Some((&sink.id, guarantee))
+            let Guarantee { level, reasons } = self.guarantee(sink)?;
+            Some((sink.id.clone(), SinkGuarantee { level: level.to_owned(), reasons, fenced: self.is_fenced(sink) }))
         });
-        let guarantees: BTreeMap<_, _> = guarantees.collect();
-        topology.config.insert(squall::GUARANTEES_SETTING.to_owned(), serde_json::json!(guarantees));
+        GUARANTEES.write(&mut topology.config, guarantees.collect());
+
         for part in &mut topology.components {
             part.tags.extend(self.component(owner(part.id.as_str())).and_then(|it| it.common.tag.clone()));
         }
         topology.isolated = self.deploy.stop_when_isolated();
         if self.deploy.ignore_failures {
-            topology.config.insert("squall.rollback_on_failures".to_owned(), false.into());
+            ROLLBACK_ON_FAILURES.write(&mut topology.config, false);
         }
         Ok(topology)
     }
@@ -197,13 +199,14 @@ impl Pipeline {
     pub(crate) fn describe_local(&self, mut topology: TopologyBuilder) -> TopologyBuilder {
         let mut writer = Writer::new(self, Path::new(""), Path::new(""));
         let file = writer.file();
-        let tables: BTreeMap<_, _> = writer.tables.iter().map(|it| (&it.0, it.2.to_string_lossy())).collect();
-        topology.config(CONFIG_KEY, serde_json::json!({ "file": file, "tables": tables }));
-        topology.config(OUTLINE_KEY, self.columns_setting());
+        let tables = writer.tables.into_iter().map(|(param, _, path)| (param, path.to_string_lossy().into_owned()));
+
+        topology.set(&PIPELINE, PipelineFile { file, tables: tables.collect() });
+        topology.set(&OUTLINE, self.columns_setting());
         topology
     }
 
-    /// Returns the value of [`OUTLINE_KEY`]. It leaves out components that would make a description too large.
+    /// Returns the value of [`OUTLINE`]. It leaves out components that would make a description too large.
     fn columns_setting(&self) -> serde_json::Value {
         let component = |it: ComponentOutline| {
             let column = |Column { name, data_type, .. }: &Column| {

@@ -23,7 +23,7 @@ use crate::secrets::{is_option_name, is_secret_name, likely_secrets};
 pub(super) const SECRETS: &str = "pipeline-secrets.json";
 
 /// The input from which a slot rebuilds the topology.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Portable {
     pub file: String,
     /// The default parallelism, which was fixed at submission.

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize as _;
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::topology::Topology;
+use squall_types::topology::settings::AUTOSCALE;
 
 use super::mask::{self, Literals};
-use super::portable::{Portable, Writer, is_attached};
-use super::{Attachment, CONFIG_KEY, Deployment, Worker, default_parallelism};
-use crate::check::scaling;
+use super::portable::{Writer, is_attached};
+use super::{Attachment, Deployment, PORTABLE, Worker, default_parallelism};
 use crate::codes;
 use crate::files::{Readable, submitted_name};
 use crate::model::{Pipeline, owner};
@@ -136,8 +135,7 @@ pub fn recompile(old: &Topology, files: &BTreeSet<String>) -> Result<serde_json:
         problems.general(cause).help("submit the topology again with `squall submit --update`");
         problems.into_error(&Quotable::new("the submitted file", ""))
     };
-    let portable = old.config.get(CONFIG_KEY).and_then(|it| Portable::deserialize(it).ok());
-    let portable = portable.ok_or_else(|| invalid(format!("{} is not a pipeline", old.name)))?;
+    let portable = PORTABLE.get(&old.config).ok_or_else(|| invalid(format!("{} is not a pipeline", old.name)))?;
 
     let params =
         portable.params(|name| files.contains(name).then(|| PathBuf::from(".").join(name))).map_err(invalid)?;
@@ -151,8 +149,8 @@ pub fn recompile(old: &Topology, files: &BTreeSet<String>) -> Result<serde_json:
     for part in &mut topology.components {
         let find = |id: &str| old.components.iter().find(|it| it.id.as_str() == id);
         let before = find(part.id.as_str()).or_else(|| find(owner(part.id.as_str())));
-        let range = before.and_then(|it| it.config.get(scaling::RANGE));
-        part.config.extend(range.map(|range| (scaling::RANGE.to_owned(), range.clone())));
+        let range = before.and_then(|it| it.config.get_key_value(AUTOSCALE.key()));
+        part.config.extend(range.map(|(key, range)| (key.clone(), range.clone())));
     }
 
     Ok(topology.validate().map_err(|invalid| pipeline.invalid_topology(&invalid))?.describe())

@@ -310,7 +310,7 @@ impl Lane<SinkHead> {
         let (limits, transactional, sink) =
             catch_unwind(AssertUnwindSafe(prepare)).unwrap_or_else(|panic| Err(take_failure(&*panic)))?;
         let (rejecter, _) = Rejecter::of_bolt(info, metrics)?.ok_or("a sink must declare the stream `rejected`")?;
-        let is_asked = matches!(WRITE_AFTER_CHECKPOINT.read(&info.config), Ok(Some(true)));
+        let is_asked = WRITE_AFTER_CHECKPOINT.get(&info.config) == Some(true);
         let defers = is_asked && !transactional && self.checkpoints.is_some();
         let link = Arc::new(Link {
             defers,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use squall_component::health::Deadlines;
 use squall_component::program::StartError;
-use squall_component::setting::Setting;
 use squall_types::TaskId;
+use squall_types::setting::Setting;
 use squall_types::topology::Checked;
 
 const PREPARE_TIMEOUT: Setting<Duration> = Setting::duration("squall.prepare_timeout");

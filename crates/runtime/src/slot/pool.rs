@@ -44,7 +44,7 @@ impl LanePool {
         panics::install();
         let clock = options.epoch.map_or_else(Clock::system, Clock::starting_at);
         health.set_deadlines(deadlines::read(program.topology())?);
-        let has_barriers = program.topology().topology().config.contains_key(squall_types::topology::BARRIERS_SETTING);
+        let has_barriers = squall_types::topology::settings::BARRIERS.is_set(&program.topology().topology().config);
         let control = Control::new(options.feedback_limit).with_health(health);
         let control = Arc::new(control.with_participant(program.participant().cloned()).with_barriers(has_barriers));
         let shared_routes = Arc::new(SharedRoutes::new(routing));

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use squall_component::checkpoint::Participant;
 use squall_component::checkpoint::format::Manifest;
 use squall_component::program::{Program, ProgramExt as _, StartError, StartErrorExt as _};
-use squall_component::setting::Setting;
 use squall_state::{Pool, PoolOptions};
 use squall_types::Code;
+use squall_types::setting::Setting;
 use squall_types::size::{self, InvalidSize};
 
 use super::options::Options;

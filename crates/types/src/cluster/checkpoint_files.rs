@@ -20,6 +20,8 @@ pub const MAX_FILE_BYTES: usize = 2 << 20;
 pub const OUTPUT_COMMITTED: &str = ", but all earlier output is committed";
 /// The topology setting with the newest checkpoint format that its program reads. Release 0.2.0 does not set it.
 pub const FORMAT_SETTING: &str = "squall.checkpoint_format";
+/// The typed form of [`FORMAT_SETTING`].
+pub const NEWEST_FORMAT: crate::setting::Setting<u16> = crate::setting::Setting::new(FORMAT_SETTING);
 /// The format of a checkpoint that has runs of the state store. Formats 2 and 3 encode keys or joins differently, and
 /// no release writes them.
 pub const FORMAT_WITH_RUNS: u16 = 5;

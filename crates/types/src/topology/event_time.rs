@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Checked;
-use crate::duration;
+use super::settings::WATERMARK_TIMEOUT;
 
 impl Checked {
     /// The default of [`watermark_timeout`](Self::watermark_timeout).
@@ -14,9 +14,10 @@ impl Checked {
     /// # Errors
     /// Returns a message if the setting `squall.watermark_timeout` is not a duration.
     pub fn watermark_timeout(&self, spout: usize) -> Result<Duration, String> {
-        const KEY: &str = "squall.watermark_timeout";
-        let value = self.component(spout).config.get(KEY).or_else(|| self.topology().config.get(KEY));
-        let timeout = value.map_or(Ok(Self::WATERMARK_TIMEOUT), duration::deserialize);
-        timeout.map_err(|error| format!("setting {KEY:?} must be a duration such as \"90s\": {error}"))
+        let own = &self.component(spout).config;
+        let config = if WATERMARK_TIMEOUT.is_set(own) { own } else { &self.topology().config };
+
+        let timeout = WATERMARK_TIMEOUT.read(config).map_err(|error| error.to_string())?;
+        Ok(timeout.unwrap_or(Self::WATERMARK_TIMEOUT))
     }
 }

@@ -168,7 +168,7 @@ impl fmt::Display for LayoutValue {
 impl Component {
     /// Returns the layout of the component's keyed state, if it describes one.
     pub fn state_layout(&self) -> Option<StateLayout> {
-        StateLayout::deserialize(self.config.get(STATE_LAYOUT_SETTING)?).ok()
+        super::settings::STATE_LAYOUT.get(&self.config)
     }
 
     /// Compares the component with stored state that has the version `written`, and possibly a layout.

@@ -1,6 +1,7 @@
 //! Finds local edges, whose rows can stay in the slot that emitted them.
 
-use super::{Checked, Execution, Grouping, Kind, SAME_KEY_SETTING, Source};
+use super::settings::SAME_KEY;
+use super::{Checked, Execution, Grouping, Kind, Source};
 
 impl Checked {
     /// Returns the stream that feeds a bolt over a **local edge**, if it has one. That needs a synchronous bolt with
@@ -24,13 +25,13 @@ impl Checked {
         stays.then_some(source)
     }
 
-    /// Returns the input that a bolt names in [`SAME_KEY_SETTING`], if both have as many executors and tasks.
+    /// Returns the input that a bolt names in [`SAME_KEY`], if both have as many executors and tasks.
     ///
     /// Task `i` of that input then sends all its rows to task `i` of the bolt, so their executors belong in one slot.
     /// Unlike a local edge, the edge keeps its grouping and its queue.
     pub fn same_key_parent(&self, component: usize) -> Option<usize> {
         let bolt = self.component(component);
-        let named = bolt.config.get(SAME_KEY_SETTING)?.as_str()?;
+        let named = SAME_KEY.get(&bolt.config)?;
         let mut parents = (0..bolt.inputs.len()).map(|input| self.source(component, input).component);
         let index = parents.find(|parent| self.component(*parent).id.as_str() == named)?;
         let parent = self.component(index);

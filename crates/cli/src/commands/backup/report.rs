@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 use squall_control::{Deployed, State};
-use squall_proto::live::PIPELINE_SETTING;
 use squall_types::cluster::TopologyName;
+use squall_types::topology::settings::PIPELINE;
 
 use super::full::store_of;
 use crate::output::{View, utc};
@@ -110,7 +110,7 @@ fn start(topology: &Deployed, saved: Option<&Saved>) -> (String, Repeats) {
 /// Returns the sources and the sinks. In a program, any component that feeds no other counts as a sink.
 fn endpoints(topology: &Deployed) -> (Vec<Endpoint>, Vec<Endpoint>) {
     let description = topology.shape().checked().topology();
-    let file = description.config.get(PIPELINE_SETTING).and_then(|it| it["file"].as_str()?.parse::<toml::Table>().ok());
+    let file = PIPELINE.get(&description.config).and_then(|it| it.file.parse::<toml::Table>().ok());
 
     if let Some(file) = file {
         let section = |name: &str| {

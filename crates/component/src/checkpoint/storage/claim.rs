@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use squall_types::cluster::checkpoint_files::HEAD_KEY;
+use squall_types::setting::Setting;
 use squall_types::topology::Checked;
 use squall_types::{Code, codes};
 
@@ -11,7 +12,6 @@ use super::shared::SharedFiles;
 use super::{Storage, hold, open};
 use crate::checkpoint::format::{Checkpoint, CheckpointId, Head, KeptOutput, Lineage, Manifest, TaskEntry, damaged};
 use crate::health::Issue;
-use crate::setting::Setting;
 use crate::store::{Store, StoreError, Swap};
 
 /// The share of the store's size limit at which status warns.
@@ -291,7 +291,7 @@ impl Claim {
             kept.retain(|kept| kept.checkpoint != checkpoint);
             kept.extend((!sinks.is_empty()).then_some(KeptOutput { checkpoint, sinks }));
         }
-        let discarded = DISCARD_OUTPUT.read(&topology.topology().config).ok().flatten();
+        let discarded = DISCARD_OUTPUT.get(&topology.topology().config);
         kept.retain(|kept| Some(kept.checkpoint.id.number) != discarded);
         self.update(|head| (head.kept != kept).then(|| Head { kept: kept.clone(), ..head.clone() })).await?;
         for KeptOutput { checkpoint, mut sinks } in kept {

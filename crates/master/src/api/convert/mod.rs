@@ -12,7 +12,6 @@ use squall_control::{
     Unplaced, Version,
 };
 use squall_daemon::redact::Redaction;
-use squall_proto::live::PIPELINE_SETTING;
 use squall_proto::v1;
 use squall_types::cluster::{ExecutorId, Role, SlotId, TopologyName, UnixMillis};
 use squall_types::codes;
@@ -120,7 +119,7 @@ pub(crate) fn release(topology: &Deployed) -> String {
 }
 
 fn release_of(origin: Option<&Origin>, topology: &Deployed) -> String {
-    let is_pipeline = topology.shape().checked().topology().config.contains_key(PIPELINE_SETTING);
+    let is_pipeline = squall_types::topology::settings::PIPELINE.is_set(&topology.shape().checked().topology().config);
     origin.map_or(if is_pipeline { "0.3 or older" } else { "" }, |origin| &origin.release).to_owned()
 }
 

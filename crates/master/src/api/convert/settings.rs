@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use serde_json::Value;
 use squall_control::{Deployed, Version};
 use squall_daemon::redact::Redaction;
-use squall_proto::live::GUARANTEES_SETTING;
 use squall_proto::v1;
+use squall_types::topology::settings::{GUARANTEES, SinkGuarantee};
 
 /// Returns a version's description with its settings redacted.
 pub(super) fn description(version: &Version, redaction: Redaction) -> String {
@@ -24,11 +24,13 @@ pub(super) fn overrides(version: &Version, redaction: Redaction) -> HashMap<Stri
 
 /// Returns the guarantees that a topology's description states for its sinks.
 pub(crate) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
-    let stated = topology.shape().checked().topology().config.get(GUARANTEES_SETTING).and_then(Value::as_object);
-    let text = |value: &Value| Some(value.as_str()?.replace(char::is_control, " "));
-    let guarantee = |(sink, it): (&String, &Value)| {
-        let reasons = it["reasons"].as_array()?.iter().filter_map(text).collect();
-        Some(v1::SinkGuarantee { sink: sink.replace(char::is_control, " "), level: text(&it["level"])?, reasons })
+    let stated = GUARANTEES.get(&topology.shape().checked().topology().config).unwrap_or_default();
+    let printable = |text: &String| text.replace(char::is_control, " ");
+
+    let convert = |(sink, it): (&String, &SinkGuarantee)| v1::SinkGuarantee {
+        sink: printable(sink),
+        level: printable(&it.level),
+        reasons: it.reasons.iter().map(printable).collect(),
     };
-    stated.into_iter().flatten().filter_map(guarantee).collect()
+    stated.iter().map(convert).collect()
 }

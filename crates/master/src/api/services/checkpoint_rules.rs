@@ -6,7 +6,7 @@
 use squall_control::{Deployed, State, Supported, Target};
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
-use squall_types::cluster::checkpoint_files::{FORMAT_SETTING, STORED_FORM};
+use squall_types::cluster::checkpoint_files::{NEWEST_FORMAT, STORED_FORM};
 use squall_types::topology::Checked;
 
 use super::read;
@@ -52,7 +52,7 @@ pub(crate) fn admit(state: &State, name: &TopologyName, to: &Target, options: Up
 fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
     let mut tables = writer.components().iter().flat_map(|component| component.keeps.values());
     location(reader).and(location(writer)).is_some()
-        && !reader.topology().config.contains_key(FORMAT_SETTING)
+        && !NEWEST_FORMAT.is_set(&reader.topology().config)
         && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
 }
 
@@ -195,7 +195,7 @@ mod tests {
         let edited = |stores: bool| {
             let submit = version(masters(), "i64");
             let mut description: Value = serde_json::from_str(&submit.description).unwrap();
-            description["config"][FORMAT_SETTING] = 2.into();
+            description["config"][NEWEST_FORMAT.key()] = 2.into();
             if stores {
                 description["components"][1]["keeps"]["values"] = json!({ "key": "stored key", "value": "i64" });
             }

@@ -3,13 +3,16 @@
 //! These settings travel as JSON in the configuration of a topology or a component, which masters of every release
 //! store and forward. A [`Setting`] converts between that form and the value's type.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use squall_types::duration;
-use squall_types::topology::Config;
+
+use crate::duration;
+
+type Config = BTreeMap<String, Value>;
 
 /// The key of a setting, and the conversions of its value.
 pub struct Setting<T> {
@@ -30,6 +33,21 @@ impl<T> Setting<T> {
     /// Declares a setting with its own conversions. An error of `parse` continues the sentence "setting KEY".
     pub const fn custom(key: &'static str, parse: fn(&Value) -> Result<T, String>, format: fn(T) -> Value) -> Self {
         Self { key, parse, format }
+    }
+
+    /// Returns the key under which the value is stored.
+    pub const fn key(&self) -> &'static str {
+        self.key
+    }
+
+    /// Returns `true` if `config` has any value for the setting.
+    pub fn is_set(&self, config: &Config) -> bool {
+        config.contains_key(self.key)
+    }
+
+    /// Returns the value in `config`, or `None` if it is not set or is invalid.
+    pub fn get(&self, config: &Config) -> Option<T> {
+        self.read(config).ok().flatten()
     }
 
     /// Returns the value in `config`, or `None` if it is not set.

@@ -1,0 +1,58 @@
+//! The settings that one layer writes into a topology's description, and another reads.
+//!
+//! Masters store descriptions, and programs of earlier releases write them, so keys and JSON forms never change.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{BARRIERS_SETTING, EARLIER_STATE_SETTING, GUARANTEES_SETTING, SAME_KEY_SETTING, StateLayout};
+use crate::setting::Setting;
+
+/// The range of a component's parallelism, such as `"1..8"`.
+pub const AUTOSCALE: Setting<String> = Setting::new("squall.autoscale");
+/// The time over which the autoscaler measures load.
+pub const AUTOSCALE_WINDOW: Setting<Duration> = Setting::duration("squall.autoscale_window");
+/// The time for which load must stay low before a component shrinks.
+pub const AUTOSCALE_SHRINK_AFTER: Setting<Duration> = Setting::duration("squall.autoscale_shrink_after");
+/// The typed form of [`BARRIERS_SETTING`].
+pub const BARRIERS: Setting<bool> = Setting::new(BARRIERS_SETTING);
+/// The typed form of [`EARLIER_STATE_SETTING`].
+pub const EARLIER_STATE: Setting<BTreeMap<u32, String>> = Setting::new(EARLIER_STATE_SETTING);
+/// The guarantee of each sink of a pipeline, by the sink's name.
+pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GUARANTEES_SETTING);
+/// The types and columns of a pipeline's components, in the form that the dashboard sends to browsers.
+pub const OUTLINE: Setting<serde_json::Value> = Setting::new("squall.outline");
+/// The file from which a pipeline was built.
+pub const PIPELINE: Setting<PipelineFile> = Setting::new("squall.pipeline");
+/// With `false`, a new version is not rolled back for failing more tuples than the old one.
+pub const ROLLBACK_ON_FAILURES: Setting<bool> = Setting::new("squall.rollback_on_failures");
+/// The typed form of [`SAME_KEY_SETTING`].
+pub const SAME_KEY: Setting<String> = Setting::new(SAME_KEY_SETTING);
+/// The meaning of a bolt's keyed state.
+pub const STATE_LAYOUT: Setting<StateLayout> = Setting::new(super::STATE_LAYOUT_SETTING);
+/// The time for which a spout's task may hold back event time before the cluster's status reports it.
+pub const WATERMARK_TIMEOUT: Setting<Duration> = Setting::duration("squall.watermark_timeout");
+
+/// The effect of a crash on a sink's output.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SinkGuarantee {
+    /// `exactly once`, `at least once` or `best effort`.
+    pub level: String,
+    /// The reasons for the level, and its limits.
+    pub reasons: Vec<String>,
+    /// Whether a process that is cut off from the masters stops writing. Releases before 0.4 do not state this.
+    pub fenced: bool,
+}
+
+/// The parts of [`PIPELINE`] that a local run writes, and that masters and clients read. A submission has more.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PipelineFile {
+    /// The file without comments and secrets, and with absolute paths.
+    pub file: String,
+    /// For each parameter that is the path of an attached file, the file's name.
+    pub tables: BTreeMap<String, String>,
+}
