@@ -49,6 +49,12 @@ macro_rules! common {
             &self.info.component
         }
 
+        /// Returns the name under which the component should store data. Unlike the ID, it stays the same when a
+        /// pipeline's component is renamed.
+        pub fn stored_name(&self) -> &str {
+            self.info.stored_name()
+        }
+
         /// Returns the task ID.
         pub fn task(&self) -> TaskId {
             self.info.task

@@ -134,7 +134,7 @@ impl Code {
                 // Admission counts rows, and a root of a source has up to a batch of them.
                 parts.tracking = parts.tracking.map(|(timeout_ns, roots)| (timeout_ns, roots.saturating_mul(BATCH)));
                 let (make, settings, shared) =
-                    (make.clone(), settings.clone(), parts.sources.get(&parts.info.component));
+                    (make.clone(), settings.clone(), parts.sources.get(parts.info.stored_name()));
                 let make = Arc::new(move || SourceSpout::new(make(), settings.clone(), shared.clone()));
                 Box::new(SpoutTask::new(with(parts, make)))
             }),

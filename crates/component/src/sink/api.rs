@@ -209,7 +209,7 @@ impl CommitId {
         &self.lineage
     }
 
-    /// Returns the name of the sink.
+    /// Returns the name of the sink. A sink of a pipeline keeps its first name here when it is renamed.
     pub fn component(&self) -> &str {
         &self.component
     }

@@ -43,7 +43,7 @@ pub struct SinkCheckpoints {
 impl SinkCheckpoints {
     fn commit_id(&self, task_index: usize, checkpoint: u64) -> CommitId {
         let lineage = self.participant.generation().lineage.to_string();
-        CommitId::new(&lineage, self.info.component.as_str(), task_index, checkpoint)
+        CommitId::new(&lineage, self.info.stored_name(), task_index, checkpoint)
     }
 
     fn section_writer(&self, checkpoint: u64) -> SectionWriter {
@@ -101,7 +101,7 @@ impl Driver {
 
         for entry in &abandoned.tasks {
             let index = usize::from(entry.index);
-            if entry.component != info.component.as_str() || index % info.tasks != info.index {
+            if entry.component != info.stored_name() || index % info.tasks != info.index {
                 continue;
             }
 
@@ -136,8 +136,8 @@ impl Driver {
         // Commit only output of this lineage, because a savepoint's output belongs to another topology.
         let own = generation.manifest.as_ref().filter(|manifest| manifest.id.lineage == generation.lineage);
         let Some(manifest) = own else { return Ok(()) };
-        let resumed = generation.resumed.iter().filter(|(_, entry)| entry.component == info.component.as_str());
-        let restored = manifest.tasks_of(info.component.as_str()).iter();
+        let resumed = generation.resumed.iter().filter(|(_, entry)| entry.component == info.stored_name());
+        let restored = manifest.tasks_of(info.stored_name()).iter();
         let entries: Vec<_> = resumed
             .map(|(number, entry)| (*number, entry, true))
             .chain(restored.map(|entry| (manifest.id.number, entry, generation.repeats_commits)))

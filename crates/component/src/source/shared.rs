@@ -153,14 +153,16 @@ impl SourceRegistry {
         if upstream().any(|component| !component.keeps.is_empty()) {
             return None;
         }
-        let sources = upstream().filter(|component| component.kind == Kind::Spout).map(|spout| self.get(&spout.id));
+        let sources =
+            upstream().filter(|component| component.kind == Kind::Spout).map(|spout| self.get(spout.stored_name()));
         let followers = Followers { sources: sources.collect(), lane, lead };
         followers.publish(None);
         Some(followers)
     }
 
-    /// Returns the state of a source, creating it if needed.
-    pub fn get(&self, component: &ComponentId) -> Arc<Shared> {
+    /// Returns the state of the source with this stored name, creating it if needed.
+    pub fn get(&self, stored_name: &str) -> Arc<Shared> {
+        let component = &ComponentId::from(stored_name);
         let create = || Shared {
             positions: Arc::new(Positions::new(self.store.clone(), component)),
             durable: self.durable,

@@ -39,3 +39,11 @@ pub struct TaskInfo {
     /// The source of the task's fencing tokens.
     pub fencing: Fencing,
 }
+
+impl TaskInfo {
+    /// Returns the component's [stored name](squall_types::topology::Component::stored_name).
+    pub fn stored_name(&self) -> &str {
+        let component = self.topology.as_deref().and_then(|it| Some(it.component(it.index_of(&self.component)?)));
+        component.map_or(self.component.as_str(), |it| it.stored_name())
+    }
+}

@@ -247,7 +247,7 @@ impl Sink for FileSink {
                 io::Error::other("a single file needs one task; set `tasks = 1`, or end `path` with `/`").into()
             );
         }
-        self.claims.stored = context.store().map(|store| (store, format!("file/{}", context.component())));
+        self.claims.stored = context.store().map(|store| (store, format!("file/{}", context.stored_name())));
         self.uses_patches = self.is_transactional() && context.has_checkpoints();
         self.task = Some((context.task_index() as u32, context.logger()));
         Ok(())

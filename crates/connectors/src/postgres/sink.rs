@@ -457,7 +457,7 @@ impl Sink for PostgresSink {
         self.markers = uses_markers.then(|| Markers::beside(&self.options.table));
         self.logger = Some(context.logger());
 
-        let ownership = Ownership::new(context.fencing(), context.component().as_str(), context.task_index());
+        let ownership = Ownership::new(context.fencing(), context.stored_name(), context.task_index());
         self.ownership = ownership.filter(|_| !uses_markers).map(Arc::new);
         Ok(())
     }

@@ -57,7 +57,8 @@ pub(super) async fn run(
             for part in parts {
                 retry(async || Ok(part.upload(&**storage.store()).await?)).await?;
             }
-            entries.push(TaskEntry { component: name.to_string(), index, state, ..TaskEntry::default() });
+            let stored_name = topology.component(component).stored_name().to_owned();
+            entries.push(TaskEntry { component: stored_name, index, state, ..TaskEntry::default() });
         }
     }
     let mut manifest = Manifest::new(id, topology, entries);

@@ -37,7 +37,7 @@ pub struct LaneCheckpoints {
 
 impl LaneCheckpoints {
     /// Returns the index of a task's component, and the task's index within it.
-    fn locate(&self, task: TaskId) -> (usize, u16) {
+    pub(super) fn locate(&self, task: TaskId) -> (usize, u16) {
         let component = self.topology.component_of(task).expect("a lane runs tasks of its topology");
         (component, self.topology.tasks_of(component).position(task).expect("the component has the task"))
     }
@@ -45,7 +45,11 @@ impl LaneCheckpoints {
     /// Returns an entry that identifies a task and holds no data.
     pub(super) fn entry(&self, task: TaskId) -> TaskEntry {
         let (component, index) = self.locate(task);
-        TaskEntry { component: self.topology.component(component).id.to_string(), index, ..TaskEntry::default() }
+        TaskEntry {
+            component: self.topology.component(component).stored_name().to_owned(),
+            index,
+            ..TaskEntry::default()
+        }
     }
 
     /// Returns the error for a task that cannot be restored.
@@ -114,7 +118,7 @@ impl<H: Head> Lane<H> {
         if node > 0 || checkpoints.status.inbox.is_some() {
             // The number of tasks may have changed, so combine the saved times of all tasks. Keyed tasks take the
             // highest, because a key's closed windows must not reopen.
-            let tasks = manifest.tasks_of(self.chain.nodes[node].component.as_str());
+            let tasks = manifest.tasks_of(topology.component(component).stored_name());
             let is_keyed = !matches!(topology.keying(component), Keying::No(_));
             let saved = |time: fn(&TaskEntry) -> Option<i64>, highest: bool| {
                 let times = tasks.iter().map(time);

@@ -14,7 +14,10 @@ use super::spout::SpoutHead;
 impl Lane<SpoutHead> {
     /// Gives each task the restored entries of its component.
     pub(super) fn restore_sources(&mut self, checkpoints: &LaneCheckpoints) -> Result<(), StartError> {
-        let tasks = checkpoints.participant.generation().tasks_of(self.chain.nodes[0].component.as_str());
+        let (component, _) = checkpoints.locate(self.chain.nodes[0].outputs.task_ids[0]);
+        let name = checkpoints.topology.component(component).stored_name();
+        let tasks = checkpoints.participant.generation().tasks_of(name);
+
         self.head.cells.iter_mut().try_for_each(|cell| {
             cell.restore(tasks).map_err(|cause| checkpoints.restore_error(cell.task(), STATE_FAILED, &cause))
         })

@@ -213,7 +213,7 @@ impl Assembler {
             infos: head.tasks.iter().map(|task| self.info(lane, head.component, *task)).collect(),
             schemas: (0..lane.senders.len()).map(|input| self.intake(lane, input).schema).collect(),
             spouts: spouts.filter(|_| self.tracked()).flat_map(|spout| topology.tasks_of(spout).iter()).collect(),
-            sources: sources.map(|source| self.sources.get(&topology.component(source).id)).collect(),
+            sources: sources.map(|source| self.sources.get(topology.component(source).stored_name())).collect(),
             store: self.sources.store(),
             timeout_ns: nanos(topology.topology().message_timeout),
             simulated: self.options.one_thread,

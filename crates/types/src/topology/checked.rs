@@ -103,6 +103,11 @@ impl Checked {
         self.by_id.get(id).copied()
     }
 
+    /// Returns the index of the component that has this [stored name](Component::stored_name).
+    pub fn index_of_stored(&self, name: &str) -> Option<usize> {
+        self.components().iter().position(|component| component.stored_name() == name)
+    }
+
     /// Returns the total number of tasks.
     pub fn task_count(&self) -> u16 {
         self.tasks.last().map_or(0, |tasks| tasks.last().get())

@@ -179,6 +179,10 @@ impl Component {
     /// # Errors
     /// Fails if both have a layout, and the state has another meaning.
     pub fn takes_over(&self, written: u32, layout: Option<&StateLayout>) -> Result<Option<String>, LayoutMismatch> {
+        if super::settings::SAME_STATE.get(&self.config) == Some(written) {
+            return Ok(Some(String::new()));
+        }
+
         match layout.zip(self.state_layout()) {
             Some((old, new)) => Ok(Some(new.additions_since(old)?.join(", "))),
             None => Ok(self.additions_since(written).map(str::to_owned)),

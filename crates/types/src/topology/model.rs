@@ -204,6 +204,14 @@ pub const GUARANTEES_SETTING: &str = "squall.guarantees";
 pub const BARRIERS_SETTING: &str = "squall.barriers";
 
 impl Component {
+    /// Returns the name under which the component's state, positions and commit markers are stored.
+    ///
+    /// A component of a pipeline keeps this name when it is renamed, and gets another when it is reset.
+    pub fn stored_name(&self) -> &str {
+        let stored = self.config.get(super::settings::STORED_NAME.key());
+        stored.and_then(serde_json::Value::as_str).unwrap_or(self.id.as_str())
+    }
+
     /// Returns the parts that state of version `written` lacks, if the component [lists](EARLIER_STATE_SETTING) that version.
     pub fn additions_since(&self, written: u32) -> Option<&str> {
         self.config.get(EARLIER_STATE_SETTING)?.get(written.to_string())?.as_str()

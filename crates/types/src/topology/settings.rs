@@ -26,12 +26,18 @@ pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GU
 pub const OUTLINE: Setting<serde_json::Value> = Setting::new("squall.outline");
 /// The file from which a pipeline was built.
 pub const PIPELINE: Setting<PipelineFile> = Setting::new("squall.pipeline");
+/// The summary of a pipeline from which an edit is classified. Checkpoints store it too.
+pub const PLAN: Setting<serde_json::Value> = Setting::new("squall.plan");
 /// With `false`, a new version is not rolled back for failing more tuples than the old one.
 pub const ROLLBACK_ON_FAILURES: Setting<bool> = Setting::new("squall.rollback_on_failures");
 /// The typed form of [`SAME_KEY_SETTING`].
 pub const SAME_KEY: Setting<String> = Setting::new(SAME_KEY_SETTING);
+/// A state version that differs from the bolt's own only because one of its inputs was renamed.
+pub const SAME_STATE: Setting<u32> = Setting::new("squall.same_state");
 /// The meaning of a bolt's keyed state.
 pub const STATE_LAYOUT: Setting<StateLayout> = Setting::new(super::STATE_LAYOUT_SETTING);
+/// A component's [stored name](super::Component::stored_name), if that is not its ID.
+pub const STORED_NAME: Setting<String> = Setting::new("squall.stored_name");
 /// The time for which a spout's task may hold back event time before the cluster's status reports it.
 pub const WATERMARK_TIMEOUT: Setting<Duration> = Setting::duration("squall.watermark_timeout");
 

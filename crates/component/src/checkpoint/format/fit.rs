@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::cluster::checkpoint_files::STORED_FORM;
 use squall_types::codes;
-use squall_types::topology::{Checked, Entry, Form, Keying, StateFormat, StateLayout, Tables};
+use squall_types::topology::{Checked, Component, Entry, Form, Keying, StateFormat, StateLayout, Tables};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Manifest, TaskEntry};
@@ -15,7 +15,11 @@ use crate::store::StoreError;
 /// The parts of a component's declaration that determine who can read its state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ComponentEntry {
+    /// The stored name.
     pub name: String,
+    /// The component's ID, if that is another name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
     pub tasks: u16,
     key: Key,
     format: StateFormat,
@@ -47,7 +51,10 @@ pub(super) fn view_table(topology: &Checked, index: usize) -> Option<Entry> {
     // Ignore the components that updating sources share, because they are renamed whenever a source is added or
     // removed.
     upstream.retain(|id| !matches!(id.rsplit_once('.'), Some((_, "source" | "route"))));
-    let hash = xxh3_64(Vec::from_iter(upstream).join(" ").as_bytes());
+    let components = topology.components().iter().filter(|it| upstream.contains(it.id.as_str()));
+    let names: BTreeSet<_> = components.map(Component::stored_name).collect();
+
+    let hash = xxh3_64(Vec::from_iter(names).join(" ").as_bytes());
     Some(Entry { key: Form::new("layout"), value: Form::new(format!("rows from {hash:016x}").as_str()) })
 }
 
@@ -57,7 +64,8 @@ impl ComponentEntry {
         let mut tables = component.keeps.clone();
         tables.extend(view_table(topology, index).map(|table| (VIEW_SETTING.into(), table)));
         Self {
-            name: component.id.to_string(),
+            name: component.stored_name().to_owned(),
+            id: (component.stored_name() != component.id.as_str()).then(|| component.id.to_string()),
             tasks: topology.tasks_of(index).count(),
             key: match topology.keying(index) {
                 Keying::Keyed { fields } => Key::Fields(fields),
@@ -68,6 +76,11 @@ impl ComponentEntry {
             tables,
             layout: component.state_layout(),
         }
+    }
+
+    /// Returns the name that users know the component by.
+    pub(super) fn id(&self) -> &str {
+        self.id.as_deref().unwrap_or(&self.name)
     }
 
     /// Returns the number of fields by which the inputs are grouped.
@@ -117,7 +130,7 @@ impl Manifest {
             let saved = self.tasks_of(&old.name);
             // A view's state never blocks a restore, because a view that no longer fits starts empty.
             let has_state = !old.tables.contains_key(VIEW_SETTING) && saved.iter().any(TaskEntry::has_state);
-            match topology.index_of(&old.name.as_str().into()) {
+            match topology.index_of_stored(&old.name) {
                 Some(index) if has_state => self.check_component(old, topology, index)?,
                 None if has_state || saved.iter().any(|task| !task.splits.is_empty()) => dropped.push(old.name.clone()),
                 Some(_) | None => {}
@@ -126,16 +139,33 @@ impl Manifest {
         Ok(dropped)
     }
 
+    /// Checks that `topology` has the stored names of the renamed and reset components that it takes over.
+    pub(crate) fn check_stored_names(&self, topology: &Checked) -> Result<(), StoreError> {
+        let is_missed = |old: &&ComponentEntry| {
+            let has_own_name = |new: &Component| new.id.as_str() == old.id() && new.stored_name() == old.id();
+            topology.index_of_stored(&old.name).is_none() && topology.components().iter().any(has_own_name)
+        };
+        let Some(old) = self.components.iter().find(is_missed) else { return Ok(()) };
+
+        let message = format!(
+            "{:?} was renamed or reset, so its state is stored as {:?}; kill this topology, and take the checkpoints over \
+             with `squall submit`, on a machine whose AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY can read them",
+            old.id(),
+            old.name
+        );
+        Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_STORE_MISMATCH))
+    }
+
     /// Returns the components of `topology` that did not exist at this checkpoint, and therefore start empty.
     pub(crate) fn added(&self, topology: &Checked) -> Vec<String> {
-        let names = topology.components().iter().map(|component| component.id.to_string());
+        let names = topology.components().iter().map(|component| component.stored_name().to_owned());
         names.filter(|name| self.components.iter().all(|old| old.name != *name)).collect()
     }
 
     /// Returns the sinks that staged output in this checkpoint, and are not in `topology`.
     pub(crate) fn removed_sinks(&self, topology: &Checked) -> Vec<String> {
         let staged = self.tasks.iter().filter(|task| !task.staged.is_empty()).map(|task| &task.component);
-        let mut removed: Vec<_> = staged.filter(|sink| topology.index_of(&sink.as_str().into()).is_none()).collect();
+        let mut removed: Vec<_> = staged.filter(|sink| topology.index_of_stored(sink).is_none()).collect();
         removed.dedup();
         removed.into_iter().cloned().collect()
     }
@@ -161,7 +191,7 @@ impl Manifest {
         };
 
         regrouped.or(conflict).map_or(Ok(()), |reason| {
-            let message = format!("bolt {:?} cannot restore checkpoint {}: {reason}", old.name, self.id.number);
+            let message = format!("bolt {:?} cannot restore checkpoint {}: {reason}", new.id(), self.id.number);
             Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
         })
     }

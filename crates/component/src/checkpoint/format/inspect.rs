@@ -40,8 +40,8 @@ impl Manifest {
         let refuse = |message: String| StoreError::permanent(message).with_code(codes::NO_CHECKPOINT);
         let is_stored = |form: &Form| form.to_string().starts_with(STORED_FORM);
         let bolts = self.components.iter().filter(|it| it.tables.values().any(|table| is_stored(&table.key)));
-        let Some(component) = bolts.clone().find(|it| it.name == bolt) else {
-            let names: Vec<_> = bolts.map(|it| &it.name).collect();
+        let Some(component) = bolts.clone().find(|it| it.id() == bolt) else {
+            let names: Vec<_> = bolts.map(super::fit::ComponentEntry::id).collect();
             return Err(refuse(format!("{bolt:?} is not among the bolts that use the state store: {names:?}")));
         };
         if key.len() != component.key_fields() {
@@ -51,7 +51,7 @@ impl Manifest {
         let positions: Vec<_> = (0..key.len() as u16).collect();
         let group = KeyGroups::new(self.key_groups, 1).group_of(key_hash(key, &positions));
         let (pool, tasks) =
-            (Pool::new(PoolOptions::default()), self.tasks_of(bolt).iter().map(|task| &task.runs).collect());
+            (Pool::new(PoolOptions::default()), self.tasks_of(&component.name).iter().map(|task| &task.runs).collect());
         let (runs, horizons) = load_runs(store, &pool, tasks, group.get()..group.get() + 1, None).await?;
         let (mut state, mut found) = (squall_state::Store::new(pool, 0), Vec::new());
         state.adopt(runs, horizons);

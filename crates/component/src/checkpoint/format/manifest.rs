@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::KeyGroup;
 use squall_types::cluster::checkpoint_files::FORMAT_WITH_RUNS;
+use squall_types::topology::settings::PLAN;
 use squall_types::topology::{Checked, Keying, key_groups_of_task};
 
 use super::envelope::FORMAT;
@@ -16,7 +17,7 @@ use super::fit::ComponentEntry;
 use super::{Checkpoint, CheckpointId, Runs, Section, SectionReader, SectionWriter, damaged};
 use crate::store::{Store, StoreError};
 
-/// Lists everything that a checkpoint contains, by component name, key group and split.
+/// Lists everything that a checkpoint contains, by stored name, key group and split.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     /// The checkpoint's identity.
@@ -36,6 +37,9 @@ pub struct Manifest {
     /// Set only in a savepoint of a topology that will not run again, and in its import.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned: Option<Abandoned>,
+    /// The plan of the pipeline that wrote it. Rust topologies and releases before 0.4 record none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan: Option<serde_json::Value>,
 }
 
 /// The last committed output of another topology's sinks, which they may have left unfinished.
@@ -51,7 +55,7 @@ pub(crate) struct Abandoned {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskEntry {
-    /// The name of the task's component.
+    /// The stored name of the task's component.
     pub component: String,
     /// The task's index within its component.
     pub index: u16,
@@ -122,6 +126,7 @@ impl Manifest {
             components: (0..topology.components().len()).map(|index| ComponentEntry::of(topology, index)).collect(),
             tasks,
             abandoned: None,
+            plan: PLAN.get(&topology.topology().config),
         }
     }
 
@@ -158,7 +163,7 @@ impl Manifest {
         component: usize,
         index: u16,
     ) -> impl Iterator<Item = &'a TaskEntry> + use<'a> {
-        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
         let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
         let is_keyed =
             matches!(topology.keying(component), Keying::Keyed { fields: 1.. } | Keying::PartialKeyed { .. });
@@ -175,7 +180,7 @@ impl Manifest {
 
     /// Returns the key groups that task `index` of a component of `topology` takes from its predecessors.
     pub fn inherited_groups(&self, topology: &Checked, component: usize, index: u16) -> Range<u16> {
-        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
         let is_same = self.components.iter().any(|old| old.name == name && old.tasks == count);
         if is_same { 0..u16::MAX } else { key_groups_of_task(self.key_groups, count, index) }
     }
@@ -184,7 +189,7 @@ impl Manifest {
     ///
     /// The component may have had another number of tasks, provided that [`check`](Self::check) accepts `topology`.
     pub fn read_state(&self, store: Arc<dyn Store>, topology: &Checked, component: usize, index: u16) -> SectionReader {
-        let (name, count) = (topology.component(component).id.as_str(), topology.tasks_of(component).count());
+        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
         let saved = self.tasks_of(name).iter();
         let old = self.components.iter().find(|old| old.name == name);
         if let Some(table) = old.and_then(|old| old.tables.get(VIEW_SETTING)) {

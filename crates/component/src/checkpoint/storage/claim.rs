@@ -295,7 +295,7 @@ impl Claim {
         kept.retain(|kept| Some(kept.checkpoint.id.number) != discarded);
         self.update(|head| (head.kept != kept).then(|| Head { kept: kept.clone(), ..head.clone() })).await?;
         for KeptOutput { checkpoint, mut sinks } in kept {
-            sinks.retain(|sink| topology.index_of(&sink.as_str().into()).is_some());
+            sinks.retain(|sink| topology.index_of_stored(sink).is_some());
             if !sinks.is_empty() {
                 let manifest = Manifest::read(self.store.clone(), &checkpoint).await?;
                 let tasks = manifest.tasks().iter().filter(|task| sinks.contains(&task.component));

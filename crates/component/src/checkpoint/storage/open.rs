@@ -10,7 +10,7 @@ use squall_types::topology::Checked;
 
 use super::Storage;
 use super::claim::check_size;
-use crate::checkpoint::format::{CheckpointId, Head, Lineage, SavepointReader, damaged};
+use crate::checkpoint::format::{CheckpointId, Head, Lineage, Manifest, SavepointReader, damaged};
 use crate::store::{StoreError, Swap};
 
 const MAX_FORMER_OWNERS: usize = 16;
@@ -60,7 +60,15 @@ impl Storage {
                 }
                 // Do not import the savepoint after a version without checkpoints, which has made it outdated.
                 None if first_version.is_none() => self.import(&head, topology).await?,
-                changed => changed,
+                None => None,
+                Some(taken) => {
+                    if let Some(latest) = &taken.latest {
+                        // The old owner may have deleted this checkpoint since. The swap then fails, and the loop repeats.
+                        let manifest = Manifest::read(self.store().clone(), latest).await.ok();
+                        manifest.iter().try_for_each(|manifest| manifest.check_stored_names(topology))?;
+                    }
+                    Some(taken)
+                }
             };
             if let Some(changed) = changed {
                 self.store().swap(HEAD_KEY, Some(version), changed.encode()?).await?;

@@ -377,8 +377,13 @@ mod tests {
 
     /// Returns a decoder for a table of one int without a key, in which a repeated change would be a second row.
     fn decoder() -> Decoder {
-        let spout =
-            Spout { id: "t".into(), table: "t".into(), fields: vec![("n".into(), DataType::Int)], key: Vec::new() };
+        let spout = Spout {
+            id: "t".into(),
+            stored_name: "t".into(),
+            table: "t".into(),
+            fields: vec![("n".into(), DataType::Int)],
+            key: Vec::new(),
+        };
         let (topology, url) = (String::new(), Secret::literal(""));
         Decoder::new(
             Arc::new(Plan { topology, url, password: None, slot: None, publication: None, spouts: vec![spout] }),

@@ -75,6 +75,7 @@ impl PostgresCdcOptions {
             (field.path.first().map_or(name, String::as_str).to_owned(), field.kind.into())
         };
         Ok(Spout {
+            stored_name: id.to_owned(),
             id: id.to_owned(),
             table: self.table.clone(),
             fields: self.fields.iter().map(field).collect(),

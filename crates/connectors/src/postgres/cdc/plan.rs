@@ -1,15 +1,18 @@
 //! The validated options of the spouts that read one database.
 
 use squall::{DataType, Secret};
+use squall_types::topology::Checked;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// PostgreSQL's limit on the name of a slot.
 pub(super) const MAX_SLOT_BYTES: usize = 63;
 
 /// The table that one spout reads.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Spout {
     pub id: String,
+    /// The name that identifies the spout in positions. It stays the same when the spout is renamed.
+    pub stored_name: String,
     /// `TABLE` or `SCHEMA.TABLE`.
     pub table: String,
     /// The column and the type of each field.
@@ -25,15 +28,15 @@ impl Spout {
         !self.key.is_empty() && columns.clone().count() == self.key.len() && columns.all(is_in_key)
     }
 
-    /// Returns a hash that changes with the spout's name, fields or key.
+    /// Returns a hash that changes with the spout's stored name, fields or key.
     pub fn fingerprint(&self) -> String {
         let fields = Vec::from_iter(self.fields.iter().map(|(column, data_type)| format!("{column} {data_type}")));
-        format!("{:016x}", xxh3_64(format!("{}: {} by {:?}", self.id, fields.join(", "), self.key).as_bytes()))
+        format!("{:016x}", xxh3_64(format!("{}: {} by {:?}", self.stored_name, fields.join(", "), self.key).as_bytes()))
     }
 }
 
 /// The spouts of one database, which share a connection and a slot.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub topology: String,
     pub url: Secret,
@@ -44,6 +47,17 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Returns the plan with the stored names that its spouts have in `topology`.
+    pub fn within(&self, topology: &Checked) -> Self {
+        let mut plan = self.clone();
+        for spout in &mut plan.spouts {
+            if let Some(index) = topology.index_of(&spout.id.as_str().into()) {
+                topology.component(index).stored_name().clone_into(&mut spout.stored_name);
+            }
+        }
+        plan
+    }
+
     /// Returns the number of values that the source's rows have for columns.
     pub fn columns(&self) -> usize {
         self.spouts.iter().map(|spout| spout.fields.len()).max().unwrap_or(0)

@@ -62,6 +62,10 @@ impl Source for CdcSource {
     }
 
     fn open(&mut self, context: &mut SpoutContext<'_>) -> Result {
+        if let Some(topology) = context.topology() {
+            self.plan = Arc::new(self.plan.within(topology));
+        }
+
         let link = Link {
             is_durable: context.has_checkpoints() && context.setting(EPHEMERAL_SETTING)? != Some(true),
             is_in_checkpoint: AtomicBool::new(false),
