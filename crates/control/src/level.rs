@@ -28,6 +28,8 @@ impl Supported {
 
     /// The first level at which masters compare the layouts of keyed state.
     pub const STATE_LAYOUTS: FeatureLevel = FeatureLevel::new(9);
+    /// Updates match components by their stored names instead of their IDs.
+    pub const STORED_NAMES: FeatureLevel = FeatureLevel::new(9);
 
     /// The first level at which an assignment without executors marks a topology as finished.
     pub const FINISHED: FeatureLevel = FeatureLevel::new(8);

@@ -17,6 +17,7 @@ pub mod check;
 mod codec;
 mod command;
 pub mod detector;
+pub mod edit;
 mod event;
 pub mod leader;
 mod level;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use squall_types::topology::settings::{GUARANTEES, OUTLINE, PIPELINE};
+use squall_types::topology::settings::{GUARANTEES, OUTLINE, PIPELINE, PLAN};
 
 /// The attachment that holds a file's literal secrets. It is salted, so its hash differs in every version.
 const SECRETS_ATTACHMENT: &str = "pipeline-secrets.json";
@@ -77,6 +77,7 @@ impl Definition {
         let stored = take("config", PIPELINE.key());
         let outline = take("config", OUTLINE.key());
         take("config", GUARANTEES.key());
+        take("config", PLAN.key());
         take("attachments", SECRETS_ATTACHMENT);
         let outline = outline.and_then(|it| Vec::<Outlined>::deserialize(it).ok()).unwrap_or_default();
         let readable = stored.as_ref().and_then(|it| StoredFile::deserialize(it).ok());

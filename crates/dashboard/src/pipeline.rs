@@ -25,6 +25,8 @@ pub(crate) struct PipelineRequest {
     group: String,
     /// Moves an existing pipeline to the leader's release.
     upgrade: bool,
+    /// Components of an existing pipeline that start empty, along with everything downstream of them.
+    reset: Vec<String>,
     /// The version that was edited. It supplies masked secrets, and the parts that this request leaves out.
     based_on: Option<PipelineVersion>,
     /// The `revision` of a plan. The request is refused if the pipeline has changed since.
@@ -52,6 +54,7 @@ impl From<PipelineRequest> for v1::PipelineRequest {
             group: it.group,
             upgrade: it.upgrade,
             planned_slots: 0,
+            reset: it.reset,
             based_on: it.based_on.map(|base| v1::GetPipelineRequest { name: base.name, version: base.version }),
             // Applying a pipeline is idempotent, so a retry needs no request ID.
             mutation: Some(v1::Mutation { request_id: String::new(), expected_revision: it.expected_revision }),

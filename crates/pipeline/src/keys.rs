@@ -132,6 +132,9 @@ pub(crate) struct CommonKeys {
     pub tasks: Option<u32>,
     /// Runs the component only on workers that have this tag.
     pub tag: Option<String>,
+    /// The component's name in the previous version, whose state and positions it keeps. It is needed only if a
+    /// [rename](changing-pipelines.md#renaming) is not recognised.
+    pub renamed_from: Option<String>,
 }
 
 /// The keys of every source.

@@ -29,17 +29,21 @@ pub(crate) fn file_name(path: &Path) -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
+/// Returns the option that names the script of a component or function, and its files. `None` if it runs no script.
+pub(crate) fn of_section(section: &str, node: &Node, folder: &Path) -> Option<(&'static str, Vec<PathBuf>)> {
+    match node.get("type").and_then(Node::as_text) {
+        Some(ShellOptions::TYPE) => Some(("command", shell_files(node, folder))),
+        Some(PythonOptions::TYPE) => Some(("script", python_files(node, folder))),
+        _ => (section == "function").then(|| ("script", python_files(node, folder))),
+    }
+}
+
 /// Returns each section that runs a script, with the option that names the script, and its files.
 fn sections<'a>(root: &'a Node, folder: &Path) -> Vec<(&'a Node, &'static str, Vec<PathBuf>)> {
     let mut found = Vec::new();
     for section in ["spout", "bolt", "function"] {
         for node in root.section(section).iter().map(|entry| &entry.node) {
-            found.push(match node.get("type").and_then(Node::as_text) {
-                Some(ShellOptions::TYPE) => (node, "command", shell_files(node, folder)),
-                Some(PythonOptions::TYPE) => (node, "script", python_files(node, folder)),
-                _ if section == "function" => (node, "script", python_files(node, folder)),
-                _ => continue,
-            });
+            found.extend(of_section(section, node, folder).map(|(option, paths)| (node, option, paths)));
         }
     }
     found

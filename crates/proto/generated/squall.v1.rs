@@ -789,6 +789,9 @@ pub struct SubmitOptions {
     /// new version changes the same setting.
     #[prost(bool, tag = "9")]
     pub reset_parallelism: bool,
+    /// With `update`: components of a pipeline that start empty, along with everything downstream of them.
+    #[prost(string, repeated, tag = "10")]
+    pub reset: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubmitResponse {
@@ -1244,7 +1247,7 @@ pub struct RollbackRequest {
     #[prost(bool, tag = "4")]
     pub in_place: bool,
     /// While the earlier version is on standby: resumes it from its keyed state at the switch. If false, it receives the
-    /// current state if it can read it.
+    /// current state if it can read it. Afterwards: rolls a pipeline back even if that leaves a target wrong.
     #[prost(bool, tag = "5")]
     pub discard_state: bool,
     /// See `SubmitOptions.reset_parallelism`.
@@ -2774,6 +2777,9 @@ pub struct PipelineRequest {
     /// For `Plan`: the slots of other new pipelines that the caller will apply first.
     #[prost(uint32, tag = "10")]
     pub planned_slots: u32,
+    /// Components of an existing pipeline that start empty, along with everything downstream of them.
+    #[prost(string, repeated, tag = "11")]
+    pub reset: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CheckPipelineResponse {

@@ -100,6 +100,13 @@ impl Submission {
         self.description = Value::Object(description).to_string();
     }
 
+    /// Changes the description, if that is valid JSON.
+    pub fn edit(&mut self, change: impl FnOnce(&mut Value)) {
+        let Ok(mut description) = serde_json::from_str(&self.description) else { return };
+        change(&mut description);
+        self.description = description.to_string();
+    }
+
     /// Returns `true` if the topology has a program, and can therefore run.
     pub const fn has_program(&self) -> bool {
         self.program.is_some()
@@ -134,21 +141,7 @@ impl Submission {
         if self.attachments.is_empty() {
             return Ok(());
         }
-        let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
-        let level = session.client.call_or_stale(call).await?.feature_level;
-        if level >= ATTACHMENTS_LEVEL {
-            return Ok(());
-        }
-        Err(CliError::Refused(Failure {
-            grpc: tonic::Code::FailedPrecondition,
-            code: codes::LEVEL_OUT_OF_REACH,
-            cause: format!(
-                "attachments require feature level {ATTACHMENTS_LEVEL}, but the cluster is at level {level}"
-            ),
-            next_step: "upgrade all masters; `squall -o wide masters` shows their levels".to_owned(),
-            retry: Retry::Later,
-            leader: None,
-        }))
+        require_level(session, ATTACHMENTS_LEVEL, "attachments").await
     }
 
     /// Stores the program and the attachments on the masters.
@@ -165,6 +158,23 @@ impl Submission {
         }
         Ok(())
     }
+}
+
+/// Fails if the cluster is below the feature level that these `features` need.
+pub async fn require_level(session: &mut Session, needed: u64, features: &str) -> Result<(), CliError> {
+    let call = |link| async move { ClusterClient::new(link).status(v1::StatusRequest {}).await };
+    let level = session.client.call_or_stale(call).await?.feature_level;
+    if level >= needed {
+        return Ok(());
+    }
+    Err(CliError::Refused(Failure {
+        grpc: tonic::Code::FailedPrecondition,
+        code: codes::LEVEL_OUT_OF_REACH,
+        cause: format!("{features} require feature level {needed}, but the cluster is at level {level}"),
+        next_step: "upgrade all masters; `squall -o wide masters` shows their levels".to_owned(),
+        retry: Retry::Later,
+        leader: None,
+    }))
 }
 
 #[cfg(test)]

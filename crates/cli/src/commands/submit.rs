@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use squall_api::model;
+use squall_control::Supported;
 use squall_control::scaling::{Policy, Range};
 use squall_pipeline::Guarantee;
 use squall_proto::v1;
@@ -19,7 +20,7 @@ use super::placement::{executor, named, unplaced};
 use super::topologies::{RebalanceArgs, RollbackArgs, Submitted};
 use super::views;
 use crate::client::package::{Package, describe};
-use crate::client::submission::{Attach, Submission};
+use crate::client::submission::{Attach, Submission, require_level};
 use crate::client::wait::{self, WaitArgs};
 use crate::client::{Client, Session};
 use crate::error::{CliError, PipelineError};
@@ -27,6 +28,7 @@ use crate::output::{Table, View, slot};
 
 /// The topology and options shared by `submit` and `plan submit`.
 #[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("continues").args(["update", "from"]))]
 pub struct TopologyArgs {
     /// Pipeline file ending in .toml, or a binary that calls `squall::main`
     #[arg(required_unless_present = "description")]
@@ -54,6 +56,9 @@ pub struct TopologyArgs {
     /// Upgrade the existing topology of the same name
     #[arg(long, conflicts_with = "from")]
     update: bool,
+    /// With --update or --from: empty this component of a pipeline, and everything after it; may be repeated
+    #[arg(long, value_name = "COMPONENT", requires = "continues")]
+    reset: Vec<String>,
     /// With --update: stop the old version before starting the new one, which discards keyed state unless there are checkpoints
     #[arg(long, requires = "update")]
     in_place: bool,
@@ -139,8 +144,13 @@ impl TopologyArgs {
             None if self.runtime.is_some() || !self.params.is_empty() => {
                 return wrong("--param and --runtime apply only to a pipeline");
             }
+            None if !self.reset.is_empty() => return wrong("--reset applies only to a pipeline"),
             None => Prepared::from(self.binary()?),
         };
+        if self.update && !self.reset.is_empty() {
+            // Earlier masters would ignore the option.
+            require_level(session, Supported::STORED_NAMES.get(), "resets").await?;
+        }
         for Attach { name, path } in &self.attach {
             prepared.submission.attach(name, path)?;
         }
@@ -152,7 +162,10 @@ impl TopologyArgs {
         {
             value.into_iter().for_each(|value| prepared.submission.set(key, duration::format(value).into()));
         }
-        self.from.add_to(&mut prepared.submission)?;
+
+        // The masters review an update.
+        let review = if self.update { None } else { self.from.review(&mut prepared.submission, &self.reset).await? };
+        self.from.add_to(&mut prepared.submission, review.as_ref())?;
         Ok(prepared)
     }
 
@@ -185,6 +198,7 @@ impl TopologyArgs {
             hard_cpu: self.hard_cpu || file.hard_cpu,
             in_place: self.in_place || file.in_place,
             reset_parallelism: self.reset_parallelism,
+            reset: if self.update { self.reset.clone() } else { Vec::new() },
             keep_old_ms: self
                 .keep_old
                 .map(|keep| u64::try_from(keep.as_millis()).unwrap_or(u64::MAX))

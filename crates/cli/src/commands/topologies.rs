@@ -101,7 +101,8 @@ pub struct RollbackArgs {
     /// unless there are checkpoints
     #[arg(long)]
     in_place: bool,
-    /// Resume a version that is on standby from its own keyed state, which discards the changes since the switch
+    /// Resume a version that is on standby from its own keyed state, which discards the changes since the switch;
+    /// later, roll a pipeline back even if that leaves a target wrong
     #[arg(long)]
     discard_state: bool,
     /// Discard the parallelism and slot limit that rebalances have set

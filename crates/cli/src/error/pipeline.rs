@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use squall_control::edit::UnsafeEdit;
 use squall_pipeline::codes;
 use squall_types::Code;
 
@@ -17,6 +18,9 @@ pub enum PipelineError {
     /// The topology failed to start.
     #[error(transparent)]
     Run(squall::RunError),
+    /// The pipeline cannot continue from the state of its earlier version.
+    #[error(transparent)]
+    Edit(Box<UnsafeEdit>),
     /// Rows were rejected, and no sink received them.
     #[error("{} row(s) were rejected by `{}` and written to no sink", Grouped(*count), components.join("`, `"))]
     Rejected {
@@ -91,6 +95,7 @@ impl PipelineError {
         match self {
             Self::Topology(invalid) => invalid.code(),
             Self::Run(error) => error.code(),
+            Self::Edit(_) => UnsafeEdit::CODE,
             Self::Rejected { .. } | Self::LeftOut(_) => codes::ROWS_REJECTED,
             Self::Incomplete(_) => codes::QUERY_INCOMPLETE,
             Self::Command(_) => codes::INVALID_SQL,
@@ -107,6 +112,7 @@ impl PipelineError {
         match self {
             Self::Topology(invalid) => invalid.problems().take(1).map(squall::Problem::next_step).collect(),
             Self::Run(error) => error.next_step().to_owned(),
+            Self::Edit(edit) => edit.next_step(),
             Self::Rejected { components, .. } => format!(
                 "fix the causes shown above, add a sink with input = \"{}.rejected\", or set on_error = \"skip\"",
                 components[0]

@@ -138,8 +138,12 @@ fn a_local_run_continues_from_a_savepoint_and_refuses_one_that_is_damaged_or_doe
     project.append("rekeyed.toml", &UNIQUE.replace(r#"["n"]"#, r#"["n", "m"]"#).replace(" }", r#", m = "int" }"#));
     project.refused("run rekeyed.toml --from a", "bolt \"seen\" cannot restore");
     project.append("renamed.toml", &UNIQUE.replace("seen", "other"));
-    project.refused("run renamed.toml --from a", "--drop-unmatched");
-    project.run("run renamed.toml --from a --drop-unmatched --param output=third.jsonl", 0);
+    project.run("run renamed.toml --from a --param output=renamed.jsonl", 0);
+    project.assert_writes("renamed.jsonl", 600..650);
+    project.append("replaced.toml", &UNIQUE.replace("seen", "other").replace("24h", "12h"));
+    project.refused("run replaced.toml --from a", "`other` would start without the state of `seen`");
+    project.refused("run replaced.toml --from a --param output=third.jsonl", "--drop-unmatched");
+    project.run("run replaced.toml --from a --drop-unmatched --param output=third.jsonl", 0);
     project.assert_writes("third.jsonl", 0..650);
 
     for file in std::fs::read_dir(project.path("state/checkpoints")).unwrap() {

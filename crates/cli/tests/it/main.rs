@@ -8,6 +8,7 @@ mod commands;
 mod connectors;
 mod demo;
 mod deploy;
+mod edits;
 mod event_time;
 mod helm;
 mod limits;

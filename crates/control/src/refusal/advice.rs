@@ -100,7 +100,7 @@ impl Refusal {
             Self::NotAssigned { .. } => "no action is needed: the worker stops or updates the slot",
             Self::StateUnreadable { .. } | Self::LayoutUnreadable { .. } | Self::KeyingChanged { .. } => {
                 "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \
-                 empty targets; a renamed component would start empty, and overwrite totals with wrong ones"
+                 empty targets; in a pipeline, --reset COMPONENT starts that and everything after it empty"
             }
             Self::TableUnreadable { .. } => {
                 "undo the change, or submit it as a new topology that reads its input from the start and writes to new, \

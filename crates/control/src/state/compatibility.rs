@@ -20,7 +20,12 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, level: Feat
     }
     for (index, component) in old.components().iter().enumerate() {
         // The state of a removed component is dropped, and the plan preview reports that.
-        let Some(at) = new.index_of(&component.id) else { continue };
+        let successor = if level >= Supported::STORED_NAMES {
+            new.index_of_stored(component.stored_name())
+        } else {
+            new.index_of(&component.id)
+        };
+        let Some(at) = successor else { continue };
         let (before, after) = (old.keying(index), new.keying(at));
         if matches!(before, Keying::No(_)) {
             continue;
@@ -29,10 +34,14 @@ pub fn takes_over(name: &TopologyName, old: &Checked, new: &Checked, level: Feat
             return Err(Refusal::KeyingChanged { name: name.clone(), component: component.id.clone() });
         }
 
-        let layout = component.state_layout().filter(|_| level >= Supported::STATE_LAYOUTS);
-        let additions = new.component(at).takes_over(component.state.version, layout.as_ref()).map_err(|mismatch| {
-            Refusal::LayoutUnreadable { name: name.clone(), component: component.id.clone(), mismatch }
-        })?;
+        let written = component.state.version;
+        let additions = if level >= Supported::STATE_LAYOUTS {
+            new.component(at).takes_over(written, component.state_layout().as_ref()).map_err(|mismatch| {
+                Refusal::LayoutUnreadable { name: name.clone(), component: component.id.clone(), mismatch }
+            })?
+        } else {
+            new.component(at).additions_since(written).map(str::to_owned)
+        };
         let is_extended = additions.is_some() && level >= Supported::FINISHED;
         check_readable(name, component, new.component(at), is_extended)?;
     }

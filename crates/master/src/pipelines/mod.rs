@@ -2,7 +2,6 @@
 
 pub(crate) mod compiler;
 pub(crate) mod diff;
-pub(crate) mod edits;
 pub mod protocol;
 pub(crate) mod room;
 pub(crate) mod source;

@@ -6,6 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use squall_daemon::Sha256;
 use squall_types::cluster::BlobId;
+use squall_types::topology::Topology;
+use squall_types::topology::settings::PIPELINE;
 
 use super::protocol::{Compiled, Request};
 
@@ -150,6 +152,22 @@ impl Hidden {
 
 fn mask_number(text: &str) -> Option<usize> {
     text.strip_prefix(MASK_START)?.strip_suffix('>')?.parse().ok()
+}
+
+/// Returns the folder against which `old` has resolved a path that `new` resolves against `base_folder`.
+pub(crate) fn earlier_folder(old: &Topology, new: &Topology, base_folder: &str) -> Option<String> {
+    let before = paths(old);
+    let after = paths(new);
+    let mut relative =
+        after.difference(&before).filter_map(|path| path.strip_prefix(base_folder.trim_end_matches('/')));
+
+    relative.find_map(|tail| before.iter().find_map(|path| path.strip_suffix(tail))).map(str::to_owned)
+}
+
+/// Returns the paths in a pipeline's portable file, which has each on a line of its own.
+fn paths(topology: &Topology) -> BTreeSet<String> {
+    let file = PIPELINE.get(&topology.config).unwrap_or_default().file;
+    file.lines().filter_map(|line| line.strip_prefix("path = \"")?.strip_suffix('"')).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

@@ -58,7 +58,12 @@ impl Pipeline {
             return Err(problems.into_error(&self.quotable));
         }
         let target = if resumes { Target::Resumable } else { Target::Local };
-        Ok(self.describe_local(self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), target)?))
+        let mut topology = self.build(u32::try_from(cores).unwrap_or(MAX_TASKS), target)?;
+        if resumes {
+            let plan = self.edit_plan(topology.topology());
+            topology.set(&squall_control::edit::PLAN, plan);
+        }
+        Ok(self.describe_local(topology))
     }
 
     /// Applies the runtime's own validation, which also covers the names of fields.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use squall::duration;
 use squall_types::topology::settings::{AUTOSCALE, AUTOSCALE_SHRINK_AFTER, AUTOSCALE_WINDOW};
 use squall_types::topology::{Checked, Grouping, Topology};
 

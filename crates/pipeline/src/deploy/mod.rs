@@ -2,6 +2,8 @@
 //!
 //! The description carries a portable form of the file, which holds no secret.
 
+mod edit_plan;
+mod logic;
 mod mask;
 mod portable;
 mod submitted;
@@ -11,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use squall::{Column, TopologyBuilder};
+use squall_control::edit::PLAN;
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
 use squall_types::setting::Setting;
 use squall_types::topology::settings::{
@@ -161,6 +164,8 @@ impl Pipeline {
         let mut topology = parsed.build(portable.parallelism, Target::Cluster)?.topology().clone();
         PORTABLE.write(&mut topology.config, portable.clone());
         OUTLINE.write(&mut topology.config, self.columns_setting());
+        let plan = parsed.edit_plan(&topology);
+        PLAN.write(&mut topology.config, plan);
 
         let guarantees = self.components.iter().filter_map(|sink| {
             let Guarantee { level, reasons } = self.guarantee(sink)?;

@@ -150,7 +150,8 @@ impl<'a> Writer<'a> {
         file
     }
 
-    fn option(&mut self, id: &str, option: &Entry) -> Node {
+    /// Returns the portable value of one option of the component or table `id`.
+    pub fn option(&mut self, id: &str, option: &Entry) -> Node {
         let mut node = option.node.clone();
         let table = self.pipeline.tables.iter().find(|table| table.id == id);
         let component = self.pipeline.component(id);

@@ -9,8 +9,8 @@ use crate::document::{Item, Node};
 use crate::model::{Kind, Pipeline};
 use crate::secrets::{is_secret_name, likely_secrets};
 
-/// The options of a component that affect only where and how fast it runs.
-const PLACEMENT: [&str; 5] = ["parallelism", "tasks", "tag", "shared", "rate"];
+/// The options of a component that affect only where and how fast it runs, and where its state is.
+pub(super) const PLACEMENT: [&str; 6] = ["parallelism", "tasks", "tag", "shared", "rate", "renamed_from"];
 /// The options that name a sink's target on its server. The first that a sink has counts.
 const TARGETS: [&str; 7] = ["table", "topic", "subject", "stream", "hash", "sorted_set", "key"];
 

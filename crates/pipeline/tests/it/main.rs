@@ -9,6 +9,7 @@ mod changes;
 mod check;
 mod deploy;
 mod docs;
+mod edits;
 mod event_time;
 mod fixtures;
 #[cfg(feature = "onnx")]

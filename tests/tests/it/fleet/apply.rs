@@ -196,17 +196,42 @@ fn the_first_apply_of_a_submitted_pipeline_keeps_its_folder() {
 }
 
 #[test]
-fn a_renamed_source_or_stateful_bolt_is_refused_and_a_copy_is_reported() {
+fn renames_keep_the_counts_and_a_copy_is_reported() {
     let site = with_counters(&["a"]);
+    count_one_more(&site, &["a"]);
 
-    site.write("repo/a.toml", &counter("a").replace("rows", "events"));
-    site.run("apply repo --dry-run").expect(1, "keep the name rows");
-    site.write("repo/a.toml", &counter("a").replace("counts", "totals"));
-    site.run("apply repo").expect(1, "keep the name counts");
+    let renamed = counter("a").replace("rows", "events").replace("counts", "totals") + "[deploy]\nkeep_old = '0s'\n";
+    site.write("repo/a.toml", &renamed);
+    site.run("apply repo --dry-run").expect(0, "`events` continues where `rows` stopped");
+    site.run("apply repo").expect(0, "the results stay the same");
+    count_one_more(&site, &["a"]);
+
+    site.run("rollback a --wait").expect(0, "a");
     count_one_more(&site, &["a"]);
 
     site.write("copy.toml", &counter("a").replace("name = \"a\"", "name = \"copy\""));
     site.run("apply copy.toml --dry-run").expect(0, "a already writes to file");
+}
+
+#[test]
+fn a_replaced_aggregate_needs_a_reset_and_the_earlier_checkpoint_is_kept() {
+    let site = with_counters(&["a"]);
+    count_one_more(&site, &["a"]);
+
+    site.write("repo/a.toml", &counter("a").replace("counts", "totals").replace("count(*)", "sum(key * 100)"));
+    site.run("apply repo").expect(1, "--reset totals");
+    site.run("submit repo/a.toml --update").expect(1, "SQ5044");
+    site.run("plan submit repo/a.toml --update --reset rows").expect(0, "the reset empties `rows`, `totals`");
+
+    site.run("apply repo --reset rows").expect(0, "--checkpoint pre-upgrade");
+    site.await_text("a.jsonl", "\"n\":200}");
+    site.run("savepoint a --checkpoint pre-upgrade --to before").expect(0, "before");
+    site.run("rollback a").expect(1, "`counts` would start without the state of `totals`");
+
+    site.write("copy.toml", &counter("copy"));
+    site.run("submit copy.toml --from before --wait").expect(0, "copy");
+    count_one_more(&site, &["copy"]);
+    site.await_text("a.jsonl", "\"n\":300}");
 }
 
 #[test]

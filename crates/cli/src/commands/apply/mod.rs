@@ -48,6 +48,9 @@ pub struct ApplyArgs {
     /// Also move the pipelines to the masters' release
     #[arg(long)]
     upgrade: bool,
+    /// With a single pipeline: empty this component, and everything after it; may be repeated
+    #[arg(long, value_name = "COMPONENT")]
+    reset: Vec<String>,
     /// Folder on the workers against which relative data paths are resolved [default: the current folder]
     #[arg(long, value_name = "DIR")]
     base_folder: Option<String>,
@@ -112,12 +115,18 @@ impl ApplyArgs {
             base_folder: self.base_folder.clone().or_else(|| folder.to_str().map(str::to_owned)).unwrap_or_default(),
             group: self.group.clone().unwrap_or_default(),
             upgrade: self.upgrade,
+            reset: self.reset.clone(),
             ..Default::default()
         };
 
         let mut paths = self.paths.iter().map(|path| files::find(path)).collect::<Result<Vec<_>, _>>()?.concat();
         let mut seen = BTreeSet::new();
         paths.retain(|path| seen.insert(path.canonicalize().unwrap_or_else(|_| path.clone())));
+
+        if !self.reset.is_empty() && paths.len() > 1 {
+            let cause = format!("--reset applies to one pipeline, but {} files were found", paths.len());
+            return Err(refusal(cause, "name only that pipeline's file"));
+        }
 
         let mut loaded = Vec::<File>::new();
         for path in paths {

@@ -3,11 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use squall::store::StoreError;
-use squall_runtime::checkpoint::format::{Manifest, SavepointReader};
+use squall_control::edit::{PLAN, Plan, Review};
+use squall_runtime::checkpoint::format::SavepointReader;
 use squall_types::codes;
 use squall_types::topology::{Checked, CheckpointStore, Topology};
 
+use super::earlier_plan::{plan_in, review, taken_over};
 use crate::client::submission::Submission;
+use crate::commands::views;
 use crate::error::{CliError, PipelineError};
 
 /// The size of the attachments in which a savepoint is shipped. This is the default of the masters' `limits.package`.
@@ -30,9 +33,16 @@ impl FromArgs {
         self.from.as_deref()
     }
 
-    /// Checks that the savepoint is intact and fits `topology`. Returns its manifest, or `None` without `--from`.
-    pub fn check(&self, topology: &Checked) -> Result<Option<Manifest>, CliError> {
-        let Some(path) = self.path() else { return Ok(None) };
+    /// Returns the plan of the pipeline that wrote the savepoint, if there is one and it has recorded that.
+    pub fn plan(&self) -> Option<Plan> {
+        // `check` reports a savepoint that cannot be read.
+        let savepoint = SavepointReader::open(self.path().filter(|path| path.is_file())?).ok()?;
+        plan_in(savepoint.manifest())
+    }
+
+    /// Checks that the savepoint is intact and fits `topology`, which has had this `review`.
+    pub fn check(&self, topology: &Checked, review: Option<&Review>) -> Result<(), CliError> {
+        let Some(path) = self.path() else { return Ok(()) };
         if topology.topology().checkpoints.is_none() {
             return Err(PipelineError::WrongOption("--from needs a topology that uses checkpoints").into());
         }
@@ -41,24 +51,41 @@ impl FromArgs {
             return Err(super::source::no_checkpoint(format!("savepoint {} is not a regular file", path.display())));
         }
         let manifest = SavepointReader::open(path)?.verify()?;
-        let dropped = manifest.check(topology)?;
+        let mut dropped = manifest.check(topology)?;
+        dropped.retain(|name| !review.is_some_and(|it| it.resets(name)));
         if !dropped.is_empty() && !self.drop_unmatched {
             let message = format!(
                 "the savepoint has state for {dropped:?}, which the topology lacks; pass --drop-unmatched to discard it"
             );
             return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE).into());
         }
-        Ok(Some(manifest))
+        Ok(())
+    }
+
+    /// Reviews a new pipeline that continues from the savepoint or from a bucket, and gives it its stored names.
+    pub async fn review(&self, submission: &mut Submission, reset: &[String]) -> Result<Option<Review>, CliError> {
+        let Ok(topology) = serde_json::from_str::<Topology>(&submission.header().description) else { return Ok(None) };
+        let Some(plan) = PLAN.get(&topology.config) else { return Ok(None) };
+
+        let old = if self.from.is_some() { self.plan() } else { taken_over(&topology).await };
+        if old.is_none() && reset.is_empty() {
+            return Ok(None);
+        }
+
+        let review = review(old.as_ref(), &plan, reset)?;
+        submission.edit(|description| review.write(description));
+        views::warn(&review.notes());
+        Ok(Some(review))
     }
 
     /// Checks a submission's checkpoint settings, and ships the savepoint with it.
-    pub fn add_to(&self, submission: &mut Submission) -> Result<(), CliError> {
+    pub fn add_to(&self, submission: &mut Submission, review: Option<&Review>) -> Result<(), CliError> {
         let topology = serde_json::from_str::<Topology>(&submission.header().description).ok();
         // Skip an invalid description here, because the masters report it.
         if let Some(topology) = topology.and_then(|topology| topology.validate().ok()) {
             let store = topology.topology().checkpoints.as_ref().map(|checkpoints| &checkpoints.store);
             store.map(refuse_literal_keys).transpose()?;
-            self.check(&topology)?;
+            self.check(&topology, review)?;
         }
         self.path().map_or(Ok(()), |path| submission.attach_savepoint(path, PIECE_BYTES))
     }

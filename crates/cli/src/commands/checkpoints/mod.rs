@@ -1,5 +1,6 @@
 //! `squall checkpoints`, `squall savepoint` and `squall state`, and the option `--from` of `submit` and `run`.
 
+mod earlier_plan;
 mod from;
 mod killed;
 mod list;
@@ -8,6 +9,7 @@ mod savepoint;
 mod source;
 mod state;
 
+pub use earlier_plan::{latest_manifest, plan_in, review};
 pub use from::FromArgs;
 pub use killed::advice as advice_on_kill;
 pub use list::{ListArgs, run as list};

@@ -34,9 +34,38 @@ pub struct SavepointArgs {
     /// File to create [default: NAME-CHECKPOINT.savepoint]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
-    /// Copy this retained checkpoint [default: the newest whose output is committed]
-    #[arg(long, value_name = "NUMBER")]
-    checkpoint: Option<u64>,
+    /// Copy this retained checkpoint, or with `pre-upgrade` the last one of the previous version [default: the newest
+    /// whose output is committed]
+    #[arg(long, value_name = "NUMBER", value_parser = Wanted::parse)]
+    checkpoint: Option<Wanted>,
+}
+
+/// A checkpoint that the user has named.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Number(u64),
+    PreUpgrade,
+}
+
+impl Wanted {
+    fn parse(text: &str) -> Result<Self, &'static str> {
+        match text {
+            "pre-upgrade" => Ok(Self::PreUpgrade),
+            number => number.parse().map(Self::Number).map_err(|_| "expected a number or `pre-upgrade`"),
+        }
+    }
+
+    fn number(self, head: Option<&Head>) -> Result<u64, CliError> {
+        let pinned = head.and_then(|head| head.pinned.as_ref());
+        match self {
+            Self::Number(number) => Ok(number),
+            Self::PreUpgrade => pinned.map(|it| it.id.number).ok_or_else(|| {
+                no_checkpoint(
+                    "there is no pre-upgrade checkpoint until an update has committed a checkpoint of its own",
+                )
+            }),
+        }
+    }
 }
 
 /// Copies a checkpoint whose output the sinks have committed, waiting for one if necessary.
@@ -59,6 +88,7 @@ pub async fn run(args: &SavepointArgs, session: &mut Session) -> Result<ExitCode
 /// Selects a checkpoint and protects it from deletion.
 async fn hold(source: &Source, args: &SavepointArgs, session: &mut Session) -> Result<(Checkpoint, Hold), CliError> {
     let mut head = source.head().await?;
+    let wanted = args.checkpoint.map(|it| it.number(head.as_ref())).transpose()?;
     let newest = head.as_ref().and_then(|head| head.latest.as_ref()).map_or(0, |latest| latest.id.number);
     // After a deactivation, the savepoint must cover all input. The next checkpoint may have begun too early for that.
     let is_inactive = source.running.is_some_and(|running| !running.is_active);
@@ -73,7 +103,7 @@ async fn hold(source: &Source, args: &SavepointArgs, session: &mut Session) -> R
         let stats = if may_be_stalled { args.source.stats(session).await? } else { None };
         // A report of idleness can be older than the last rows, so it counts only for a checkpoint that the user names.
         let stalled_at = stats.as_ref().and_then(if args.checkpoint.is_some() { committed } else { stalled_at });
-        let selected = head.as_ref().map(|head| select(head, args.checkpoint, oldest, stalled_at)).transpose()?;
+        let selected = head.as_ref().map(|head| select(head, wanted, oldest, stalled_at)).transpose()?;
         if let Some(checkpoint) = selected.flatten()
             && let Some(hold) = Hold::take(source.store.clone(), checkpoint).await.map_err(|it| source.explain(it))?
         {

@@ -86,7 +86,12 @@ impl SourceArgs {
         let running =
             Some(running).filter(|_| !matches!(state, Some(v1::TopologyState::Finished | v1::TopologyState::Restored)));
         if let (CheckpointStore::S3(s3), Some(url)) = (&settings.store, settings.store.url()) {
-            return Ok(Source { store: self.s3(url, s3)?.open(), location: url.to_owned(), running, masters: None });
+            return Ok(Source {
+                store: bucket(url, s3, self.instance_credentials)?.open(),
+                location: url.to_owned(),
+                running,
+                masters: None,
+            });
         }
         let masters = Arc::new(MastersStore::new(name, Client::new(&session.settings)?));
         Ok(Source { store: masters.clone(), location: "masters".to_owned(), running, masters: Some(masters) })
@@ -102,22 +107,22 @@ impl SourceArgs {
         let reported = session.client.ask(call).await?.slots.into_iter().filter_map(|slot| slot.checkpoints);
         Ok(reported.filter(|stats| stats.number > 0).max_by_key(|stats| stats.generation))
     }
+}
 
-    /// Combines the topology's bucket with the caller's credentials.
-    ///
-    /// References to secrets in the description are never resolved here, because its author could otherwise read this
-    /// machine's files.
-    fn s3(&self, url: &str, settings: &Value) -> Result<S3Store, CliError> {
-        let mut store = S3Store::new(url);
-        if let Some(endpoint) = settings["endpoint"].as_str() {
-            store = store.endpoint(endpoint);
-        }
-        if let Some(region) = settings["region"].as_str() {
-            store = store.region(region);
-        }
-        let subject = format!("the checkpoints are in {}", url.escape_debug());
-        with_own_credentials(store, self.instance_credentials, &subject)
+/// Combines a topology's bucket with the caller's credentials.
+///
+/// References to secrets in the description are never resolved here, because its author could otherwise read this
+/// machine's files.
+pub(super) fn bucket(url: &str, settings: &Value, uses_role: bool) -> Result<S3Store, CliError> {
+    let mut store = S3Store::new(url);
+    if let Some(endpoint) = settings["endpoint"].as_str() {
+        store = store.endpoint(endpoint);
     }
+    if let Some(region) = settings["region"].as_str() {
+        store = store.region(region);
+    }
+    let subject = format!("the checkpoints are in {}", url.escape_debug());
+    with_own_credentials(store, uses_role, &subject)
 }
 
 /// Adds the caller's credentials: the machine's role, or the keys in the environment. `subject` begins the error message.

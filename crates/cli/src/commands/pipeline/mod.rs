@@ -6,6 +6,7 @@ mod deploy;
 mod editor;
 mod log_fields;
 mod progress;
+mod resume;
 mod run;
 mod sql;
 mod summary;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use squall::{Cause, Runner, StartError, Stopper};
 use squall_component::program::StartErrorExt as _;
+use squall_control::edit::Review;
 use squall_pipeline::{Pipeline, Session};
 use squall_types::duration;
 use tokio::sync::oneshot;
@@ -22,6 +23,7 @@ use crate::output::{View as _, write_stderr};
 
 /// Arguments of `squall run`.
 #[derive(clap::Args)]
+#[command(group = clap::ArgGroup::new("continues").args(["state", "from"]).multiple(true))]
 pub struct RunArgs {
     #[command(flatten)]
     pub(super) file: FileArgs,
@@ -30,6 +32,9 @@ pub struct RunArgs {
     state: Option<PathBuf>,
     #[command(flatten)]
     from: FromArgs,
+    /// With --state or --from: empty this component, and everything after it; may be repeated
+    #[arg(long, value_name = "COMPONENT", requires = "continues", conflicts_with = "watch")]
+    reset: Vec<String>,
     /// Number of cores to use [default: all]
     #[arg(long, value_name = "N")]
     cores: Option<NonZeroUsize>,
@@ -90,8 +95,10 @@ pub(super) fn run_once(
         prepared.map_err(|error| PipelineError::Run(StartError::of_topology(error.to_string(), None).into()))?;
     }
     let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
-    let program = pipeline.local(options.cores, resumes)?.build().map_err(PipelineError::Topology)?;
-    args.from.check(program.topology())?;
+    let mut topology = pipeline.local(options.cores, resumes)?;
+    let review = super::resume::continue_from(args.state.as_deref(), &args.from, &args.reset, &mut topology)?;
+    let program = topology.build().map_err(PipelineError::Topology)?;
+    args.from.check(program.topology(), review.as_ref())?;
     if let Some((ui, session)) = ui.zip(session) {
         let first = session.inputs().into_iter().find(|input| input.kind == "source");
         ui.set_queries(session, &first.map(|it| format!("SELECT *\nFROM {}\nLIMIT 100", it.sql)).unwrap_or_default());
@@ -99,6 +106,7 @@ pub(super) fn run_once(
     }
     if output != Output::Json {
         outline.warnings.iter().for_each(|warning| write_stderr(&format!("warning: {warning}\n")));
+        review.iter().flat_map(Review::notes).for_each(|note| write_stderr(&format!("note: {note}\n")));
     }
     let progress = Progress::start(&outline, output);
     let mut runner = Runner::new(program).options(options).drain_timeout(args.drain_timeout);

@@ -251,6 +251,7 @@ pub(crate) fn options(options: &Options, lifecycle: Lifecycle) -> v1::SubmitOpti
         in_place: false,
         keep_old_ms: None,
         reset_parallelism: false,
+        reset: Vec::new(),
     }
 }
 

@@ -6,13 +6,14 @@ use serde_json::Value;
 use squall_control::{Deployed, Version};
 use squall_daemon::redact::Redaction;
 use squall_proto::v1;
-use squall_types::topology::settings::{GUARANTEES, SinkGuarantee};
+use squall_types::topology::settings::{GUARANTEES, PLAN, SinkGuarantee};
 
 /// Returns a version's description with its settings redacted.
 pub(super) fn description(version: &Version, redaction: Redaction) -> String {
     let mut description = serde_json::from_str::<Value>(&version.description).unwrap_or_default();
     // Only `Pipelines.Get` returns a pipeline's text, which needs a stronger role.
     description.as_object_mut().and_then(|object| object.remove(crate::pipelines::source::KEY));
+    description.get_mut("config").and_then(Value::as_object_mut).and_then(|config| config.remove(PLAN.key()));
     redaction.description(&mut description);
     description.to_string()
 }

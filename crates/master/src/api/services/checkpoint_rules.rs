@@ -7,7 +7,7 @@ use squall_control::{Deployed, State, Supported, Target};
 use squall_types::Code;
 use squall_types::cluster::TopologyName;
 use squall_types::cluster::checkpoint_files::{NEWEST_FORMAT, STORED_FORM};
-use squall_types::topology::Checked;
+use squall_types::topology::{Checked, Component};
 
 use super::read;
 use super::upgrade::UpgradeOptions;
@@ -56,20 +56,24 @@ fn cannot_read(reader: &Checked, writer: &Checked) -> bool {
         && tables.any(|table| table.key.to_string().starts_with(STORED_FORM))
 }
 
-/// Describes the ways in which `new` extends or converts the state of `old`, so that `old` cannot read it again.
+/// Describes the ways in which `new` extends, converts or empties the state of `old`, so that `old` cannot read it again.
 fn extensions(old: &Checked, new: &Checked) -> Option<String> {
     let changes = old.components().iter().filter_map(|old| {
-        let new = new.component(new.index_of(&old.id)?);
+        let new = new.component(new.index_of_stored(old.stored_name())?);
         let added = new.takes_over(old.state.version, old.state_layout().as_ref()).ok()??;
 
         if added.is_empty() {
-            (new.state.version != old.state.version).then(|| format!("{} converts its state to a new format", old.id))
+            (new.state.version != old.state.version).then(|| format!("{} converts its state to a new format", new.id))
         } else {
-            Some(format!("{} keeps its state, and starts {added} from the update", old.id))
+            Some(format!("{} keeps its state, and starts {added} from the update", new.id))
         }
     });
 
-    changes.reduce(|a, b| format!("{a}; {b}"))
+    // A reset component keeps its ID, and gets a stored name that the old version does not find.
+    let is_reset = |it: &&Component| old.index_of_stored(it.stored_name()).is_none() && old.index_of(&it.id).is_some();
+    let reset = new.components().iter().find(is_reset).map(|it| format!("{} starts empty", it.id));
+
+    changes.chain(reset).reduce(|a, b| format!("{a}; {b}"))
 }
 
 /// Returns a warning if one of the two versions cannot read the other's checkpoints. In that case, the old version must
@@ -86,18 +90,21 @@ pub(super) fn one_way(state: &State, name: &TopologyName, to: &Target) -> Option
             "that version was built with Squall 0.2, and cannot start if the current one has committed a checkpoint";
         return Some(warning.to_owned());
     }
+
+    let version = old.current().version;
+    let kept = format!(
+        "its last checkpoint is kept until the next update, and `squall savepoint {name} --checkpoint pre-upgrade` copies it"
+    );
     if let Some(changes) = extensions(old.shape().checked(), &new) {
+        let kept = if old.has_checkpoints() { format!("; {kept}") } else { String::new() };
         return Some(format!(
-            "{changes}; this update cannot be rolled back, because version {} cannot read the new state; run squall \
-             savepoint {name} first",
-            old.current().version
+            "{changes}; this update cannot be rolled back, because version {version} cannot read the new state{kept}"
         ));
     }
     cannot_read(old.shape().checked(), &new).then(|| {
         format!(
-            "this update cannot be rolled back, because version {} was built with Squall 0.2 and cannot read the new \
-             checkpoints; run squall savepoint {name} first",
-            old.current().version
+            "this update cannot be rolled back, because version {version} was built with Squall 0.2 and cannot read the \
+             new checkpoints; {kept}"
         )
     })
 }

@@ -11,7 +11,7 @@ use squall_types::codes;
 
 use super::rollback::{self, Undo};
 use super::upgrade::{self, UpgradeOptions};
-use super::{checkpoint_rules, costs, enabling, read, rebalance, state_moves};
+use super::{checkpoint_rules, costs, edits, enabling, read, rebalance, state_moves};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
@@ -24,7 +24,13 @@ pub(crate) async fn plan(core: &Arc<Core>, what: What) -> Answer<v1::PlanRespons
 }
 
 /// Previews a change that follows the command `first`.
-pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, what: What) -> Answer<v1::PlanResponse> {
+pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, mut what: What) -> Answer<v1::PlanResponse> {
+    let notes = match &mut what {
+        What::Submit(header) => edits::review(core, header).await?.notes(),
+        What::Rollback(request) => edits::review_rollback(core, request).await.map(|()| Vec::new())?,
+        What::Rebalance(_) | What::Kill(_) | What::Drain(_) => Vec::new(),
+    };
+
     let _alone = core.dry_run.acquire().await.expect("the semaphore is never closed");
     let view = core.leading()?.view().await?;
     let (at, requests) = (core.cluster_time(), [core.own().request, core.own().request]);
@@ -34,7 +40,9 @@ pub(super) async fn plan_after(core: &Arc<Core>, first: Option<Command>, what: W
         let _ = apply(&mut state, first, core.own().request, at);
     }
 
-    core.env.run_blocking(move || planned(&state, &view, what, at, requests)).await
+    let mut response = core.env.run_blocking(move || planned(&state, &view, what, at, requests)).await?;
+    response.costs.extend(notes);
+    Ok(response)
 }
 
 fn planned(

@@ -6,6 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use squall_control::{Deployed, Stage, State, Version};
 use squall_proto::v1;
+use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::cluster::{Attachments, BlobId, TopologyName, TopologyVersion};
 use tokio::io::AsyncWriteExt as _;
 
@@ -112,6 +113,17 @@ impl Input {
         input.request.may_compact = true;
         input.request.salt = core.env.random.number();
         Ok(input)
+    }
+
+    /// Returns the input from which this release describes a stored version again.
+    pub(super) fn of_description(description: &str) -> Self {
+        let attachments = Attachments::of(description).unwrap_or_default();
+        let mut input = Self::default();
+
+        input.request.description = Some(description.to_owned());
+        input.files = attachments.iter().map(|(name, id)| (name.to_owned(), id)).collect();
+        (0..Attachments::MAX_COUNT).for_each(|piece| _ = input.files.remove(&savepoint_attachment(piece)));
+        input
     }
 
     /// Adds contents to store with the pipeline.

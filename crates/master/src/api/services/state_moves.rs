@@ -55,10 +55,12 @@ pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
 
 /// Lists the keyed state that a new version takes over from the running one.
 pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
-    let kept: Vec<String> = keyed(new).map(|(_, component)| component).collect();
+    let kept: Vec<_> = keyed(new).map(|(index, _)| new.shape().checked().component(index).stored_name()).collect();
     let inherited = |(index, component): (usize, String)| {
-        let text = if kept.contains(&component) {
+        let text = if kept.contains(&old.shape().checked().component(index).stored_name()) {
             dropped(old, index, new)
+        } else if keyed(new).any(|(_, id)| id == component) {
+            "the state is dropped: the component starts empty".to_owned()
         } else {
             "the state is dropped: the new version has no keyed state in a component of this name".to_owned()
         };
@@ -71,7 +73,10 @@ pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
 fn dropped(old: &Deployed, index: usize, new: &Deployed) -> String {
     let before = old.shape().checked().component(index);
     let checked = new.shape().checked();
-    let after = checked.index_of(&before.id).map(|at| &checked.component(at).keeps).filter(|keeps| !keeps.is_empty());
+    let after = checked
+        .index_of_stored(before.stored_name())
+        .map(|at| &checked.component(at).keeps)
+        .filter(|keeps| !keeps.is_empty());
     let is_gone = |table: &&std::sync::Arc<str>| after.is_some_and(|after| !after.contains_key(*table));
     let gone: Vec<String> = before.keeps.keys().filter(is_gone).map(|table| format!("{table:?}")).collect();
     if gone.is_empty() {

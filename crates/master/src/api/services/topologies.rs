@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::enabling::{self, Enabling};
 use super::rollback::{self, HandBack, Undo};
-use super::{checkpoint_rules, dry_run, logs, overrides, read, rebalance, scaling, state_moves, upgrade};
+use super::{checkpoint_rules, dry_run, edits, logs, overrides, read, rebalance, scaling, state_moves, upgrade};
 use crate::api::convert::{self, usage};
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -246,9 +246,10 @@ impl Topologies for TopologiesService {
     ) -> Result<Response<v1::SubmitResponse>, Status> {
         let context = read::context(&request)?;
         let mut parts = packages::Parts::new(request.into_inner());
-        let header = parts.header().await?;
+        let mut header = parts.header().await?;
         let meta = read::meta(header.mutation.clone(), context)?;
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
+        let reviewed = edits::review(&self.0, &mut header).await?;
         let (mut submit, size) = read::submit(header)?;
         read::attachments(&self.0.read(), &submit.description)?;
         let warnings = upgrade::prepare(&self.0.read(), &mut submit, options)?;
@@ -258,7 +259,7 @@ impl Topologies for TopologiesService {
         }
         let name = submit.name.clone();
         let (outcome, lost) = self.submit_as(meta, submit, options).await?;
-        Ok(self.submitted(&outcome, &name, [warnings, lost].concat()).await)
+        Ok(self.submitted(&outcome, &name, [warnings, reviewed.warnings(), lost].concat()).await)
     }
 
     async fn plan(&self, request: Request<v1::PlanRequest>) -> Result<Response<v1::PlanResponse>, Status> {
@@ -447,14 +448,15 @@ impl Topologies for TopologiesService {
         let meta = read::meta(request.mutation.clone(), context)?;
         self.0.repair_time(Some(meta.request.made_at())).await?;
         let now = self.0.cluster_time();
-        let undone = {
-            let state = self.0.read();
-            let again = matches!(state.answered(meta.request, now), Ok(Some(_)));
-            upgrade::to_undo(&state, &name, to, again)?
-        };
+        let again = matches!(self.0.read().answered(meta.request, now), Ok(Some(_)));
+        let undone = upgrade::to_undo(&self.0.read(), &name, to, again)?;
         if let Some(undone) = undone {
             return Ok(self.undo(meta, &name, request, undone).await?);
         }
+        if !again {
+            edits::review_rollback(&self.0, &request).await?;
+        }
+
         let options = upgrade::UpgradeOptions::back(request.in_place);
         self.admit(&meta, &name, &Target::Earlier(to), options)?;
         let (is_blue_green, (target, warnings)) = {

@@ -5,28 +5,25 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::{Value, json};
+use squall_control::edit::{Review, UnsafeEdit};
 use squall_control::registry::Runtime;
 use squall_control::{Deployed, Lifecycle, Origin};
 use squall_proto::v1;
 use squall_proto::v1::pipeline_change::{Action, Edit};
-use squall_types::cluster::checkpoint_files::savepoint_attachment;
 use squall_types::cluster::{Attachments, BlobId, Platform, TopologyName};
-use squall_types::topology::{Checked, Topology};
-use squall_types::{Code, codes};
+use squall_types::codes;
+use squall_types::topology::Topology;
 
-use super::input::{self, Input};
 use super::runtimes;
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
-use crate::api::services::{overrides, read, rebalance};
+use crate::api::services::pipeline_input::{self as input, Input};
+use crate::api::services::{edits, overrides, read, rebalance};
 use crate::core::Core;
 use crate::pipelines::compiler::own_binary;
 use crate::pipelines::diff;
-use crate::pipelines::edits::{self, Rename};
 use crate::pipelines::protocol::{Compiled, Problem};
 use crate::pipelines::source::{self, HIDDEN_ATTACHMENT, Hidden, Source};
-
-const UNSAFE_EDIT: Code = Code::new(5044);
 
 /// A change that is ready to be planned or applied.
 pub(super) struct Draft {
@@ -65,37 +62,21 @@ impl Existing {
         self.topology.shape().origin().map_or("", |origin| &origin.group)
     }
 
-    /// Refuses an edit that would separate a source from its positions, or a bolt from its state.
-    fn check_continuity(&self, source: &Source, new: &Checked) -> Answer<()> {
+    /// Refuses an edit that would move relative paths, because a source would take its files for new ones.
+    fn check_base_folder(&self, source: &Source, new: &Topology) -> Answer<()> {
         let name = self.topology.name();
-        let old = self.topology.shape().checked();
-        let refuse = |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UNSAFE_EDIT, cause, next_step));
-
-        if let Some(Rename { from, to }) = edits::renamed_source(old, new) {
-            return refuse(
-                format!("the source {from} of {name} would be replaced by {to}, which could read its rows again"),
-                format!("keep the name {from}; if {to} has other input, add it and remove {from} in separate edits"),
-            );
-        }
-        if let Some(Rename { from, to }) = edits::renamed_state(old, new) {
-            return refuse(
-                format!("the bolt {from} of {name} would be replaced by {to}, which starts without its state"),
-                format!("keep the name {from}; if {to} should start empty, add it and remove {from} in separate edits"),
-            );
-        }
-
         let folder = &source.base_folder;
         let before = match &self.source {
-            Some(it) => Some(it.base_folder.as_str()),
-            None => edits::earlier_folder(old, new, folder),
+            Some(it) => Some(it.base_folder.clone()),
+            None => source::earlier_folder(self.topology.shape().checked().topology(), new, folder),
         };
-        match before.filter(|before| !before.is_empty() && !folder.is_empty() && before != folder) {
-            Some(before) => refuse(
-                format!("the relative paths of {name} would move to {folder}, so it could read rows twice"),
-                format!("pass --base-folder {before}, or write absolute paths"),
-            ),
-            None => Ok(()),
-        }
+        let Some(before) = before.filter(|before| !before.is_empty() && !folder.is_empty() && before != folder) else {
+            return Ok(());
+        };
+
+        let cause = format!("the relative paths of {name} would move to {folder}, so it could read rows twice");
+        let next_step = format!("pass --base-folder {before}, or write absolute paths");
+        Err(Fault::new(tonic::Code::FailedPrecondition, UnsafeEdit::CODE, cause, next_step))
     }
 
     /// Adapts a file's options to an update, and refuses an edit that would process rows wrongly. Returns `true` if the
@@ -103,7 +84,8 @@ impl Existing {
     fn adapt(&self, options: &mut v1::SubmitOptions, source: &Source, edit: Edit) -> Answer<bool> {
         let Some(old) = &self.source else { return Ok(false) };
         let name = self.topology.name();
-        let refuse = |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UNSAFE_EDIT, cause, next_step));
+        let refuse =
+            |cause, next_step| Err(Fault::new(tonic::Code::FailedPrecondition, UnsafeEdit::CODE, cause, next_step));
 
         // Both versions of an update are active or neither is, so the old query would get some of the backlog.
         let activates = old.is_inactive && !source.is_inactive && self.topology.lifecycle() == Lifecycle::Inactive;
@@ -121,7 +103,7 @@ impl Existing {
     }
 
     /// Describes the differences of the text, the parameters and the files.
-    fn compare(&self, source: &Source, hidden: &Hidden) -> (String, Edit) {
+    fn compare(&self, source: &Source, hidden: &Hidden, review: Option<&Review>) -> (String, Edit) {
         let Some(old) = &self.source else {
             return (
                 "~ the current version came from `submit`, so its text is not stored\n".to_owned(),
@@ -130,11 +112,20 @@ impl Existing {
         };
 
         let mut diff = diff::sources(old, source);
-        if self.hidden.as_ref().is_none_or(|old| old.values != hidden.values) {
+        let has_same_secrets = self.hidden.as_ref().is_some_and(|old| old.values == hidden.values);
+        if !has_same_secrets {
             diff += "~ a hidden value has changed\n";
         }
 
-        let is_same = old.logic == source.logic && old.files == source.files && old.base_folder == source.base_folder;
+        let reset = review.map(|it| it.reset.join(", ")).unwrap_or_default();
+        if !reset.is_empty() {
+            diff += &format!("~ reset: {reset}\n");
+        }
+
+        // A review sees through renames, but not through secrets.
+        let is_renamed = has_same_secrets && review.is_some_and(|it| it.is_unchanged && !it.renamed.is_empty());
+        let has_same_logic = (old.logic == source.logic || is_renamed) && reset.is_empty();
+        let is_same = has_same_logic && old.files == source.files && old.base_folder == source.base_folder;
         (diff, if is_same { Edit::SameResults } else { Edit::FromNowOn })
     }
 }
@@ -192,11 +183,14 @@ impl Draft {
         source.files = input.files.iter().map(|(name, id)| (name.clone(), id.to_string())).collect();
         source.is_inactive = header.options.as_ref().is_some_and(|it| it.inactive);
 
-        // An invalid description is refused later, with a better message.
-        if let Some(existing) = &existing
-            && let Ok(new) = read::topology(&compiled.description.to_string())?.validate()
-        {
-            existing.check_continuity(&source, &new)?;
+        header.options.get_or_insert_default().reset.clone_from(&request.reset);
+        let mut review = None;
+        if let Some(existing) = &existing {
+            existing.check_base_folder(&source, &read::topology(&compiled.description.to_string())?)?;
+
+            let mut update = v1::SubmitHeader { description: compiled.description.to_string(), ..header.clone() };
+            update.options.get_or_insert_default().update = true;
+            review = edits::review(core, &mut update).await?.review;
         }
 
         let old_group = existing.as_ref().map_or("", Existing::group);
@@ -208,7 +202,7 @@ impl Draft {
             secrets: compiled.secrets.iter().filter_map(|name| name.parse().ok()).collect(),
         };
         let (diff, edit) = match &existing {
-            Some(existing) => existing.compare(&source, &hidden),
+            Some(existing) => existing.compare(&source, &hidden, review.as_ref()),
             None => (diff::sources(&Source::default(), &source), Edit::Unspecified),
         };
 
@@ -235,11 +229,7 @@ impl Draft {
         submitted.options = old.current().options.clone();
         overrides::restore(&mut submitted)?;
 
-        let mut input = Input::default();
-        input.request.description = Some(submitted.description.to_string());
-        input.files = old.shape().attachments().iter().map(|(name, id)| (name.to_owned(), id)).collect();
-        (0..Attachments::MAX_COUNT).for_each(|piece| _ = input.files.remove(&savepoint_attachment(piece)));
-
+        let mut input = Input::of_description(&submitted.description);
         let workspace = input.stage(core).await?;
         let mut description = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?.description;
         old.shape().attachments().add_to(&mut description);

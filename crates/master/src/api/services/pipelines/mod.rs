@@ -1,7 +1,6 @@
 //! The `Pipelines` gRPC service: checks, plans, applies and returns pipelines as text.
 
 mod draft;
-mod input;
 mod runtimes;
 
 use std::sync::Arc;
@@ -14,9 +13,9 @@ use squall_types::cluster::Revision;
 use tonic::{Request, Response, Status};
 
 use self::draft::Draft;
-use self::input::Input;
+use super::pipeline_input::{self as input, Input};
 use super::topologies::TopologiesService;
-use super::{dry_run, read, upgrade};
+use super::{dry_run, edits, read, upgrade};
 use crate::api::convert;
 use crate::api::fault::{Answer, Fault};
 use crate::core::{Core, ProposalMeta};
@@ -78,7 +77,7 @@ impl PipelinesService {
 
     /// Deploys a draft. With `is_conditional`, it may replace only the version that it was compared with.
     async fn submit(&self, meta: ProposalMeta, draft: Draft, is_conditional: bool) -> Answer<v1::PipelineChange> {
-        let Draft { name, mut change, header, activates, .. } = draft;
+        let Draft { name, mut change, mut header, activates, .. } = draft;
 
         let revision = || self.0.read().topology(&name).map_or(Revision::ZERO, Deployed::revision);
         let conflict = |expected| Refusal::RevisionMismatch {
@@ -109,6 +108,9 @@ impl PipelinesService {
         if is_conditional && version != change.version {
             return Err(conflict(Revision::new(change.revision)).into());
         }
+
+        // The draft's review is outdated if another edit has been applied since.
+        change.warnings.extend(edits::review(&self.0, &mut header).await?.warnings());
 
         let options = upgrade::UpgradeOptions::of(header.options.as_ref());
         let (mut submit, _) = read::submit(header)?;

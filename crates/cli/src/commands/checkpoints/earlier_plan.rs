@@ -1,0 +1,45 @@
+//! Finds the plan of the pipeline whose state a new run continues from.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use squall::store::Store;
+use squall_control::edit::{self, Choices, Plan, Review};
+use squall_runtime::checkpoint::format::{Head, Manifest};
+use squall_types::topology::{CheckpointStore, Topology};
+
+use super::source::bucket;
+use crate::error::{CliError, PipelineError};
+
+/// The time for which a submission waits for the bucket that it takes over.
+const BUCKET_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Reviews a start of `new` from the state that `old` has written. Without `old`, the state is assumed to be its own.
+pub fn review(old: Option<&Plan>, new: &Plan, reset: &[String]) -> Result<Review, CliError> {
+    let review = edit::review(old.unwrap_or(new), new, Choices { reset, ..Choices::default() });
+    review.map_err(|refusal| PipelineError::Edit(refusal.into()).into())
+}
+
+/// Returns the manifest of a store's latest checkpoint. `None` also stands for an error, which the run reports itself.
+pub async fn latest_manifest(store: &Arc<dyn Store>) -> Option<Manifest> {
+    let (_, head) = Head::read(&**store).await.ok()??;
+    let latest = head.latest?;
+    Manifest::read(store.clone(), &latest).await.ok()
+}
+
+/// Returns the plan in a manifest. Rust topologies and releases before 0.4 record none.
+pub fn plan_in(manifest: &Manifest) -> Option<Plan> {
+    serde_json::from_value(manifest.plan.clone()?).ok()
+}
+
+/// Returns the plan of the checkpoints that `topology` takes over, if this machine can read them.
+///
+/// Otherwise the slots refuse checkpoints whose components they would not find.
+pub(super) async fn taken_over(topology: &Topology) -> Option<Plan> {
+    let store = &topology.checkpoints.as_ref()?.store;
+    let CheckpointStore::S3(settings) = store else { return None };
+    let url = store.url().filter(|_| settings["take_over"] == true)?;
+
+    let store = bucket(url, settings, false).ok()?.open();
+    plan_in(&tokio::time::timeout(BUCKET_TIMEOUT, latest_manifest(&store)).await.ok()??)
+}

@@ -1,0 +1,72 @@
+//! Reviews the edits since the run that wrote a state directory or a savepoint.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use squall::TopologyBuilder;
+use squall::store::{DirectoryStore, Store, StoreError};
+use squall_control::edit::{PLAN, Plan, Review};
+
+use crate::commands::checkpoints::{FromArgs, latest_manifest, plan_in, review};
+use crate::error::CliError;
+
+/// The cell in which a run without checkpoints records its plan.
+const PLAN_KEY: &str = "plan";
+
+/// Refuses an edit that would leave a target wrong, and gives `topology` its stored names.
+///
+/// Returns `None` if the run does not resume, or cannot use the directory. The run reports that itself.
+pub(super) fn continue_from(
+    folder: Option<&Path>,
+    from: &FromArgs,
+    reset: &[String],
+    topology: &mut TopologyBuilder,
+) -> Result<Option<Review>, CliError> {
+    let Some(plan) = PLAN.get(&topology.topology().config) else { return Ok(None) };
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|source| CliError::System { what: "start the runtime", source })?;
+    let store = folder.map(DirectoryStore::open).transpose()?;
+    if store.as_ref().is_some_and(|store| runtime.block_on(store.bind(&topology.topology().name)).is_err()) {
+        return Ok(None);
+    }
+
+    let store = store.map(|store| Arc::new(store) as Arc<dyn Store>);
+    let old = match &store {
+        Some(store) => runtime.block_on(earlier_plan(store, &plan, from)),
+        None => from.plan(),
+    };
+
+    let review = review(old.as_ref(), &plan, reset)?;
+    let settings = review.settings(topology.topology().components.iter().map(|component| component.id.as_str()));
+    for it in settings {
+        topology.set_config(it.component.as_deref(), it.key, it.value).expect("the review names existing components");
+    }
+
+    if let Some(store) = store.filter(|_| !plan.has_checkpoints) {
+        runtime.block_on(record(&*store, review.plan()))?;
+    }
+    Ok(Some(review))
+}
+
+/// Returns the plan that wrote the state from which `new` would resume. Releases before 0.4 recorded none.
+async fn earlier_plan(store: &Arc<dyn Store>, new: &Plan, from: &FromArgs) -> Option<Plan> {
+    let cell = store.get(PLAN_KEY).await.ok().flatten();
+    let with_positions = cell.and_then(|cell| serde_json::from_slice(&cell.value).ok());
+
+    match latest_manifest(store).await {
+        _ if !new.has_checkpoints && with_positions.is_some() => with_positions,
+        Some(manifest) => plan_in(&manifest),
+        // A savepoint is imported only into a directory without a checkpoint.
+        None if from.path().is_some() => from.plan(),
+        None => with_positions,
+    }
+}
+
+async fn record(store: &dyn Store, plan: &Plan) -> Result<(), StoreError> {
+    let value = serde_json::to_vec(plan).map_err(StoreError::permanent)?;
+    let cell = store.get(PLAN_KEY).await?;
+
+    // The directory is locked, so the swap cannot conflict.
+    store.swap(PLAN_KEY, cell.map(|cell| cell.version), value.into()).await.map(drop)
+}

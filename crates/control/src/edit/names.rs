@@ -1,0 +1,113 @@
+//! Chooses the names under which components store their state, positions and commit markers.
+//!
+//! A component keeps its stored name through renames, so every version finds the same data, also in a rollback. It starts
+//! empty by getting a stored name that no checkpoint has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+use squall_types::topology::settings::{SAME_STATE, STORED_NAME};
+
+use super::comparison::Comparison;
+use super::plan::{Node, PLAN, Plan, Role, split_name};
+
+/// A setting that a review gives to a topology.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Assignment {
+    /// The ID of the runtime component, or `None` for the whole topology.
+    pub component: Option<String>,
+    /// The setting's key.
+    pub key: &'static str,
+    /// The setting's value.
+    pub value: Value,
+}
+
+/// Returns the new plan with its stored names.
+pub(super) fn assign(comparison: &Comparison<'_>, version: u64) -> Plan {
+    let taken: BTreeSet<_> = comparison.old.nodes.iter().map(Node::base_name).collect();
+    let reset = comparison.old.last_reset.saturating_add(1).max(version);
+    let mut plan = comparison.new.clone();
+
+    for node in &mut plan.nodes {
+        let old = comparison.predecessor(node);
+        let is_emptied = comparison.is_reset(node) || old.is_some_and(|old| loses_positions(node, old));
+        node.reset = if is_emptied { reset } else { old.map_or(0, |old| old.reset) };
+
+        let base = if let Some(old) = old {
+            old.base_name().to_owned()
+        } else {
+            let others = (1..=taken.len()).map(|number| format!("{}.new{number}", node.name));
+            let mut names = [node.name.clone()].into_iter().chain(others);
+            names.find(|name| !taken.contains(name.as_str())).expect("there are more names than taken ones")
+        };
+        node.stored_as = (base != node.name).then_some(base);
+    }
+
+    plan.last_reset = plan.nodes.iter().map(|node| node.reset).fold(comparison.old.last_reset, u64::max);
+    plan
+}
+
+/// Returns `true` if the positions of `old` mean nothing to the source `node`.
+///
+/// A position in a file or object has that file's name. Keeping it lets a wider pattern skip what was read. A sink always
+/// keeps its name, so that it commits the staged output to a corrected target.
+fn loses_positions(node: &Node, old: &Node) -> bool {
+    let names_splits = node.kind == old.kind && matches!(node.kind.as_str(), "file" | "s3") && node.reader.is_none();
+    node.role == Role::Source && !node.has_target_of(old) && !names_splits
+}
+
+/// Lists the parts whose state has another version only because the version is a hash that covers an input's name.
+pub(super) fn same_states(comparison: &Comparison<'_>) -> Vec<(String, u32)> {
+    let mut parts = Vec::new();
+    for node in &comparison.new.nodes {
+        let upstream = comparison.new.upstream(node);
+        let is_only_renamed = upstream.iter().any(|it| comparison.renamed(it).is_some())
+            && upstream.iter().chain([&node]).all(|it| comparison.is_unchanged(it));
+        let Some(old) = comparison.kept(node).filter(|_| is_only_renamed) else { continue };
+
+        let versions = old.state_versions.iter();
+        let changed =
+            versions.filter(|(part, version)| node.state_versions.get(*part).is_some_and(|it| it != *version));
+        parts.extend(changed.map(|(part, version)| (format!("{}{part}", node.name), *version)));
+    }
+    parts
+}
+
+/// Returns the stored name of the runtime component `id`.
+fn stored_name(nodes: &BTreeMap<&str, &Node>, id: &str) -> Option<String> {
+    let (name, suffix) = split_name(id);
+    let node = nodes.get(name)?;
+
+    let (base, reset) = match &node.reader {
+        // A shared reader is named after the first of its sources, which a rename can change. If any of them is reset,
+        // it reads all tables again, and the others compare the result with their stored rows.
+        Some(reader) if matches!(suffix, ".source" | ".route") => {
+            let sources = nodes.values().copied().filter(|it| it.reader.as_ref() == Some(reader));
+            let reset = sources.clone().map(|it| it.reset).max()?;
+            (sources.map(Node::base_name).min()?, reset)
+        }
+        // A sink's saved data is output that it may still have to commit.
+        _ if node.role == Role::Sink && suffix.is_empty() => (node.base_name(), 0),
+        _ => (node.base_name(), node.reset),
+    };
+
+    Some(if reset == 0 { format!("{base}{suffix}") } else { format!("{base}{suffix}.reset{reset}") })
+}
+
+pub(super) fn settings<'a>(
+    plan: &Plan,
+    same_states: &[(String, u32)],
+    components: impl Iterator<Item = &'a str>,
+) -> Vec<Assignment> {
+    let mut assignments = vec![Assignment { component: None, key: PLAN.key(), value: json!(plan) }];
+    let nodes = plan.index();
+
+    for id in components {
+        let name = stored_name(&nodes, id).filter(|name| name != id).map(|name| (STORED_NAME.key(), name.into()));
+        let version = same_states.iter().find(|(part, _)| part == id).map(|(_, it)| (SAME_STATE.key(), json!(it)));
+
+        let assign = |(key, value)| Assignment { component: Some(id.to_owned()), key, value };
+        assignments.extend(name.into_iter().chain(version).map(assign));
+    }
+    assignments
+}

@@ -1,0 +1,178 @@
+//! The summary of a pipeline that an edit is classified from.
+//!
+//! Descriptions, checkpoints and savepoints store it as JSON, so its names never change and new fields need defaults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use squall_types::setting::Setting;
+use squall_types::topology::settings;
+
+/// The topology setting that holds a pipeline's [`Plan`].
+pub const PLAN: Setting<Plan> = Setting::new(settings::PLAN.key());
+
+/// The most nodes and inputs of a plan that is compared.
+pub(super) const MAX_PLAN_SIZE: usize = 4_096;
+
+/// The components of a pipeline file, and the streams between them. It holds no secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    /// Whether the state is saved in checkpoints.
+    pub has_checkpoints: bool,
+    /// The components, each after those that it reads.
+    pub nodes: Vec<Node>,
+    /// The number of the latest reset, or 0. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_reset: u64,
+}
+
+/// The section of the file that declares a component.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// `[spout]`.
+    Source,
+    /// `[bolt]`.
+    #[default]
+    Bolt,
+    /// `[sink]`.
+    Sink,
+    /// `[view]`.
+    View,
+}
+
+/// The way in which a stream's later rows relate to its earlier ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Output {
+    /// Rows are only added.
+    #[default]
+    Appends,
+    /// Each row is the whole result for one key of a plain `GROUP BY`, so a reader that starts late sees no wrong row.
+    Totals,
+    /// Rows are also changed or removed, so a reader needs all of them.
+    Changes,
+}
+
+/// A source, bolt, sink or view.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    /// The name in the file.
+    pub name: String,
+    /// The section.
+    pub role: Role,
+    /// The value of `type`.
+    pub kind: String,
+    /// The table, topic or path of a source or sink.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
+    /// The database of the target, unless a secret hides it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub database: Option<String>,
+    /// A hash of everything that decides the component's rows, except for the names of its inputs.
+    pub logic: String,
+    /// The streams that it reads. A query lists them in the order in which it names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<String>,
+    /// The kind of its default stream.
+    pub output: Output,
+    /// Whether it is a bolt whose output depends on earlier rows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_stateful: bool,
+    /// The state version of each part that has keyed state, by the suffix of the part's ID.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub state_versions: BTreeMap<String, u32>,
+    /// Whether it is a source that begins with rows from before its start.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reads_history: bool,
+    /// For an updating source, the name of the source that its shared reader is named after.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reader: Option<String>,
+    /// The key `renamed_from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub renamed_from: Option<String>,
+    /// The start of its parts' stored names, if that is not `name`. A review sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_as: Option<String>,
+    /// The number of the reset that last emptied it, or 0. It is the end of those names. A review sets it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reset: u64,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Splits the name of a stream or a runtime component into its node's name and a suffix: `x` and `.late` for `x.late`.
+pub(super) fn split_name(name: &str) -> (&str, &str) {
+    name.split_at(name.find('.').unwrap_or(name.len()))
+}
+
+impl Node {
+    /// Returns the start of the stored names of the node's parts.
+    pub(super) fn base_name(&self) -> &str {
+        self.stored_as.as_deref().unwrap_or(&self.name)
+    }
+
+    /// Returns `true` if both nodes read or write the same place, or have none.
+    pub(super) fn has_target_of(&self, other: &Self) -> bool {
+        let databases = self.database.as_ref().zip(other.database.as_ref());
+        let is_connector = matches!(self.role, Role::Source | Role::Sink);
+
+        !is_connector || self.kind == other.kind && self.has_place_of(other) && databases.is_none_or(|(a, b)| a == b)
+    }
+
+    fn has_place_of(&self, other: &Self) -> bool {
+        match self.target.as_ref().zip(other.target.as_ref()) {
+            // A cluster makes a local run's path absolute. That matters to a source, whose positions have the path.
+            Some((a, b))
+                if self.role == Role::Sink && self.kind == "file" && a.starts_with('/') != b.starts_with('/') =>
+            {
+                Path::new(a).ends_with(b) || Path::new(b).ends_with(a)
+            }
+            _ => self.target == other.target,
+        }
+    }
+
+    pub(super) fn is_query(&self) -> bool {
+        self.role == Role::Bolt && self.kind == "sql"
+    }
+}
+
+impl Plan {
+    /// Returns `true` if any component stores its data under another name than its own.
+    pub fn has_stored_names(&self) -> bool {
+        self.nodes.iter().any(|node| node.stored_as.is_some() || node.reset > 0)
+    }
+
+    /// Returns the nodes by name.
+    pub(super) fn index(&self) -> BTreeMap<&str, &Node> {
+        self.nodes.iter().map(|node| (node.name.as_str(), node)).collect()
+    }
+
+    /// Returns the nodes whose rows can reach `node`.
+    pub(super) fn upstream<'a>(&'a self, node: &'a Node) -> Vec<&'a Node> {
+        let mut names: BTreeSet<_> = node.inputs.iter().map(|input| split_name(input).0).collect();
+        let mut found = Vec::new();
+        for other in self.nodes.iter().rev() {
+            if names.contains(other.name.as_str()) {
+                names.extend(other.inputs.iter().map(|input| split_name(input).0));
+                found.push(other);
+            }
+        }
+        found
+    }
+
+    /// Returns `names` and the names of all nodes that their rows can reach.
+    pub(super) fn with_downstream<'a>(&'a self, mut names: BTreeSet<&'a str>) -> BTreeSet<&'a str> {
+        for node in &self.nodes {
+            if node.inputs.iter().any(|input| names.contains(split_name(input).0)) {
+                names.insert(&node.name);
+            }
+        }
+        names
+    }
+}

@@ -1,0 +1,266 @@
+//! Hashes everything that decides a component's rows.
+//!
+//! Checkpoints store the hashes, and a later release compares its own with them. They therefore come from the file's text
+//! and not from the planner, and the text that is hashed must not change.
+
+use std::io::Read as _;
+use std::path::Path;
+
+use squall_sql::sqlparser::dialect::PostgreSqlDialect;
+use squall_sql::sqlparser::tokenizer::{Token, Tokenizer};
+use xxhash_rust::xxh3::Xxh3;
+
+use super::portable::{Writer, is_attached};
+use super::summary::PLACEMENT;
+use crate::document::params::sql_texts;
+use crate::document::write::inline;
+use crate::document::{Item, Node};
+use crate::model::{Component, Kind, Pipeline, owner};
+use crate::scripts;
+use crate::secrets::is_secret_name;
+
+/// The options that the plan compares by other means, and those that do not change a valid row.
+const IGNORED: [&str; 11] = [
+    "input",
+    "sql",
+    "on_error",
+    "ttl",
+    "keep_closed",
+    "title",
+    "limit",
+    "timeout",
+    "refresh",
+    "max_record_size",
+    "event_time",
+];
+/// The options of a source or table that choose its server and its input, or tune the connection.
+const CONNECTION: [&str; 40] = [
+    "access_key_id",
+    "ack_wait",
+    "allow_anonymous",
+    "bounded",
+    "broker",
+    "brokers",
+    "ca_file",
+    "claim_after",
+    "client_id",
+    "consumer",
+    "credentials",
+    "database",
+    "endpoint",
+    "follow",
+    "group",
+    "headers",
+    "instance_credentials",
+    "listen",
+    "nkey",
+    "on_loss",
+    "password",
+    "poll_interval",
+    "properties",
+    "protocol",
+    "publication",
+    "queue_group",
+    "region",
+    "sasl",
+    "schema_registry",
+    "secret_access_key",
+    "server",
+    "servers",
+    "session_expiry",
+    "session_token",
+    "slot",
+    "start",
+    "tls",
+    "token",
+    "url",
+    "username",
+];
+/// The options of a source that are its target.
+const TARGET: [&str; 3] = ["stream", "table", "topic"];
+/// The options of a sink that shape its rows. The others must stay free to change, so that a sink can be repaired.
+const SHAPE: [&str; 9] = ["type", "body", "emit", "format", "key", "member", "payload_field", "score", "value"];
+/// The words after which a query names a stream or table.
+const BEFORE_NAME: [&str; 3] = ["from", "join", "table"];
+const CDC: &str = "postgres-cdc";
+const WINDOWS: [&str; 4] = ["cumulate", "hop", "session", "tumble"];
+
+impl Pipeline {
+    /// Returns the hash of a component's logic, and its inputs in the order that the hash assumes.
+    pub(super) fn logic_of(&self, component: &Component) -> (String, Vec<String>) {
+        let mut hash = Xxh3::new();
+        let mut inputs = component.inputs.clone();
+        self.hash_options(component.section(), &component.id, &mut hash);
+
+        let options = self.options_of(component.section(), &component.id).filter(|_| component.section() == "bolt");
+        let texts = options.map(sql_texts).unwrap_or_default();
+        if let Kind::Query { tables, .. } = &component.kind {
+            let names: Vec<_> =
+                component.inputs.iter().map(|it| owner(it)).chain(tables.iter().map(|it| &**it)).collect();
+            let (text, order) = without_names(texts.first().unwrap_or(&""), &names);
+            add(&mut hash, &text);
+
+            let place = |name: &str| order.iter().position(|it| *it == owner(name));
+            inputs.sort_by_key(|input| (place(input), input.clone()));
+
+            let mut tables = Vec::from_iter(tables);
+            tables.sort_by_key(|table| (place(table), *table));
+            tables.into_iter().for_each(|table| self.hash_options("table", table, &mut hash));
+
+            // `SELECT *` changes with its input.
+            self.schema_of(component).columns.iter().for_each(|column| add(&mut hash, &column.name));
+        }
+
+        if component.type_name == CDC {
+            let columns = self.schema_of(component).columns.iter();
+            columns.for_each(|column| add(&mut hash, &format!("{} {}", column.name, column.data_type)));
+        }
+
+        for (name, value) in
+            self.params.iter().filter(|(name, value)| !(is_secret_name(name) && matches!(value, Item::Text(_))))
+        {
+            if texts.iter().any(|sql| has_word(sql, &format!("${name}"))) {
+                add(&mut hash, &inline(value));
+            }
+        }
+
+        let mut functions: Vec<_> = self.root.section("function").iter().map(|function| &function.key).collect();
+        functions.retain(|name| texts.iter().any(|sql| has_word(&sql.to_lowercase(), &name.to_lowercase())));
+        functions.sort();
+        functions.into_iter().for_each(|name| self.hash_options("function", name, &mut hash));
+
+        (format!("{:016x}", hash.digest()), inputs)
+    }
+
+    /// Adds the options of a component, table or function, and the contents of the files that it ships.
+    fn hash_options(&self, section: &str, id: &str, hash: &mut Xxh3) {
+        let Some(node) = self.options_of(section, id) else { return };
+        let kind = node.get("type").and_then(Node::as_text).unwrap_or_default();
+        let script = scripts::of_section(section, node, Path::new(""));
+        let is_attached_table = section == "table" && self.tables.iter().any(|it| it.id == id && is_attached(it));
+
+        let is_left_out = |key: &str| match key {
+            // Paths differ between machines, so only the contents of shipped files count.
+            "script" | "files" | "command" => script.is_some(),
+            "path" => !is_attached_table,
+            // The source reloads by itself if a field reads another column.
+            "fields" => kind == CDC,
+            _ => false,
+        };
+        let mut options = Vec::from_iter(node.entries());
+        options.retain(|option| counts(section, &option.key) && !is_left_out(&option.key));
+        options.sort_by_key(|option| &option.key);
+
+        // The portable form has placeholders for secrets and for the paths of shipped files.
+        let mut writer = Writer::new(self, Path::new(""), Path::new(""));
+        for option in options {
+            add(hash, &option.key);
+            add(hash, &inline(&writer.option(id, option).item));
+        }
+
+        let attached = writer.tables.into_iter().map(|(_, _, path)| path);
+
+        // A shell command's arguments are hidden as secrets, and are paths only on the machine that submits it.
+        let scripts = script.filter(|_| kind != "shell").into_iter().flat_map(|(_, paths)| paths);
+        attached.chain(scripts).for_each(|path| add_file(hash, &path));
+    }
+}
+
+fn counts(section: &str, key: &str) -> bool {
+    match section {
+        _ if PLACEMENT.contains(&key) || IGNORED.contains(&key) => false,
+        "spout" => !CONNECTION.contains(&key) && !TARGET.contains(&key),
+        "table" => !CONNECTION.contains(&key),
+        "sink" => SHAPE.contains(&key),
+        _ => true,
+    }
+}
+
+fn add(hash: &mut Xxh3, text: &str) {
+    hash.update(text.as_bytes());
+    hash.update(&[0xff]);
+}
+
+/// Adds a file's contents. A file that cannot be read adds nothing, and is reported when it is opened.
+fn add_file(hash: &mut Xxh3, path: &Path) {
+    // Reading a pipe would take its data.
+    let file = path.is_file().then(|| std::fs::File::open(path).ok()).flatten();
+    let Some(mut file) = file else { return };
+
+    let mut buffer = vec![0; 64 << 10];
+    while let Ok(length @ 1..) = file.read(&mut buffer) {
+        hash.update(&buffer[..length]);
+    }
+    hash.update(&[0xff]);
+}
+
+fn has_word(text: &str, word: &str) -> bool {
+    let is_letter = |letter: char| letter.is_alphanumeric() || letter == '_';
+    let is_whole = |at: usize| !text[..at].ends_with(is_letter) && !text[at + word.len()..].starts_with(is_letter);
+
+    text.match_indices(word).any(|(at, _)| is_whole(at))
+}
+
+/// Returns a query without comments, spacing and case, in which the `names` of its inputs are replaced by their numbers.
+/// Also returns those names, in the order of their numbers.
+fn without_names<'a>(sql: &str, names: &[&'a str]) -> (String, Vec<&'a str>) {
+    let Ok(mut tokens) = Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize() else {
+        return (sql.to_owned(), Vec::new());
+    };
+    tokens.retain(|token| !matches!(token, Token::Whitespace(_) | Token::SemiColon));
+
+    let mut words = Vec::<String>::new();
+    let mut order = Vec::new();
+    for (index, token) in tokens.iter().enumerate() {
+        let Token::Word(word) = token else {
+            words.push(token.to_string());
+            continue;
+        };
+
+        // A column can have the name of a stream, so the place decides.
+        let is_name = match words.as_slice() {
+            [.., last] if last == "." => false,
+            [.., last] if BEFORE_NAME.contains(&last.as_str()) => true,
+            [.., function, last] if last == "(" && WINDOWS.contains(&function.as_str()) => true,
+            _ => tokens.get(index + 1) == Some(&Token::Period),
+        };
+        let exact = names.iter().find(|name| **name == word.value);
+        let name = exact.or_else(|| names.iter().find(|name| name.eq_ignore_ascii_case(&word.value)));
+
+        words.push(match name.filter(|_| is_name) {
+            Some(name) => {
+                if !order.contains(name) {
+                    order.push(*name);
+                }
+                format!("#{}", order.iter().take_while(|it| *it != name).count())
+            }
+            None if word.quote_style.is_some() => token.to_string(),
+            None => word.value.to_lowercase(),
+        });
+    }
+    (words.join(" "), order)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_inputs_are_replaced() {
+        let (text, order) = without_names(
+            "SELECT b.n, a, sum(A) -- total\nFROM TUMBLE(B, t, INTERVAL '1' MINUTE) JOIN a.late ON x.a = 'A';",
+            &["a", "b"],
+        );
+
+        let expected =
+            "select #0 . n , a , sum ( a ) from tumble ( #0 , t , interval '1' minute ) join #1 . late on x . a = 'A'";
+        assert_eq!(text, expected);
+        assert_eq!(order, ["b", "a"]);
+    }
+
+    #[test]
+    fn a_parameter_is_not_found_inside_a_longer_one() {
+        assert!(has_word("n > $min AND", "$min"));
+        assert!(!has_word("n > $minimum", "$min"));
+    }
+}
