@@ -192,6 +192,8 @@ fn the_shell_completes_remembers_and_stops_queries() {
     enter("SELECT sum(tip) * 1000 AS x\rFROM 'tr\t WHERE paym\t = 'card';\r", &["4000.0", "squall> "]);
     enter("SELECT nope FROM ticks;\r", &["SQ9002", "squall> "]);
     enter("\x1b[A\x1b[A\r", &["4000.0", "squall> "]);
+    enter("SELECT count(*) * 0 -- none\r+ 700 * 11 AS y FROM 'trips.csv';\r", &["7700", "squall> "]);
+    enter("\x1b[A\r", &["7700", "squall> "]);
     enter("SELECT count(*) AS n FROM ticks;\r", &["1 row(s) so far", "1 row(s) so far"]);
     enter("\x03", &["squall> "]);
     // At a prompt, Ctrl-C drops the earlier lines of the statement too.

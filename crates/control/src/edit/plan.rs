@@ -74,6 +74,9 @@ pub struct Node {
     pub database: Option<String>,
     /// A hash of everything that decides the component's rows, except for the names of its inputs.
     pub logic: String,
+    /// For totals from which a condition removes keys, a hash of the part of the query that has the condition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
     /// The streams that it reads. A query lists them in the order in which it names them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<String>,

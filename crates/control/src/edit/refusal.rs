@@ -56,7 +56,9 @@ pub enum UnsafeEdit {
 pub enum Harm {
     #[error("`{name}` would start empty, but `{input}` has already emitted rows that it may later change or remove")]
     Missed { name: String, input: String },
-    #[error("`{name}` has changed, so its results for the earlier rows of the updating `{input}` would stay wrong")]
+    #[error(
+        "`{name}` or its input has changed, so its results for the earlier rows of the updating `{input}` would stay wrong"
+    )]
     Changed { name: String, input: String },
     #[error(
         "the fields, key or format of the source `{name}` have changed, so its later changes would not match its earlier rows"
@@ -69,6 +71,8 @@ pub enum Harm {
     Repeated { name: String, added: String, earlier: String },
     #[error("`{name}` would start without the state of `{earlier}`, and write partial results to `{sink}`")]
     Emptied { name: String, sink: String, earlier: String },
+    #[error("the condition on the totals in `{name}` has changed, so `{sink}` would keep rows that no longer meet it")]
+    Undeleted { name: String, sink: String },
 }
 
 impl Harm {
@@ -77,6 +81,7 @@ impl Harm {
         match self {
             Self::Missed { name, input } | Self::Changed { name, input } => (input, name),
             Self::Repeated { name, added, .. } => (added, name),
+            Self::Undeleted { sink, .. } => (sink, sink),
             Self::Stored { name } | Self::Emptied { name, .. } => (name, name),
         }
     }
@@ -99,8 +104,8 @@ impl UnsafeEdit {
                     _ => String::new(),
                 };
                 format!(
-                    "{rename}run the new file under another name with new targets, or pass --reset {}, which empties \
-                     that and everything after it",
+                    "{rename}run the new file under another name with new targets; or deactivate the pipeline, empty its \
+                     targets, and pass --reset {}, which starts that and everything after it empty",
                     reset.join(" --reset ")
                 )
             }

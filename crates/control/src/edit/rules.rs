@@ -38,6 +38,7 @@ pub(super) fn covers_later_rows(comparison: &Comparison<'_>, node: &Node) -> boo
 fn harm(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
     missed_changes(comparison, node)
         .or_else(|| stale_rows(comparison, node))
+        .or_else(|| undeleted_totals(comparison, node))
         .or_else(|| repeated_rows(comparison, node))
         .or_else(|| overwritten_totals(comparison, node))
 }
@@ -92,6 +93,21 @@ fn stale_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
         .find(|it| needs_all_rows(old, it))
         .filter(|_| old.role != Role::View)?;
     Some(Harm::Changed { name, input: input.name.clone() })
+}
+
+/// Finds a sink that deletes rows, behind a condition on totals that has changed.
+///
+/// A key is deleted only if its previous total passes the condition. One that passed only the old condition would stay.
+fn undeleted_totals(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
+    // Only a sink that gets removals has a part with state.
+    let deletes = node.role == Role::Sink && !node.state_versions.is_empty();
+    if !deletes || comparison.starts_empty(node) {
+        return None;
+    }
+
+    let is_changed = |it: &&Node| it.filter.is_some() && comparison.kept(it).is_none_or(|old| old.filter != it.filter);
+    let bolt = comparison.new.upstream(node).into_iter().find(is_changed)?;
+    Some(Harm::Undeleted { name: bolt.name.clone(), sink: node.name.clone() })
 }
 
 /// Finds a bolt that keeps its state while a new source before it reads rows that the state may already hold.

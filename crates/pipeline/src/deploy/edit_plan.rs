@@ -50,6 +50,9 @@ impl Pipeline {
             Kind::Query { .. } | Kind::Operator(_) => {
                 node.output = self.output_of(component, earlier);
                 node.is_stateful = component.is_stateful();
+                if node.output == Output::Totals && self.schema_of(component).removes_rows() {
+                    node.filter = Some(self.logic_after_grouping(component).unwrap_or_else(|| node.logic.clone()));
+                }
             }
             Kind::Sink { reading, .. } => {
                 node.role = Role::Sink;

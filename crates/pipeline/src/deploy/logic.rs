@@ -116,13 +116,7 @@ impl Pipeline {
             columns.for_each(|column| add(&mut hash, &format!("{} {}", column.name, column.data_type)));
         }
 
-        for (name, value) in
-            self.params.iter().filter(|(name, value)| !(is_secret_name(name) && matches!(value, Item::Text(_))))
-        {
-            if texts.iter().any(|sql| has_word(sql, &format!("${name}"))) {
-                add(&mut hash, &inline(value));
-            }
-        }
+        self.hash_params(&texts, &mut hash);
 
         let mut functions: Vec<_> = self.root.section("function").iter().map(|function| &function.key).collect();
         functions.retain(|name| texts.iter().any(|sql| has_word(&sql.to_lowercase(), &name.to_lowercase())));
@@ -130,6 +124,29 @@ impl Pipeline {
         functions.into_iter().for_each(|name| self.hash_options("function", name, &mut hash));
 
         (format!("{:016x}", hash.digest()), inputs)
+    }
+
+    /// Returns the hash of a query from its first `GROUP BY` or `HAVING` on, or `None` if it has neither.
+    pub(super) fn logic_after_grouping(&self, component: &Component) -> Option<String> {
+        let sql = self.options_of("bolt", &component.id)?.get("sql")?.as_text()?;
+        let names: Vec<_> = component.inputs.iter().map(|it| owner(it)).collect();
+        let (text, _) = without_names(sql, &names);
+        let rest = &text[text.find(" group by ").or_else(|| text.find(" having "))?..];
+
+        let mut hash = Xxh3::new();
+        add(&mut hash, rest);
+        self.hash_params(&[rest], &mut hash);
+        Some(format!("{:016x}", hash.digest()))
+    }
+
+    /// Adds the values of the parameters that these SQL `texts` use, except for secrets.
+    fn hash_params(&self, texts: &[&str], hash: &mut Xxh3) {
+        for (name, value) in self.params.iter() {
+            let is_secret = is_secret_name(name) && matches!(value, Item::Text(_));
+            if !is_secret && texts.iter().any(|sql| has_word(sql, &format!("${name}"))) {
+                add(hash, &inline(value));
+            }
+        }
     }
 
     /// Adds the options of a component, table or function, and the contents of the files that it ships.

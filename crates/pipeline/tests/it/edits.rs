@@ -127,7 +127,7 @@ fn spelling_secrets_servers_and_placement_change_nothing() {
 
 #[test]
 fn a_plan_holds_no_secret() {
-    for url in ["u:hunter2@h/shop", "h/shop?password=hunter2", "h/shop?password=x@y/hunter2"] {
+    for url in ["u:hunter2@h/shop", "h/shop?password=hunter2", "h/shop?password=x%2Fhunter2"] {
         let plan = Version::of(&CDC.replace("u:first@h/shop", url)).plan;
         assert!(!serde_json::to_string(&plan).unwrap().contains("hunter2"), "{url}");
         assert_eq!(plan.nodes[0].logic, Version::of(CDC).plan.nodes[0].logic);
@@ -160,20 +160,39 @@ fn a_new_or_changed_reader_of_an_updating_result_is_refused() {
     old.refuses(&(CDC.to_owned() + &count), "`n` would start empty, but `sales`", &["sales"]);
     old.refuses(&(CDC.to_owned() + &sink("copy", "sales", "id")), "`copy` would start empty", &["sales"]);
     old.refuses(&format!("{CDC}[view.v]\ntype = 'table'\ninput = 'totals'"), "`v` would start empty", &["sales"]);
-    old.refuses(&CDC.replace("cents < 40", "cents > 20"), "`small` has changed", &["sales"]);
-    old.refuses(&CDC.replace("FROM small", "FROM sales"), "`totals` has changed", &["sales"]);
+    old.refuses(&CDC.replace("cents < 40", "cents > 20"), "`small` or its input has changed", &["sales"]);
+    old.refuses(&CDC.replace("FROM small", "FROM sales"), "`totals` or its input has changed", &["sales"]);
     old.refuses(&CDC.replace("table = \"totals\"", "table = 'other'"), "`out` would start empty", &["sales"]);
     old.refuses(
         &CDC.replace("cents = \"int\"", "cents = 'int', more = 'int'"),
         "source `sales` have changed",
         &["sales"],
     );
-    old.refuses(&CDC.replace("table = \"sales\"", "table = 'refunds'"), "`small` has changed", &["sales"]);
-    old.refuses(&CDC.replacen("h/shop", "h/staging", 1), "`small` has changed", &["sales"]);
+    old.refuses(&CDC.replace("table = \"sales\"", "table = 'refunds'"), "`small` or its input has changed", &["sales"]);
+    old.refuses(&CDC.replacen("h/shop", "h/staging", 1), "`small` or its input has changed", &["sales"]);
 
     let refusal = old.review(CDC, &["totals"]).err().unwrap();
     assert!(refusal.to_string().contains("`totals` would start empty, but `small`"), "{refusal}");
     assert!(refusal.next_step().contains("--reset sales,"), "{}", refusal.next_step());
+}
+
+#[test]
+fn a_condition_on_totals_cannot_change_before_a_sink_that_deletes() {
+    let having = |limit: u8| {
+        LOG.replace("BY shop", "BY shop HAVING sum(cents) < $most")
+            .replace("least = 0", &format!("least = 0\nmost = {limit}"))
+    };
+    let old = Version::of(&having(10));
+
+    old.refuses(&having(2), "`out` would keep rows", &["out"]);
+    Version::of(LOG).refuses(&having(2), "`out` would keep rows", &["out"]);
+    old.edit(&having(10).replace("least = 0", "least = 1"), &[]);
+    old.edit(LOG, &[]);
+
+    let appended = |limit| {
+        having(limit).split("[sink").next().unwrap().to_owned() + "[sink.out]\ntype = 'stdout'\ninput = 'totals'"
+    };
+    Version::of(&appended(10)).edit(&appended(2), &[]);
 }
 
 #[test]
@@ -331,7 +350,7 @@ fn the_contents_of_a_lookup_table_are_part_of_a_query() {
     assert!(old.edit(&text, &[]).0.is_unchanged);
 
     std::fs::write(&path, "name,city\na,Rome\n").unwrap();
-    old.refuses(&text, "`small` has changed", &["sales"]);
+    old.refuses(&text, "`small` or its input has changed", &["sales"]);
 }
 
 #[test]
@@ -355,11 +374,22 @@ fn a_source_can_follow_a_renamed_column_or_a_wider_pattern_but_not_gain_a_key() 
 #[test]
 fn a_number_is_part_of_a_query_even_if_its_name_suggests_a_secret() {
     let text = |value: u8| CDC.replace("< 40", "< $max_tokens") + &format!("[params]\nmax_tokens = {value}");
-    Version::of(&text(1)).refuses(&text(2), "`small` has changed", &["sales"]);
+    Version::of(&text(1)).refuses(&text(2), "`small` or its input has changed", &["sales"]);
 }
 
 #[test]
 fn the_stored_form_of_a_plan_is_fixed() {
     let json = serde_json::to_string(&Version::of(CDC).plan).unwrap();
-    assert_eq!(json, "PLAN_JSON");
+    let expected = concat!(
+        r#"{"has_checkpoints":true,"nodes":["#,
+        r#"{"name":"sales","role":"source","kind":"postgres-cdc","target":"sales","database":"shop","#,
+        r#""logic":"0d98fcb2ea3e59dc","output":"changes","state_versions":{"":842216815},"reads_history":true,"#,
+        r#""reader":"sales"},"#,
+        r#"{"name":"small","role":"bolt","kind":"sql","logic":"300e21c9a44bf075","inputs":["sales"],"output":"changes"},"#,
+        r#"{"name":"totals","role":"bolt","kind":"sql","logic":"10608d184818a474","inputs":["small"],"output":"changes","#,
+        r#""is_stateful":true,"state_versions":{"":1472244666}},"#,
+        r#"{"name":"out","role":"sink","kind":"postgres","target":"totals","database":"shop","logic":"2dd62aca543ee190","#,
+        r#""inputs":["totals"],"output":"appends","state_versions":{".changes":0}}]}"#,
+    );
+    assert_eq!(json, expected);
 }

@@ -542,6 +542,8 @@ export interface PipelineRequest {
   group?: string;
   /** Values that override those in `[params]`. */
   params?: { [key: string]: string };
+  /** Components of an existing pipeline that start empty, along with everything downstream of them. */
+  reset?: string[];
   /** The pipeline file, in TOML. At most 256 KiB. */
   text?: string;
   /** Moves an existing pipeline to the leader's release. */

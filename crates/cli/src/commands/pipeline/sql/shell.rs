@@ -92,10 +92,9 @@ pub(super) fn run(executor: &Executor<'_>) -> Result<ExitCode, CliError> {
             (_, Some(_)) => continue,
         };
         if !statements.is_empty() {
-            // Join the lines, so that the history entry can be edited. Drop `--` comments, which would otherwise extend
-            // to the end of the entry.
-            let lines: Vec<_> = text.lines().filter(|line| !line.trim_start().starts_with("--")).collect();
-            editor.remember(&lines.join(" "));
+            // One line is easier to edit, but a `--` comment would extend to its end.
+            let separator = if text.contains("--") { "\n" } else { " " };
+            editor.remember(&text.lines().collect::<Vec<_>>().join(separator));
         }
         for statement in statements {
             let done = match (statement.split_once(' ').unwrap_or((statement, "")), &last) {
