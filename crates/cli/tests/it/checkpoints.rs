@@ -247,7 +247,11 @@ fn savepoints_move_state_from_the_masters_to_s3_and_to_a_local_run() {
     project.run("kill unique", 0);
 
     project.feed(0..700);
-    project.run("run unique.toml --from b --param tasks=1 --param output=fourth.jsonl", 0);
+    // The cluster's positions have the absolute path.
+    let input = project.path("in.jsonl").canonicalize().unwrap().display().to_string();
+    project.refused("run unique.toml --from b", &format!("`numbers` reads in.jsonl instead of {input}"));
+    project.append("absolute.toml", &UNIQUE.replace("in.jsonl", &input));
+    project.run("run absolute.toml --from b --param tasks=1 --param output=fourth.jsonl", 0);
     project.assert_writes("fourth.jsonl", 650..700);
 
     check_kill_while_a_sink_is_down(&project, &mut s3, &keys);

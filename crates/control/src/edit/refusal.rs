@@ -69,6 +69,10 @@ pub enum Harm {
          rows could count twice"
     )]
     Repeated { name: String, added: String, earlier: String },
+    #[error(
+        "`{added}` reads {after} instead of {before}, but `{name}` keeps its earlier rows, so rows could count twice"
+    )]
+    Moved { name: String, added: String, before: String, after: String },
     #[error("`{name}` would start without the state of `{earlier}`, and write partial results to `{sink}`")]
     Emptied { name: String, sink: String, earlier: String },
     #[error("the condition on the totals in `{name}` has changed, so `{sink}` would keep rows that no longer meet it")]
@@ -80,7 +84,7 @@ impl Harm {
     pub(super) fn components_to_reset(&self) -> (&str, &str) {
         match self {
             Self::Missed { name, input } | Self::Changed { name, input } => (input, name),
-            Self::Repeated { name, added, .. } => (added, name),
+            Self::Repeated { name, added, .. } | Self::Moved { name, added, .. } => (added, name),
             Self::Undeleted { sink, .. } => (sink, sink),
             Self::Stored { name } | Self::Emptied { name, .. } => (name, name),
         }
@@ -101,6 +105,7 @@ impl UnsafeEdit {
                     {
                         format!("if `{name}` replaces `{earlier}`, give it renamed_from = \"{earlier}\"; otherwise ")
                     }
+                    Harm::Moved { before, .. } => format!("if that is the same input, keep {before}; otherwise "),
                     _ => String::new(),
                 };
                 format!(

@@ -122,7 +122,15 @@ fn repeated_rows(comparison: &Comparison<'_>, node: &Node) -> Option<Harm> {
         let overlaps =
             |it: &&&Node| comparison.successor(it).is_none() || source.target.is_some() && source.has_target_of(it);
         let earlier = before.iter().find(overlaps)?;
-        Some(Harm::Repeated { name: node.name.clone(), added: source.name.clone(), earlier: earlier.name.clone() })
+
+        let name = node.name.clone();
+        let added = source.name.clone();
+        Some(match earlier.target.clone().zip(source.target.clone()) {
+            Some((before, after)) if earlier.name == added && before != after => {
+                Harm::Moved { name, added, before, after }
+            }
+            _ => Harm::Repeated { name, added, earlier: earlier.name.clone() },
+        })
     })
 }
 

@@ -288,11 +288,13 @@ pub fn a_partitioned_table_is_followed(server: &Postgres) {
     run.kill();
     run.edit("table = \"t\"", "table = \"low\"");
     run.start();
+    run.assert_fails("--reset t,");
+    run.start_with(&["--state", "state", "--reset", "t"]);
     run.assert_fails("has the changes of public.low as those of public.t");
 
     database.psql("CREATE TABLE log (LIKE t) PARTITION BY RANGE (id); CREATE TABLE log1 PARTITION OF log DEFAULT");
     run.edit("table = \"low\"", "table = \"log\"");
-    run.start();
+    run.start_with(&["--state", "state", "--reset", "t"]);
     run.assert_fails("ALTER TABLE public.log1 REPLICA IDENTITY FULL;");
 }
 
