@@ -163,7 +163,8 @@ impl Manifest {
         component: usize,
         index: u16,
     ) -> impl Iterator<Item = &'a TaskEntry> + use<'a> {
-        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
+        let name = topology.component(component).stored_name();
+        let count = topology.tasks_of(component).count();
         let before = self.components.iter().find(|old| old.name == name).map_or(count, |old| old.tasks.max(1));
         let is_keyed =
             matches!(topology.keying(component), Keying::Keyed { fields: 1.. } | Keying::PartialKeyed { .. });
@@ -180,7 +181,8 @@ impl Manifest {
 
     /// Returns the key groups that task `index` of a component of `topology` takes from its predecessors.
     pub fn inherited_groups(&self, topology: &Checked, component: usize, index: u16) -> Range<u16> {
-        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
+        let name = topology.component(component).stored_name();
+        let count = topology.tasks_of(component).count();
         let is_same = self.components.iter().any(|old| old.name == name && old.tasks == count);
         if is_same { 0..u16::MAX } else { key_groups_of_task(self.key_groups, count, index) }
     }
@@ -189,7 +191,8 @@ impl Manifest {
     ///
     /// The component may have had another number of tasks, provided that [`check`](Self::check) accepts `topology`.
     pub fn read_state(&self, store: Arc<dyn Store>, topology: &Checked, component: usize, index: u16) -> SectionReader {
-        let (name, count) = (topology.component(component).stored_name(), topology.tasks_of(component).count());
+        let name = topology.component(component).stored_name();
+        let count = topology.tasks_of(component).count();
         let saved = self.tasks_of(name).iter();
         let old = self.components.iter().find(|old| old.name == name);
         if let Some(table) = old.and_then(|old| old.tables.get(VIEW_SETTING)) {
