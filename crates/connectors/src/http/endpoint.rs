@@ -220,8 +220,11 @@ impl Endpoint {
             format!("{host} answered {status}, but {cause}: {:?}", excerpt(body, &self.secrets))
         };
         let answer_row = |(status, item): (StatusCode, String)| {
-            let retry = |_| SinkError::retry(describe(&format!("a row has the status {status}"), item.as_bytes()));
-            self.answer(status, item.as_bytes()).map_err(retry)
+            let reason = || describe(&format!("a row has the status {status}"), item.as_bytes());
+            match self.answer(status, &[]).map_err(|_| SinkError::retry(reason()))? {
+                Answer::Accepted => Ok(Answer::Accepted),
+                Answer::Refused(refusal) => Ok(Answer::Refused(Refusal { reason: reason(), ..refusal })),
+            }
         };
 
         match check.read(&body, rows) {

@@ -20,7 +20,7 @@ use super::refusals::{Refusals, Verdict};
 use super::response::ResponseCheck;
 use super::template::{Template, is_json_lines};
 use crate::columns::{check_fields, find_column};
-use crate::connector::{OptionError, SinkConnector};
+use crate::connector::{DeclaredSink, OptionError, SinkConnector};
 use crate::file::option_error;
 
 const DEFAULT_BATCH: usize = 500;
@@ -165,15 +165,27 @@ impl SinkConnector for HttpSinkOptions {
         on_error: OnError,
         input: &[Column],
     ) -> Result<BoltDeclarer<'a>, OptionError> {
-        let (plan, max_hold) = (self.plan(input)?, self.max_hold.unwrap_or(DEFAULT_HOLD));
-        Ok(topology.sink(id, on_error, move || HttpSink {
+        self.add_among(topology, &DeclaredSink::new(id, on_error, input.to_vec()), &[])
+    }
+
+    fn add_among<'a>(
+        &self,
+        topology: &'a mut TopologyBuilder,
+        sink: &DeclaredSink,
+        _: &[(&Self, &DeclaredSink)],
+    ) -> Result<BoltDeclarer<'a>, OptionError> {
+        let plan = self.plan(&sink.input)?;
+        let max_hold = self.max_hold.unwrap_or(DEFAULT_HOLD);
+        let has_explicit_on_error = sink.has_explicit_on_error || sink.on_error != OnError::default();
+
+        Ok(topology.sink(sink.id.as_str(), sink.on_error, move || HttpSink {
             plan: plan.clone(),
             health: None,
             endpoint: None,
             random: RandomState::new(),
             requests: 0,
             queue: VecDeque::new(),
-            refusals: Refusals::new(max_hold),
+            refusals: Refusals::new(max_hold, has_explicit_on_error),
             suspects: Vec::new(),
             refused: Vec::new(),
         }))
@@ -293,7 +305,7 @@ impl HttpSink {
             self.send_next(rows, false);
             return Err(self.holding(&reason));
         } else {
-            self.refusals.refused();
+            self.refusals.refused(&reason);
             self.suspects.push((rows.remove(0), reason));
         }
         Ok(())

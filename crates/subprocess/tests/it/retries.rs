@@ -74,6 +74,23 @@ fn rows_that_do_not_need_the_service_do_not_end_its_outage() {
 }
 
 #[test]
+fn an_unusual_server_error_and_exhausted_retries_hold_the_row() {
+    let code = r#"
+import urllib.error
+
+class RetryError(Exception): ...
+
+errors = [RetryError(), urllib.error.HTTPError("", 529, "overloaded", {}, None)]
+
+def f(row):
+    if errors:
+        raise errors.pop()
+    return row
+"#;
+    assert_eq!(run(numbers(&[1]), code, json!({ "fields": { "n": "int" } })).0, ["1"]);
+}
+
+#[test]
 fn an_earlier_row_that_now_fails_proves_an_outage_of_any_length() {
     let code = format!("{SERVICE}def f(row): return {{'n': row['n'] if row['n'] % 2 else get(row['n'])}}");
     let options = json!({ "fields": { "n": "int" }, "retry_for": "1ms", "batch_size": 1 });
