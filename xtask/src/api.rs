@@ -34,13 +34,17 @@ const MOVED: [(&str, &str); 2] =
     [("squall_runtime::host", "squall_host"), ("squall_runtime::transport::grpc", "squall_host::grpc")];
 
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
-const INTERNAL_CHANGES: [&str; 10] = [
+const INTERNAL_CHANGES: [&str; 14] = [
     "type TaskInfo is no longer UnwindSafe",
     "type TaskInfo is no longer RefUnwindSafe",
     "field TaskInfo.sleeper in",
     "field TaskInfo.rebuild in",
     "field TaskEntry.has_loaded in",
     "field TaskEntry.target in",
+    "field TaskEntry.has_rejected in",
+    "field TaskEntry.reopened_until in",
+    "variant Report:Outage in crates/component/src/checkpoint/message.rs",
+    "variant Command:Outage in crates/component/src/checkpoint/message.rs",
     "field SplitEntry.history in",
     "variant Event:Changed in crates/engine/src/checkpoint/coordinator.rs",
     "variant Report:Changed in crates/component/src/checkpoint/message.rs",

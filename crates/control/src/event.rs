@@ -519,7 +519,7 @@ impl fmt::Display for RollbackReason {
             }
             Self::Lost(slot) => write!(f, "slot {slot} was lost before the keyed state transfer finished"),
             Self::Unreadable { slot, message } => {
-                write!(f, "the new version can't read the old one's keyed state in slot {slot}{}", suffix(message))
+                write!(f, "the new version can't continue from the old one's state in slot {slot}{}", suffix(message))
             }
             Self::Degraded(message) => {
                 write!(f, "the new version does not process rows as well as the old one ({message})")

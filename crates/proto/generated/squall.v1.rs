@@ -523,6 +523,9 @@ pub struct CheckpointStats {
     /// True while periodic checkpoints are skipped, because nothing has changed since the latest one.
     #[prost(bool, tag = "15")]
     pub idle: bool,
+    /// Number of the latest rebuild that has finished, or 0 if none is known.
+    #[prost(uint64, tag = "16")]
+    pub rebuild: u64,
 }
 /// The metrics of one component's tasks in one slot.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1013,6 +1016,9 @@ pub struct Topology {
     /// The slots that have sent no metrics yet, and the sources and sinks that are still opening.
     #[prost(string, repeated, tag = "32")]
     pub opening: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True while an active pipeline has not reported the end of its latest rebuild.
+    #[prost(bool, tag = "33")]
+    pub rebuilding: bool,
 }
 /// The effect of a crash on a sink's output.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -1,6 +1,7 @@
 //! Implements `--wait` by polling until a change takes effect.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use squall_proto::v1;
@@ -87,10 +88,22 @@ pub async fn placed(
     .await
 }
 
-/// Waits until a topology runs `version`, and its sources and sinks have opened. Fails if it needs an operator.
+/// Waits until a topology runs `version`, its sources and sinks have opened, and any rebuild has finished. Fails if it
+/// needs an operator.
 pub async fn working(session: &mut Session, args: &WaitArgs, name: &str, version: u64) -> Result<(), CliError> {
     let began = Instant::now();
+    let rebuilt = AtomicU64::new(0);
     wait_for_conditions(session, args, name, |topology| {
+        // A rollback ends a rebuild with a further version, which would otherwise look like a success.
+        let current = topology.summary.as_ref().map_or(0, |summary| summary.version);
+        let is_rebuilding = topology.rebuilding && current >= version;
+        let before = rebuilt.swap(if is_rebuilding { current } else { 0 }, Ordering::Relaxed);
+        if before > 0 && before != current {
+            let what = format!("version {current} of {name} has replaced version {before} during its rebuild");
+            let next = format!("run `squall events --about 'topology {name}'` for details");
+            return Some(Unmet { what, next, achievable: false });
+        }
+
         // Until then, the reports may be those of earlier processes.
         let is_early = began.elapsed() < EARLY || !topology.unapplied.is_empty();
         let failure = || not_working(name, topology).map(|it| Unmet { achievable: it.achievable || is_early, ..it });
@@ -109,10 +122,17 @@ fn not_working(name: &str, topology: &v1::Topology) -> Option<Unmet> {
 
     // A program opens its spouts and bolts before its slot runs, but connectors open in the background.
     let is_pipeline = topology.summary.as_ref().is_some_and(|summary| !summary.release.is_empty());
-    not_up(name, topology).or_else(|| {
-        let what = format!("{} of {name} is still opening", topology.opening.first().filter(|_| is_pipeline)?);
-        Some(Unmet { what, next: format!("check `squall logs {name}`"), achievable: true })
-    })
+    let opening = topology.opening.first().filter(|_| is_pipeline).map(|first| Unmet {
+        what: format!("{first} of {name} is still opening"),
+        next: format!("check `squall logs {name}`"),
+        achievable: true,
+    });
+    let rebuilding = topology.rebuilding.then(|| Unmet {
+        what: format!("{name} is still rebuilding"),
+        next: format!("the rebuild continues; follow it with `squall status`, or end it with `squall rollback {name}`"),
+        achievable: true,
+    });
+    not_up(name, topology).or(opening).or(rebuilding)
 }
 
 /// Waits until the previous version runs again and the new one is gone.

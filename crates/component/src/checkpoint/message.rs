@@ -52,6 +52,18 @@ impl Generation {
     }
 }
 
+/// The extent to which components that are retrying hold up rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Outage {
+    /// No component has a problem.
+    #[default]
+    None,
+    /// A component has a problem, but checkpoints continue.
+    Partial,
+    /// A component has a problem, and its slot holds up a checkpoint.
+    Total,
+}
+
 /// A message from the coordinator to all participants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
@@ -76,6 +88,8 @@ pub enum Command {
         /// Whether the input has ended, as opposed to a stop.
         finished: bool,
     },
+    /// The worst outage of any slot has changed. Needs no answer.
+    Outage(Outage),
 }
 
 /// A message from a participant to the coordinator.
@@ -120,4 +134,6 @@ pub enum Report {
         /// The first failure.
         cause: String,
     },
+    /// The slot's outage has changed.
+    Outage(Outage),
 }

@@ -10,9 +10,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::format::{CheckpointId, Downloads, Part, TaskEntry};
-use super::{Command, Generation, TRANSACTION_CAUSE};
+use super::{Command, Generation, Outage, TRANSACTION_CAUSE};
 use crate::inbox::Inbox;
-use crate::metrics::Counter;
+use crate::metrics::{Counter, UserMetrics};
 use crate::store::Store;
 use crate::token::Notify;
 
@@ -33,6 +33,10 @@ pub struct Progress {
     pub committed: u64,
     /// Set by [`Command::Close`], to whether the input has ended.
     pub closed: Option<bool>,
+    /// The worst outage of any slot.
+    pub outage: Outage,
+    /// The time at which `outage` last changed.
+    pub outage_since: Option<Instant>,
 }
 
 /// A task's stored state at a barrier, which has yet to be uploaded.
@@ -109,6 +113,8 @@ pub(super) struct Members {
     pub lanes: Vec<Arc<LaneStatus>>,
     /// The tasks of transactional sinks.
     pub sinks: Vec<(ComponentId, TaskId)>,
+    /// The metrics of all components, which hold their problems.
+    pub metrics: Vec<UserMetrics>,
     /// The lanes' reports, until [`Participant::serve`] takes the receiver.
     pub reports: Option<mpsc::UnboundedReceiver<LaneReport>>,
 }
@@ -260,6 +266,11 @@ impl Participant {
         lane
     }
 
+    /// Registers the metrics of the slot's components, so that their problems count as an [`Outage`].
+    pub fn watch(&self, metrics: &[UserMetrics]) {
+        self.members().metrics = metrics.to_vec();
+    }
+
     /// Registers a task of a transactional sink. Every commit waits for it.
     pub fn add_sink(&self, component: ComponentId, task: TaskId) {
         self.members().sinks.push((component, task));
@@ -276,6 +287,10 @@ impl Participant {
                 Command::Pause(paused) => progress.paused = paused,
                 Command::Reupload(checkpoint) => progress.reuses_from = checkpoint,
                 Command::Close { finished } => progress.closed = Some(finished),
+                Command::Outage(outage) => {
+                    progress.outage = outage;
+                    progress.outage_since = Some(Instant::now());
+                }
             }
         });
         let lanes = self.members().lanes.clone();

@@ -12,13 +12,16 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::format::{Part, RunWriter, TaskEntry};
-use super::{Command, LaneReport, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
+use super::{Command, LaneReport, Outage, PAUSED_CAUSE, Participant, Report, SealedTask, retry};
+use crate::metrics::UserMetricsExt as _;
 use crate::store::{Store, StoreError};
 
 /// The number of files or tasks that a slot uploads at once.
 const UPLOADS: usize = 4;
 /// The interval at which a slot that is slow to answer a command reports the reason.
 const EXPLAIN_EVERY: Duration = Duration::from_secs(2);
+/// The interval at which a slot looks for an outage.
+const INSPECT_EVERY: Duration = Duration::from_secs(1);
 
 /// The slot's part of the checkpoint in progress.
 #[derive(Default)]
@@ -68,6 +71,10 @@ struct Server {
     reported_finished: bool,
     /// The times at which bolts need a checkpoint.
     requests: BTreeSet<Instant>,
+    /// The latest value of [`Report::Outage`].
+    outage: Outage,
+    /// The value of `pending` when the slot last looked for an outage.
+    pending_before: Option<Command>,
 }
 
 impl Participant {
@@ -97,6 +104,7 @@ impl Participant {
         let upload_errors = Mutex::default();
         let (mut server, mut uploads) = (Server::default(), FuturesUnordered::new());
         let mut explain_at = Instant::now();
+        let mut inspect_at = Instant::now();
         loop {
             while uploads.len() < UPLOADS
                 && let Some(next) = server.uploads.pop_front()
@@ -114,7 +122,7 @@ impl Participant {
                     biased;
                     command = commands.recv() => {
                         let Some(command) = command else { return };
-                        if !matches!(command, Command::Start | Command::Pause(_) | Command::Reupload(_)) {
+                        if !matches!(command, Command::Start | Command::Pause(_) | Command::Reupload(_) | Command::Outage(_)) {
                             (server.pending, explain_at) = (Some(command), Instant::now() + EXPLAIN_EVERY);
                         }
                         self.apply(command);
@@ -134,6 +142,10 @@ impl Participant {
                         // Send no request after the last barrier. No timer fires then, and the request would delay the
                         // end.
                         (!self.progress().last).then_some(Report::Request)
+                    }
+                    () = sleep_until(inspect_at), if self.progress().running => {
+                        inspect_at = Instant::now() + INSPECT_EVERY;
+                        server.inspect(self.members().metrics.iter().any(|it| it.report().is_some()))
                     }
                     () = sleep_until(explain_at), if server.pending.is_some() => {
                         explain_at = Instant::now() + EXPLAIN_EVERY;
@@ -200,6 +212,19 @@ async fn upload_part(
 }
 
 impl Server {
+    /// Returns a report if the slot's outage has changed.
+    fn inspect(&mut self, has_problem: bool) -> Option<Report> {
+        let is_stuck = self.pending.is_some() && self.pending == self.pending_before;
+        self.pending_before = self.pending;
+
+        let outage = match (has_problem, is_stuck) {
+            (false, _) => Outage::None,
+            (true, false) => Outage::Partial,
+            (true, true) => Outage::Total,
+        };
+        (std::mem::replace(&mut self.outage, outage) != outage).then_some(Report::Outage(outage))
+    }
+
     /// Records a lane's report. Returns a report that must be passed on at once.
     fn receive(&mut self, participant: &Participant, report: LaneReport) -> Option<Report> {
         match report {

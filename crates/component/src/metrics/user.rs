@@ -235,6 +235,9 @@ pub trait UserMetricsExt {
     /// Returns the current fatal errors of this lane's tasks.
     fn fatal_errors(&self) -> Vec<(TaskId, String)>;
 
+    /// Returns `true` if a task has rejected a row.
+    fn has_rejected(&self) -> bool;
+
     /// Returns `true` if a task has not finished its first attempt to open.
     fn is_opening(&self) -> bool;
 
@@ -260,6 +263,10 @@ pub trait UserMetricsExt {
 impl UserMetricsExt for UserMetrics {
     fn new(failed: tokio::sync::watch::Sender<bool>) -> Self {
         Self { health: Arc::new(HealthRegistry::new(failed)), ..Self::default() }
+    }
+
+    fn has_rejected(&self) -> bool {
+        self.with(|registry| registry.counters.get("rejected").is_some_and(|counter| counter.get() > 0))
     }
 
     fn live(&self) -> &Arc<Live> {

@@ -122,6 +122,12 @@ pub trait Sink: Send + 'static {
         let _ = result;
     }
 
+    /// Returns a value that differs if an open sink has another target, even though its options look the same.
+    #[doc(hidden)]
+    fn target_identity(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the number of keys in the target that the complete result lacks. Called once after its commit.
     ///
     /// A fatal error is reported, and ends only the comparison.

@@ -13,10 +13,14 @@ use crate::store::Store;
 pub struct CompleteResult {
     /// Whether the sink must delete the keys that the result lacks.
     pub deletes_stale: bool,
-    /// Whether the rows are windows. The target may then have earlier ones, which are not stale.
+    /// Whether the rows are windows. The target may then have earlier ones, which must not be deleted.
     pub has_windows: bool,
     /// The positions of the key's columns in the sink's input.
     pub key: Vec<usize>,
+    /// Whether the result covers only the history after `--since`.
+    pub(super) is_shortened: bool,
+    /// A component before the sink that has rejected rows.
+    pub(super) rejecter: Option<squall_types::ComponentId>,
     pub(super) checkpoint: CheckpointId,
     pub(super) store: Arc<dyn Store>,
     pub(super) sections: Vec<Section>,

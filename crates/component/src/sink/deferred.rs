@@ -164,6 +164,10 @@ impl<S: Sink> Sink for Deferred<S> {
         self.inner.expect_complete(result);
     }
 
+    fn target_identity(&self) -> Option<String> {
+        self.inner.target_identity()
+    }
+
     async fn stale_keys(&mut self) -> Result<u64, SinkError> {
         self.inner.stale_keys().await
     }

@@ -6,6 +6,7 @@
 mod api;
 mod complete;
 mod deferred;
+mod findings;
 mod outputs;
 mod parts;
 mod rebuild;

@@ -4,7 +4,6 @@
 //! and all sources have loaded their input, those keys are the whole result. The first task reads them from the
 //! committed manifest, so tasks need not wait for each other.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use squall_engine::state::encode_value;
@@ -12,11 +11,12 @@ use squall_types::Value;
 use squall_types::topology::rebuild::{DELETE_STALE, SINK_OUTPUT, SinkOutput};
 use squall_types::topology::{Component, Kind};
 
+use super::findings::{self, Finding};
 use super::parts::PartWriter;
 use super::rebuild::size;
 use super::{Chunk, CompleteResult, SinkCheckpoints, SinkError};
 use crate::checkpoint::LaneReport;
-use crate::checkpoint::format::{Head, Manifest, Section, SectionWriter, TargetEntry};
+use crate::checkpoint::format::{self, Head, Manifest, Section, SectionWriter, TargetEntry};
 use crate::checkpoint::rebuild::{Mode, STALE_KEYS, mode_of, since_of};
 use crate::health::{HealthReporter, Severity};
 use crate::task::TaskInfo;
@@ -25,9 +25,6 @@ use crate::task::TaskInfo;
 const PART_BYTES: usize = 1 << 20;
 /// The status of a cluster forgets an issue that is not raised again.
 pub(super) const REPORT_EVERY: Duration = Duration::from_secs(120);
-
-const NEXT_STEP: &str = "to delete them, apply or run the file with --rebuild --delete-stale; if they belong there, set \
-                         shared_target = true on the sink";
 
 /// The state of one task of a sink that can compare its target.
 pub(super) struct Reconciler {
@@ -49,15 +46,7 @@ pub(super) struct Reconciler {
 
 /// Returns the components whose rows can reach a task.
 fn upstream(info: &TaskInfo) -> Vec<&Component> {
-    let Some(topology) = info.topology.as_deref() else { return Vec::new() };
-
-    let mut found = BTreeSet::new();
-    let mut queue = Vec::from_iter(topology.index_of(&info.component));
-    while let Some(index) = queue.pop() {
-        let inputs = topology.component(index).inputs.iter().filter_map(|input| topology.index_of(&input.from));
-        queue.extend(inputs.filter(|input| found.insert(*input)));
-    }
-    found.into_iter().map(|index| topology.component(index)).collect()
+    info.topology.as_deref().map(|topology| format::upstream(topology, &info.component)).unwrap_or_default()
 }
 
 impl Reconciler {
@@ -67,12 +56,15 @@ impl Reconciler {
         let output = SINK_OUTPUT.get(&info.config)?;
         let manifest = participant.generation().manifest.as_ref();
 
-        let ends_rebuild = mode_of(info) == Some(Mode::Rewrite) && since_of(info).is_none();
+        // The windows before a shortened replay are meant to stay.
+        let is_shortened = since_of(info).is_some();
+        let ends_rebuild = mode_of(info) == Some(Mode::Rewrite) && !(is_shortened && output.has_windows);
         let is_recent = |before: u64| manifest.is_none_or(|it| it.topology_version <= before.saturating_add(1));
 
         let entry = TargetEntry {
             name: output.reconciles.clone()?,
             ends_rebuild,
+            is_shortened,
             deletes: DELETE_STALE.get(&info.config).is_some_and(|before| ends_rebuild || is_recent(before)),
             ..TargetEntry::default()
         };
@@ -92,8 +84,13 @@ impl Reconciler {
         let starts_empty = this.output.follows_snapshots && manifest.is_none_or(|it| this.precedes_load(it));
         this.collects = this.entry.ends_rebuild || starts_empty;
 
-        let first = manifest.filter(|_| info.index == 0).and_then(|it| this.entries(it).next().flatten());
-        this.entry.stale = first.and_then(|entry| entry.stale.clone());
+        let saved = manifest.filter(|_| !this.collects).and_then(|it| this.entries(it).nth(info.index).flatten());
+        if let Some(saved) = saved {
+            this.entry.stale.clone_from(&saved.stale);
+            this.entry.next_step.clone_from(&saved.next_step);
+            this.entry.identity.clone_from(&saved.identity);
+        }
+
         this.report();
         Some(this)
     }
@@ -170,7 +167,7 @@ impl Reconciler {
 
         let entry = TargetEntry { keys: self.has_saved.then_some(section), ..self.entry.clone() };
         self.entry.ends_rebuild = false;
-        Ok((self.has_saved || entry.stale.is_some()).then(|| Box::new(entry)))
+        Ok((self.has_saved || entry.stale.is_some() || entry.identity.is_some()).then(|| Box::new(entry)))
     }
 
     /// Returns the result that a checkpoint of this generation writes, if it is complete and this task must compare it.
@@ -190,7 +187,7 @@ impl Reconciler {
         let result = self.result_in(&manifest);
         let may_follow = result.is_none() && self.precedes_load(&manifest);
         if result.is_none() && !may_follow && self.entry.deletes {
-            self.set_outcome(Err("the first load took several checkpoints".to_owned()));
+            self.record(Some(findings::unknown("the first load took several checkpoints")));
         }
 
         if !may_follow {
@@ -203,11 +200,22 @@ impl Reconciler {
 
     /// Like [`result_of`](Self::result_of), for a checkpoint whose manifest is known.
     pub fn result_in(&self, manifest: &Manifest) -> Option<CompleteResult> {
+        let sections = self.sections(manifest).filter(|_| self.is_loaded(manifest))?;
+        let is_shortened = self.entries(manifest).flatten().any(|entry| entry.is_shortened);
+
+        // The key of a row that was rejected before the sink is unknown, so any key could be one.
+        let has_rejected = |it: &&Component| manifest.tasks_of(it.stored_name()).iter().any(|task| task.has_rejected);
+        let rejecter = upstream(&self.checkpoints.info).into_iter().find(has_rejected).map(|it| it.id.clone());
+
         Some(CompleteResult {
-            sections: self.sections(manifest).filter(|_| self.is_loaded(manifest))?,
+            sections,
             // A later version may repeat the commit in another database.
             deletes_stale: DELETE_STALE.is_set(&self.checkpoints.info.config)
-                && self.entries(manifest).flatten().all(|entry| entry.deletes),
+                && self.entries(manifest).flatten().all(|entry| entry.deletes)
+                && !is_shortened
+                && rejecter.is_none(),
+            is_shortened,
+            rejecter,
             has_windows: self.output.has_windows,
             key: self.output.key.clone(),
             checkpoint: manifest.id,
@@ -215,14 +223,25 @@ impl Reconciler {
         })
     }
 
-    /// Records the number of stale keys, or the reason why it is unknown.
-    pub fn set_outcome(&mut self, outcome: Result<u64, String>) {
-        let stale = match outcome {
-            Ok(0) => None,
-            Ok(1) => Some("the target has 1 key that is not in the result".to_owned()),
-            Ok(keys) => Some(format!("the target has {keys} keys that are not in the result")),
-            Err(cause) => Some(format!("the target may have keys that are not in the result: {cause}")),
-        };
+    /// Compares the target that the task has opened with that of the restored checkpoint.
+    pub fn set_identity(&mut self, identity: String) {
+        let before = self.entry.identity.replace(identity);
+        if before.is_some() && before != self.entry.identity {
+            self.record(Some(findings::replaced()));
+        }
+    }
+
+    /// Records that the target has refused rows of a complete result, unless there is another finding.
+    pub fn set_refused(&mut self, rows: usize) {
+        if self.has_saved && self.entry.stale.is_none() && mode_of(&self.checkpoints.info) == Some(Mode::Rewrite) {
+            self.record(findings::refused(rows));
+        }
+    }
+
+    /// Replaces the finding about the target.
+    pub fn record(&mut self, finding: Option<Finding>) {
+        let (stale, next_step) = finding.map(|it| (it.cause, it.next_step)).unzip();
+        self.entry.next_step = next_step;
 
         // The finding needs a checkpoint, even if the one that it follows was the last.
         if self.entry.stale != stale {
@@ -237,8 +256,9 @@ impl Reconciler {
     }
 
     pub fn report(&self) {
+        let next_step = self.entry.next_step.as_deref().unwrap_or_default();
         match &self.entry.stale {
-            Some(cause) => self.health.raise(Severity::Amber, STALE_KEYS, cause, NEXT_STEP),
+            Some(cause) => self.health.raise(Severity::Amber, STALE_KEYS, cause, next_step),
             None => self.health.resolve(STALE_KEYS),
         }
     }

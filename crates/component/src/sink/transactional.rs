@@ -12,9 +12,10 @@ use tracing::Instrument as _;
 use super::parts::{self, PartWriter};
 use super::reconcile::REPORT_EVERY;
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
-use super::{BackgroundCommit, Chunk, CommitId, CompleteResult, Rejects, Sink, SinkError, StagedParts};
+use super::{BackgroundCommit, Chunk, CommitId, CompleteResult, Rejects, Sink, SinkError, StagedParts, findings};
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
 use crate::checkpoint::{LaneReport, Participant, STATE_FAILED, retry};
+use crate::output::reject::OnError;
 use crate::store::StoreError;
 use crate::task::TaskInfo;
 
@@ -185,6 +186,10 @@ impl Driver {
         checkpoints: &SinkCheckpoints,
     ) -> Result<bool, Stopped> {
         let SinkCheckpoints { participant, info, .. } = checkpoints;
+        if let Some((reconciler, identity)) = self.reconciler.as_mut().zip(sink.target_identity()) {
+            reconciler.set_identity(identity);
+        }
+
         // The rows since the last barrier, and the output that waits for its checkpoint.
         let (mut open, mut waiting) = (Open::default(), None::<(u64, Output<S::Staged>, Open)>);
         // The last barrier that has arrived, and the parts that precede the next.
@@ -300,18 +305,21 @@ impl Driver {
         reconciler.result_of(checkpoint).await
     }
 
-    async fn count_stale_keys<S: Sink>(&mut self, sink: &mut S, deletes: bool) -> Result<(), Stopped> {
+    async fn count_stale_keys<S: Sink>(&mut self, sink: &mut S, result: &CompleteResult) -> Result<(), Stopped> {
         let mut attempts = 0;
         let stale = retry_call!(self, async {
             attempts += 1;
             match sink.stale_keys().await {
-                Err(error) if !error.is_fatal() && (deletes || attempts < COUNT_ATTEMPTS) => Err(error),
+                Err(error) if !error.is_fatal() && (result.deletes_stale || attempts < COUNT_ATTEMPTS) => Err(error),
                 outcome => Ok(outcome.map_err(|error| error.to_string())),
             }
         });
 
         if let Some(reconciler) = &mut self.reconciler {
-            reconciler.set_outcome(stale);
+            reconciler.record(match stale {
+                Ok(count) => findings::stale(count, result),
+                Err(reason) => Some(findings::unknown(&reason)),
+            });
         }
         Ok(())
     }
@@ -330,8 +338,7 @@ impl Driver {
         let (began, mut rejects) = (Instant::now(), Rejects::default());
         self.link.committing.set(i64::try_from(rows.rows.saturating_sub(rows.refused)).unwrap_or(i64::MAX));
 
-        let deletes_stale = result.as_ref().map(|result| result.deletes_stale);
-        result.into_iter().for_each(|result| sink.expect_complete(result));
+        result.iter().cloned().for_each(|result| sink.expect_complete(result));
 
         match staged {
             Output::Whole(staged) => {
@@ -348,12 +355,16 @@ impl Driver {
                 retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
             }
         }
-        if let Some(deletes) = deletes_stale {
-            self.count_stale_keys(sink, deletes).await?;
+        if let Some(result) = &result {
+            self.count_stale_keys(sink, result).await?;
         }
 
         self.link.committing.set(0);
         self.apply_rejects(&checkpoints.schema, &rejects, &mut rows)?;
+        if self.link.rejecter.on_error() == OnError::Reject {
+            self.reconciler.iter_mut().for_each(|reconciler| reconciler.set_refused(rows.refused));
+        }
+
         self.link.written.add(rows.rows.saturating_sub(rows.refused) as u64);
         tracing::debug!(rows = rows.rows, rejected = rows.refused, duration = ?began.elapsed(), "committed output");
         let has_rejected = !rows.rejected.is_empty();

@@ -119,9 +119,10 @@ impl Comparison<'_> {
     /// Runs `SELECT` or `DELETE` on the stale rows, and returns their number.
     async fn run(&self, command: &str) -> Result<u64, Error> {
         let table = quote_table(&self.session.sink(OWN).table);
+        let keeps_early_windows = self.result.has_windows && command == "DELETE";
 
         let mut rows = 0;
-        for condition in conditions(&table, &self.key(), self.result.has_windows) {
+        for condition in conditions(&table, &self.key(), keeps_early_windows) {
             let statement = format!("{command} FROM {table} AS target WHERE {condition}");
             rows += self.session.client().execute_typed(&statement, &[]).await?;
         }
@@ -131,13 +132,14 @@ impl Comparison<'_> {
 
 /// Returns the conditions for stale rows without and with nulls in their keys. `IS NOT DISTINCT FROM` would cover
 /// both, but allows no hash join.
-fn conditions(table: &str, key: &[Column], has_windows: bool) -> [String; 2] {
+fn conditions(table: &str, key: &[Column], keeps_early_windows: bool) -> [String; 2] {
     let columns = |table: &str| Vec::from_iter(key.iter().map(|it| format!("{table}.{}", quote(&it.name)))).join(", ");
     let target = columns("target");
     let known = columns("known");
 
     // The target can have windows from before the input's start.
-    let times = key.iter().filter(|it| has_windows && matches!(it.data_type, DataType::Timestamp | DataType::Date));
+    let times =
+        key.iter().filter(|it| keeps_early_windows && matches!(it.data_type, DataType::Timestamp | DataType::Date));
     let recent = times.map(|it| format!(" AND target.{0} >= (SELECT min({0}) FROM {KEYS})", quote(&it.name)));
     let recent = Vec::from_iter(recent).concat();
 

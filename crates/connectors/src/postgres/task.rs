@@ -54,6 +54,8 @@ pub(super) struct PostgresSink {
     has_progress: AtomicBool,
     /// The complete result that the current commit belongs to.
     complete: Option<CompleteResult>,
+    /// The name of the database, and the OID of the table. Both survive a failover and `pg_upgrade`.
+    identity: Option<String>,
 }
 
 impl PostgresSink {
@@ -77,6 +79,7 @@ impl PostgresSink {
             written_at: Instant::now(),
             has_progress: AtomicBool::new(false),
             complete: None,
+            identity: None,
         }
     }
 
@@ -290,7 +293,18 @@ impl Sink for PostgresSink {
     }
 
     async fn open(&mut self) -> Result<(), SinkError> {
-        let session = report_if_slow(self.health.as_ref(), || self.slow(), Box::pin(self.connect())).await;
+        let connect = async {
+            let session = self.connect().await?;
+            let row = session.client().query_typed_one("SELECT pg_catalog.current_database()::text", &[]).await;
+            let database: String = row.and_then(|row| row.try_get(0)).map_err(|error| session.fault(&error))?;
+            Ok::<_, Fault>((database, session))
+        };
+        let connected = report_if_slow(self.health.as_ref(), || self.slow(), Box::pin(connect)).await;
+        let session = connected.map(|(database, session)| {
+            self.identity = Some(format!("{database} {}", session.catalog.oids[OWN]));
+            session
+        });
+
         if let (Ok(Session { catalog, .. }), Some(logger)) = (&session, &self.logger)
             && self.is_first_task
         {
@@ -331,6 +345,10 @@ impl Sink for PostgresSink {
     fn expect_complete(&mut self, result: CompleteResult) {
         self.complete = Some(result);
         self.written_at = Instant::now();
+    }
+
+    fn target_identity(&self) -> Option<String> {
+        self.identity.clone()
     }
 
     async fn stale_keys(&mut self) -> Result<u64, SinkError> {

@@ -131,6 +131,7 @@ pub enum Obstacle {
 impl Obstacle {
     fn next_step(&self) -> String {
         match self {
+            Self::NoCheckpoints => "add `[checkpoints]` to the file, in an update of its own".to_owned(),
             Self::NoPlan => "run the unchanged file once without --rebuild".to_owned(),
             Self::NoTopic | Self::Ranks { .. } => "remove --since".to_owned(),
             Self::Unreached { name } => format!("also pass --reset {name}"),
@@ -180,8 +181,8 @@ impl UnsafeEdit {
 
                 match obstacle.as_deref() {
                     None => format!(
-                        "{rename}repeat the command with --rebuild, which computes the results again from the history; or \
-                         empty the targets and pass --reset {reset}"
+                        "{rename}repeat the command with --rebuild, which computes the results again from the history \
+                         (--delete-stale also deletes the keys that they lack); or empty the targets and pass --reset {reset}"
                     ),
                     Some(it @ (Obstacle::Alert { .. } | Obstacle::Log { .. } | Obstacle::Windows { .. })) => {
                         format!("{rename}repeat the command with --rebuild; because {it}, {}", it.next_step())

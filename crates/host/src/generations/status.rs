@@ -167,6 +167,7 @@ impl Status {
             (stats.duration_ms, stats.pause_ms) = (millis(latest.duration), millis(latest.pause));
             stats.age_ms = latest.committed_at.map_or(0, |at| millis(at.elapsed()));
             stats.idle = latest.idle;
+            stats.rebuild = latest.rebuild;
             stats.late = latest.late.unwrap_or_default();
         }
         if let Failures { count, last: Some(last), .. } = self.failures() {

@@ -11,6 +11,7 @@ use squall_proto::live::declared_name;
 use squall_proto::v1;
 use squall_types::cluster::{SlotId, TopologyName, WorkerName};
 use squall_types::codes;
+use squall_types::topology::rebuild::REBUILD;
 
 use super::components::printable;
 use crate::health::issues::{amber, failing_tuples, red};
@@ -183,6 +184,12 @@ pub(super) fn stopping(state: &State, view: &View, worker: &WorkerName) -> Vec<S
     };
     let names = view.reported.on(worker).filter(is_stopping).map(|(_, report)| report.topology.clone());
     names.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// Returns `true` if a pipeline has not reported the end of its latest rebuild.
+pub(crate) fn is_rebuilding(topology: &Deployed, view: &View) -> bool {
+    let wanted = REBUILD.get(&topology.shape().checked().topology().config).unwrap_or_default();
+    topology.has_checkpoints() && view.progress_of(topology).map_or(0, |it| it.rebuild) < wanted.number
 }
 
 /// Names the slots whose current process has sent no metrics yet, and the components that are still opening. Until

@@ -212,6 +212,8 @@ pub(crate) struct VersionProgress {
     pub steady: BTreeMap<SlotId, u64>,
     /// The components that have not finished their first attempt to open.
     pub opening: Vec<String>,
+    /// The number of the latest rebuild that has finished, or 0 if none is known.
+    pub rebuild: u64,
 }
 
 #[derive(Debug)]
@@ -349,6 +351,7 @@ impl SlotHistory {
     /// Adds this slot's share to a version's progress. `stats` is the latest sample.
     pub(crate) fn report(&self, now: Instant, slot: &SlotId, stats: &v1::SlotStats, to: &mut VersionProgress) {
         to.reporting.insert(slot.clone(), stats.incarnation);
+        to.rebuild = to.rebuild.max(stats.checkpoints.as_ref().map_or(0, |it| it.rebuild));
         if self.samples > 1 {
             to.steady.insert(slot.clone(), stats.incarnation);
         }

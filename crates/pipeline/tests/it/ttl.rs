@@ -67,6 +67,36 @@ fn stopped_time_does_not_count() {
 }
 
 #[test]
+fn the_outage_of_a_source_does_not_count() {
+    let code = r#"
+import time
+
+def rows(position):
+    if not position:
+        yield {"k": "x"}, time.time()
+        raise ConnectionError("on purpose")
+    if time.time() < position + 8:
+        raise ConnectionError("on purpose")
+    yield {"k": "x"}, position
+"#;
+    let text = r#"name = "t"
+params = { folder = "" }
+spout.s = { type = "python", script = "${folder}/s.py", function = "rows", fields = { k = "text" } }
+bolt.q = { sql = "SELECT k, count(*) AS n FROM s GROUP BY k", ttl = "6s" }
+sink.out = { type = "file", input = "q", path = "${folder}/out.jsonl" }
+"#;
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("s.py"), code).unwrap();
+
+    let pipeline = valid(text, &[("folder", folder.path().to_str().unwrap())]);
+    let runner = Runner::new(pipeline.local(1, true).unwrap().build().unwrap());
+    let outcome = runner.state_dir(folder.path().join("state")).without_signals().run().unwrap();
+
+    let output = fs::read_to_string(folder.path().join("out.jsonl")).unwrap();
+    assert_eq!(output.lines().last(), Some(r#"{"k":"x","n":2}"#), "{}", outcome.report());
+}
+
+#[test]
 fn check_warns_of_a_join_that_ttl_does_not_cover() {
     let warnings = |from: &str| {
         let sql = format!("SELECT a.k, c.n FROM {from} LEFT JOIN s c ON a.n = c.n");

@@ -10,11 +10,14 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use futures_util::stream::FuturesUnordered;
 use squall_component::checkpoint::format::{CheckpointId, Manifest, TaskEntry};
 use squall_component::checkpoint::storage::{Claim, ClaimError, Storage};
-use squall_component::checkpoint::{CheckpointError, Command, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry};
+use squall_component::checkpoint::{
+    CheckpointError, Command, Outage, PAUSED_CAUSE, Report, Retries, TRANSACTION_CAUSE, retry,
+};
 use squall_component::clock::{Clock, nanos};
 use squall_component::store::StoreError;
 use squall_engine::checkpoint::{self as protocol, Action, Ended, Event};
 use squall_types::cluster::checkpoint_files::OUTPUT_COMMITTED;
+use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::{Checked, Checkpoints};
 use squall_types::{Timestamp, codes};
 use tokio::sync::{Notify, mpsc};
@@ -148,8 +151,12 @@ pub struct Coordinator {
     full: BTreeSet<usize>,
     /// Whether the sources were told to wait.
     is_paused: bool,
+    /// The latest outage that each participant has reported.
+    outages: BTreeMap<usize, Outage>,
     /// The participants whose lanes have all passed a barrier.
     passed: BTreeSet<usize>,
+    /// The participants whose sinks have committed a checkpoint of this generation.
+    committed: BTreeSet<usize>,
     /// The deletion of old files that is in progress. There is at most one.
     deletion: FuturesUnordered<BoxFuture<'static, Result<(), StoreError>>>,
 }
@@ -172,6 +179,7 @@ impl Coordinator {
             stats.committed_at = Instant::now().checked_sub(age);
             (stats.bytes, stats.duration) = (restored.bytes, Duration::from_millis(restored.duration_ms));
             (stats.warning, stats.kept) = (claim.size_warning(), claim.kept_warning());
+            stats.rebuild = claim.restored().map_or(0, |manifest| manifest.rebuild);
         }
         let is_committed = (claim.is_at_rest() || claim.latest().is_none()) && claim.resumed().is_empty();
         let late_after = LATE_AFTER.max(interval.saturating_mul(3));
@@ -198,7 +206,9 @@ impl Coordinator {
             pause_ns: 0,
             full: BTreeSet::new(),
             is_paused: false,
+            outages: BTreeMap::new(),
             passed: BTreeSet::new(),
+            committed: BTreeSet::new(),
             deletion: FuturesUnordered::new(),
         }
     }
@@ -221,6 +231,7 @@ impl Coordinator {
     /// caller must then stop all slots before it begins another generation.
     pub async fn run(mut self) -> Result<Ended, CheckpointError> {
         let (mut delete_at, mut reuses_from) = (Instant::now(), 1);
+        let mut announced = Outage::None;
         loop {
             if self.handle.0.stop.load(Ordering::Acquire) {
                 self.protocol.stop();
@@ -241,6 +252,12 @@ impl Coordinator {
                 self.is_paused = !self.is_paused;
                 self.broadcast(Command::Pause(self.is_paused)).await?;
             }
+
+            let outage = self.outages.values().copied().max().unwrap_or_default();
+            if std::mem::replace(&mut announced, outage) != outage {
+                self.broadcast(Command::Outage(outage)).await?;
+            }
+
             if let Some(action) = self.protocol.poll(self.clock.now_ns()) {
                 self.set_idle(false);
                 let span = tracing::debug_span!("coordinator", generation = self.claim.generation());
@@ -308,6 +325,10 @@ impl Coordinator {
                 self.full.extend(is_full.then_some(participant));
                 return Ok(());
             }
+            Report::Outage(outage) => {
+                self.outages.insert(participant, outage);
+                return Ok(());
+            }
             Report::Passed => return Ok(()),
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
@@ -318,6 +339,14 @@ impl Coordinator {
         };
         if self.protocol.report(participant, event) && matches!(event, Event::Committed(_) | Event::Closed) {
             self.handle.explain(participant, None);
+        }
+
+        // Every checkpoint of this generation follows the topology's rebuild.
+        if matches!(event, Event::Committed(_))
+            && self.committed.insert(participant)
+            && self.committed.len() == self.commands.len()
+        {
+            self.handle.status().0.rebuild = REBUILD.get(&self.topology.topology().config).unwrap_or_default().number;
         }
         Ok(())
     }

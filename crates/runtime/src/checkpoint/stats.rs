@@ -42,6 +42,8 @@ pub struct CheckpointStats {
     pub completed: u64,
     /// Whether periodic checkpoints are being skipped. The output of the latest one is then committed.
     pub idle: bool,
+    /// The number of the latest rebuild that has finished, or 0.
+    pub rebuild: u64,
     /// Describes the checkpoint in progress and the task that it waits for, if it is late.
     pub late: Option<String>,
     /// A warning that checkpoints approach the store's size limit.

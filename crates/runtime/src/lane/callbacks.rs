@@ -104,7 +104,12 @@ impl Node {
                 && self.tasks[task].is_running()
                 && let Some(timer) = self.tasks[task].state_mut().pop_timer(domain, until)
             {
+                let before = self.outputs.appended;
                 self.call(task, timer.group(), run, acks, |bolt, out| bolt.timer(&timer.view(), out));
+                if domain == TimeDomain::Event && self.outputs.appended > before {
+                    self.emitted_until = self.emitted_until.max(Some(timer.view().at()));
+                }
+
                 budget = if self.outputs.is_full() { 0 } else { budget - 1 };
             }
         }

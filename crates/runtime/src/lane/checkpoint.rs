@@ -8,6 +8,7 @@ use squall_component::api::{Collector, CollectorExt as _, Failure, FailureExt as
 use squall_component::checkpoint::format::{Section, SectionKind, SectionWriter, TaskEntry, load_runs};
 use squall_component::checkpoint::{LaneReport, LaneStatus, Participant, Progress, STATE_FAILED, SealedTask, retry};
 use squall_component::clock::nanos;
+use squall_component::metrics::UserMetricsExt as _;
 use squall_component::output::FlushPolicy;
 use squall_component::panics;
 use squall_component::program::StartError;
@@ -23,7 +24,6 @@ use super::chain::Chain;
 use super::driver::{Head, Lane};
 use super::node::Node;
 use super::rebuild::Ceiling;
-use crate::control::Phase;
 
 /// The rate at which each task uploads large merged runs before they are in use, in bytes per second of the checkpoint
 /// interval.
@@ -133,6 +133,7 @@ impl<H: Head> Lane<H> {
             let inherited = own.flat_map(|index| manifest.predecessors(topology, component, index));
             let peak = inherited.filter_map(|task| task.peak).max().map(Timestamp::from_micros);
             self.chain.run.times[node] = BoltClock::restored(watermark, floor, peak);
+            self.chain.nodes[node].emitted_until = saved(|it| it.reopened_until, true);
         }
 
         // All tasks continue from one time, because a later rescale mixes their entries.
@@ -193,20 +194,6 @@ impl<H: Head> Lane<H> {
         Ok(())
     }
 
-    /// Keeps stored state from expiring while the spouts are paused. Without checkpoints, tasks migrate without their
-    /// clocks, so those must all follow the wall clock.
-    pub(super) fn pause_expiry_while_inactive(&mut self) {
-        let is_paused = self.checkpoints.is_some() && self.control.phase() < Phase::Active;
-        if self.is_expiry_paused.replace(is_paused) == Some(is_paused) {
-            return;
-        }
-
-        let now = self.chain.run.clock.now();
-        for cell in self.chain.nodes.iter_mut().flat_map(|node| &mut node.tasks) {
-            cell.state.stored.set_paused(is_paused, now);
-        }
-    }
-
     /// Waits for the coordinator's first command, so that no tick, timer or sink runs before all slots are ready.
     pub(super) async fn await_start(&mut self) {
         while self.progress().is_some_and(|progress| !progress.running) && !self.is_stopping() {
@@ -239,10 +226,26 @@ impl<H: Head> Lane<H> {
             if node == 0 && checkpoints.status.inbox.is_some() {
                 entries.iter_mut().for_each(|entry| (entry.watermark, entry.floor) = (watermark, floor));
             }
+
+            let has_rejected = self.chain.nodes[node].user_metrics.has_rejected();
+            let emitted_until = self.chain.nodes[node].emitted_until.map(Timestamp::micros);
+            let reopened_until = emitted_until.filter(|_| floor.is_some() && emitted_until > watermark);
+            if node == 0 {
+                entries.iter_mut().for_each(|entry| entry.has_rejected = has_rejected);
+            }
+
             for index in 0..self.chain.nodes[node].tasks.len() {
                 let Some(state) = self.save_state(checkpoints, number, (node, index)).await else { return };
                 let task = self.chain.nodes[node].tasks[index].info.task;
-                entries.push(TaskEntry { state, watermark, floor, peak, ..checkpoints.entry(task) });
+                entries.push(TaskEntry {
+                    state,
+                    watermark,
+                    floor,
+                    peak,
+                    has_rejected,
+                    reopened_until,
+                    ..checkpoints.entry(task)
+                });
             }
         }
         let is_stored = self.chain.nodes[0].tasks.iter().any(|cell| cell.state.stored.is_used());

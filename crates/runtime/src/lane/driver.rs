@@ -19,6 +19,7 @@ use tracing::Instrument as _;
 
 use super::chain::{Chain, Step};
 use super::checkpoint::{HeadEntries, LaneCheckpoints};
+use super::expiry::Expiry;
 use super::mailbox::LaneEvent;
 use super::rebuild::Ceiling;
 use super::transfer::Transfer;
@@ -135,8 +136,7 @@ pub struct Lane<H> {
     /// Whether the lane handled its commands and tokens in the middle of this iteration. If so, it may have new work
     /// and must not go idle.
     pub(super) serviced: bool,
-    /// `None` until the lane runs.
-    pub(super) is_expiry_paused: Option<bool>,
+    pub(super) expiry: Expiry,
     /// Whether the lane has run no rows since it was idle for [`MAX_AGE_NS`]. At such a low rate, batches do not fill, so
     /// the next output is sent before the lane's bookkeeping.
     pub(super) has_rested: bool,
@@ -157,7 +157,7 @@ impl<H: Head> Lane<H> {
             turn_began_ns: 0,
             flushed_ns: 0,
             serviced: false,
-            is_expiry_paused: None,
+            expiry: Expiry::default(),
             has_rested: false,
         }
     }
@@ -241,7 +241,7 @@ impl<H: Head> Lane<H> {
     /// Handles everything that must not wait for rows: routes, tokens, commands, and a spout's acks and timeouts.
     fn service(&mut self, waited_ns: u64) {
         self.serviced = true;
-        self.pause_expiry_while_inactive();
+        self.update_expiry();
         self.chain.refresh_routes();
         self.chain.take_returns();
         self.transfer.handle_commands(&mut self.chain, &self.control.health);

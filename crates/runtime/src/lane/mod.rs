@@ -9,6 +9,7 @@ mod calls;
 mod chain;
 mod checkpoint;
 mod driver;
+mod expiry;
 mod input;
 mod mailbox;
 mod marks;

@@ -123,6 +123,8 @@ pub struct Node {
     pub(super) watermark_delay: Duration,
     /// Whether a pending event-time timer keeps the node from being idle.
     pub(super) emits_on_event_timers: bool,
+    /// The highest time of an event-time timer that has emitted rows.
+    pub(super) emitted_until: Option<squall_types::Timestamp>,
     /// The slot's part in checkpoints, if the topology takes them.
     pub(super) participant: Option<Participant>,
     /// The bolt's inputs if it has keyed state, and otherwise none.
@@ -157,6 +159,7 @@ impl Node {
             spacing: None,
             watermark_delay: Duration::ZERO,
             emits_on_event_timers: false,
+            emitted_until: None,
             participant: None,
             inputs: Vec::new(),
         }

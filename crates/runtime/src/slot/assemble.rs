@@ -88,6 +88,11 @@ impl Assembler {
         let configs = topology.components().iter().map(|component| Arc::new(settings(program, component)));
         let tasks_of =
             |(index, component): (usize, &Component)| (component.id.clone(), topology.tasks_of(index).iter().collect());
+
+        let user_metrics: Vec<_> =
+            topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect();
+        program.participant().iter().for_each(|participant| participant.watch(&user_metrics));
+
         Self {
             directory: topology.components().iter().enumerate().map(tasks_of).collect(),
             configs: configs.collect(),
@@ -96,7 +101,7 @@ impl Assembler {
                 control.failed.subscribe(),
                 program.participant().cloned(),
             )),
-            user_metrics: topology.components().iter().map(|_| UserMetrics::new(control.failed.clone())).collect(),
+            user_metrics,
             program: program.clone(),
             options: options.clone(),
             clock,

@@ -180,7 +180,7 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
         write(&report.diffs(output == Output::Wide))?;
     }
     if args.dry_run {
-        report.changes.iter().for_each(|change| views::warn(&change.warnings));
+        report.changes.iter().for_each(|change| warn(change, change, output));
         return session.show(&report);
     }
 
@@ -190,10 +190,10 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
     for (file, planned) in files.iter().zip(report.changes) {
         let is_red = topologies.iter().any(|it| it.name == file.name && it.health() == v1::Health::Red);
         let change = match planned.action() {
-            Action::None if !is_red => Ok(planned),
+            Action::None if !is_red => Ok(planned.clone()),
             _ => pipelines::apply(session, &file.request, args.wait_timeout).await,
         };
-        applied.extend(failures.check(&file.path.to_string_lossy(), change)?.inspect(|it| views::warn(&it.warnings)));
+        applied.extend(failures.check(&file.path.to_string_lossy(), change)?.inspect(|it| warn(it, &planned, output)));
     }
     report.changes = applied;
 
@@ -221,6 +221,13 @@ pub async fn run(args: &ApplyArgs, session: &mut Session) -> Result<ExitCode, Cl
 
     session.show(&report)?;
     Ok(failures.end("not all changes have succeeded; see the errors above").unwrap_or(ExitCode::SUCCESS))
+}
+
+/// Prints the warnings of a change, except those that the diff of its `preview` has shown.
+fn warn(change: &v1::PipelineChange, preview: &v1::PipelineChange, output: Output) {
+    let shown = preview.plan.as_ref().filter(|_| output != Output::Json && preview.action() == Action::Update);
+    let is_new = |warning: &&String| shown.is_none_or(|plan| !plan.costs.contains(warning));
+    views::warn(&Vec::from_iter(change.warnings.iter().filter(is_new).cloned()));
 }
 
 /// Prints the health issues that did not fail the command, such as a server that a source keeps retrying.

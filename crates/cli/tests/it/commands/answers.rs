@@ -240,6 +240,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
     v1::Topology {
         log_level: String::new(),
         opening: Vec::new(),
+        rebuilding: false,
         summary: Some(v1::TopologySummary { submitted_at_ms: THEN, state: state.into(), ..summary(cluster_state) }),
         description: DESCRIPTION.to_owned(),
         package: PACKAGE.to_owned(),

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use squall_proto::live::VIEW_SETTING;
 use squall_types::cluster::checkpoint_files::STORED_FORM;
-use squall_types::codes;
-use squall_types::topology::rebuild::REBUILD;
+use squall_types::topology::rebuild::{Mode, PART, REBUILD};
 use squall_types::topology::{Checked, Component, Entry, Form, Keying, StateFormat, StateLayout, Tables};
+use squall_types::{ComponentId, Timestamp, codes};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Manifest, TaskEntry};
@@ -38,22 +38,30 @@ enum Key {
     Partial(usize),
 }
 
+/// Returns the components whose rows can reach `component`.
+pub(crate) fn upstream<'a>(topology: &'a Checked, component: &ComponentId) -> Vec<&'a Component> {
+    let mut found = BTreeSet::new();
+    let mut queue = Vec::from_iter(topology.index_of(component));
+
+    while let Some(index) = queue.pop() {
+        let inputs = topology.component(index).inputs.iter().filter_map(|input| topology.index_of(&input.from));
+        queue.extend(inputs.filter(|input| found.insert(*input)));
+    }
+    found.into_iter().map(|index| topology.component(index)).collect()
+}
+
 /// Describes the undeclared table in which a view saves its rows. Returns `None` if the component is not a view.
 ///
 /// The description names the components that feed the view. If those change, the saved rows must not be restored,
 /// because no new row would ever replace them.
 pub(super) fn view_table(topology: &Checked, index: usize) -> Option<Entry> {
     topology.component(index).config.get(VIEW_SETTING)?;
-    let (mut upstream, mut queue) = (BTreeSet::new(), vec![index]);
-    while let Some(index) = queue.pop() {
-        let new = topology.component(index).inputs.iter().filter(|input| upstream.insert(input.from.as_str()));
-        queue.extend(new.filter_map(|input| topology.index_of(&input.from)));
-    }
+
     // Ignore the components that updating sources share, because they are renamed whenever a source is added or
     // removed.
-    upstream.retain(|id| !matches!(id.rsplit_once('.'), Some((_, "source" | "route"))));
-    let components = topology.components().iter().filter(|it| upstream.contains(it.id.as_str()));
-    let names: BTreeSet<_> = components.map(Component::stored_name).collect();
+    let mut components = upstream(topology, &topology.component(index).id);
+    components.retain(|it| !matches!(it.id.as_str().rsplit_once('.'), Some((_, "source" | "route"))));
+    let names: BTreeSet<_> = components.into_iter().map(Component::stored_name).collect();
 
     let hash = xxh3_64(Vec::from_iter(names).join(" ").as_bytes());
     Some(Entry { key: Form::new("layout"), value: Form::new(format!("rows from {hash:016x}").as_str()) })
@@ -150,8 +158,11 @@ impl Manifest {
     /// Checks that `topology` follows this checkpoint's rebuild, or starts the next. Otherwise it would find no state.
     fn check_rebuild(&self, topology: &Checked) -> Result<(), StoreError> {
         let rebuild = REBUILD.get(&topology.topology().config).unwrap_or_default();
-        if rebuild.number == self.rebuild || rebuild.after == Some(self.rebuild) {
+        if rebuild.number == self.rebuild {
             return Ok(());
+        }
+        if rebuild.after == Some(self.rebuild) {
+            return self.check_reopened_windows(topology);
         }
 
         let message = if rebuild.number < self.rebuild {
@@ -160,6 +171,28 @@ impl Manifest {
             "an earlier rebuild has not finished; wait for it, or end it with `squall rollback`, and then repeat the edit"
         };
         Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE))
+    }
+
+    /// Checks that no muted sink has a part of a window that is open again. A replay cannot tell which rows that part had.
+    fn check_reopened_windows(&self, topology: &Checked) -> Result<(), StoreError> {
+        // The other muted components are alerts, which keep state.
+        let is_muted_sink =
+            |it: &&Component| it.keeps.is_empty() && PART.get(&it.config).is_some_and(|part| part.mode == Mode::Mute);
+
+        for sink in topology.components().iter().filter(is_muted_sink) {
+            let names = upstream(topology, &sink.id).into_iter().filter_map(|it| PART.get(&it.config)?.before);
+            let tasks = names.flat_map(|name| self.tasks_of(&name));
+            let Some(until) = tasks.filter_map(|task| task.reopened_until).max() else { continue };
+
+            let message = format!(
+                "cannot rebuild yet: `{}` has windows that opened again after a pause of the input; run the old version \
+                 until its event time has passed {}, and then repeat the command",
+                sink.id,
+                Timestamp::from_micros(until)
+            );
+            return Err(StoreError::permanent(message).with_code(codes::CHECKPOINT_INCOMPATIBLE));
+        }
+        Ok(())
     }
 
     /// Checks that `topology` has the stored names of the renamed and reset components that it takes over.

@@ -87,6 +87,12 @@ pub struct TaskEntry {
     /// Whether a pipeline's source has read its first snapshot, or all its input.
     #[serde(skip_serializing_if = "is_default")]
     pub has_loaded: bool,
+    /// Whether the task's component has rejected a row in this generation.
+    #[serde(skip_serializing_if = "is_default")]
+    pub has_rejected: bool,
+    /// The end of the last window that the task has emitted, while its watermark is back before that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reopened_until: Option<i64>,
     /// A sink's comparison of its result with its target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<Box<TargetEntry>>,
@@ -98,14 +104,20 @@ pub struct TaskEntry {
 pub struct TargetEntry {
     /// Identifies the target and its key columns.
     pub(crate) name: String,
+    /// The target as its server identifies it. A secret can hide a change of this from the plan.
+    pub(crate) identity: Option<String>,
     /// The keys of this checkpoint's output, if no earlier checkpoint has had any of the same result.
     pub(crate) keys: Option<Section>,
     /// Whether the checkpoint ends a rebuild.
     pub(crate) ends_rebuild: bool,
+    /// Whether that rebuild has replayed only a part of the history.
+    pub(crate) is_shortened: bool,
     /// Whether the user has allowed deleting the other keys.
     pub(crate) deletes: bool,
     /// The finding of the last comparison, unless that has left no stale key.
     pub(crate) stale: Option<String>,
+    /// The advice for that finding.
+    pub(crate) next_step: Option<String>,
 }
 
 /// The part of a split that a pipeline has read.

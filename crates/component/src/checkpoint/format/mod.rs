@@ -34,6 +34,7 @@ mod section;
 pub(super) mod tests;
 
 pub use download::Downloads;
+pub(crate) use fit::upstream;
 pub use head::{Checkpoint, Head, KeptOutput};
 pub use id::{CheckpointId, Lineage};
 pub use inspect::{Item, KeyState};

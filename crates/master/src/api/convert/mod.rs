@@ -209,6 +209,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         scaling: None,
         log_level: String::new(),
         opening: Vec::new(),
+        rebuilding: false,
     }
 }
 

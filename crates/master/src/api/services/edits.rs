@@ -13,6 +13,7 @@ use super::pipeline_input::{Input, latest};
 use super::read;
 use crate::api::fault::{Answer, Fault};
 use crate::core::Core;
+use crate::health::progress::is_rebuilding;
 use crate::pipelines::compiler::own_binary;
 
 /// The state machine refuses a larger description.
@@ -124,9 +125,12 @@ pub(super) async fn review_rollback(core: &Core, request: &v1::RollbackRequest) 
         return Ok(());
     }
 
-    // Only the latest checkpoint tells whether the rebuild has finished. If it has, the slots undo the rollback.
+    // The reports can lag. If the rebuild has finished after all, the slots undo the rollback.
     if current.rebuild.after.is_some() && current.rebuild.replaces == version && !request.in_place {
-        return Ok(());
+        let view = core.leading()?.view().await?;
+        if core.read().topology(&name).is_some_and(|topology| is_rebuilding(topology, &view)) {
+            return Ok(());
+        }
     }
 
     alone(core, move || edit::review_rollback(&current, &earlier)).await.map_err(|it| {

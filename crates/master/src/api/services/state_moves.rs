@@ -5,6 +5,7 @@ use squall_control::{Assignment, Deployed, State};
 use squall_proto::v1;
 use squall_types::TaskId;
 use squall_types::cluster::{SlotId, TopologyName};
+use squall_types::topology::rebuild::REBUILD;
 use squall_types::topology::{Keying, key_groups_of_task};
 
 use crate::api::convert::count;
@@ -56,6 +57,13 @@ pub(crate) fn lost(topology: &Deployed, text: &str) -> Vec<v1::StateMove> {
 /// Lists the keyed state that a new version takes over from the running one.
 pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
     let kept: Vec<_> = keyed(new).map(|(index, _)| new.shape().checked().component(index).stored_name()).collect();
+
+    // A rebuild computes the state again, and its rollback finds the old state.
+    let rebuild = |it: &Deployed| REBUILD.get(&it.shape().checked().topology().config).map(|it| it.number);
+    let is_rebuilt = |(index, _): &(usize, String)| {
+        rebuild(old) != rebuild(new) && !kept.contains(&old.shape().checked().component(*index).stored_name())
+    };
+
     let inherited = |(index, component): (usize, String)| {
         let text = if kept.contains(&old.shape().checked().component(index).stored_name()) {
             dropped(old, index, new)
@@ -66,7 +74,7 @@ pub(crate) fn inherited(old: &Deployed, new: &Deployed) -> Vec<v1::StateMove> {
         };
         state(old, component, groups(old), &text)
     };
-    keyed(old).map(inherited).collect()
+    keyed(old).filter(|it| !is_rebuilt(it)).map(inherited).collect()
 }
 
 /// Describes the tables that a component no longer has in the new version, if both versions declare their tables.

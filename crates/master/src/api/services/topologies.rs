@@ -304,6 +304,8 @@ impl Topologies for TopologiesService {
                 beside: standby(state, &view, name, now),
                 unapplied: progress::unapplied(topology, &view),
                 opening: progress::opening(topology, &view),
+                rebuilding: topology.lifecycle() == squall_control::Lifecycle::Active
+                    && progress::is_rebuilding(topology, &view),
                 log_level: state.controls(name).log_level.map(|level| level.to_string()).unwrap_or_default(),
                 scaling: Some(scaling::describe(state, &view, topology, context.sees_rows())),
                 ..v1::Topology::default()
@@ -313,14 +315,14 @@ impl Topologies for TopologiesService {
         let (topology, progress, issues) = self.latest(&name, stale, read).await?.into_inner();
         // Redacting a large description takes long enough to delay heartbeats.
         let show = move || {
-            let v1::Topology { moving, beside, unapplied, scaling, opening, log_level, .. } = progress;
+            let v1::Topology { moving, beside, unapplied, scaling, opening, rebuilding, log_level, .. } = progress;
             let mut shown = convert::topology(&topology, &view.reported, redaction);
             shown.parallelism.extend(overrides::parallelism(&topology));
             shown.summary = shown.summary.take().map(|summary| convert::with_issues(summary, &issues));
             shown.summary.iter_mut().for_each(|summary| summary.usage = usage::of_topology(&view, &topology));
             usage::add_to_slots(&view, &mut shown.slots);
             shown.concerns = causes::order(None, [shown.concerns, issues].concat());
-            v1::Topology { stale, moving, beside, unapplied, scaling, opening, log_level, ..shown }
+            v1::Topology { stale, moving, beside, unapplied, scaling, opening, rebuilding, log_level, ..shown }
         };
         Ok(Response::new(self.0.env.run_blocking(show).await))
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use squall::{Clock, Timestamp};
 use squall_test_servers::{Kafka, Postgres, wait_for};
 
-use super::{Database, Run, resume, wait_for_rows};
+use super::{Database, Run, resume, wait_for_log, wait_for_rows};
 
 const WINDOWS: &str = r#"name = "t"
 [spout.sales]
@@ -34,15 +34,14 @@ const KEYED: &str = "SELECT total FROM keyed ORDER BY window_start";
 const ARCHIVE: &str = "SELECT total FROM archive ORDER BY window_start";
 
 /// Starts the pipeline on a topic whose second partition stays empty, so that only idleness lets windows close.
-fn start<'a>(kafka: &Kafka, server: &'a Postgres, name: &str) -> (Database<'a>, Run) {
+fn start<'a>(kafka: &Kafka, server: &'a Postgres, name: &str, text: &str) -> (Database<'a>, Run) {
     kafka.create_topic(name, 2);
     let database = Database::create(server, name);
     database.psql(
         "CREATE TABLE keyed (window_start timestamptz PRIMARY KEY, total int); CREATE TABLE archive (LIKE keyed)",
     );
 
-    let mut run =
-        Run::new(&WINDOWS.replace("BROKERS", &kafka.brokers()).replace("TOPIC", name), &[("DB", &database.url)]);
+    let mut run = Run::new(&text.replace("BROKERS", &kafka.brokers()).replace("TOPIC", name), &[("DB", &database.url)]);
     run.start();
     (database, run)
 }
@@ -66,7 +65,7 @@ fn wait_until(millis: i64) -> Timestamp {
 }
 
 pub fn exactly_one_version_emits_each_window(kafka: &Kafka, server: &Postgres) {
-    let (database, mut run) = start(kafka, server, "windows");
+    let (database, mut run) = start(kafka, server, "windows", WINDOWS);
     let noon = "2020-01-01T12:00:00Z".parse().unwrap();
     sell(kafka, "windows", noon, &[(1, 0), (2, 1), (3, 2), (4, 3)]);
     wait_for_rows(&database, &run, ARCHIVE, "1 2 3");
@@ -80,10 +79,57 @@ pub fn exactly_one_version_emits_each_window(kafka: &Kafka, server: &Postgres) {
 
     wait_for_rows(&database, &run, KEYED, "7 10 30 90");
     wait_for_rows(&database, &run, ARCHIVE, "1 2 3 90");
+    wait_for_log(&run, "has 1 key that is not in the result");
+}
+
+pub fn a_reopened_window_delays_a_rebuild(kafka: &Kafka, server: &Postgres) {
+    let raw = "[sink.raw]\ntype = 'file'\ninput = 'sales'\npath = 'raw.jsonl'\n";
+    let (database, mut run) = start(kafka, server, "reopened", &(WINDOWS.replace("= false", "= true") + raw));
+    let noon = "2020-01-01T12:00:00Z".parse().unwrap();
+    sell(kafka, "reopened", noon, &[(1, 0)]);
+    wait_for_rows(&database, &run, ARCHIVE, "1");
+    run.stop();
+
+    sell(kafka, "reopened", noon, &[(2, 0)]);
+    run.edit("idle_after = \"1s\"", "idle_after = '1h'");
+    run.start();
+    wait_for("the second row", || {
+        (fs::read_to_string(run.path("raw.jsonl")).unwrap().lines().count() == 2).then_some(()).ok_or_else(|| run.log())
+    });
+    run.stop();
+
+    resume(&mut run, "--rebuild");
+    run.assert_fails("`archive` has windows that opened again");
+
+    run.edit("'1h'", "'1s'");
+    run.start();
+    wait_for_rows(&database, &run, KEYED, "3");
+    run.stop();
+
+    run.edit("sum(cents)", "sum(cents * 10)");
+    resume(&mut run, "--rebuild");
+    wait_for_rows(&database, &run, KEYED, "30");
+    assert_eq!(database.psql("SELECT sum(total) FROM archive"), "3");
+}
+
+pub fn totals_before_since_are_reported(kafka: &Kafka, server: &Postgres) {
+    let text = WINDOWS.replace("TUMBLE(sales, at, INTERVAL '1 second') GROUP BY window_start", "sales GROUP BY at");
+    let (database, mut run) = start(kafka, server, "totals", &text.replace("SELECT ", "SELECT at AS "));
+    let noon = "2020-01-01T12:00:00Z".parse().unwrap();
+    sell(kafka, "totals", noon, &[(1, 0)]);
+    let since = time_between_messages();
+    sell(kafka, "totals", noon, &[(2, 1)]);
+    wait_for_rows(&database, &run, KEYED, "1 2");
+    run.stop();
+
+    run.edit("sum(cents)", "sum(cents * 10)");
+    resume(&mut run, &format!("--rebuild --since {since}"));
+    wait_for_log(&run, "had no row after --since");
+    wait_for_rows(&database, &run, KEYED, "1 20");
 }
 
 pub fn a_shortened_history_needs_since(kafka: &Kafka, server: &Postgres) {
-    let (database, mut run) = start(kafka, server, "shortened");
+    let (database, mut run) = start(kafka, server, "shortened", WINDOWS);
     let before = time_between_messages();
     sell(kafka, "shortened", before, &[(1, -2), (2, -1)]);
     let since = time_between_messages();

@@ -4,7 +4,7 @@ mod logs;
 mod random;
 mod tables;
 
-use squall_test_servers::{Broker, Kafka, Postgres, wait_for};
+use squall_test_servers::{Broker, Kafka, Postgres, S3, wait_for};
 
 use super::cdc::{Database, Run};
 
@@ -33,6 +33,8 @@ fn tables_are_rebuilt_and_reconciled() {
     tables::new_and_changed_readers_get_all_rows(&postgres);
     tables::a_new_pipeline_finds_the_rows_that_were_deleted_meanwhile(&postgres, &Broker::redis());
     tables::keys_are_compared_as_the_target_stores_them(&postgres);
+    tables::rejected_rows_prevent_a_deletion(&postgres);
+    tables::a_replaced_target_is_reported_until_a_rebuild(&postgres);
     tables::stale_rows_of_tied_tables_are_deleted(&postgres);
 }
 
@@ -42,8 +44,45 @@ fn topics_are_replayed() {
     let postgres = Postgres::start();
     logs::exactly_one_version_emits_each_window(&kafka, &postgres);
     logs::a_shortened_history_needs_since(&kafka, &postgres);
+    logs::a_reopened_window_delays_a_rebuild(&kafka, &postgres);
+    logs::totals_before_since_are_reported(&kafka, &postgres);
     logs::a_source_starts_at_a_time(&kafka);
     logs::a_rejected_message_is_sent_again(&kafka);
+}
+
+#[test]
+fn objects_are_replayed_unless_they_have_changed() {
+    let s3 = S3::start();
+    s3.put("in/1.jsonl", "{\"n\":1}\n{\"n\":2}\n");
+    let text = format!(
+        "name = 't'\n[spout.s]\ntype = 's3'\nurl = 's3://{}/in/*.jsonl'\nendpoint = '{}'\nfollow = true\nfields = {{ n = 'int' }}\n\
+         access_key_id = {{ env = 'AWS_ACCESS_KEY_ID' }}\nsecret_access_key = {{ env = 'AWS_SECRET_ACCESS_KEY' }}\n\
+         [bolt.q]\nsql = 'SELECT sum(n) AS total FROM s'\n[sink.out]\ntype = 'file'\ninput = 'q'\npath = 'out.jsonl'",
+        S3::BUCKET,
+        s3.endpoint()
+    );
+    let mut run =
+        Run::new(&text, &[("AWS_ACCESS_KEY_ID", S3::ACCESS_KEY_ID), ("AWS_SECRET_ACCESS_KEY", S3::SECRET_ACCESS_KEY)]);
+    let wait_for_total = |run: &Run, total: u32| {
+        wait_for("the total", || {
+            let output = std::fs::read_to_string(run.path("out.jsonl")).unwrap_or_default();
+            output.ends_with(&format!(":{total}}}\n")).then_some(()).ok_or_else(|| output + &run.log())
+        });
+    };
+
+    run.start();
+    wait_for_total(&run, 3);
+    run.stop();
+
+    s3.put("in/2.jsonl", "{\"n\":4}\n");
+    run.edit("sum(n)", "sum(n * 10)");
+    resume(&mut run, "--rebuild");
+    wait_for_total(&run, 70);
+    run.stop();
+
+    s3.put("in/1.jsonl", "{\"n\":1}\n{\"n\":5}\n");
+    resume(&mut run, "--rebuild");
+    run.assert_fails("1.jsonl");
 }
 
 #[test]

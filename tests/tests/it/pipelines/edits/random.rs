@@ -118,12 +118,18 @@ impl Trial<'_> {
         }
 
         self.write();
-        self.apply(new, "", &["--rebuild", "--delete-stale"]).unwrap();
-        if self.rng.percent(30) {
-            let slots =
-                Vec::from_iter(self.cluster.slots(&self.name).unwrap().into_iter().filter(|it| it.state == "running"));
-            slots.get(self.rng.below(3)).into_iter().for_each(|slot| kill(slot.pid));
-        }
+        let victim = self.rng.percent(30).then(|| self.rng.below(3));
+        let before = self.running_version();
+        std::thread::scope(|scope| {
+            let rebuild = scope.spawn(|| self.apply(new, "", &["--rebuild", "--delete-stale"]).unwrap());
+            let Some(victim) = victim else { return };
+
+            wait_for("the switch", || {
+                (rebuild.is_finished() || self.running_version() != before).then_some(()).ok_or("")
+            });
+            let mut slots = self.cluster.slots(&self.name).unwrap().into_iter().filter(|it| it.state == "running");
+            slots.nth(victim).into_iter().for_each(|slot| kill(slot.pid));
+        });
 
         if new.table == self.version.table && new.has_note == self.version.has_note {
             self.database.psql(&format!("UPDATE log SET counted = {}", FILTERS[new.log.filter]));
@@ -134,11 +140,22 @@ impl Trial<'_> {
     /// Begins a rebuild that is too slow to finish, and returns to the current version.
     fn begin_and_roll_back(&mut self) {
         let log = Part { query: (self.version.log.query + 1) % QUERIES.len(), ..self.version.log };
-        self.apply(Version { log, ..self.version }, "rate = 0.01", &["--rebuild", "--delete-stale"]).unwrap();
-        wait_for("the rebuild", || Some(self.status()).filter(|it| !it.contains("rebuilding")).map_or(Ok(()), Err));
+        let slow = Version { log, ..self.version };
+        let is_rebuilding = |line: &str| line.contains(&self.name) && line.contains("rebuilding");
+
+        std::thread::scope(|scope| {
+            let rebuild = scope.spawn(|| self.apply(slow, "rate = 0.01", &["--rebuild", "--delete-stale"]));
+            wait_for("the rebuild", || {
+                Some(self.status()).filter(|it| !it.lines().any(is_rebuilding)).map_or(Ok(()), Err)
+            });
+            assert!(!rebuild.is_finished(), "apply must wait for the rebuild");
+
+            self.database.psql("UPDATE sales SET cents = 59 - cents");
+            wait_for("the rollback", || self.cluster.json(&["rollback", &self.name]));
+            assert!(rebuild.join().unwrap().is_err(), "apply must report the rollback");
+        });
 
         self.write();
-        wait_for("the rollback", || self.cluster.json(&["rollback", &self.name]));
         self.verify();
     }
 
@@ -213,6 +230,10 @@ impl Trial<'_> {
                 format!("{}: {}\n{}", self.name, self.database.psql(&difference), self.status())
             });
         }
+    }
+
+    fn running_version(&self) -> u64 {
+        wait_for("the version", || self.cluster.json(&["describe", &self.name]))["version"].as_u64().unwrap()
     }
 
     fn status(&self) -> String {

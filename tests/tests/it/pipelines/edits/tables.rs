@@ -66,6 +66,7 @@ pub fn new_and_changed_readers_get_all_rows(server: &Postgres) {
     run.edit("cents = \"int\"", "cents = 'int', note = 'text'");
     resume(&mut run, "--rebuild --delete-stale");
     wait_for_rows(&database, &run, "SELECT count(*), min(id), count(note) FROM copy", "21|21|20");
+    wait_for_log(&run, "has refused 1 of the rebuild's rows");
 
     database.psql("DELETE FROM sales WHERE id = 21");
     wait_for_rows(&database, &run, "SELECT total FROM totals ORDER BY shop", "910 900 1000 1000");
@@ -100,6 +101,31 @@ pub fn a_new_pipeline_finds_the_rows_that_were_deleted_meanwhile(server: &Postgr
     database.psql("DELETE FROM sales");
     run.start_with(&["--state", "fourth", "--delete-stale"]);
     wait_for_rows(&database, &run, COPIED, "0||");
+}
+
+pub fn rejected_rows_prevent_a_deletion(server: &Postgres) {
+    let (database, mut run) = start(server, "rejected", "");
+    run.edit("id <= 30", "id <= 30 AND 1 / (id % 2) = 1");
+    resume(&mut run, "--rebuild --delete-stale");
+    wait_for_log(&run, "15 keys that are not in the result, perhaps because `chosen` has rejected rows");
+    assert_eq!(database.psql(COPIED), "30|1|30");
+
+    run.edit("[bolt.chosen]", "[bolt.chosen]\non_error = 'skip'");
+    resume(&mut run, "--rebuild --delete-stale");
+    wait_for_rows(&database, &run, COPIED, "15|1|29");
+}
+
+pub fn a_replaced_target_is_reported_until_a_rebuild(server: &Postgres) {
+    let (database, mut run) = start(server, "replaced", "");
+    run.stop();
+
+    database.psql("ALTER TABLE copy RENAME TO old; CREATE TABLE copy (LIKE old INCLUDING ALL)");
+    run.start();
+    wait_for_log(&run, "may lack earlier rows");
+
+    resume(&mut run, "--rebuild");
+    wait_for_rows(&database, &run, COPIED, "30|1|30");
+    assert!(!run.stop().contains("SQ9041"));
 }
 
 pub fn stale_rows_of_tied_tables_are_deleted(server: &Postgres) {
