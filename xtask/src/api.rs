@@ -42,7 +42,7 @@ const INTERNAL_CHANGES: [&str; 14] = [
     "field TaskEntry.has_loaded in",
     "field TaskEntry.target in",
     "field TaskEntry.has_rejected in",
-    "field TaskEntry.reopened_until in",
+    "field TaskEntry.emitted_until in",
     "variant Report:Outage in crates/component/src/checkpoint/message.rs",
     "variant Command:Outage in crates/component/src/checkpoint/message.rs",
     "field SplitEntry.history in",

@@ -133,7 +133,7 @@ impl<H: Head> Lane<H> {
             let inherited = own.flat_map(|index| manifest.predecessors(topology, component, index));
             let peak = inherited.filter_map(|task| task.peak).max().map(Timestamp::from_micros);
             self.chain.run.times[node] = BoltClock::restored(watermark, floor, peak);
-            self.chain.nodes[node].emitted_until = saved(|it| it.reopened_until, true);
+            self.chain.nodes[node].emitted_until = saved(|it| it.emitted_until, true);
         }
 
         // All tasks continue from one time, because a later rescale mixes their entries.
@@ -229,7 +229,7 @@ impl<H: Head> Lane<H> {
 
             let has_rejected = self.chain.nodes[node].user_metrics.has_rejected();
             let emitted_until = self.chain.nodes[node].emitted_until.map(Timestamp::micros);
-            let reopened_until = emitted_until.filter(|_| floor.is_some() && emitted_until > watermark);
+            let emitted_until = emitted_until.filter(|_| floor.is_some() && emitted_until > floor);
             if node == 0 {
                 entries.iter_mut().for_each(|entry| entry.has_rejected = has_rejected);
             }
@@ -243,7 +243,7 @@ impl<H: Head> Lane<H> {
                     floor,
                     peak,
                     has_rejected,
-                    reopened_until,
+                    emitted_until,
                     ..checkpoints.entry(task)
                 });
             }

@@ -182,7 +182,10 @@ impl Manifest {
         for sink in topology.components().iter().filter(is_muted_sink) {
             let names = upstream(topology, &sink.id).into_iter().filter_map(|it| PART.get(&it.config)?.before);
             let tasks = names.flat_map(|name| self.tasks_of(&name));
-            let Some(until) = tasks.filter_map(|task| task.reopened_until).max() else { continue };
+            let Some(until) = tasks.filter_map(|task| task.emitted_until.filter(|it| Some(*it) > task.watermark)).max()
+            else {
+                continue;
+            };
 
             let message = format!(
                 "cannot rebuild yet: `{}` has windows that opened again after a pause of the input; run the old version \

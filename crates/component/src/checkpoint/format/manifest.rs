@@ -90,9 +90,9 @@ pub struct TaskEntry {
     /// Whether the task's component has rejected a row in this generation.
     #[serde(skip_serializing_if = "is_default")]
     pub has_rejected: bool,
-    /// The end of the last window that the task has emitted, while its watermark is back before that time.
+    /// The end of the last window that the task has emitted, if its watermark can go back before that time.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reopened_until: Option<i64>,
+    pub emitted_until: Option<i64>,
     /// A sink's comparison of its result with its target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target: Option<Box<TargetEntry>>,

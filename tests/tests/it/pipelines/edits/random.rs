@@ -233,7 +233,7 @@ impl Trial<'_> {
     }
 
     fn running_version(&self) -> u64 {
-        wait_for("the version", || self.cluster.json(&["describe", &self.name]))["version"].as_u64().unwrap()
+        wait_for("the version", || self.cluster.json(&["describe", &self.name]))["summary"]["version"].as_u64().unwrap()
     }
 
     fn status(&self) -> String {
