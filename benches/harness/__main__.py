@@ -11,6 +11,8 @@ SCIKIT_LEARN = ["numpy==2.4.6", "scikit-learn==1.9.1"]
 PACKAGES = {
     "operator_speed": [*SCIKIT_LEARN, "onnxruntime==1.32.0", "river==0.27.0", "skl2onnx==1.20.0"],
     "python_speed": [*SCIKIT_LEARN, *BYTEWAX],
+    # Later packages download the generators instead of including them.
+    "tpc": ["duckdb==1.1.3"],
 }
 
 

@@ -31,6 +31,8 @@ enum Suite {
     Sql(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
+    /// Compare the results of the TPC-H and TPC-DS queries with DuckDB's.
+    Tpc(Arguments),
     /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
     Fleet(Arguments),
     /// Compare the `alert`, `learn`, `anomaly` and `onnx` bolts with their baselines.
@@ -54,6 +56,9 @@ struct Arguments {
 }
 
 impl Options {
+    /// The TPC queries at their default scale.
+    pub const TPC: Self = Self { suite: Some(Suite::Tpc(Arguments { args: Vec::new() })), args: Vec::new() };
+
     /// Returns the Python module of the suite, and its arguments.
     fn module(&self) -> (&'static str, &[OsString]) {
         match &self.suite {
@@ -63,6 +68,7 @@ impl Options {
             Some(Suite::Stdio(it)) => ("pipeline.stdio", &it.args),
             Some(Suite::Sql(it)) => ("pipeline.adhoc", &it.args),
             Some(Suite::Nexmark(it)) => ("nexmark", &it.args),
+            Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),
             Some(Suite::Operators(it)) => ("operator_speed", &it.args),
             Some(Suite::Python(it)) => ("python_speed", &it.args),

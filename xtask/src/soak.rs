@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::steps::Steps;
 use crate::workspace::SHARED_FEATURES;
-use crate::{api, chaos, deploy, install, release, sim, tools, upgrade};
+use crate::{api, bench, chaos, deploy, install, release, sim, tools, upgrade};
 
 /// One part of the soak.
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -30,6 +30,8 @@ pub enum Step {
     Files,
     /// Ten thousand random queries, compared with PostgreSQL.
     Queries,
+    /// The queries of TPC-H and TPC-DS, compared with DuckDB.
+    Tpc,
     /// Fresh seeds of both simulations.
     Seeds,
     /// Injected bugs, which the simulations must detect.
@@ -107,6 +109,9 @@ pub fn run(only: &[Step]) -> Result<(), Error> {
             soak_tests("squall-operators", "random::soak::")?;
             soak_tests("squall-pipeline", "agreement::soak::")
         });
+    }
+    if wanted(Step::Tpc) {
+        steps.run("tpc", || bench::run(&bench::Options::TPC));
     }
     if wanted(Step::Seeds) {
         steps.run("fresh seeds", sim::run_fresh_seeds);
