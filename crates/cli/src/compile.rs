@@ -41,7 +41,13 @@ pub fn run() -> io::Result<()> {
 fn compile(request: &Request) -> Result<Compiled, InvalidFile> {
     let params = Vec::from_iter(request.params.clone());
     let base_folder = (!request.base_folder.is_empty()).then(|| Path::new(&request.base_folder));
-    let submitted = Submitted { text: &request.text, params: &params, files: &request.files, base_folder };
+    let submitted = Submitted {
+        text: &request.text,
+        params: &params,
+        files: &request.files,
+        base_folder,
+        sql_revision: request.sql_revision,
+    };
     let workers: Vec<_> = request.workers.iter().map(|it| worker(&it.address, it.cpu_percent, &it.tags)).collect();
     let output = submitted.compile(&workers, request.may_compact, request.salt)?;
 

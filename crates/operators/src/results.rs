@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use squall::{Batching, BoltDeclarer, CommitId, OnError, Rejects, Rows, Sink, SinkError, TopologyBuilder, Value};
-use squall_sql::physical::SortOrder;
+use squall_sql::physical::{SortOrder, json_key};
 
 type Deliver = Arc<dyn Fn(Vec<Value>) + Send + Sync>;
 
@@ -64,6 +64,12 @@ fn size(row: &[Value]) -> usize {
     size_of::<(Box<[Value]>, i64)>() + size_of_val(row) + row.iter().map(Value::payload_bytes).sum::<usize>()
 }
 
+/// Compares two values of one column. Only JSON has objects, or values of several kinds.
+fn compare_values(a: &Value, b: &Value) -> Ordering {
+    let is_json = matches!(a, Value::Map(_)) || std::mem::discriminant(a) != std::mem::discriminant(b);
+    if is_json { json_key(a).cmp(&json_key(b)) } else { a.cmp(b) }
+}
+
 impl ResultTable {
     /// Creates a table for rows of `width` values. With `is_weighted`, each is followed by its weight.
     pub fn new(width: usize, is_weighted: bool, order: Vec<(usize, SortOrder)>) -> Self {
@@ -115,7 +121,7 @@ impl ResultTable {
         let ties = (0..self.width).map(|column| (column, SortOrder { descending: false, nulls_first: false }));
         let by_key = |(column, order): (usize, SortOrder)| {
             let (ordering, is_reversed) = match a[column].is_null().cmp(&b[column].is_null()) {
-                Ordering::Equal => (a[column].cmp(&b[column]), order.descending),
+                Ordering::Equal => (compare_values(&a[column], &b[column]), order.descending),
                 by_null => (by_null, order.nulls_first),
             };
             if is_reversed { ordering.reverse() } else { ordering }

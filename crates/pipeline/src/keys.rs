@@ -7,6 +7,7 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use squall::{OnError, S3Store, View};
+use squall_sql::Revision;
 
 /// The highest parallelism and task count of a component.
 pub(crate) const MAX_TASKS: u32 = 1_024;
@@ -31,6 +32,9 @@ pub(crate) struct TopKeys {
     /// The most slots that the pipeline takes on a cluster.
     #[schemars(range(min = 1, max = MAX_TASKS))]
     pub slots: Option<u32>,
+    /// The revision of SQL's rules. Defaults to that of the pipeline's state, or else to the latest.
+    #[schemars(range(min = 1, max = Revision::LATEST.number()))]
+    pub sql_revision: Option<u32>,
 }
 
 /// The way in which a cluster places and updates the pipeline.

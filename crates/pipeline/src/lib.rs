@@ -25,6 +25,7 @@ mod outline;
 mod plan;
 mod problem;
 mod resume;
+mod revision;
 mod scaffold;
 mod schema;
 mod scripts;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use squall::{Checkpoints, Column};
 use squall_operators::Operator;
-use squall_sql::{Query, StreamSchema};
+use squall_sql::{Notes, Query, Revision, StreamSchema};
 
 use crate::connectors::{AnySink, AnySource, AnyTable};
 use crate::document::Node;
@@ -43,6 +43,17 @@ pub struct Pipeline {
     /// The places of parameters that an option reads as text although they have another type.
     pub(crate) coerced: Vec<Span>,
     pub(crate) quotable: Quotable,
+    pub(crate) revision: Revision,
+    /// The remarks on each component's queries and expressions.
+    pub(crate) notes: BTreeMap<String, Notes>,
+    pub(crate) original: Original,
+}
+
+/// The arguments from which a pipeline was parsed.
+pub(crate) struct Original {
+    pub file: String,
+    pub contents: Vec<u8>,
+    pub params: Vec<(String, String)>,
 }
 
 /// A spout, bolt, sink or view.

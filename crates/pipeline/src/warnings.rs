@@ -14,6 +14,9 @@ pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> 
         warnings.extend(ignored_order(component));
         warnings.extend(stalled_producer(pipeline, retractions, component));
         warnings.extend(partial_ttl(component));
+
+        let of_sql = pipeline.notes.get(&component.id).into_iter().flat_map(squall_sql::Notes::warnings);
+        warnings.extend(of_sql.map(|warning| format!("in `{}`, {warning}", component.id)));
     }
     warnings
 }

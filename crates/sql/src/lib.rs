@@ -6,6 +6,7 @@ mod expr;
 mod functions;
 mod parse;
 mod plan;
+mod revision;
 mod shadowing;
 mod syntax;
 mod visit;
@@ -18,4 +19,5 @@ pub use parse::{parse, parse_expr};
 #[doc(hidden)]
 pub use plan::physical;
 pub use plan::{Catalog, Query, StreamSchema, inputs, plan, stage, uses_proctime};
+pub use revision::{Notes, Revision};
 pub use sqlparser;

@@ -139,7 +139,9 @@ impl TopologyArgs {
             Some(_) if self.description.is_some() || !self.args.is_empty() => {
                 return wrong("--description and arguments after -- do not apply to a pipeline");
             }
-            Some(file) => pipeline::prepare(file, &self.params, self.runtime.as_deref(), session).await?,
+            Some(file) => {
+                pipeline::prepare(file, &self.params, self.runtime.as_deref(), self.continues(), session).await?
+            }
             None if self.runtime.is_some() || !self.params.is_empty() => {
                 return wrong("--param and --runtime apply only to a pipeline");
             }
@@ -168,6 +170,15 @@ impl TopologyArgs {
         let review = if self.update { None } else { self.from.review(&mut prepared.submission, &self.edit).await? };
         self.from.add_to(&mut prepared.submission, review.as_ref())?;
         Ok(prepared)
+    }
+
+    fn continues(&self) -> pipeline::Continues {
+        match self.from.path() {
+            _ if self.edit.rebuild().is_some() => pipeline::Continues::Nothing,
+            Some(_) => pipeline::Continues::Savepoint(self.from.plan()),
+            None if self.update => pipeline::Continues::Update,
+            None => pipeline::Continues::Nothing,
+        }
     }
 
     fn binary(&self) -> Result<Submission, CliError> {

@@ -154,6 +154,23 @@ fn a_rebuild_computes_all_totals_again_and_repeats_no_archived_row() {
 }
 
 #[test]
+fn state_keeps_its_revision_of_sql_until_a_rebuild() {
+    let text = LOG.replace("sum(cents)", "sum(ceil(cents * 1.1))");
+    let project = Project::new();
+    project.feed(&[r#"{"shop":"a","cents":100}"#]);
+    assert!(!project.run(&format!("sql_revision = 1\n{text}"), "", 0).contains("--rebuild"));
+
+    project.feed(&[r#"{"shop":"a","cents":100}"#]);
+    assert!(project.run(&text, "", 0).contains("cents * 1.1"));
+    assert_eq!(project.totals(), "a=222.0");
+
+    project.run(&text, "--rebuild", 0);
+    project.feed(&[r#"{"shop":"a","cents":100}"#]);
+    assert!(!project.run(&text, "", 0).contains("--rebuild"));
+    assert_eq!(project.totals(), "a=330.0");
+}
+
+#[test]
 fn a_stop_discards_a_rebuild() {
     let project = Project::new();
     project.feed(&[r#"{"shop":"a","cents":10}"#; 3]);

@@ -206,6 +206,7 @@ impl Review {
     /// Describes the effects of a reset, a rebuild and the deletion of stale keys.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.reset_warning());
+        warnings.extend(self.plan.outdated.iter().cloned());
 
         if self.rebuilds {
             let has_since = self.plan.rebuild.since.is_some();

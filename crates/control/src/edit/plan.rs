@@ -30,6 +30,12 @@ pub struct Plan {
     /// The latest rebuild. A review sets it.
     #[serde(skip_serializing_if = "is_default")]
     pub rebuild: Rebuild,
+    /// The latest revision of SQL that the state fits, or 0 if that is unknown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sql_revision: u32,
+    /// Describes the results that a later revision would correct.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated: Vec<String>,
 }
 
 /// The section of the file that declares a component.

@@ -36,6 +36,8 @@ pub struct Request {
     pub may_compact: bool,
     /// A random number that keeps the hash of the literal secrets from revealing them.
     pub salt: u64,
+    /// The revision of SQL that the pipeline's state needs, if it continues from any.
+    pub sql_revision: Option<u32>,
     /// The description of a pipeline whose text is not stored. If set, it is compiled again instead of `text`, and the
     /// files are its attachments.
     pub description: Option<String>,

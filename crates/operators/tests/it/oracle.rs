@@ -377,6 +377,51 @@ fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
     );
 }
 
+#[test]
+fn exact_numbers_orders_and_subqueries() {
+    let oracle = Oracle::start(7);
+    let few = "WITH o AS (SELECT * FROM a WHERE id % 20 = 0), p AS (SELECT * FROM b WHERE id % 10 = 0)";
+
+    for query in [
+        "SELECT id, ceil(id * 1.1), id * 0.1 + 0.2 = 2.2 FROM o",
+        "SELECT k, round(m) FROM (SELECT id / 2 AS k, avg(id) AS m FROM a WHERE id < 9 GROUP BY 1) t",
+        "SELECT floor(id / 70.0), sum(id * 0.01) * 100 = sum(id) FROM o GROUP BY 1",
+        "SELECT k, (count(*) / sum(count(*)) OVER ())::float8 FROM o GROUP BY k",
+        ", c AS (SELECT k, count(*) AS n FROM o GROUP BY k) \
+         SELECT k, (n / (SELECT sum(n) FROM c))::float8, (n / nullif(sum(n) OVER (), 0))::float8 AS r FROM c",
+        "SELECT id FROM o ORDER BY to_jsonb(x) DESC NULLS LAST, id LIMIT 9",
+        "SELECT id, rank() OVER (ORDER BY CASE id % 7 WHEN 0 THEN to_jsonb(k) WHEN 1 THEN to_jsonb(tags) \
+         WHEN 2 THEN to_jsonb(n > 3) WHEN 3 THEN jsonb_build_object('a', x) ELSE to_jsonb(x - 50) END) FROM p",
+        "SELECT string_agg(id::text, ',') FROM (SELECT id FROM o ORDER BY x DESC, id LIMIT 7) t",
+        "SELECT id, row_number() OVER () FROM (SELECT id FROM o ORDER BY n, id DESC LIMIT 7) t",
+        "SELECT o.id, p.id, q.id FROM o, p, o AS q WHERE o.k = q.k AND p.n = q.n AND o.id < p.id",
+        "SELECT o.id, p.id FROM o LEFT JOIN p ON (o.k = p.k AND o.n < 3) OR (p.k = o.k AND (p.n > 9 OR p.x < 9))",
+        "SELECT id, (SELECT x FROM p WHERE p.k = o.k AND p.at < o.at ORDER BY at DESC, id LIMIT 1) FROM o",
+        "SELECT id, (SELECT count(*) FROM p WHERE p.n < o.n OR o.n IS NULL) FROM o",
+        "SELECT id, m FROM o, LATERAL (SELECT max(x) AS m FROM p WHERE (p.n, p.id) < (o.n, o.id)) t",
+        "SELECT id, (SELECT x FROM p WHERE p.id = o.id + 30), (SELECT id FROM p WHERE id = 10) AS ten FROM o",
+        "SELECT id, (SELECT x FROM p WHERE p.id BETWEEN o.id + 1 AND o.id + 10) FROM o",
+        "SELECT id, (SELECT count(*) FROM unnest(tags) AS t(tag) WHERE right(tag, 1) <> right(k, 1)) FROM o",
+        "SELECT id FROM o WHERE EXISTS (SELECT 1 FROM unnest(o.tags) AS t(tag) WHERE tag < 't2')",
+        "SELECT g, count(id) FROM generate_series(-7, 3) AS g LEFT JOIN o ON n = g GROUP BY g",
+        "SELECT id, jsonb_object_keys(jsonb_build_object('n', n, id, 1)) FROM o",
+        "SELECT count(*) FROM (SELECT * FROM o LIMIT 0) t",
+    ] {
+        oracle.same(&format!("{few} {query}"));
+    }
+
+    oracle.chain(
+        &[
+            "SELECT id, n AS the_count, jsonb_build_object('userName', k, 'at', at, 'size', jsonb_build_object('x', x)) AS doc FROM a",
+            "SELECT upper(doc.username), sum(q1.doc.size.x::float), sum(the.count) AS n FROM q1 \
+             WHERE doc.size.x > 20.5 AND doc.username IN ('k1', 'k2') AND doc.at > DATE '1970-01-01' GROUP BY 1",
+        ],
+        "SELECT upper(k), sum(x), sum(n) FROM a WHERE x > 20.5 AND k IN ('k1', 'k2') AND at > '1970-01-01' GROUP BY 1",
+    );
+    oracle
+        .chain(&["SELECT DISTINCT time_bucket('1 week', at) FROM a"], "SELECT DISTINCT date_trunc('week', at) FROM a");
+}
+
 fn check_versioned_views_lists_and_ranks(oracle: &Oracle) {
     oracle.chain(
         &["SELECT a.id, v.at FROM a LEFT JOIN (SELECT k, at FROM \

@@ -15,9 +15,9 @@ pub(crate) mod templates;
 mod upserts;
 mod view;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use squall_sql::Catalog;
+use squall_sql::{Catalog, Notes, Revision};
 
 use self::graph::{Declared, Section};
 use crate::connectors::Registry;
@@ -26,7 +26,7 @@ use crate::document::{self, Entry, Item, Node};
 use crate::files::Readable;
 use crate::fixtures;
 use crate::keys::TopKeys;
-use crate::model::{Component, Pipeline, Table};
+use crate::model::{Component, Original, Pipeline, Table};
 use crate::options::Reader;
 use crate::problem::{InvalidFile, Problems, Quotable};
 
@@ -67,6 +67,7 @@ struct Checker<'a> {
     bolts: BTreeSet<String>,
     /// The valid components so far that have an input which does not end.
     unbounded: BTreeSet<String>,
+    notes: BTreeMap<String, Notes>,
 }
 
 impl Pipeline {
@@ -75,16 +76,18 @@ impl Pipeline {
     /// # Errors
     /// Returns every problem found.
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
-        Self::parse_within(file, contents, params, Readable::Any)
+        Self::parse_within(file, contents, params, Readable::Any, Revision::LATEST)
     }
 
-    /// Like [`parse`](Self::parse), but reads only the `readable` files.
+    /// Like [`parse`](Self::parse), but reads only the `readable` files. `revision` applies unless the file sets one.
     pub(crate) fn parse_within(
         file: &str,
         contents: &[u8],
         params: &[(String, String)],
         readable: Readable,
+        revision: Revision,
     ) -> Result<Self, InvalidFile> {
+        let original = Original { file: file.to_owned(), contents: contents.to_vec(), params: params.to_vec() };
         let mut problems = Problems::default();
         let text = decode(file, contents)?;
         let mut quotable = Quotable::new(file, text);
@@ -113,15 +116,19 @@ impl Pipeline {
             need_arrival: BTreeSet::new(),
             bolts: BTreeSet::new(),
             unbounded: BTreeSet::new(),
+            notes: BTreeMap::new(),
         };
         let top = checker.top_level(&root);
+        let revision = top.as_ref().and_then(|top| top.sql_revision).map_or(revision, Revision::of_number);
+        checker.catalog.env.set_revision(revision);
+
         let (checkpoints, state_memory) = (checker.checkpoints(&root), checker.state_memory(&root));
         let deploy = root.get("deploy").filter(|node| matches!(node.item, Item::Table(_)));
         let deploy = deploy.and_then(|node| checker.reader.read(node, &[])).unwrap_or_default();
         let functions = checker.functions(&root);
         let (components, tables, declared) = checker.components(&root);
         scaling::check(&root, &components, declared.iter().map(String::as_str), &mut checker.reader);
-        let Checker { mut reader, catalog, .. } = checker;
+        let Checker { mut reader, catalog, notes, .. } = checker;
         let scope = fixtures::Scope { root: &root, components: &components, catalog: &catalog, declared: &declared };
         let fixtures = fixtures::read(&scope, &mut reader.problems);
         let Reader { problems, secrets, coerced } = reader;
@@ -151,6 +158,9 @@ impl Pipeline {
                     secrets,
                     coerced,
                     quotable,
+                    revision,
+                    notes,
+                    original,
                 };
                 pipeline.validate_topology()?;
                 Ok(pipeline)
@@ -243,6 +253,7 @@ impl Checker<'_> {
         self.need_arrival = inputs.map(|(name, _)| name.clone()).collect();
         let (mut components, mut tables) = (Vec::new(), Vec::new());
         for it in graph::sort(&declared, &mut self.reader.problems) {
+            self.notes.insert(it.id().to_owned(), self.catalog.env.start_notes());
             match it.section {
                 Section::Table => tables.extend(self.table(it)),
                 _ => components.extend(self.component(it)),

@@ -19,7 +19,13 @@ impl Pipeline {
             let node = self.plan_node(component, topology, &nodes);
             nodes.push(node);
         }
-        Plan { has_checkpoints: topology.checkpoints.is_some(), nodes, ..Plan::default() }
+        Plan {
+            has_checkpoints: topology.checkpoints.is_some(),
+            nodes,
+            sql_revision: self.effective_revision().number(),
+            outdated: self.outdated(),
+            ..Plan::default()
+        }
     }
 
     fn plan_node(&self, component: &Component, topology: &Topology, earlier: &[Node]) -> Node {

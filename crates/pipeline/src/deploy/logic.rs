@@ -120,6 +120,9 @@ impl Pipeline {
         }
 
         self.hash_params(&texts, &mut hash);
+        if self.is_revised(component) {
+            add(&mut hash, "revision 2");
+        }
 
         let mut functions: Vec<_> = self.root.section("function").iter().map(|function| &function.key).collect();
         functions.retain(|name| texts.iter().any(|sql| has_word(&sql.to_lowercase(), &name.to_lowercase())));

@@ -32,6 +32,9 @@ pub(super) struct Portable {
     pub tables: BTreeMap<String, String>,
     /// Whether the attachment [`SECRETS`] sets more parameters.
     pub has_secrets: bool,
+    /// The revision of SQL. Releases before 0.4 recorded none.
+    #[serde(default)]
+    pub sql_revision: u32,
 }
 
 impl Portable {
@@ -52,7 +55,13 @@ impl Portable {
     }
 
     pub fn parse(&self, params: &[(String, String)], readable: Readable) -> Result<Pipeline, InvalidFile> {
-        Pipeline::parse_within("the submitted file", self.file.as_bytes(), params, readable)
+        Pipeline::parse_within(
+            "the submitted file",
+            self.file.as_bytes(),
+            params,
+            readable,
+            squall_sql::Revision::of_number(self.sql_revision),
+        )
     }
 }
 

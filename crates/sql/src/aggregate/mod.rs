@@ -29,6 +29,8 @@ pub(crate) enum Function {
     SumInt,
     SumFloat,
     AvgInt,
+    /// The average of ints as a decimal.
+    AvgExact,
     AvgFloat,
     Min,
     Max,
@@ -148,7 +150,7 @@ impl Function {
     fn start(self) -> State {
         match self {
             Self::Count => State::Count(0),
-            Self::SumInt | Self::AvgInt => State::IntSum { sum: 0, count: 0 },
+            Self::SumInt | Self::AvgInt | Self::AvgExact => State::IntSum { sum: 0, count: 0 },
             Self::SumFloat | Self::AvgFloat => State::FloatSum { sum: 0.0, count: 0 },
             Self::Min => State::Min(Value::Null),
             Self::Max => State::Max(Value::Null),
@@ -180,6 +182,11 @@ impl Function {
             (Self::SumDecimal | Self::AvgDecimal, State::FloatSum { sum, count }) => {
                 return self.finish(&State::exact_sum(*sum, *count));
             }
+            // A later revision has written this state.
+            (Self::SumFloat | Self::AvgFloat, State::DecimalSum { sum, count }) => {
+                let sum = sum.as_f64().ok_or(AggregateError::DecimalOverflow)?;
+                return self.finish(&State::FloatSum { sum, count: *count });
+            }
             (_, State::DecimalSum { sum, count }) => {
                 let divisor = Decimal::from(if self == Self::AvgDecimal { *count } else { 1 });
                 if let Some(float) = sum.as_f64().filter(|_| decimal::is_beyond(sum)) {
@@ -191,6 +198,10 @@ impl Function {
             }
             (Self::SumInt, State::IntSum { sum, .. }) => {
                 return i64::try_from(*sum).map(Value::Int).map_err(|_| AggregateError::Overflow);
+            }
+            (Self::AvgExact, State::IntSum { sum, count }) => {
+                let mean = Decimal::new(*sum, 0).and_then(|sum| decimal::divide(sum, Decimal::from(*count)).ok());
+                return mean.map(Value::from).ok_or(AggregateError::DecimalOverflow);
             }
             (Self::AvgInt, State::IntSum { sum, count }) => Some(*sum as f64 / *count as f64),
             (Self::SumFloat, State::FloatSum { sum, .. }) => Some(*sum),

@@ -23,7 +23,7 @@ impl Aggregate {
     pub fn is_invertible(&self) -> bool {
         self.sums_floats()
             || self.sums_decimals()
-            || matches!(self.function, Function::Count | Function::SumInt | Function::AvgInt)
+            || matches!(self.function, Function::Count | Function::SumInt | Function::AvgInt | Function::AvgExact)
     }
 
     /// Returns `true` for `sum` and `avg` of decimals. Their accumulator cannot recover from an overflow.

@@ -9,8 +9,19 @@ use squall_types::{DataType, Value};
 use super::logic::{self, Comparison};
 use super::node::{Bound, Node, Operand, unsupported};
 use super::types::Type;
-use super::{Environment, Scope, cast, literal};
+use super::{Environment, Scope, cast, json_null, literal, members};
 use crate::{SqlError, functions};
+
+/// The way in which a JSON operand was obtained.
+#[derive(Clone, Default)]
+pub(super) enum Origin {
+    #[default]
+    Other,
+    /// By a dotted name. Its type then follows from its context.
+    Member,
+    /// By an operator or a cast that also has this [boxed form](json_null).
+    Boxed(Operand),
+}
 
 pub(super) struct Binder<'a> {
     scope: &'a mut dyn Scope,
@@ -21,17 +32,33 @@ pub(super) struct Binder<'a> {
     pub calls: BTreeSet<String>,
     /// Whether the binder is inside the operand of `AT TIME ZONE`. Elsewhere, every timestamp column is an instant.
     is_zoned: bool,
+    /// Whether the binder is inside the seconds of `to_timestamp`, for which floats are precise enough.
+    pub is_epoch: bool,
+    /// The origin of the latest result of [`bind`](Self::bind).
+    pub origin: Origin,
+    /// The origin of the operand that is being built. It is set after that operand's parts are bound.
+    pub next_origin: Origin,
 }
 
 impl<'a> Binder<'a> {
     pub fn new(scope: &'a mut dyn Scope, env: &'a Environment) -> Self {
-        Self { scope, env, columns: BTreeSet::new(), calls: BTreeSet::new(), is_zoned: false }
+        Self {
+            scope,
+            env,
+            columns: BTreeSet::new(),
+            calls: BTreeSet::new(),
+            is_zoned: false,
+            is_epoch: false,
+            origin: Origin::Other,
+            next_origin: Origin::Other,
+        }
     }
 
     pub fn bind(&mut self, expr: &Ast) -> Bound {
         let span = expr.span();
         if let Some(column) = self.scope.intercept(expr)? {
             let operand = self.read(column, span);
+            self.origin = Origin::Other;
             return Ok(match operand.ty {
                 Type::Timestamp if is_local(expr) => Operand { ty: Type::Local, ..operand },
                 // Averages and percentiles of intervals are floats.
@@ -44,13 +71,22 @@ impl<'a> Binder<'a> {
                 _ => operand,
             });
         }
+
+        let operand = self.compute(expr, span)?;
+        if !matches!(expr, Ast::Nested(_)) {
+            self.origin = std::mem::take(&mut self.next_origin);
+        }
+        Ok(self.exact(expr, operand))
+    }
+
+    fn compute(&mut self, expr: &Ast, span: Span) -> Bound {
         match expr {
             Ast::AtTimeZone { .. } if !self.is_zoned => self.bind_zoned(expr),
             Ast::Function(function) if !self.is_zoned && function.name.to_string().eq_ignore_ascii_case("timezone") => {
                 self.bind_zoned(expr)
             }
             Ast::Identifier(name) => self.column(std::slice::from_ref(name), span),
-            Ast::CompoundIdentifier(name) => self.column(name, span),
+            Ast::CompoundIdentifier(name) => self.dotted(name, span),
             Ast::Value(value) => self.literal(value),
             Ast::Interval(interval) => self.interval(interval),
             Ast::Nested(inner) => self.bind(inner),
@@ -103,8 +139,48 @@ impl<'a> Binder<'a> {
     }
 
     fn binary(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast, span: Span) -> Bound {
-        let (left, right) = (self.bind(left)?, self.bind(right)?);
-        operator(left, op, right, span)
+        if let (Ast::Tuple(first), Some(comparison)) = (left, Comparison::of(op)) {
+            return logic::compare_rows(self.bind_rows([left, right], first.len())?, comparison, span);
+        }
+
+        let operands = [self.bind_traced(left)?, self.bind_traced(right)?];
+        if let Some(result) = self.with_json_null(op, &operands, span) {
+            return result;
+        }
+
+        let [left, right] = operands;
+        let symbol = op.to_string();
+        let is_scalar = Comparison::of(op).is_some() || ["+", "-", "*", "/", "%", "||", "~"].contains(&&*symbol);
+        let types = if is_scalar { [right.0.ty, left.0.ty] } else { [Type::Json; 2] };
+        let left = members::adapt(left, types[0])?;
+        let right = members::adapt(right, types[1])?;
+
+        if matches!(op, BinaryOperator::Arrow | BinaryOperator::HashArrow) {
+            self.next_origin = json_null::extracted(&symbol, &left, &right);
+        }
+        operator(self, left, op, right, span)
+    }
+
+    /// Compiles an operator on JSON values, if JSON's `null` can change its result.
+    fn with_json_null(&self, op: &BinaryOperator, operands: &[json_null::Traced], span: Span) -> Option<Bound> {
+        operands.iter().find(|(operand, origin)| operand.ty == Type::Json && !matches!(origin, Origin::Member))?;
+        let symbol = op.to_string();
+
+        if matches!(symbol.as_str(), "||" | "@>" | "<@") {
+            return Some(functions::call(&format!("BOXED {symbol}"), self.boxed(&symbol, operands, span)?, span));
+        }
+
+        let comparison = Comparison::of(op).filter(|_| operands.iter().any(json_null::is_literal))?;
+        self.check_null_comparison(operands);
+        Some(logic::compare(self.boxed(&symbol, operands, span)?, comparison, span))
+    }
+
+    fn is_null(&mut self, expr: &Ast) -> Bound {
+        let traced = self.bind_traced(expr)?;
+        let operand = traced.0.clone();
+
+        let boxed = (operand.ty == Type::Json).then(|| self.boxed("IS NULL", &[traced], operand.span)?.pop());
+        Ok(logic::is_null(boxed.flatten().unwrap_or(operand)))
     }
 
     fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
@@ -116,17 +192,15 @@ impl<'a> Binder<'a> {
 
     fn predicate(&mut self, expr: &Ast, span: Span) -> Bound {
         let (test, negated) = match expr {
-            Ast::IsNull(x) | Ast::IsNotNull(x) => {
-                (Ok(logic::is_null(self.bind(x)?)), matches!(expr, Ast::IsNotNull(_)))
-            }
+            Ast::IsNull(x) | Ast::IsNotNull(x) => (self.is_null(x), matches!(expr, Ast::IsNotNull(_))),
             Ast::IsTrue(x) | Ast::IsNotTrue(x) => (self.is(x, Some(true)), matches!(expr, Ast::IsNotTrue(_))),
             Ast::IsFalse(x) | Ast::IsNotFalse(x) => (self.is(x, Some(false)), matches!(expr, Ast::IsNotFalse(_))),
             Ast::IsUnknown(x) | Ast::IsNotUnknown(x) => (self.is(x, None), matches!(expr, Ast::IsNotUnknown(_))),
             Ast::IsDistinctFrom(a, b) | Ast::IsNotDistinctFrom(a, b) => {
-                (logic::not_distinct(self.bind_all([&**a, b])?, span), matches!(expr, Ast::IsDistinctFrom(..)))
+                (self.not_distinct(a, b, span), matches!(expr, Ast::IsDistinctFrom(..)))
             }
             Ast::Between { expr, negated, low, high } => {
-                (logic::between(self.bind_all([&**expr, low, high])?, span), *negated)
+                (logic::between(self.bind_tested(expr, [&**low, high])?, span), *negated)
             }
             Ast::In { expr, target: InTarget::List(items), negated, global: false } => {
                 (self.in_list(expr, items, span), *negated)
@@ -152,26 +226,57 @@ impl<'a> Binder<'a> {
     }
 
     fn in_list(&mut self, expr: &Ast, items: &[Ast], span: Span) -> Bound {
-        let all = [expr].into_iter().chain(items);
-        let Ast::Tuple(first) = expr else { return logic::in_list(self.bind_all(all)?, span) };
-        let mut columns: Vec<Vec<Operand>> = vec![Vec::new(); first.len()];
-        for row in all {
+        match expr {
+            Ast::Tuple(first) => {
+                logic::row_in_list(self.bind_rows([expr].into_iter().chain(items), first.len())?, span)
+            }
+            _ => logic::in_list(self.bind_tested(expr, items)?, span),
+        }
+    }
+
+    /// Binds a value, followed by those that it is compared with.
+    fn bind_tested<'e>(
+        &mut self,
+        expr: &Ast,
+        others: impl IntoIterator<Item = &'e Ast>,
+    ) -> Result<Vec<Operand>, SqlError> {
+        let tested = self.bind_traced(expr)?;
+        let mut operands = self.bind_all(others)?;
+
+        operands.insert(0, members::adapt(tested, operands.first().map_or(Type::Json, |first| first.ty))?);
+        Ok(operands)
+    }
+
+    /// Binds row values, and returns their columns.
+    fn bind_rows<'e>(
+        &mut self,
+        rows: impl IntoIterator<Item = &'e Ast>,
+        width: usize,
+    ) -> Result<Vec<Vec<Operand>>, SqlError> {
+        let mut columns = vec![Vec::new(); width];
+        for row in rows {
             let values = match row {
-                Ast::Tuple(values) if values.len() == first.len() => self.bind_all(values)?,
-                _ => return Err(SqlError::new(format!("expected a row of {} values", first.len()), row.span())),
+                Ast::Tuple(values) if values.len() == width => self.bind_all(values)?,
+                _ => return Err(SqlError::new(format!("expected a row of {width} values"), row.span())),
             };
             columns.iter_mut().zip(values).for_each(|(column, value)| column.push(value));
         }
-        logic::row_in_list(columns, span)
+        Ok(columns)
+    }
+
+    fn not_distinct(&mut self, a: &Ast, b: &Ast, span: Span) -> Bound {
+        let Ast::Tuple(first) = a else { return logic::not_distinct(vec![self.bind_tested(a, [b])?], span) };
+        logic::not_distinct(self.bind_rows([a, b], first.len())?, span)
     }
 
     fn like(&mut self, name: &str, text: &Ast, pattern: &Ast, escape: Option<&Ast>, span: Span) -> Bound {
-        let (text, mut pattern) = (self.bind(text)?, self.bind(pattern)?);
+        let text = members::adapt(self.bind_traced(text)?, Type::Text)?;
+        let mut pattern = self.bind(pattern)?;
         if let Some(escape) = escape {
             let pattern_span = pattern.span;
             pattern = functions::call("ESCAPE", vec![pattern, self.bind(escape)?], pattern_span)?;
         }
-        functions::call(name, vec![text, pattern], span)
+        self.call(name, vec![text, pattern], span)
     }
 
     fn quantified(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast, any: bool, span: Span) -> Bound {
@@ -183,26 +288,40 @@ impl<'a> Binder<'a> {
         match expr {
             Ast::Cast {
                 kind: kind @ (CastKind::Cast | CastKind::DoubleColon | CastKind::TryCast),
-                expr,
+                expr: inner,
                 data_type,
                 format: None,
             } => {
+                let lenient = *kind == CastKind::TryCast;
+
                 // A literal would lose digits as a float.
-                let operand = match literal::digits(expr).filter(|_| cast::is_decimal(data_type)) {
-                    Some(digits) => Operand::constant(digits, Type::Unknown, expr.span()),
-                    None => self.bind(expr)?,
+                let traced = match literal::digits(inner).filter(|_| cast::is_decimal(data_type)) {
+                    Some(digits) => (Operand::constant(digits, Type::Unknown, inner.span()), Origin::Other),
+                    None => self.bind_traced(inner)?,
                 };
-                cast::cast(operand, data_type, *kind == CastKind::TryCast)
+
+                let to = cast::type_of(data_type).unwrap_or(Type::Json);
+                if (traced.0.ty, data_type) == (Type::Json, &ast::DataType::Text)
+                    && let Some(boxed) = self.boxed("a cast to text", std::slice::from_ref(&traced), span)
+                {
+                    return functions::call("BOXED TEXT", boxed, span);
+                }
+                if to == Type::Json && !lenient {
+                    self.next_origin = json_null::parsed(&traced.0);
+                }
+
+                let is_scalar = to != Type::Json && to.item().is_none();
+                self.cast(expr, members::adapt(traced, if is_scalar { Type::Text } else { to })?, data_type, lenient)
             }
             Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
-                cast::cast(self.literal(value)?, data_type, false)
+                self.cast(expr, self.literal(value)?, data_type, false)
             }
             _ => self.special_form(expr, span),
         }
     }
 }
 
-fn operator(left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> Bound {
+fn operator(binder: &Binder<'_>, left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> Bound {
     if let Some(comparison) = Comparison::of(op) {
         return logic::compare(vec![left, right], comparison, span);
     }
@@ -223,7 +342,7 @@ fn operator(left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> B
         BinaryOperator::PGNotILikeMatch => ("ILIKE", true),
         _ => (symbol.as_str(), false),
     };
-    Ok(logic::negate(functions::call(name, vec![left, right], span)?, negated))
+    Ok(logic::negate(binder.call(name, vec![left, right], span)?, negated))
 }
 
 /// Returns `true` if a timestamp expression has no time zone. The scope reports only the column type of an expression

@@ -6,12 +6,17 @@ use sqlparser::ast::{
 };
 use sqlparser::tokenizer::Span;
 
-use super::bind::Binder;
-use super::logic;
+use super::bind::{Binder, Origin};
 use super::node::{Bound, Operand, unsupported};
 use super::types::Type;
+use super::{json_null, logic, members};
 use crate::shadowing::called_name;
 use crate::{SqlError, functions};
+
+/// The function by which the planner makes an int a decimal. It leaves other types as they are.
+pub(crate) const EXACT: &str = "EXACT";
+/// The function by which the planner checks the number of rows of a subquery.
+pub(crate) const ONLY: &str = "ONLY";
 
 /// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
 const VARIADIC: [&str; 14] = [
@@ -63,6 +68,12 @@ impl Binder<'_> {
             let column = self.column(std::slice::from_ref(ident), span);
             return column.map_err(|error| if CLOCKS.contains(&&*name) { self.unknown(&name, ident) } else { error });
         }
+        if matches!(&*name, EXACT | ONLY)
+            && let [argument] = arguments(function, &name, span)?[..]
+        {
+            return inserted(&name, self.bind(argument)?);
+        }
+
         let registered = self.env.functions.get(&name);
         if registered.is_none() && !VARIADIC.contains(&&*name) && !functions::names().any(|known| known == name) {
             return Err(self.unknown(&name, ident));
@@ -79,6 +90,7 @@ impl Binder<'_> {
                 let unit = Operand::constant(unit.value.as_str(), Type::Text, unit.span);
                 [unit].into_iter().chain(self.bind_all(rest.iter().copied())?).collect()
             }
+            _ if registered.is_none() && !VARIADIC.contains(&&*name) => return self.built_in(&name, &written, span),
             _ => self.bind_all(written)?,
         };
         match (registered, name.as_str()) {
@@ -101,6 +113,36 @@ impl Binder<'_> {
             (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
             (None, _) => functions::call(&name, args, span),
         }
+    }
+
+    /// Compiles a call of a function in the table of built-in functions.
+    fn built_in(&mut self, name: &str, written: &[&Ast], span: Span) -> Bound {
+        let was_epoch = std::mem::replace(&mut self.is_epoch, name == "to_timestamp");
+        let traced: Result<Vec<_>, _> = written.iter().map(|arg| self.bind_traced(arg)).collect();
+        self.is_epoch = was_epoch;
+
+        let traced = traced?;
+        let mut args = Vec::from_iter(traced.iter().map(|it| it.0.clone()));
+        let boxed = match (name, args.len()) {
+            ("jsonb_set", 3 | 4) => Some(("BOXED SET", 2..3)),
+            ("json_typeof" | "jsonb_typeof", 1) => Some(("BOXED TYPE", 0..1)),
+            _ => None,
+        };
+        if let Some((function, range)) = boxed
+            && let Some(boxed) = self.boxed(name, &traced[range.clone()], span)
+        {
+            args.splice(range, boxed);
+            return functions::call(function, args, span);
+        }
+
+        // A member of a JSON value takes the first type that the function accepts.
+        self.call(name, args, span).or_else(|error| {
+            let adapted = |ty| traced.iter().map(|it| members::adapt(it.clone(), ty).ok()).collect::<Option<_>>();
+            [Type::Text, Type::Numeric, Type::Timestamp]
+                .into_iter()
+                .find_map(|ty| self.call(name, adapted(ty)?, span).ok())
+                .ok_or(error)
+        })
     }
 
     fn unknown(&self, name: &str, ident: &Ident) -> SqlError {
@@ -168,7 +210,7 @@ impl Binder<'_> {
             Ast::CompoundFieldAccess { root, access_chain } => return self.subscripts(root, access_chain, span),
             _ => return Err(refuse(expr, span)),
         };
-        functions::call(name, self.bind_all(args)?, span)
+        self.built_in(name, &args, span)
     }
 
     /// Compiles `list[1]`, `list[1:2]` and `t.doc['key'][0]`.
@@ -181,9 +223,13 @@ impl Binder<'_> {
             _ => self.bind(root)?,
         };
         for access in chain {
+            self.next_origin = Origin::Other;
             operand = match access {
+                AccessExpr::Dot(Ast::Identifier(key)) if operand.ty == Type::Json => self.member(operand, key, span)?,
                 AccessExpr::Subscript(Subscript::Index { index }) => {
-                    functions::call("[]", vec![operand, self.bind(index)?], span)?
+                    let index = self.bind(index)?;
+                    self.next_origin = json_null::extracted("[]", &operand, &index);
+                    functions::call("[]", vec![operand, index], span)?
                 }
                 AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
                     let mut bound = |written: &Option<Ast>, default: i64| match written {
@@ -204,6 +250,20 @@ impl Binder<'_> {
         }
         Ok(operand)
     }
+}
+
+/// Compiles a call that the planner has inserted.
+fn inserted(name: &str, operand: Operand) -> Bound {
+    if name == EXACT {
+        return if operand.ty == Type::Int { operand.coerce(Type::Numeric) } else { Ok(operand) };
+    }
+
+    Ok(operand.map(Type::Bool, |rows| match rows.as_i64() {
+        Some(2..) => Err(crate::EvalError::new(
+            "a subquery that is used as a value has several rows; add an aggregate or LIMIT 1",
+        )),
+        _ => Ok(true.into()),
+    }))
 }
 
 /// Returns the arguments of a plain call, and refuses every other part of the call syntax.
@@ -242,7 +302,7 @@ fn refuse(expr: &Ast, span: Span) -> SqlError {
             unsupported("this kind of pattern", span).help("use LIKE, or `~` with a regular expression")
         }
         Ast::Collate { .. } => unsupported("COLLATE", span).help("text is always compared by code point"),
-        Ast::Tuple(_) => unsupported("a row value", span).help("compare the columns one by one"),
+        Ast::Tuple(_) => unsupported("a row value", span).help("compare it with another row, or use jsonb_build_array"),
         _ => unsupported(&format!("the expression {}", crate::error::excerpt(&expr.to_string())), span),
     }
 }

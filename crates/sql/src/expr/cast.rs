@@ -22,6 +22,7 @@ enum Modifier {
     None,
     IntBits(u32),
     Unsigned,
+    Uuid,
     Numeric {
         precision: i32,
         scale: i32,
@@ -69,6 +70,7 @@ fn target(name: &Sql) -> Option<(Type, Modifier)> {
             let CharacterLength::IntegerLength { length, unit: None } = limit else { return None };
             return Some((Type::Text, Modifier::MaxChars(usize::try_from(*length).ok()?)));
         }
+        Sql::Uuid => return Some((Type::Text, Modifier::Uuid)),
         Sql::Bytea | Sql::Bytes(None) => Type::Bytes,
         Sql::Timestamp(places, zone) => {
             let ty = if matches!(zone, TimezoneInfo::Tz | TimezoneInfo::WithTimeZone) {
@@ -89,6 +91,10 @@ fn target(name: &Sql) -> Option<(Type, Modifier)> {
         _ => return None,
     };
     Some((ty, Modifier::None))
+}
+
+pub(super) fn type_of(name: &Sql) -> Option<Type> {
+    target(name).map(|(ty, _)| ty)
 }
 
 pub(super) fn is_local(name: &Sql) -> bool {
@@ -222,9 +228,22 @@ fn restrict(value: Value, modifier: Modifier) -> Eval<Value> {
         (Modifier::MaxChars(limit), Value::Str(text)) => {
             Ok(text.char_indices().nth(limit).map_or_else(|| value.clone(), |(end, _)| text[..end].into()))
         }
+        (Modifier::Uuid, Value::Str(text)) => {
+            uuid(text).map(Value::from).ok_or_else(|| EvalError::invalid("uuid", text))
+        }
         (Modifier::Date, Value::Timestamp(at)) => Ok(Value::Timestamp(calendar::midnight(*at))),
         _ => Ok(value),
     }
+}
+
+/// Returns the standard form of a UUID, which may have braces, and a hyphen after any four digits.
+fn uuid(text: &str) -> Option<String> {
+    let text = text.strip_prefix('{').map_or(Some(text), |rest| rest.strip_suffix('}'))?;
+    let is_group =
+        |it: &str| !it.is_empty() && it.len().is_multiple_of(4) && it.bytes().all(|it| it.is_ascii_hexdigit());
+
+    let digits = text.split('-').all(is_group).then(|| text.replace('-', "").to_ascii_lowercase())?;
+    (digits.len() == 32).then(|| [0..8, 8..12, 12..16, 16..20, 20..32].map(|range| &digits[range]).join("-"))
 }
 
 pub(super) fn int_to_float(value: &Value) -> Eval<Value> {

@@ -56,10 +56,11 @@ impl Operand {
     }
 }
 
-/// Converts a value to JSON, or to a type to which its own widens.
+/// Converts a value to JSON, or to a type to which its own widens. As bytes, JSON becomes its sort key.
 pub(crate) fn convert(value: Value, from: Type, to: Type) -> Eval<Value> {
     match (from.item().zip(to.item()), from.widening(to)) {
         _ if value.is_null() => Ok(value),
+        _ if (from, to) == (Type::Json, Type::Bytes) => Ok(Value::Bytes(super::order::json_key(&value).into())),
         _ if to == Type::Json => crate::functions::json_edit::to_json(&value, from),
         (Some((from, to)), _) => crate::functions::list::map(&value, |item| convert(item.clone(), from, to)),
         (None, Some(widen)) => widen(&value),

@@ -138,10 +138,38 @@ pub(super) fn is(operand: Operand, expected: Option<bool>) -> Bound {
     Ok(condition(vec![operand.coerce(Type::Bool)?], span, move |nodes, row| Ok(Some(nodes[0].truth(row)? == expected))))
 }
 
-pub(super) fn not_distinct(mut operands: Vec<Operand>, span: Span) -> Bound {
-    comparable(&mut operands, "IS DISTINCT FROM", false, span)?;
-    Ok(condition(operands, span, |nodes, row| {
-        Ok(Some(total_order(&*nodes[0].get(row)?, &*nodes[1].get(row)?).is_eq()))
+/// Compiles `IS NOT DISTINCT FROM` for the columns of two rows.
+pub(super) fn not_distinct(mut columns: Vec<Vec<Operand>>, span: Span) -> Bound {
+    for column in &mut columns {
+        comparable(column, "IS DISTINCT FROM", false, span)?;
+    }
+
+    Ok(condition(columns.concat(), span, |nodes, row| {
+        decide(
+            nodes.chunks(2).map(|pair| Ok(Some(total_order(&*pair[0].get(row)?, &*pair[1].get(row)?).is_eq()))),
+            false,
+        )
+    }))
+}
+
+/// Compiles `(a, b) < (1, 2)`, whose columns are `a, 1` and `b, 2`.
+pub(super) fn compare_rows(mut columns: Vec<Vec<Operand>>, comparison: Comparison, span: Span) -> Bound {
+    for column in &mut columns {
+        comparable(column, "a comparison", comparison.needs_order(), span)?;
+    }
+    if !comparison.needs_order() {
+        return Ok(negate(row_in_list(columns, span)?, !comparison.equal));
+    }
+
+    Ok(condition(columns.concat(), span, move |nodes, row| {
+        for pair in nodes.chunks(2) {
+            let a = pair[0].get(row)?;
+            let b = pair[1].get(row)?;
+            if equal(&a, &b) != Some(true) {
+                return Ok(comparison.apply(&a, &b));
+            }
+        }
+        Ok(Some(comparison.equal))
     }))
 }
 

@@ -4,8 +4,11 @@ mod bind;
 pub(crate) mod call;
 pub(crate) mod cast;
 pub(crate) mod coerce;
+mod corrections;
+mod json_null;
 mod literal;
 pub(crate) mod logic;
+mod members;
 pub(crate) mod node;
 pub(crate) mod order;
 mod tree;
@@ -23,7 +26,8 @@ use squall_types::{DataType, Value};
 use self::bind::Binder;
 use self::node::Node;
 use self::types::Type;
-use crate::{EvalError, Functions, SqlError};
+use crate::revision::Rules;
+use crate::{EvalError, Functions, Notes, Revision, SqlError};
 
 /// Resolves the names in an expression to positions in the input row.
 pub trait Scope {
@@ -55,6 +59,22 @@ pub struct Environment {
     pub params: BTreeMap<String, Value>,
     /// Functions registered from Rust.
     pub functions: Functions,
+}
+
+impl Environment {
+    /// Chooses the rules for later queries and expressions. The default is the first revision, which existing state needs.
+    pub fn set_revision(&mut self, revision: Revision) {
+        self.functions.rules.revision = revision;
+    }
+
+    /// Returns empty notes, to which later queries and expressions add.
+    pub fn start_notes(&mut self) -> Notes {
+        self.functions.rules.notes.insert(Notes::default()).clone()
+    }
+
+    pub(crate) fn rules(&self) -> &Rules {
+        &self.functions.rules
+    }
 }
 
 /// A compiled expression.
@@ -134,7 +154,7 @@ impl fmt::Debug for Expr {
 /// # Errors
 /// Fails on an unknown name, a type error, an invalid literal or unsupported syntax.
 pub fn bind(expr: &ast::Expr, scope: &mut dyn Scope, env: &Environment) -> Result<Expr, SqlError> {
-    tree::compile(expr, scope, env, None)
+    tree::compile_revised(expr, scope, env, None)
 }
 
 /// Like [`bind`], but converts the result to `data_type` if SQL allows that without a cast.
@@ -147,7 +167,7 @@ pub fn bind_as(
     env: &Environment,
     data_type: DataType,
 ) -> Result<Expr, SqlError> {
-    tree::compile(expr, scope, env, Some(data_type))
+    tree::compile_revised(expr, scope, env, Some(data_type))
 }
 
 /// Evaluates a constant interval, such as `INTERVAL '5 minutes'`, `'5m'` or `$size`. The result may be zero.

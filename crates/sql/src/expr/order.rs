@@ -25,3 +25,56 @@ pub(crate) fn total_order(a: &Value, b: &Value) -> Ordering {
         _ => a.cmp(b),
     }
 }
+
+/// Returns bytes that sort as PostgreSQL sorts `jsonb`: by type, and containers first by their length.
+pub fn json_key(doc: &Value) -> Vec<u8> {
+    let mut key = Vec::new();
+
+    // PostgreSQL puts an empty array before everything else.
+    if doc.as_list().is_none_or(|items| !items.is_empty()) {
+        write_key(doc, &mut key);
+    }
+    key
+}
+
+fn write_key(doc: &Value, key: &mut Vec<u8>) {
+    match (doc, doc.as_f64()) {
+        (Value::Null, _) => key.push(0),
+        (Value::Bool(truth), _) => key.extend([3, u8::from(*truth)]),
+        (Value::List(items), _) => {
+            key.push(4);
+            key.extend((items.len() as u64).to_be_bytes());
+            items.iter().for_each(|item| write_key(item, key));
+        }
+        (Value::Map(entries), _) => {
+            key.push(5);
+            key.extend((entries.len() as u64).to_be_bytes());
+
+            let mut entries = Vec::from_iter(entries.iter());
+            entries.sort_by_key(|(name, _)| name.len());
+            for (name, item) in entries {
+                write_text(name, key);
+                write_key(item, key);
+            }
+        }
+        (_, Some(number)) => {
+            let bits = (number + 0.0).to_bits();
+            key.push(2);
+            key.extend(if number < 0.0 { !bits } else { bits | 1 << 63 }.to_be_bytes());
+
+            // Numbers with the same nearest float can still differ.
+            let exact = Decimal::from_value(doc).unwrap_or(Decimal::from(0));
+            let unit = 10_i128.pow(exact.scale().into());
+            let fraction = exact.digits() % unit * 10_i128.pow((Decimal::MAX_DIGITS - exact.scale()).into());
+            key.extend([exact.digits() / unit, fraction].into_iter().flat_map(|it| (it ^ i128::MIN).to_be_bytes()));
+        }
+        _ => write_text(&doc.to_string(), key),
+    }
+}
+
+/// UTF-8 has no byte 255, so adding 1 frees the 0 for the end.
+fn write_text(text: &str, key: &mut Vec<u8>) {
+    key.push(1);
+    key.extend(text.bytes().map(|byte| byte + 1));
+    key.push(0);
+}

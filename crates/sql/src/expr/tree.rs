@@ -11,7 +11,7 @@ use sqlparser::ast::{self, Ident};
 use squall_types::DataType;
 
 use super::bind::Binder;
-use super::types::Type;
+use super::types::{Type, stays_float};
 use super::{Environment, Expr, Scope};
 use crate::SqlError;
 
@@ -89,8 +89,31 @@ impl Scope for Replay<'_> {
     }
 }
 
+/// Like [`compile`], but [chooses](crate::revision::Rules::choose) the revision unless a query has done that.
+pub(super) fn compile_revised(
+    syntax: &ast::Expr,
+    scope: &mut dyn Scope,
+    env: &Environment,
+    target: Option<DataType>,
+) -> Result<Expr, SqlError> {
+    if env.rules().is_final() {
+        return compile(syntax, scope, env, target);
+    }
+
+    let pass = |rules| {
+        let mut env = env.clone();
+        env.functions.rules = rules;
+        compile(syntax, scope, &env, target)
+    };
+    env.rules().choose(pass, |new, old| {
+        let tree = new.tree.as_ref().filter(|_| stays_float(old.data_type, new.data_type));
+        tree.and_then(|it| compile(syntax, &mut Replay(&it.references), &it.env, Some(old.data_type)).ok())
+            .unwrap_or(new)
+    })
+}
+
 /// Compiles an expression, and keeps its tree.
-pub(super) fn compile(
+fn compile(
     syntax: &ast::Expr,
     scope: &mut dyn Scope,
     env: &Environment,

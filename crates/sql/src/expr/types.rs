@@ -164,3 +164,8 @@ impl fmt::Display for Type {
 pub(crate) fn common_type(a: DataType, b: DataType) -> Option<DataType> {
     if a == b { Some(a) } else { Type::from(a).common(b.into())?.data_type() }
 }
+
+/// Returns `true` for a result that was a float in the first revision, and is now computed exactly. Its column keeps its type.
+pub(crate) fn stays_float(old: DataType, new: DataType) -> bool {
+    old.item().unwrap_or(old) == DataType::Float && new.item().unwrap_or(new).is_decimal()
+}

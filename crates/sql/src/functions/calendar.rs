@@ -241,6 +241,15 @@ pub(crate) fn parse(text: &str) -> Eval<Timestamp> {
     }
 }
 
+/// Removes the offset or zone from the text of a valid timestamp.
+pub(crate) fn without_zone(text: &str) -> &str {
+    let trimmed = text.trim_ascii();
+    let mut cursor = Cursor(trimmed);
+
+    let has_zone = parse_local(&mut cursor).is_some() && !matches!(cursor.0, "" | "Z") && parse(trimmed).is_ok();
+    if has_zone { &trimmed[..trimmed.len() - cursor.0.len()] } else { text }
+}
+
 fn parse_local(cursor: &mut Cursor<'_>) -> Option<Timestamp> {
     let day = date(cursor.number(4, 4)?, cursor.field("-")?, cursor.field("-")?)?;
     cursor.skip_spaces();

@@ -1,4 +1,4 @@
-//! JSON operators and functions. They follow PostgreSQL's `jsonb`, except that JSON's `null` is SQL's NULL.
+//! JSON operators and functions. They follow PostgreSQL's `jsonb`, except that a column holds JSON's `null` as NULL.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,7 +9,7 @@ use jiter::{Jiter, Peek};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, Str, Value, json_fits};
 
 use super::Builtin;
-use super::param::{Compile, Compiled, Int, IntoValue, Json, List, Text, check_size, collect_list};
+use super::param::{Boxed, Compile, Compiled, Int, IntoValue, Json, List, Text, check_size, collect_list};
 use crate::EvalError;
 use crate::error::excerpt;
 use crate::expr::node::Eval;
@@ -23,6 +23,15 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("->>", Text, |doc: Json, index: Int| element(doc, index).map(unquoted)),
     builtin!("#>", Json, |doc: Json, path: List| follow(doc, path)),
     builtin!("#>>", Text, |doc: Json, path: List| follow(doc, path).map(unquoted)),
+    builtin!(".", Json, |doc: Json, key: Text| member(doc, key)),
+    builtin!("BOXED ->", Json, |doc: Json, key: Text| field(doc, key).map(boxed)),
+    builtin!("BOXED ->", Json, |doc: Json, index: Int| element(doc, index).map(boxed)),
+    builtin!("BOXED []", Json, |doc: Json, key: Text| step(doc, key).map(boxed)),
+    builtin!("BOXED []", Json, |doc: Json, index: Int| element(doc, index).map(boxed)),
+    builtin!("BOXED #>", Json, |doc: Json, path: List| follow(doc, path).map(boxed)),
+    builtin!("BOXED TEXT", Text, |doc: Boxed| format(doc)),
+    builtin!("BOXED TYPE", Text, |doc: Boxed| type_name(doc)),
+    builtin!("json_keys", List, |doc: Json| keys(doc)),
     builtin!("?", Bool, |doc: Json, key: Text| has_key(doc, key)),
     builtin!("extract_json", List, |doc: Json, path: Compiled<Path>| path.select(doc)),
     builtin!("extract_json", List, |text: Text, path: Compiled<Path>| parse(text).ok().map(|doc| path.select(&doc))),
@@ -75,6 +84,16 @@ fn field<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
     doc.as_map()?.get(key)
 }
 
+/// Like [`field`], but falls back to a key in another case, as an unquoted name of a column does.
+fn member<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
+    field(doc, key).or_else(|| Some(doc.as_map()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1))
+}
+
+/// Returns an array around a value, in which JSON's `null` differs from a missing value.
+pub(crate) fn boxed(value: &Value) -> Value {
+    Value::List([value.clone()].into())
+}
+
 /// Indexes an array from 0, or from its end if `index` is negative.
 fn element(doc: &Value, index: i64) -> Option<&Value> {
     let items = doc.as_list()?;
@@ -118,15 +137,24 @@ fn size(doc: &Value) -> Option<usize> {
     doc.as_list().map(<[Value]>::len).or_else(|| Some(doc.as_map()?.len()))
 }
 
+fn object(doc: &Value) -> Eval<&BTreeMap<Str, Value>> {
+    doc.as_map().ok_or_else(|| EvalError::new(format!("expected a JSON object, found {}", type_name(doc))))
+}
+
+/// Returns the keys of an object, shorter ones first.
+fn keys(doc: &Value) -> Eval<Vec<Value>> {
+    let mut keys = Vec::from_iter(object(doc)?.keys());
+    keys.sort_by_key(|key| key.len());
+    collect_list(keys.into_iter().map(|key| Ok(Value::Str(key.clone()))))
+}
+
 /// Returns an array `[key, value]` for each key of an object.
 fn entries(doc: &Value) -> Eval<Vec<Value>> {
-    let object =
-        doc.as_map().ok_or_else(|| EvalError::new(format!("expected a JSON object, found {}", type_name(doc))))?;
-    collect_list(object.iter().map(|(key, item)| Ok(Value::List([Value::Str(key.clone()), item.clone()].into()))))
+    collect_list(object(doc)?.iter().map(|(key, item)| Ok(Value::List([Value::Str(key.clone()), item.clone()].into()))))
 }
 
 /// Returns a string without its quotes, and any other value as JSON text.
-fn unquoted(doc: &Value) -> Eval<Value> {
+pub(crate) fn unquoted(doc: &Value) -> Eval<Value> {
     match doc {
         Value::Null | Value::Str(_) => Ok(doc.clone()),
         _ => format(doc).into_value(),

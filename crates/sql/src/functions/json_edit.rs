@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 use squall_types::{Decimal, FromValue as _, MAX_DEPTH, Str, Value};
 
-use super::param::{Bool, Int, IntoValue, Json, List, Text, check_size, collect_list};
+use super::param::{Bool, Boxed, Int, IntoValue, Json, List, Text, check_size, collect_list};
 use super::{Builtin, json};
 use crate::expr::cast;
 use crate::expr::node::{Eval, Node, Operand, combine};
@@ -28,6 +28,11 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("<@", Bool, |a: Json, b: Json| contains(b, a)),
     builtin!("jsonb_set", Json, |doc: Json, path: List, new: Json| set(doc, path, new, true)),
     builtin!("jsonb_set", Json, |doc: Json, path: List, new: Json, create: Bool| set(doc, path, new, create)),
+    builtin!("BOXED SET", Json, |doc: Json, path: List, new: Boxed| set(doc, path, new, true)),
+    builtin!("BOXED SET", Json, |doc: Json, path: List, new: Boxed, create: Bool| set(doc, path, new, create)),
+    builtin!("BOXED ||", Json, |a: Boxed, b: Boxed| merge(a, b)),
+    builtin!("BOXED @>", Bool, |a: Boxed, b: Boxed| contains(a, b)),
+    builtin!("BOXED <@", Bool, |a: Boxed, b: Boxed| contains(b, a)),
     builtin!("jsonb_strip_nulls", Json, |doc: Json| strip_nulls(doc)),
     builtin!("json_strip_nulls", Json, |doc: Json| strip_nulls(doc)),
 ];

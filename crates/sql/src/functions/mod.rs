@@ -38,9 +38,10 @@ pub(crate) mod json_edit;
 mod like;
 pub(crate) mod list;
 pub(crate) mod math;
+mod number_template;
 mod other_time;
 pub(crate) mod param;
-mod regexp;
+pub(crate) mod regexp;
 mod registry;
 mod template;
 mod text;
@@ -87,6 +88,7 @@ fn builtins() -> impl Iterator<Item = &'static Builtin> {
         json_edit::FUNCTIONS,
         other_time::FUNCTIONS,
         url::FUNCTIONS,
+        number_template::FUNCTIONS,
     ];
     tables.into_iter().flatten()
 }
@@ -138,7 +140,7 @@ fn cost(builtin: &Builtin, args: &[Operand]) -> Option<usize> {
         })
     };
     // Rounding an int must not lose digits. Elsewhere, an int prefers to be a float unless it meets a decimal.
-    let is_exact = has(Type::Numeric) || matches!((builtin.name, args.len()), ("round" | "trunc", 2));
+    let is_exact = has(Type::Numeric) || matches!((builtin.name, args.len()), ("round" | "trunc" | "to_char", 2));
     let cost = |(arg, &param): (&Operand, &Type)| match arg.ty {
         ty if ty == param => Some(0),
         Type::Int | Type::Days if param == Type::Numeric => Some(if is_exact { 0 } else { 2 }),

@@ -60,6 +60,7 @@ params! {
     Micros: Interval => i64, Value::as_i64;
     Calendar: Calendar => super::interval::Interval, super::interval::Interval::from_value;
     Json: Json => &'a Value, Some;
+    Boxed: Json => &'a Value, |boxed: &'a Value| boxed.as_list()?.first();
     List: List => &'a [Value], Value::as_list;
 }
 

@@ -91,6 +91,38 @@ impl<const IGNORE_CASE: bool> Compile for Pattern<IGNORE_CASE> {
     }
 }
 
+/// Extends classes such as `[:alpha:]`, which the `regex` crate limits to ASCII, to all scripts.
+pub(crate) fn with_unicode_classes(pattern: &str) -> String {
+    const CLASSES: [(&str, &str); 9] = [
+        ("[:alnum:]", r"[\p{Alphabetic}\d]"),
+        ("[:alpha:]", r"\p{Alphabetic}"),
+        ("[:graph:]", r"[^\s\p{Cc}]"),
+        ("[:lower:]", r"\p{Lowercase}"),
+        ("[:print:]", r"\P{Cc}"),
+        ("[:punct:]", r"[\pP\pS]"),
+        ("[:space:]", r"\s"),
+        ("[:upper:]", r"\p{Uppercase}"),
+        ("[:word:]", r"\w"),
+    ];
+
+    let mut result = String::new();
+    let mut rest = pattern;
+    let mut brackets = 0_usize;
+    while let Some(first) = rest.chars().next() {
+        if let Some((name, class)) = CLASSES.iter().find(|(name, _)| brackets > 0 && rest.starts_with(name)) {
+            result += class;
+            rest = &rest[name.len()..];
+            continue;
+        }
+
+        let length = rest.chars().take(1 + usize::from(first == '\\')).map(char::len_utf8).sum();
+        brackets = (brackets + usize::from(first == '[')).saturating_sub(usize::from(first == ']'));
+        result += &rest[..length];
+        rest = &rest[length..];
+    }
+    result
+}
+
 pub(super) fn check_length(pattern: &str) -> Eval<()> {
     if pattern.len() > MAX_PATTERN_BYTES { Err(EvalError::new("the pattern is longer than 4 KiB")) } else { Ok(()) }
 }

@@ -10,6 +10,7 @@ use squall_types::{DataType, Value};
 use super::param::{Exact, IntoValue as _, Param as _};
 use crate::expr::node::{Eval, Node, Operand};
 use crate::expr::types::Type;
+use crate::revision::Rules;
 use crate::{EvalError, SqlError};
 
 /// Calls with up to this many arguments do not allocate.
@@ -21,6 +22,8 @@ pub struct Functions {
     by_name: BTreeMap<String, Arc<Function>>,
     /// Whether the planner binds the expressions. Only its stages can call a function in batches, or hold an interval.
     pub(crate) is_in_query: bool,
+    /// This belongs to the environment, which cannot get another field because users construct it.
+    pub(crate) rules: Rules,
 }
 
 pub(crate) struct Function {

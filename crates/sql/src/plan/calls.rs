@@ -15,6 +15,11 @@ pub(super) fn count() -> Aggregate {
     Aggregate::new(Function::Count, false)
 }
 
+/// Returns `any_value(x)`.
+pub(super) fn any_value() -> Aggregate {
+    Aggregate::new(Function::Min, false)
+}
+
 /// A function, its argument and the type of its result.
 type Resolved = (Function, Item, DataType);
 
@@ -200,6 +205,13 @@ impl Binder<'_> {
         let (item, found) = self.value(expr)?;
         let held = if found == DataType::Interval { DataType::Int } else { found };
         let (function, data_type) = Function::resolve(self.name, held, quantile).ok_or_else(|| self.refuse(found))?;
+        if (found, self.name) == (DataType::Int, "avg") && self.env.rules().is_revised() {
+            return Ok((Function::AvgExact, Item::Number(held, Box::new(item)), DataType::Numeric));
+        }
+        if matches!(function, Function::SumDecimal | Function::AvgDecimal) {
+            self.env.rules().note(self.span, &format_args!("{}({expr})", self.name));
+        }
+
         let data_type = match (found, self.name) {
             (DataType::Interval, "sum" | "avg" | "min" | "max" | "any_value" | "approx_quantile") => found,
             (DataType::Interval, _) if function.is_numeric() => return Err(self.refuse(found)),

@@ -4,6 +4,7 @@ use sqlparser::ast::{self, Ident};
 use squall_types::DataType;
 
 use super::group::Groups;
+use super::nodes::Plan;
 use super::relation::{Relation, is_over};
 use crate::{Scope, SqlError};
 
@@ -30,6 +31,8 @@ pub(super) struct Derived {
 pub(super) struct Context<'a> {
     pub base: Base<'a>,
     pub derived: Vec<Derived>,
+    /// The rows before any grouping.
+    pub input: Plan,
 }
 
 /// Returns `true` for a subquery, and for a test of its rows.
@@ -42,8 +45,8 @@ pub(super) fn is_subquery(expr: &ast::Expr) -> bool {
 }
 
 impl<'a> Context<'a> {
-    pub fn new(base: Base<'a>) -> Self {
-        Self { base, derived: Vec::new() }
+    pub fn new(base: Base<'a>, input: Plan) -> Self {
+        Self { base, input, derived: Vec::new() }
     }
 
     pub fn relation(&self) -> &Relation {

@@ -3,13 +3,14 @@
 use sqlparser::ast::{self, Ident, SelectItem, Spanned};
 use squall_types::{Column, DataType};
 
-use super::clauses::{self, positional};
+use super::clauses::{self, idents, positional};
 use super::desugar::{as_call, expr_of};
 use super::from::Rows;
+use super::names::Name;
 use super::nodes::{Kind, WATERMARK};
 use super::planner::{Planner, error};
 use super::relation::{Field, Relation, Visibility, as_name, defined_name, refers_to};
-use super::walk;
+use super::{shares, walk};
 
 const WATERMARK_QUALIFIER: &str = "squall";
 
@@ -18,10 +19,30 @@ impl Planner<'_> {
     pub(super) fn expand(&mut self, select: &ast::Select, rows: &mut Rows) -> Option<ast::Select> {
         let mut select = select.clone();
         split_windows(&mut select, &rows.relation);
+        if self.catalog.env.rules().is_revised() {
+            self.inherit_order(&mut select, rows);
+            shares::make_exact(&mut select, &rows.relation, |query| self.sums_of(query));
+        }
         if self.catalog.env.functions.get(WATERMARK).is_none() {
             self.read_watermark(&mut select, rows)?;
         }
         Some(select)
+    }
+
+    /// Returns the [sums](shares::sums) of a value that a subquery computes from a `WITH` query.
+    fn sums_of(&self, query: &ast::Query) -> u8 {
+        let ast::SetExpr::Select(select) = &*query.body else { return 0 };
+        let Some(ast::TableFactor::Table { name, alias, .. }) = select.from.first().map(|it| &it.relation) else {
+            return 0;
+        };
+
+        let name = Name::new(&idents(name));
+        let Some((own, Some(branch))) = self.named_queries.iter().rfind(|(own, _)| name.refers_to(own)) else {
+            return 0;
+        };
+        let rows = Rows::of_branch(branch, &alias.as_ref().map_or_else(|| own.clone(), |it| defined_name(&it.name)));
+
+        select.projection.first().and_then(expr_of).map_or(0, |value| shares::sums(value, &rows.relation))
     }
 
     /// Replaces `current_watermark(time)` with a column, and adds that to the rows.

@@ -11,7 +11,7 @@ use super::dialects::{EACH, instantiate};
 use super::names::{Name, argument, signature};
 use super::nodes::{Kind, Plan, WINDOW_COLUMNS};
 use super::physical::Step;
-use super::planner::{Branch, Planner, error};
+use super::planner::{Branch, Order, Outer, Planner, error};
 use super::predicate::template;
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::walk;
@@ -30,21 +30,44 @@ pub(super) struct Rows {
     pub window_columns: Vec<(Vec<usize>, Vec<usize>)>,
     /// Whether the rows come from a subquery or from a window that is assigned before `GROUP BY`.
     pub is_nested: bool,
+    /// The order of the rows, while they are exactly those of a subquery.
+    pub order: Option<Order>,
+    /// The columns of the outer query that a table function reads.
+    pub domain: Vec<usize>,
 }
 
 impl Rows {
     fn new(plan: Plan, qualifier: &str) -> Self {
         let fields = plan.columns.iter().map(|column| Field::new(qualifier, column.clone())).collect();
         let relation = Relation { fields, ..Relation::default() };
-        let mut rows =
-            Self { plan: plan.clone(), relation, windowing: None, window_columns: Vec::new(), is_nested: false };
+        let mut rows = Self {
+            plan: plan.clone(),
+            relation,
+            windowing: None,
+            window_columns: Vec::new(),
+            is_nested: false,
+            order: None,
+            domain: Vec::new(),
+        };
         rows.set_plan(plan);
         rows
     }
 
+    /// Returns one row without columns that a query can name.
+    pub fn single() -> Self {
+        Self::hidden(Kind::Values(vec![Column::new("row", DataType::Bool)], vec![vec![Value::Null]]).plan())
+    }
+
+    /// Returns rows whose columns have no names.
+    pub fn hidden(plan: Plan) -> Self {
+        Self::of_branch(&Branch::new(plan, Vec::new(), Span::empty()), "")
+    }
+
     /// Returns the results of a subquery. The columns that only its correlation reads have no name.
     pub fn of_branch(branch: &Branch, qualifier: &str) -> Self {
-        let mut rows = Self { is_nested: true, ..Self::new(branch.plan.clone(), qualifier) };
+        let mut rows =
+            Self { is_nested: true, order: branch.order.clone(), ..Self::new(branch.plan.clone(), qualifier) };
+        rows.relation.fields.iter_mut().zip(&branch.outputs).for_each(|(field, output)| field.sums = output.sums);
         rows.relation.fields[branch.outputs.len()..]
             .iter_mut()
             .for_each(|field| field.visibility = Visibility::Shadowed);
@@ -54,6 +77,7 @@ impl Rows {
     pub fn set_plan(&mut self, plan: Plan) {
         self.relation.fields.iter_mut().zip(&plan.times).for_each(|(field, time)| field.time = *time);
         self.plan = plan;
+        self.order = None;
     }
 
     /// Adds a step that appends these fields.
@@ -117,16 +141,22 @@ impl Planner<'_> {
         select: &Select<'_>,
         aggregated: bool,
         window: Option<&ast::Function>,
+        outer: Option<Outer<'_>>,
     ) -> Option<Rows> {
         let Some((first, rest)) = select.from.split_first() else {
-            let plan = Kind::Values(vec![Column::new("row", DataType::Bool)], vec![vec![Value::Null]]).plan();
-            return Some(Rows::of_branch(&Branch::new(plan, Vec::new(), select.span), ""));
+            return Some(Rows::single());
         };
         let joined = select.from.iter().flat_map(|it| &it.joins).map(|join| &join.relation);
         let keeps_order = joined.chain(rest.iter().map(|it| &it.relation)).all(|factor| self.is_stateless(factor))
             && select.filter.is_none_or(|filter| walk::find(filter, is_subquery).is_empty());
         let is_grouped = aggregated && keeps_order && (is_session(&first.relation) || !reads_window_per_row(select));
-        let mut rows = self.joined(first, if is_grouped { Place::Grouped } else { Place::First })?;
+        let mut rows = match first.relation {
+            ast::TableFactor::UNNEST { .. } => {
+                let rows = self.first_function(&first.relation, outer)?;
+                self.joins(rows, &first.joins)?
+            }
+            _ => self.joined(first, if is_grouped { Place::Grouped } else { Place::First })?,
+        };
         for ast::TableWithJoins { relation, joins } in rest {
             let cross = ast::JoinOperator::CrossJoin(ast::JoinConstraint::None);
             let has_outer_side = |join: &ast::Join| {
@@ -147,6 +177,9 @@ impl Planner<'_> {
                 select.filter.is_none_or(|it| walk::find(it, is_subquery).is_empty()),
             )?;
         }
+
+        let qualifiers = outer.iter().flat_map(|it| &it.relation.fields).flat_map(|it| it.qualifier.split('.'));
+        rows.relation.outer_names = qualifiers.map(str::to_owned).collect();
         Some(rows)
     }
 

@@ -7,7 +7,7 @@ use super::clauses::{idents, unparenthesized, unsupported};
 use super::from::{Factor, Place, Rows};
 use super::nodes::{self, Kind, Plan, Strategy};
 use super::physical::{Item, JoinKind};
-use super::planner::{Branch, Planner, error};
+use super::planner::{Branch, Outer, Planner, error};
 use super::predicate::{Predicate, conjuncts, template};
 use super::relation::{Field, Relation, Visibility, as_name};
 use super::{rules, subquery, temporal};
@@ -95,7 +95,7 @@ impl Planner<'_> {
                 return self.join_list(rows, factor, (kind, constraint), span);
             }
             ast::TableFactor::Derived { lateral: true, subquery, alias, sample: None } => {
-                let branch = self.subquery(subquery, Some(&rows.relation))?;
+                let branch = self.subquery(subquery, Some(Outer { relation: &rows.relation, plan: &rows.plan }))?;
                 (
                     Factor { rows: self.aliased(Rows::of_branch(&branch, ""), alias.as_ref())?, as_of: None },
                     Some(branch),
@@ -205,8 +205,8 @@ impl Planner<'_> {
                 Predicate::template("c0 = c1", &[a, b].map(|column| (column, names.fields[column].column.data_type)));
             equality.map_err(|error| SqlError { span: Some(span), ..error })
         };
-        let parts = if let JoinConstraint::On(on) = on { conjuncts(on) } else { Vec::new() };
-        let parts = parts.into_iter().filter(|part| !marks_asof_join(part));
+        let parts = if let JoinConstraint::On(on) = on { rules::conjuncts_with_keys(on, env) } else { Vec::new() };
+        let parts = parts.iter().filter(|part| !marks_asof_join(part));
         let bound = parts.map(|part| Predicate::bind(part, joined, env, &|it| names.canonical(it)));
         bound.chain(using.iter().map(equal)).filter_map(|predicate| self.check(predicate)).collect()
     }

@@ -11,12 +11,14 @@ mod context;
 mod corrections;
 mod desugar;
 mod dialects;
+mod domain;
 mod entries;
 mod expand;
 mod explain;
 mod frames;
 mod from;
 mod group;
+mod inherited_order;
 mod join;
 mod legacy;
 mod names;
@@ -32,6 +34,7 @@ mod relation;
 mod rules;
 mod schema;
 mod select;
+mod shares;
 mod spans;
 pub mod stage;
 mod subquery;
@@ -50,6 +53,7 @@ use std::sync::OnceLock;
 pub use proctime::uses_proctime;
 pub use schema::{Catalog, StreamSchema};
 
+use crate::expr::types::stays_float;
 use crate::{Expr, SqlError};
 use physical::{Demand, PhysicalPlan, Step};
 use planner::Planner;
@@ -83,11 +87,19 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     crate::shadowing::qualify(&mut query, &catalog.env.functions);
     dialects::rewrite(&mut query, &catalog.env.functions);
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
-    let mut catalog = catalog.clone();
-    catalog.env.functions.is_in_query = true;
-    let mut planner = Planner::new(sql, &catalog);
-    let output = planner.query(&query, None);
-    planner.into_query(output)
+
+    let pass = |rules| {
+        let mut catalog = catalog.clone();
+        catalog.env.functions.is_in_query = true;
+        catalog.env.functions.rules = rules;
+
+        let mut planner = Planner::new(sql, &catalog);
+        let output = planner.query(&query, None);
+        planner.into_query(output)
+    };
+
+    let rules = catalog.env.rules();
+    if rules.is_final() { pass(rules.clone()) } else { rules.choose(pass, Query::with_floats_of) }
 }
 
 /// A planned query.
@@ -107,6 +119,19 @@ pub struct Query {
 }
 
 impl Query {
+    /// Converts the exact results that were floats in an `earlier` revision.
+    fn with_floats_of(mut self, earlier: &Self) -> Self {
+        let items = self.plan.nodes.last_mut().into_iter().flat_map(|node| &mut node.transform.items);
+
+        for ((item, new), old) in items.zip(&mut self.output.columns).zip(&earlier.output.columns) {
+            if stays_float(old.data_type, new.data_type) {
+                *item = item.clone().widened(new.data_type, old.data_type);
+                new.data_type = old.data_type;
+            }
+        }
+        self
+    }
+
     /// Returns the schema of the results. Add it to a catalog to query them in turn.
     pub fn output(&self) -> &StreamSchema {
         &self.output

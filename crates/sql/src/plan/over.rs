@@ -167,6 +167,14 @@ fn function(
 }
 
 impl Planner<'_> {
+    /// Returns a value in the form in which it is sorted.
+    pub(super) fn sort_key(&self, item: Item, data_type: DataType, span: Span) -> Item {
+        if data_type == DataType::Json && self.catalog.env.rules().corrects(span, &"the order of JSON values") {
+            return Item::Converted(DataType::Json, DataType::Bytes, Box::new(item));
+        }
+        item
+    }
+
     /// Binds the new calls in an expression, so that the context can resolve them.
     pub(super) fn over_calls(
         &mut self,
@@ -238,8 +246,9 @@ impl Planner<'_> {
             let directions: Vec<_> = self.check(order_by.iter().map(sort_order).collect::<Result<_, _>>())?;
             text += &format!("{directions:?}");
             let key = |key: Expr| as_key(key.clone().into(), key.data_type());
-            let (partition, order) =
-                (keys.into_iter().map(key).collect(), order.into_iter().map(key).zip(directions).collect());
+            let partition = keys.into_iter().map(key).collect();
+            let sorted = |it: Expr| self.sort_key(key(it.clone()), it.data_type(), call.span);
+            let order = order.into_iter().map(sorted).zip(directions).collect();
             match groups.iter_mut().find(|group| group.text == text) {
                 Some(group) => group.calls.push(call),
                 None => groups.push(Keys { text, partition, order, calls: vec![call] }),

@@ -15,4 +15,5 @@ pub use super::spans::Spans;
 pub use super::transform::{Item, Lookup, Step, Transform};
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
 pub use crate::aggregate::{Accumulator, Aggregate, AggregateError, DecimalSum};
+pub use crate::expr::order::json_key;
 pub use crate::functions::BatchCalls;

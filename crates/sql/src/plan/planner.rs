@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 use squall_types::{Column, DataType, Value};
 
+use super::frames::SortOrder;
 use super::nodes::{Kind, Lowered, Operator, PhysicalNode, Plan, lower, record_used_columns, unique_names};
 use super::predicate::Predicate;
 use super::relation::Relation;
@@ -48,7 +49,24 @@ fn without_intervals(plan: &Plan) -> Plan {
 pub(super) struct Output {
     /// Whether it is the literal `NULL`, which fits any type in a union.
     pub untyped: bool,
+    /// See [`Field::sums`](super::relation::Field::sums).
+    pub sums: u8,
     pub span: Span,
+}
+
+/// The order of a subquery's rows.
+#[derive(Clone)]
+pub(super) struct Order {
+    /// The results, followed by the keys that are not selected.
+    pub plan: Plan,
+    pub keys: Vec<(usize, SortOrder)>,
+}
+
+/// The rows of the query around a subquery.
+#[derive(Clone, Copy)]
+pub(super) struct Outer<'a> {
+    pub relation: &'a Relation,
+    pub plan: &'a Plan,
 }
 
 /// A planned query or subquery.
@@ -61,12 +79,13 @@ pub(super) struct Branch {
     pub correlation: Vec<Predicate>,
     /// For a correlated aggregate without `GROUP BY`: the result for an outer row that no row matches.
     pub unmatched: Option<Vec<Value>>,
+    pub order: Option<Order>,
     pub span: Span,
 }
 
 impl Branch {
     pub fn new(plan: Plan, outputs: Vec<Output>, span: Span) -> Self {
-        Self { plan, outputs, correlation: Vec::new(), unmatched: None, span }
+        Self { plan, outputs, correlation: Vec::new(), unmatched: None, order: None, span }
     }
 }
 
@@ -190,6 +209,11 @@ impl<'a> Planner<'a> {
         }
         if self.streams.is_empty() {
             self.report(error("the query reads no stream", branch.span).help("add a FROM clause with a stream"));
+        }
+
+        if rules::has_cross_join(&tree) {
+            let warning = "a join has no key, so one task pairs all rows of both sides; add an equality between them";
+            self.catalog.env.rules().warn(warning.to_owned());
         }
 
         rules::skip_shuffles(&mut plan);

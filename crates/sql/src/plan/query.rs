@@ -8,7 +8,7 @@ use super::calls::sort_order;
 use super::clauses::{Tail, unparenthesized, unsupported};
 use super::nodes::{self, GroupBy, Grouping, Kind, Operand, Plan};
 use super::physical::{Item, SortOrder, Step};
-use super::planner::{Branch, Output, Planner, error};
+use super::planner::{Branch, Order, Outer, Output, Planner, error};
 use super::predicate::template;
 use super::relation::{Relation, defined_name, refers_to};
 use super::{calls, rules};
@@ -50,14 +50,14 @@ fn union_operands(body: &ast::SetExpr) -> Vec<&ast::SetExpr> {
 
 impl Planner<'_> {
     /// Binds a query inside another. `outer` has the columns that its `WHERE` can refer to.
-    pub(super) fn subquery(&mut self, query: &ast::Query, outer: Option<&Relation>) -> Option<Branch> {
+    pub(super) fn subquery(&mut self, query: &ast::Query, outer: Option<Outer<'_>>) -> Option<Branch> {
         self.nesting += 1;
         let branch = self.query(query, outer);
         self.nesting -= 1;
         branch
     }
 
-    pub(super) fn query(&mut self, query: &ast::Query, outer: Option<&Relation>) -> Option<Branch> {
+    pub(super) fn query(&mut self, query: &ast::Query, outer: Option<Outer<'_>>) -> Option<Branch> {
         let (tail, known) = (self.tail(query), self.named_queries.len());
         if let Some(ast::With { with_token, recursive, cte_tables }) = &query.with {
             if *recursive {
@@ -94,7 +94,13 @@ impl Planner<'_> {
     fn limit_results(&mut self, branch: Branch, tail: &Tail<'_>) -> Option<Branch> {
         let Some(limit) = tail.limit else { return Some(branch) };
         let order = self.check(result_order(tail.order, &branch.plan.columns))?;
-        Some(Branch { plan: rules::top_n(branch.plan, Vec::new(), order, limit), ..branch })
+        let keys = Vec::from_iter(order.iter().filter_map(|(item, order)| Some((item.as_column()?, *order))));
+
+        let key = |&(column, order): &(usize, _)| {
+            (self.sort_key(Item::Column(column), branch.plan.columns[column].data_type, branch.span), order)
+        };
+        let plan = rules::top_n(branch.plan.clone(), Vec::new(), keys.iter().map(key).collect(), limit);
+        Some(Branch { order: Some(Order { plan: plan.clone(), keys }), plan, ..branch })
     }
 
     /// Applies an `ORDER BY` without `LIMIT` to the results of anything but a `SELECT`.
@@ -189,7 +195,7 @@ impl Planner<'_> {
         let (span, width) = (self.with_keyword("VALUES", values.span()), values.rows.first()?.content.len());
         let mut columns: Vec<_> =
             (1..=width).map(|number| Column::new(format!("column{number}"), DataType::Text)).collect();
-        let (mut outputs, mut rows) = (vec![Output { untyped: true, span }; width], Vec::new());
+        let (mut outputs, mut rows) = (vec![Output { untyped: true, sums: 0, span }; width], Vec::new());
         // For each column that has a value: whether all of them are dates and times without a zone.
         let mut local: Vec<Option<bool>> = vec![None; width];
         for row in values.rows.iter().map(|row| &row.content) {
@@ -200,8 +206,11 @@ impl Planner<'_> {
             for ((syntax, column), output) in row.iter().zip(&mut columns).zip(&mut outputs) {
                 let bound = self.check(crate::bind(syntax, &mut Relation::default(), &self.catalog.env))?;
                 let value = self.check(bound.eval(&[]).map_err(|cause| cause.at(syntax.span())))?;
-                let source =
-                    Output { untyped: value.is_null() && bound.data_type() == DataType::Text, span: syntax.span() };
+                let source = Output {
+                    untyped: value.is_null() && bound.data_type() == DataType::Text,
+                    sums: 0,
+                    span: syntax.span(),
+                };
                 self.check(widen(column, output, bound.data_type(), &source, "VALUES"))?;
                 if !value.is_null() {
                     *local[cells.len()].get_or_insert(true) &= bound.is_local();
@@ -244,6 +253,7 @@ fn widen(
     source: &Output,
     context: &str,
 ) -> Result<(), SqlError> {
+    output.sums = output.sums.max(source.sums);
     match (column.data_type, found) {
         _ if source.untyped => {}
         _ if output.untyped => (column.data_type, output.untyped) = (found, false),

@@ -36,12 +36,14 @@ pub(super) struct Field {
     pub visibility: Visibility,
     /// The input stream and column that the value comes from.
     pub origin: Option<(String, usize)>,
+    /// The number of nested counts and sums that the value comes from.
+    pub sums: u8,
 }
 
 impl Field {
     pub fn new(qualifier: &str, column: Column) -> Self {
         let (time, visibility) = (Time::default(), Visibility::Listed);
-        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None }
+        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None, sums: 0 }
     }
 }
 
@@ -55,6 +57,8 @@ pub(super) struct Relation {
     pub session_keys: Option<Vec<String>>,
     /// The input columns that have been referred to.
     pub used: BTreeSet<(String, usize)>,
+    /// The qualifiers of the outer query.
+    pub outer_names: BTreeSet<String>,
 }
 
 /// Returns `true` if an identifier can refer to `name`. An unquoted identifier ignores case.
@@ -168,7 +172,38 @@ impl Relation {
             let column = Ident::new(format!("{}_{}", window.value, last.value));
             return self.matches(&[qualifier, &[column]].concat());
         }
-        found
+        if found.is_empty() { self.flattened(name) } else { found }
+    }
+
+    /// Returns the columns for a path such as `user.screenName`, which inference declares as `user_screen_name`.
+    fn flattened(&self, name: &[Ident]) -> Vec<usize> {
+        let letters = |name: &str| name.replace('_', "").to_lowercase();
+        let is_path = |field: &Field, path: &[Ident]| {
+            let mut words = field.column.name.split('_').filter(|word| !word.is_empty());
+            let is_next = |part: &Ident| {
+                let wanted = letters(&part.value);
+                let mut joined = String::new();
+                words.any(|word| {
+                    joined += &letters(word);
+                    joined == wanted
+                })
+            };
+            path.len() > 1 && path.iter().all(is_next) && words.next().is_none()
+        };
+
+        // A qualifier and a JSON column take precedence.
+        let is_taken = |first: &Ident| {
+            self.outer_names.iter().any(|name| refers_to(first, name))
+                || self.fields.iter().any(|it| refers_to(first, &it.qualifier) || refers_to(first, &it.column.name))
+        };
+        let is_match = |field: &Field| {
+            let mut splits = (0..name.len().min(2)).map(|at| name.split_at(at));
+            field.visibility == Visibility::Listed
+                && splits.any(|(first, path)| {
+                    is_path(field, path) && is_qualified_by(first, &field.qualifier) && !is_taken(&path[0])
+                })
+        };
+        (0..self.fields.len()).filter(|index| is_match(&self.fields[*index])).collect()
     }
 
     /// Like [`matches`](Self::matches), but a selected window `w` also stands for `w_end`, which identifies it in keys and
@@ -214,17 +249,6 @@ impl Relation {
             .map(|field| field.column.name.as_str())
             .collect();
         if names.is_empty() {
-            // Inference declares the nested field `user.screenName` as the column `user_screen_name`.
-            let letters = |name: &str| name.replace(['_', '.'], "").to_lowercase();
-            let columns = || visible().map(|field| &field.column);
-            if let Some(flat) = columns().find(|column| letters(&column.name) == letters(&text)) {
-                return unknown.help(format!("did you mean {:?}?", flat.name));
-            }
-            if let [object] = qualifier
-                && columns().any(|column| column.data_type == DataType::Json && refers_to(object, &column.name))
-            {
-                return unknown.help(format!("to read a key of a JSON column, write {object} ->> '{}'", last.value));
-            }
             let known: BTreeSet<_> = visible().map(|field| field.qualifier.as_str()).collect();
             return unknown.help(format!("FROM defines {}", Vec::from_iter(known).join(", ")));
         }

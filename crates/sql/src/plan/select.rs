@@ -12,12 +12,12 @@ use super::group::has_grand_total;
 use super::nodes::{self, Kind, Plan};
 use super::over::{self, Keys, as_key, qualify_condition};
 use super::physical::{Item, Limit, OverCall, Ranking, SortOrder};
-use super::planner::{Branch, Output, Planner, error};
+use super::planner::{Branch, Order, Outer, Output, Planner, error};
 use super::predicate::{Predicate, conjuncts};
 use super::query::named_result;
-use super::relation::{Relation, as_aggregate, defined_name};
+use super::relation::{as_aggregate, defined_name};
 use super::subquery::Subquery;
-use super::{rules, walk};
+use super::{domain, rules, shares, walk};
 
 /// A bound entry of the select list.
 struct Selected {
@@ -49,22 +49,28 @@ fn has_over(item: &ast::SelectItem) -> bool {
 }
 
 impl Planner<'_> {
-    pub(super) fn select(&mut self, syntax: &ast::Select, tail: &Tail<'_>, outer: Option<&Relation>) -> Option<Branch> {
+    pub(super) fn select(&mut self, syntax: &ast::Select, tail: &Tail<'_>, outer: Option<Outer<'_>>) -> Option<Branch> {
         let plain = self.check(desugar(syntax))?;
         let select = self.clauses(&plain.select);
         let aggregated = !select.group_by.is_empty()
             || select.having.is_some()
             || select.projection.iter().any(has_aggregate)
             || select.qualify.is_some_and(has_aggregate);
-        let mut rows = self.rows(&select, aggregated, plain.window.as_ref())?;
+        let mut rows = self.rows(&select, aggregated, plain.window.as_ref(), outer)?;
         let expanded = self.expand(&plain.select, &mut rows)?;
         let select = self.clauses(&expanded);
-        let correlation = select.filter.map(|clause| self.filter(&mut rows, clause, outer)).unwrap_or_default();
+
+        let is_grouped = aggregated || select.distinct.is_some() || tail.limit.is_some();
+        let mut correlation = self.filter(&mut rows, select.filter, outer.map(|outer| outer.relation));
+        if let Some(outer) = outer {
+            correlation = self.correlate(&mut rows, outer.plan, correlation, is_grouped)?;
+        }
+
         let has_over = select.projection.iter().any(has_over) || select.qualify.is_some();
         if let Some(list) = &plain.unnest {
             self.unnest_selected(&mut rows, list, aggregated || has_over)?;
         }
-        let outer_width = outer.map_or(0, |outer| outer.fields.len());
+        let outer_width = outer.map_or(0, |outer| outer.plan.width());
         let mut correlated: Vec<_> =
             correlation.iter().flat_map(Predicate::columns).filter_map(|it| it.checked_sub(outer_width)).collect();
         correlated.sort_unstable();
@@ -72,33 +78,26 @@ impl Planner<'_> {
         let mut entries = self.entries(&select, &mut rows.relation);
         let results = entries.len();
         entries.extend(correlated.iter().map(|column| Entry::Column(*column, select.span)));
-        let mut context = Context::new(match aggregated {
+        let base = match aggregated {
             true => Base::Groups(Box::new(self.groups(&select, &entries, &rows, &correlated)?)),
             false => Base::Rows(rows.relation.clone()),
-        });
+        };
+        let mut context = Context::new(base, rows.plan.clone());
         let is_nested = rows.is_nested || self.nesting > 0 || tail.limit.is_some() || select.distinct.is_some();
         let (plan, selected, ordering) =
             self.results((&select, tail), &entries, (&rows.plan, is_nested), &mut context)?;
         self.note_used(context.relation());
 
-        let is_grouped = aggregated || select.distinct.is_some() || tail.limit.is_some();
-        let is_key = |predicate: &Predicate| {
-            let is_outer =
-                |(expr, _): &(crate::Expr, String)| expr.columns().iter().all(|column| *column < outer_width);
-            predicate
-                .equality
-                .as_ref()
-                .is_some_and(|[a, b]| [(a, b), (b, a)].iter().any(|(a, b)| is_outer(a) && b.0.as_column().is_some()))
-        };
+        let is_key = |predicate| domain::is_key(predicate, outer_width);
         let needs_default = aggregated && select.group_by.is_empty() && !correlation.is_empty();
-        let is_simple =
-            select.having.is_none() && context.derived.is_empty() && tail.limit.is_none_or(|it| it.first == 1);
+        let is_simple = select.having.is_none()
+            && context.derived.is_empty()
+            && tail.limit.is_none_or(|it| it.first == 1 && it.last > 0);
         if (is_grouped && !correlation.iter().all(is_key))
             || (!correlation.is_empty() && (has_over || has_grand_total(select.group_by)))
             || (needs_default && !is_simple)
         {
-            let help = "with an aggregate, DISTINCT or LIMIT, compare its columns with the outer query's only by `=`; \
-                        OVER, a grand total, and HAVING without GROUP BY need a join instead";
+            let help = "windows, OVER, a grand total, and HAVING without GROUP BY need a join instead";
             return self
                 .fail(error("this subquery cannot refer to the outer query in this way", select.span).help(help));
         }
@@ -109,8 +108,13 @@ impl Planner<'_> {
             }
             _ => None,
         };
-        let order = ordering.order.iter().map(|(column, order)| (Item::Column(*column), *order)).collect();
-        let mut plan = arrange(plan, &select, tail.limit, ordering, results..entries.len());
+        let keys = ordering.order.clone();
+        let sorted =
+            |&(key, order): &(usize, _)| (self.sort_key(Item::Column(key), plan.typed(key).1, select.span), order);
+        let order = keys.iter().map(sorted).collect();
+
+        let mut plan = arrange(self, plan, &select, tail.limit, ordering, results..entries.len());
+        let inherited = correlation.is_empty().then(|| Order { plan: plan.clone(), keys });
         if let Some(span) = tail.sort {
             plan = self.sorted(&plan, Some(order), span)?;
         }
@@ -123,7 +127,7 @@ impl Planner<'_> {
         };
         let correlation = correlation.iter().map(|predicate| predicate.remap(&position)).collect();
         let outputs = selected.into_iter().take(results).map(|entry| entry.output).collect();
-        Some(Branch { plan, outputs, correlation, unmatched, span: select.span })
+        Some(Branch { plan, outputs, correlation, unmatched, order: inherited, span: select.span })
     }
 
     /// Prepares the context for the subqueries and calls with `OVER` in an expression.
@@ -230,7 +234,8 @@ impl Planner<'_> {
                     Base::Rows(_) => index,
                     Base::Groups(groups) => self.check(groups.grouped(index, span))?,
                 });
-                let (relation, output) = (context.relation(), Output { untyped: false, span });
+                let relation = context.relation();
+                let output = Output { untyped: false, sums: relation.fields[index].sums, span };
                 return Some(Selected {
                     item,
                     column: relation.fields[index].column.clone(),
@@ -245,6 +250,7 @@ impl Planner<'_> {
         let column = Column::new(name.unwrap_or_else(|| format!("column{position}")), bound.data_type());
         let output = Output {
             untyped: matches!(unparenthesized(expr), ast::Expr::Value(value) if value.value == ast::Value::Null),
+            sums: shares::sums(expr, context.relation()),
             span: alias.map_or_else(|| expr.span(), |alias| alias.span),
         };
         Some(Selected { item: bound.into(), column, text: context.relation().canonical(expr), output })
@@ -290,6 +296,7 @@ fn window_top_n(
 
 /// Applies `DISTINCT` and `LIMIT` for each value of the `correlated` columns.
 fn arrange(
+    planner: &Planner<'_>,
     mut plan: Plan,
     select: &Select<'_>,
     limit: Option<Limit>,
@@ -299,8 +306,9 @@ fn arrange(
     let top_n = |plan: Plan, partition: &[usize], limit| {
         let key = |column: &usize| as_key(Item::Column(*column), plan.columns[*column].data_type);
         let order = order.iter().filter(|(column, _)| !partition.contains(column));
-        let (partition, order) =
-            (partition.iter().map(key).collect(), order.map(|(it, order)| (key(it), *order)).collect());
+        let order =
+            order.map(|(it, order)| (planner.sort_key(key(it), plan.typed(*it).1, select.span), *order)).collect();
+        let partition = partition.iter().map(key).collect();
         rules::top_n(plan, partition, order, limit)
     };
     match select.distinct {

@@ -7,12 +7,13 @@ use squall_types::{Column, DataType, Value};
 use super::clauses::unparenthesized;
 use super::context::{Base, Context, is_subquery};
 use super::from::Rows;
-use super::nodes::{self, Kind, Plan, Strategy};
+use super::nodes::{self, GroupBy, Grouping, Kind, Operand, Plan, Strategy};
 use super::physical::{Item, JoinKind};
-use super::planner::{Branch, Planner, error};
-use super::predicate::{Predicate, conjuncts, template};
+use super::planner::{Branch, Outer, Planner, error};
+use super::predicate::{Predicate, template};
 use super::relation::{Relation, as_name};
-use super::{rules, walk};
+use super::{calls, domain, rules, walk};
+use crate::expr::call::ONLY;
 use crate::{Expr, Scope, SqlError};
 
 /// A bound subquery in an expression.
@@ -84,6 +85,40 @@ pub(super) fn left_join(left: Plan, branch: &Branch, predicates: Vec<Predicate>)
     Ok(Kind::Project(joined, items).plan())
 }
 
+/// Appends the value of a subquery that may have several rows, and returns its column. Several rows are an error.
+fn only_value(left: &Plan, right: &Plan, mut predicates: Vec<Predicate>) -> Result<(Plan, usize), SqlError> {
+    let width = left.width();
+    let mut right = right.clone();
+    if !predicates.iter().all(|it| domain::is_key(it, width)) {
+        let (joined, key) = domain::join(left, &right, &predicates)?;
+        right = joined;
+        predicates = vec![key];
+    }
+
+    let mut read: Vec<_> = predicates.iter().flat_map(Predicate::columns).filter(|it| *it >= width).collect();
+    read.sort_unstable();
+    read.dedup();
+
+    let rows = Operand {
+        text: "rows".into(),
+        label: "rows".into(),
+        item: Item::Constant(true.into()),
+        data_type: DataType::Int,
+    };
+    let calls = vec![(calls::count(), rows), (calls::any_value(), Operand::of_column(&right, 0))];
+    let keys = read.iter().map(|column| Operand::of_column(&right, column - width)).collect();
+    let grouped = rules::aggregate(right, GroupBy { keys, calls, grouping: Grouping::All });
+
+    let position = |column: usize| read.binary_search(&column).map_or(column, |key| width + key);
+    let joined =
+        rules::join(left.clone(), grouped, JoinKind::Left, predicates.iter().map(|it| it.remap(&position)).collect());
+
+    let column = joined.width();
+    let is_only = template(&format!("\"{ONLY}\"(c0)"), &[joined.typed(column - 2)])?;
+    let value = (Item::Filtered(is_only, Box::new(Item::Column(column - 1))), joined.columns[column - 1].clone());
+    Ok((nodes::append(joined, [value]), column))
+}
+
 impl Subquery {
     /// Appends the values that are tested to a plan, and returns the conditions for a match.
     fn matching(&self, plan: Plan) -> Result<(Plan, Vec<Predicate>), SqlError> {
@@ -125,8 +160,7 @@ impl Subquery {
                     key => key.as_column(),
                 });
                 if !right.is_identified_by(&columns.collect::<Vec<_>>()) {
-                    let message = "a subquery that is used as a value must have at most one row";
-                    return Err(error(message, self.span).help("add an aggregate, or ORDER BY with LIMIT 1"));
+                    return only_value(&left, right, predicates);
                 }
                 return Ok((left_join(left, &self.branch, predicates)?, width));
             }
@@ -176,8 +210,13 @@ impl Planner<'_> {
             }
             _ => return None,
         };
-        let outer = if let Base::Rows(relation) = &context.base { Some(relation) } else { None };
-        let (branch, outer_width) = (self.subquery(query, outer)?, outer.map_or(0, |outer| outer.fields.len()));
+        let outer = if let Base::Rows(relation) = &context.base {
+            Some(Outer { relation, plan: &context.input })
+        } else {
+            None
+        };
+        let outer_width = outer.map_or(0, |outer| outer.plan.width());
+        let branch = self.subquery(query, outer)?;
         let (span, found) = (syntax.span(), branch.outputs.len());
         let values = match compared.as_ref().map(|(values, _)| unparenthesized(values)) {
             Some(ast::Expr::Tuple(values)) => values.iter().collect(),
@@ -248,13 +287,24 @@ impl Planner<'_> {
     }
 
     /// Applies `WHERE`. Returns its conditions on the outer query, which read its columns followed by those of `rows`.
-    pub(super) fn filter(&mut self, rows: &mut Rows, clause: &ast::Expr, outer: Option<&Relation>) -> Vec<Predicate> {
+    pub(super) fn filter(
+        &mut self,
+        rows: &mut Rows,
+        clause: Option<&ast::Expr>,
+        outer: Option<&Relation>,
+    ) -> Vec<Predicate> {
+        let Some(clause) = clause else {
+            self.order_joins(rows);
+            return Vec::new();
+        };
+
         let (env, names) = (&self.catalog.env, rows.relation.clone());
         let is_outer = |expr: &ast::Expr| {
             as_name(expr).is_some_and(|name| !names.knows(name) && outer.is_some_and(|outer| outer.knows(name)))
         };
         let (mut plain, mut nested, mut correlated) = (Vec::new(), Vec::new(), Vec::new());
-        for part in conjuncts(clause) {
+        let parts = rules::conjuncts_with_keys(clause, env);
+        for part in &parts {
             if let Some(outer) = outer.filter(|_| !walk::find(part, is_outer).is_empty()) {
                 let mut scope = Correlated { outer: outer.clone(), inner: &mut rows.relation };
                 correlated.extend(self.check(Predicate::bind(part, &mut scope, env, &ToString::to_string)));
@@ -268,14 +318,26 @@ impl Planner<'_> {
         let is_whole = nested.is_empty() && correlated.is_empty();
         let whole = is_whole.then(|| crate::bind_as(clause, &mut rows.relation, env, DataType::Bool).ok()).flatten();
         rows.set_plan(rules::filter(rows.plan.clone(), plain, whole));
+        self.order_joins(rows);
+
         for part in nested {
-            let mut context = Context::new(Base::Rows(rows.relation.clone()));
+            let mut context = Context::new(Base::Rows(rows.relation.clone()), rows.plan.clone());
             let plan = self.filter_by_subquery(&rows.plan, part, &mut context);
             self.note_used(context.relation());
             rows.is_nested = true;
             plan.into_iter().for_each(|plan| rows.set_plan(plan));
         }
         correlated
+    }
+
+    fn order_joins(&self, rows: &mut Rows) {
+        let rules = self.catalog.env.rules();
+        if rules.is_revised()
+            && let Some(plan) = rules::order_joins(&rows.plan)
+        {
+            rules.note(Span::empty(), &"the order of joins");
+            rows.set_plan(plan);
+        }
     }
 
     fn filter_by_subquery(&mut self, input: &Plan, condition: &ast::Expr, context: &mut Context<'_>) -> Option<Plan> {

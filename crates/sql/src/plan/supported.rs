@@ -72,9 +72,8 @@ impl Planner<'_> {
         };
         let skipped = self.check(offset.map_or(Ok(0), |offset| constant(offset, MAX_FAN_OUT, env)))?;
         let (rows, has_ties) = (self.check(constant(count, MAX_FAN_OUT, env))?, fetch.is_some_and(|it| it.with_ties));
-        if rows == 0 || (has_ties && skipped > 0) || fetch.is_some_and(|fetch| fetch.percent) {
-            return self
-                .fail(unsupported("a limit of zero, in percent, or with both ties and an offset", count.span()));
+        if (has_ties && skipped > 0) || fetch.is_some_and(|fetch| fetch.percent) {
+            return self.fail(unsupported("a limit in percent, or with both ties and an offset", count.span()));
         }
         Some(Limit {
             ranking: if has_ties { Ranking::Rank } else { Ranking::Row },

@@ -5,9 +5,12 @@ use std::io::Write as _;
 use std::path::Path;
 
 use squall_control::Origin;
+use squall_control::edit::{PLAN, Plan};
 use squall_pipeline::{Attachment, Guarantee};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
+use squall_proto::v1::topologies_client::TopologiesClient;
+use squall_types::codes;
 use tempfile::NamedTempFile;
 
 use super::load;
@@ -39,15 +42,55 @@ pub fn is_topology_file(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
 }
 
+/// The state from which a submission continues.
+pub enum Continues {
+    /// None, or it is rebuilt.
+    Nothing,
+    /// That of the cluster's version, if there is one.
+    Update,
+    /// That of a savepoint with this plan.
+    Savepoint(Option<Plan>),
+}
+
+/// Returns the revision of SQL that the state of the pipeline `name` needs, or `None` without state.
+async fn revision_of(state: Continues, name: &str, session: &mut Session) -> Result<Option<u32>, CliError> {
+    let call = |link| {
+        let request = v1::GetTopologyRequest { name: name.to_owned() };
+        async move { TopologiesClient::new(link).get(request).await }
+    };
+
+    let plan = match state {
+        Continues::Nothing => return Ok(None),
+        Continues::Savepoint(plan) => plan,
+        Continues::Update => match session.client.ask(call).await {
+            Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => return Ok(None),
+            topology => {
+                // Other parts of the plan may be redacted.
+                let description = serde_json::from_str::<serde_json::Value>(&topology?.description).unwrap_or_default();
+                let revision = description["config"][PLAN.key()]["sql_revision"].as_u64();
+                return Ok(Some(revision.and_then(|it| u32::try_from(it).ok()).unwrap_or(0)));
+            }
+        },
+    };
+    Ok(Some(plan.unwrap_or_default().sql_revision))
+}
+
 /// Checks a file against the cluster's workers. The package is `runtime`, or else this binary.
 pub async fn prepare(
     file: &Path,
     params: &[(String, String)],
     runtime: Option<&Path>,
+    state: Continues,
     session: &mut Session,
 ) -> Result<Prepared, CliError> {
     let system = |what| move |source| CliError::System { what, source };
-    let pipeline = load(file, params)?;
+    let mut pipeline = load(file, params)?;
+    if pipeline.follows_state()
+        && let Some(revision) = revision_of(state, pipeline.name(), session).await?
+    {
+        pipeline = pipeline.continuing(revision)?;
+    }
+
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };
     let worker = |it: &v1::Worker| compile::worker(&it.address, it.capacity.unwrap_or_default().cpu_percent, &it.tags);
     let workers: Vec<_> = session.client.call_or_stale(call).await?.workers.iter().map(worker).collect();

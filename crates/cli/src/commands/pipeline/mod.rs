@@ -24,7 +24,7 @@ use squall::Options;
 use squall_pipeline::{MAX_FILE_BYTES, Outline, Pipeline};
 
 pub use backtest::{BacktestArgs, backtest};
-pub use deploy::{Prepared, is_topology_file, prepare};
+pub use deploy::{Continues, Prepared, is_topology_file, prepare};
 pub use run::{RunArgs, run};
 pub use sql::{SqlArgs, sql};
 pub use test::test;

@@ -6,12 +6,34 @@ use std::sync::Arc;
 use squall::TopologyBuilder;
 use squall::store::{DirectoryStore, Store, StoreError};
 use squall_control::edit::{PLAN, Plan, Review};
+use squall_pipeline::Pipeline;
 
 use crate::commands::checkpoints::{Earlier, EditArgs, FromArgs, latest_manifest, plan_in, review};
 use crate::error::CliError;
 
 /// The cell in which a run without checkpoints records its plan.
 const PLAN_KEY: &str = "plan";
+
+/// Returns the pipeline in the revision of SQL that has written its state.
+pub(super) fn keep_revision(pipeline: Pipeline, folder: Option<&Path>, from: &FromArgs) -> Result<Pipeline, CliError> {
+    if !pipeline.follows_state() {
+        return Ok(pipeline);
+    }
+
+    let runtime = runtime()?;
+    let store = folder.map(DirectoryStore::open).transpose()?.map(|store| Arc::new(store) as Arc<dyn Store>);
+    let plan = match store.and_then(|store| runtime.block_on(latest_manifest(&store))) {
+        Some(manifest) => plan_in(&manifest),
+        None if from.path().is_some() => from.plan(),
+        None => return Ok(pipeline),
+    };
+    Ok(pipeline.continuing(plan.unwrap_or_default().sql_revision)?)
+}
+
+fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|source| CliError::System { what: "start the runtime", source })
+}
 
 /// Refuses an edit that would leave a target wrong, and gives `topology` its stored names.
 ///
@@ -24,8 +46,7 @@ pub(super) fn continue_from(
 ) -> Result<Option<Review>, CliError> {
     let Some(plan) = PLAN.get(&topology.topology().config) else { return Ok(None) };
 
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|source| CliError::System { what: "start the runtime", source })?;
+    let runtime = runtime()?;
     let store = folder.map(DirectoryStore::open).transpose()?;
     if store.as_ref().is_some_and(|store| runtime.block_on(store.bind(&topology.topology().name)).is_err()) {
         return Ok(None);

@@ -167,6 +167,7 @@ impl Lowering<'_> {
             let is_used = |name: &str| meaning.iter().any(|it| it.contains(&format!("${name}")));
             let params = self.env.params.iter().filter(|(name, _)| is_used(name));
             meaning.push(params.map(|(name, value)| format!("{name}={value};")).collect());
+            meaning.extend(self.env.rules().is_revised().then(|| "revision 2".to_owned()));
         }
 
         layout_version(&meaning.join("; "))

@@ -10,7 +10,7 @@ use crate::plan::changelog::Changelog;
 use crate::plan::legacy;
 use crate::plan::transform::{Step, Transform};
 
-/// The revision of the planner's rules and of the meaning of expressions. Each layout records it.
+/// The revision that each layout records. State that depends on a later one differs in its fields or its lineage.
 const REVISION: u32 = 1;
 /// Every checkpoint stores the layouts, so they hold only a hash of a longer text.
 const MAX_STORED_TEXT: usize = 200;

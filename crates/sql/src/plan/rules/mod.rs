@@ -4,10 +4,12 @@
 //! runs on the nodes that the tree was lowered to.
 
 mod combine;
+mod common_keys;
 mod distinct;
 mod emit;
 mod interval_join;
 mod join_keys;
+mod join_order;
 mod over_mode;
 mod push_filters;
 mod rank_limit;
@@ -17,10 +19,12 @@ mod weights;
 mod window_key;
 
 pub(super) use combine::combine;
+pub(super) use common_keys::conjuncts_with_keys;
 pub(super) use distinct::distinct;
 pub use emit::Demand;
 pub(super) use emit::choose_emit;
 pub(super) use join_keys::{as_key, with_keys};
+pub(super) use join_order::{has_cross_join, order_joins};
 pub(super) use over_mode::{over, sort, top_n};
 pub(super) use push_filters::{filter, join};
 pub(super) use retract_windows::retract_windows;

@@ -4,6 +4,7 @@ use squall_types::{Column, DataType, Timestamp, Value};
 
 use crate::plan::frames::{Edge, Limit, OverCall, OverMode, Ranking, SortOrder};
 use crate::plan::nodes::{Kind, Node, Over, Plan, select};
+use crate::plan::predicate::template;
 use crate::plan::transform::{Item, Step};
 
 /// Adds calls with `OVER`. Their results only append if the partition is a window, or if each call looks back in time.
@@ -56,6 +57,10 @@ fn describe_order(input: &Node, order: &[(Item, SortOrder)]) -> Vec<String> {
 
 /// Keeps some ranks of each partition, without adding a column.
 pub(in crate::plan) fn top_n(input: Plan, partition: Vec<Item>, order: Vec<(Item, SortOrder)>, limit: Limit) -> Plan {
+    if limit.last < limit.first {
+        return Kind::Filter(input, vec![template("false", &[]).expect("the constant is valid")]).plan();
+    }
+
     let keys = Vec::from_iter(partition.iter().map(|key| describe(&input, key)));
     let text = format!("by {keys:?} in the order of {:?}", describe_order(&input, &order));
     let calls = vec![(OverCall::Rank(limit.ranking), Column::new("rank", DataType::Int))];

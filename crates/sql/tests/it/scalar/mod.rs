@@ -23,7 +23,9 @@ impl Scope for Columns<'_> {
 }
 
 fn compile(sql: &str, columns: &[(&str, DataType)], env: &Environment) -> Result<Expr, SqlError> {
-    bind(&parse_expr(sql)?, &mut Columns(columns), env)
+    let mut env = env.clone();
+    env.set_revision(squall_sql::Revision::LATEST);
+    bind(&parse_expr(sql)?, &mut Columns(columns), &env)
 }
 
 /// Evaluates an expression that reads no column, and returns its value or its error message.

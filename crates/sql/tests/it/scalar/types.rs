@@ -34,7 +34,14 @@ const SAME: &str = r#"1234567890123456::numeric(20,0) ; round(1234567890123456, 
     'a%' SIMILAR TO 'a!%' ESCAPE '!' ; 'x' SIMILAR TO '[[:digit:]_]' ; 'aab' SIMILAR TO 'a{2}[^a]' ; '7' SIMILAR TO '\d'
     (1, 'a') IN ((2, 'a'), (1, 'a')) ; (1, 'a') IN ((1, 'b'), (2, 'a')) ; (1, 2) NOT IN ((2, NULL), (1, 3))
     ((1, 2) IN ((1, NULL), (2, 2))) IS NULL ; (1, 2) IN ((1, NULL), (1.0, 2))
-    format('%s is %L, %2$-4s|%4s|%%', true, 'it''s', 'x') ; format('%L %s', NULL, NULL) ; format('%s %s', 1)"#;
+    format('%s is %L, %2$-4s|%4s|%%', true, 'it''s', 'x') ; format('%L %s', NULL, NULL) ; format('%s %s', 1)
+    0.06 + 0.01 ; ceil(100 * 1.1) ; round(2.5) ; 2.5::bigint ; 0.1::float8 + 0.2 ; pi() * 2.5 ; 1.1e2 % 7
+    12345678901234567.25 + 1 ; round(extract(minute FROM TIMESTAMP '2026-01-01 10:25') / 10) ; ARRAY[0.5, 2.5]::bigint[]
+    '2026-01-01T01:00:00+02:00'::date ; DATE '2026-01-01 23:00 America/New_York' ; '2026-01-01 01:00+xx'::date
+    jsonb_set('{"id":1,"email":"a"}', '{email}', 'null') ; jsonb_set('{"a":1}', '{a}', NULL) IS NULL ; '[1]'::jsonb || 'null'
+    regexp_replace('Müller-7', '[^[:alnum:]]', '', 'g') ; 'É' ~ '^[[:upper:]]$' ; 'é' SIMILAR TO '[[:lower:]]'
+    substring('1 жук!' FROM '[[:alpha:]]+') ; regexp_replace('«a», $b', '[[:punct:][:space:]]', '', 'g')
+    'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid ; '{a0ee-bc99-9c0b4ef8-bb6d6bb9-bd380a11}'::uuid ; 'a0eebc99'::uuid"#;
 
 fn text(sql: &str) -> Option<String> {
     eval(&format!("({sql})::text")).ok().map(|value| value.to_string())
@@ -56,10 +63,52 @@ fn arithmetic(random: &mut Random) -> String {
     }
 }
 
+/// Expressions over constants. Each `«x»` stands for a random one of [`constants`].
+const RULES: &str =
+    "round(«n» * «n» + «n», 6) ; ceil(«n» * «n») ; floor(«n» / 0.1) ; round(«n» - «n» + 0.5) ; («n» * 0.5)::bigint
+    «n» + «n» «op» «n» ; «n» BETWEEN «n» - 0.1 AND «n» + 0.2 ; «n» * 0.7::float8 ; round(«n» % 0.3, 4)
+    to_char(«n», «f») ; to_char(«n» * 100, «f») ; to_char(«n»::float8, «f») ; («i», «i») «op» («i», «i»)
+    («i», «i», «i») «op» («i», «i», «i») ; («i», «i») IS DISTINCT FROM («i», «i»)
+    «j» ; «j» IS NULL ; jsonb_typeof(«j») ; «j» = 'null' ; «j» || «j» ; «j» @> «j» ; jsonb_set('{\"a\": 1}', '{a}', «j»)
+    «s»::date ; «s»::timestamp ; «s»::text::timestamp AT TIME ZONE «z» ; («s»::timestamptz AT TIME ZONE «z»)::date
+    date_trunc('day', «s»::timestamptz, «z»)";
+
+fn constants(kind: &str) -> &'static str {
+    match kind {
+        "n" => "0 ; 5 ; 100 ; 0.1 ; 0.2 ; 0.3 ; 1.1 ; (-2.5) ; 2.675 ; 19.99 ; (-0.004) ; 1234.5 ; 0.07::numeric(4, 2)",
+        "i" => "1 ; 1 ; 2 ; NULL::bigint",
+        "op" => "= ; <> ; < ; <= ; > ; >=",
+        "f" => {
+            "'999' ; '000' ; '9,999.99' ; 'FM999,990.00' ; 'FM99.99' ; 'S9099D9' ; '999.9S' ; '9G999MI' ; 'FM$990.09' ; \
+             '990.0%' ; '\"n=\"99' ; 'FM0,000'"
+        }
+        "j" => {
+            r#"'null'::jsonb ; '[null, 1]'::jsonb ; NULL::jsonb ; ('{"a": null}'::jsonb -> 'a') ; ('{}'::jsonb -> 'a') ; ('[[null], 2]'::jsonb #> '{0,0}') ; ('[1]'::jsonb -> 0)"#
+        }
+        "s" => {
+            "'2026-01-01T01:00:00+02:00' ; '2026-03-29 02:30' ; '2026-10-25 23:30-05' ; '2026-07-01 00:10 Asia/Tokyo'"
+        }
+        _ => "'UTC' ; 'Europe/Paris' ; 'Pacific/Auckland'",
+    }
+}
+
+fn split(rules: &str) -> impl Iterator<Item = &str> {
+    rules.lines().flat_map(|line| line.split(" ; ")).map(str::trim)
+}
+
+fn instance(rule: &str, random: &mut Random) -> String {
+    let parts = rule.split(['«', '»']).enumerate();
+    let sql: String = parts
+        .map(|(at, it)| if at % 2 == 0 { it } else { random.pick(&Vec::from_iter(split(constants(it)))) })
+        .collect();
+    format!("'<' || coalesce(({sql})::text, 'NULL') || '>'")
+}
+
 /// Returns a description of each expression whose result differs.
 pub(super) fn differences(postgres: &Postgres, random: &mut Random) -> Vec<String> {
-    let fixed = SAME.lines().flat_map(|line| line.split(" ; ")).map(|sql| sql.trim().to_owned());
-    let all: Vec<_> = fixed.chain((0..300).map(|_| arithmetic(random))).collect();
+    let mut all: Vec<_> = split(SAME).map(str::to_owned).chain((0..300).map(|_| arithmetic(random))).collect();
+    all.extend(split(RULES).flat_map(|rule| [rule; 30]).map(|rule| instance(rule, random)));
+
     let quoted: Vec<_> = all.iter().map(|sql| format!("$q${sql}$q$")).collect();
     let output = postgres.psql(&format!(
         "CREATE FUNCTION outcome(expression text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE result text; BEGIN \
@@ -77,7 +126,7 @@ pub(super) fn differences(postgres: &Postgres, random: &mut Random) -> Vec<Strin
 }
 
 #[test]
-fn a_literal_is_a_float_unless_it_meets_a_decimal() {
+fn the_result_of_a_literal_is_a_float_unless_it_meets_a_decimal() {
     for (sql, expected) in [
         ("0.9 * 2", "float"),
         ("0.9 * 2::numeric(10, 2)", "decimal(11, 3)"),

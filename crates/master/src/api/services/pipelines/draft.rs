@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use prost::Message as _;
 use serde_json::{Value, json};
-use squall_control::edit::{Review, UnsafeEdit};
+use squall_control::edit::{PLAN, Review, UnsafeEdit};
 use squall_control::registry::Runtime;
 use squall_control::{Deployed, Lifecycle, Origin};
 use squall_proto::v1;
@@ -168,12 +168,16 @@ impl Draft {
             input.request.salt = salt.unwrap_or(input.request.salt);
             input.request.may_compact = existing.source.as_ref().is_some_and(|it| it.may_compact);
 
+            let revision = |it: &Topology| PLAN.get(&it.config).unwrap_or_default().sql_revision;
+            let old = revision(existing.topology.shape().checked().topology());
+            input.request.sql_revision = (request.rebuild.is_none() && old != revision(&topology)).then_some(old);
+
             if compiler != own.package {
                 input::copy_blob(core, compiler, &workspace.program(), 0o700)
                     .await
                     .map_err(|fault| runtimes::lost(&name, &fault))?;
                 compiled = workspace.compile(&workspace.program(), &input.request).await?.map_err(invalid)?;
-            } else if salt.is_some() || !input.request.may_compact {
+            } else if salt.is_some() || !input.request.may_compact || input.request.sql_revision.is_some() {
                 compiled = workspace.compile(&own_binary()?, &input.request).await?.map_err(invalid)?;
             }
         }

@@ -1,0 +1,99 @@
+//! Binds numbers, dates and patterns as the second [revision](crate::revision) reads them.
+
+use sqlparser::ast::{self, Expr as Ast};
+use sqlparser::tokenizer::Span;
+use squall_types::{Decimal, FromValue as _, Value};
+
+use super::bind::Binder;
+use super::node::{Bound, Node, Operand};
+use super::types::Type;
+use super::{cast, literal};
+use crate::functions::{self, calendar, regexp};
+
+/// A constant with an exponent stays a float beyond this many digits on either side of the point. Products of such
+/// numbers would not fit a decimal.
+const MAX_SCALED_DIGITS: u8 = 18;
+
+/// Returns the exact value of a literal or a parameter that is a float.
+fn exact_constant(expr: &Ast, float: &Value) -> Option<Decimal> {
+    match literal::digits(expr) {
+        Some(digits) if !digits.contains(['e', 'E']) => digits.parse().ok(),
+        None if !matches!(expr, Ast::Value(_)) => None,
+        _ => Decimal::from_value(float).filter(|it| it.whole_digits().max(it.scale()) <= MAX_SCALED_DIGITS),
+    }
+}
+
+impl Binder<'_> {
+    /// Makes a float exact where PostgreSQL has a `numeric`, and notes computations on decimals.
+    pub(super) fn exact(&self, expr: &Ast, operand: Operand) -> Operand {
+        let rules = self.env.rules();
+        let computes = matches!(expr, Ast::BinaryOp { .. } | Ast::Function(_) | Ast::Ceil { .. } | Ast::Floor { .. });
+        if computes && operand.ty.is_decimal() {
+            rules.note(operand.span, expr);
+        }
+
+        if operand.ty != Type::Float || !rules.is_revised() || self.is_epoch {
+            return operand;
+        }
+        if matches!(expr, Ast::Extract { .. }) {
+            return operand.map(Type::Numeric, cast::exact_to_decimal);
+        }
+
+        let Some(float) = operand.node.as_constant().cloned() else { return operand };
+        let Some(number) = exact_constant(expr, &float) else {
+            // As a constant, a real float such as `pi()` would become a decimal when it meets one.
+            return Operand { node: Node::call(move |_| Ok(float.clone())), ..operand };
+        };
+
+        if Decimal::from_value(&float) != Some(number) {
+            rules.note(operand.span, expr);
+        }
+        Operand::constant(number, Type::decimal(number.whole_digits(), number.scale()), operand.span)
+    }
+
+    /// Compiles the cast `expr`. A date or a local time ignores the zone in its text.
+    pub(super) fn cast(&self, expr: &Ast, mut operand: Operand, to: &ast::DataType, lenient: bool) -> Bound {
+        if cast::is_local(to) {
+            operand = self.correct_text(operand, expr, |text| calendar::without_zone(text).into());
+        }
+
+        let from = operand.ty;
+        let result = cast::cast(operand, to, lenient)?;
+        if from.item().unwrap_or(from).is_decimal() && result.ty != Type::Float {
+            self.env.rules().note(result.span, expr);
+        }
+        Ok(result)
+    }
+
+    /// Compiles a call of a built-in function or operator.
+    pub(super) fn call(&self, name: &str, mut args: Vec<Operand>, span: Span) -> Bound {
+        let takes_pattern = name.starts_with("regexp_") || matches!(name, "~" | "~*" | "SIMILAR TO" | "substring");
+        if let Some(pattern) = args.get_mut(1).filter(|_| takes_pattern) {
+            let description = format!("the pattern of {name}");
+            *pattern = self.correct_text(pattern.clone(), &description, |it| regexp::with_unicode_classes(it).into());
+        }
+
+        if name == "to_char" && args.first().is_some_and(|number| number.ty.is_decimal()) {
+            self.env.rules().note(span, &"the rounding of to_char");
+        }
+        functions::call(name, args, span)
+    }
+
+    /// Applies `correct` to an operand that is text, unless it is a constant that would stay the same.
+    fn correct_text(
+        &self,
+        operand: Operand,
+        description: &dyn std::fmt::Display,
+        correct: fn(&str) -> Value,
+    ) -> Operand {
+        let apply = move |value: &Value| value.as_str().map_or_else(|| value.clone(), correct);
+        let ty = operand.ty;
+
+        let changes =
+            matches!(ty, Type::Text | Type::Unknown) && operand.node.as_constant().is_none_or(|it| apply(it) != *it);
+        if changes && self.env.rules().corrects(operand.span, description) {
+            return operand.map(ty, move |value| Ok(apply(value)));
+        }
+        operand
+    }
+}

@@ -1,0 +1,139 @@
+//! The revisions of the planner's rules and of the meaning of expressions.
+//!
+//! A query is compiled once for each revision. Both passes note the places where a revision can matter. If the notes are
+//! equal, the first revision's result is used, so such a query has the same plan and state in both.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex};
+
+use sqlparser::tokenizer::Span;
+use squall_types::lock;
+
+/// The rules by which queries are planned. State fits only the revision that wrote it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Revision {
+    /// The rules of releases 0.2 and 0.3.
+    #[default]
+    First,
+    /// Computes literals exactly, follows PostgreSQL for JSON, dates and character classes, and orders joins by their keys.
+    Second,
+}
+
+impl Revision {
+    /// The revision for new queries.
+    pub const LATEST: Self = Self::Second;
+
+    /// Returns the number by which files and checkpoints name the revision.
+    pub const fn number(self) -> u32 {
+        self as u32 + 1
+    }
+
+    /// Returns the latest revision whose number is at most `number`, or else the first.
+    pub const fn of_number(number: u32) -> Self {
+        if number < 2 { Self::First } else { Self::Second }
+    }
+}
+
+/// Collects remarks on the queries and expressions that are compiled with one environment. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Notes(Arc<Mutex<Collected>>);
+
+#[derive(Debug, Default)]
+struct Collected {
+    places: BTreeSet<(Span, String)>,
+    warnings: BTreeSet<String>,
+}
+
+impl Notes {
+    /// Describes the expressions and joins that the revisions may compute differently, in the order of the text.
+    pub fn corrections(&self) -> Vec<String> {
+        let places = &lock(&self.0).places;
+        let is_inner = |(span, text): &(Span, String)| {
+            *span != Span::empty()
+                && places.iter().any(|(outer, longer)| outer.union(span) == *outer && longer.len() > text.len())
+        };
+
+        let mut seen = BTreeSet::new();
+        places.iter().filter(|place| !is_inner(place) && seen.insert(&place.1)).map(|place| place.1.clone()).collect()
+    }
+
+    /// Describes the parts that are valid, but may not do what their author expects.
+    pub fn warnings(&self) -> Vec<String> {
+        lock(&self.0).warnings.iter().cloned().collect()
+    }
+}
+
+/// The revision that an environment asks for, and the place for its notes.
+#[derive(Clone, Default)]
+pub(crate) struct Rules {
+    pub revision: Revision,
+    pub notes: Option<Notes>,
+    /// Whether these are the rules of one pass of [`choose`](Self::choose).
+    is_pass: bool,
+}
+
+impl Rules {
+    pub fn is_revised(&self) -> bool {
+        self.revision > Revision::First
+    }
+
+    /// Notes a place where the revision can matter.
+    pub fn note(&self, span: Span, description: &dyn Display) {
+        if let Some(notes) = &self.notes {
+            lock(&notes.0).places.insert((span, description.to_string()));
+        }
+    }
+
+    /// Returns `true` if a correction applies, and then notes it.
+    pub fn corrects(&self, span: Span, description: &dyn Display) -> bool {
+        if self.is_revised() {
+            self.note(span, description);
+        }
+        self.is_revised()
+    }
+
+    pub fn warn(&self, warning: String) {
+        if let Some(notes) = &self.notes {
+            lock(&notes.0).warnings.insert(warning);
+        }
+    }
+
+    /// Returns `true` if one pass with these rules is enough.
+    pub fn is_final(&self) -> bool {
+        self.is_pass || !self.is_revised() && self.notes.is_none()
+    }
+
+    /// Runs both passes, and returns the result that applies. `keep_types` gives a revised result the earlier column types.
+    pub fn choose<T, E>(
+        &self,
+        mut compile: impl FnMut(Self) -> Result<T, E>,
+        keep_types: impl FnOnce(T, &T) -> T,
+    ) -> Result<T, E> {
+        let mut pass = |revision| {
+            let notes = Notes::default();
+            let result = compile(Self { revision, notes: Some(notes.clone()), is_pass: true });
+            let collected = std::mem::take(&mut *lock(&notes.0));
+            (result, collected)
+        };
+        let (old, before) = pass(Revision::First);
+        let (new, after) = pass(Revision::LATEST);
+
+        let corrections = &after.places - &before.places;
+        let (result, warnings) = match (old, new) {
+            (old, _) if corrections.is_empty() || !self.is_revised() => (old, before.warnings),
+            (Ok(old), Ok(new)) => (Ok(keep_types(new, &old)), after.warnings),
+            (Err(_), new) => (new, after.warnings),
+            // A query that earlier releases accept must stay valid.
+            (old, Err(_)) => {
+                self.warn("its types fit only `sql_revision = 1`, which it therefore uses; add casts".to_owned());
+                return old;
+            }
+        };
+
+        corrections.iter().for_each(|(span, text)| self.note(*span, text));
+        warnings.into_iter().for_each(|warning| self.warn(warning));
+        result
+    }
+}
