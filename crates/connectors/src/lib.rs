@@ -88,12 +88,14 @@ pub mod stdio;
 mod subscription;
 pub mod table;
 mod tls;
+mod topic_url;
 #[cfg(feature = "websocket")]
 pub mod websocket;
 
 pub use loss::{INPUT_LOST, OnLoss};
 #[cfg(feature = "s3")]
 pub use object::{Partition, Period};
+pub use topic_url::TopicUrl;
 
 /// A sink's target holds output that is newer than the restored checkpoint.
 const OUTPUT_AHEAD: squall::Code = squall::Code::new(9011);

@@ -169,7 +169,8 @@ impl Splitter {
             let start = self.unquoted.len();
             at = self.copy_cell(record, at, dialect)?;
             self.ranges.push(start..self.unquoted.len());
-            while !dialect.lenient && dialect.delimiter != b' ' && bytes.get(at) == Some(&b' ') {
+            while !dialect.lenient && matches!(bytes.get(at), Some(&byte @ (b' ' | b'\t')) if byte != dialect.delimiter)
+            {
                 at += 1;
             }
             match bytes.get(at) {

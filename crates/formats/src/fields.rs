@@ -162,7 +162,7 @@ pub struct Field {
     /// The JSON path, such as `user.name`, or the CSV column. With a list, the first that is present wins.
     /// The default is the field's name.
     #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
-    #[schemars(with = "Paths")]
+    #[schemars(with = "OneOrMany")]
     pub path: Vec<String>,
     /// The `strptime` format of a timestamp, such as `%d/%m/%Y %H:%M`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -178,12 +178,28 @@ pub struct Field {
     /// rejected. Types other than numbers ignore the option.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leading_zeros: Option<bool>,
+    /// Text values that mean null in this field, besides the source's `null_values`.
+    #[serde(default, deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "OneOrMany")]
+    pub null_values: Vec<String>,
+    /// Takes the value from the file's path: with `year`, from a folder such as `year=2026`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub folder: Option<String>,
 }
 
 impl Field {
     /// Declares a field that is found by its name.
     pub fn new(kind: FieldType) -> Self {
-        Self { kind, path: Vec::new(), format: None, unit: None, required: None, leading_zeros: None }
+        Self {
+            kind,
+            path: Vec::new(),
+            format: None,
+            unit: None,
+            required: None,
+            leading_zeros: None,
+            null_values: Vec::new(),
+            folder: None,
+        }
     }
 
     /// Sets the alternative paths. The first that is present and not null wins.
@@ -230,17 +246,17 @@ impl From<FieldType> for Field {
 }
 
 #[derive(Deserialize, JsonSchema)]
-#[serde(untagged, expecting = "`path` must be a string or a list of strings")]
+#[serde(untagged, expecting = "`path` and `null_values` must be a string or a list of strings")]
 #[schemars(inline)]
-enum Paths {
+enum OneOrMany {
     One(String),
     Many(Vec<String>),
 }
 
 fn one_or_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
-    Ok(match Paths::deserialize(deserializer)? {
-        Paths::One(path) => vec![path],
-        Paths::Many(paths) => paths,
+    Ok(match OneOrMany::deserialize(deserializer)? {
+        OneOrMany::One(path) => vec![path],
+        OneOrMany::Many(paths) => paths,
     })
 }
 

@@ -26,8 +26,8 @@ pub struct NewArgs {
     /// Name of the topology, and of the folder or file to create
     #[arg(value_parser = project)]
     project: Project,
-    /// Write the pipeline file PROJECT.toml, with the fields of this file, folder or postgres:// URL, or of standard
-    /// input for -
+    /// Write the pipeline file PROJECT.toml, with the fields of this file, folder, kafka:// or postgres:// URL, or of
+    /// standard input for -
     #[arg(long, value_name = "SAMPLE", conflicts_with_all = ["path", "git"])]
     from: Option<PathBuf>,
     /// The table to follow in the database of --from [default: PROJECT]
@@ -119,6 +119,10 @@ fn create_file(project: &Project, sample: &Path, table: Option<&str>, output: Ou
             postgres::scaffold(&project.name, url, table.unwrap_or(&project.name)).map_err(PipelineError::Table)
         }
         None if table.is_some() => Err(PipelineError::Table("--from is not a postgres:// URL".to_owned())),
+        // The error must not repeat the URL, which may have a password.
+        None if sample.to_str().is_some_and(squall_connectors::TopicUrl::matches) => {
+            squall_pipeline::scaffold(&project.name, sample).map_err(PipelineError::Topic)
+        }
         None => squall_pipeline::scaffold(&project.name, sample)
             .map_err(|cause| PipelineError::Sample { sample: sample.to_owned(), cause }),
     }?;

@@ -66,6 +66,9 @@ pub enum PipelineError {
     /// No pipeline can be made for a table of a database.
     #[error("cannot read the table's columns: {0}")]
     Table(String),
+    /// No pipeline can be made for a Kafka topic.
+    #[error("cannot infer the fields of the topic: {0}")]
+    Topic(String),
     /// The port for the dashboard is not available.
     #[error("cannot serve the dashboard on port {port}")]
     UiPort {
@@ -102,7 +105,7 @@ impl PipelineError {
             Self::NoTests(_) | Self::NotToml(_) | Self::WatchedStdin | Self::UnknownConnector { .. } => {
                 codes::INVALID_FILE
             }
-            Self::Sample { .. } | Self::Table(_) => codes::UNUSABLE_SAMPLE,
+            Self::Sample { .. } | Self::Table(_) | Self::Topic(_) => codes::UNUSABLE_SAMPLE,
             Self::UiPort { .. } => squall_types::codes::HTTP_NOT_SERVED,
             Self::WrongOption(_) => squall_types::codes::NOT_DESCRIBED,
         }
@@ -118,7 +121,7 @@ impl PipelineError {
                 components[0]
             ),
             Self::LeftOut(_) => {
-                "fix the causes shown above; to change the inferred fields, write them to a file with --save".to_owned()
+                "fix the causes shown above; to set a type, write read_csv(PATH, types => {'NAME': 'text'}) or read_json".to_owned()
             }
             Self::Incomplete(_) => "fix any cause shown above, or select fewer rows with WHERE or LIMIT".to_owned(),
             Self::Command(_) => "pass the query as an argument, or enter .help in the shell".to_owned(),
@@ -128,6 +131,7 @@ impl PipelineError {
             Self::NoTests(_) => "add a [test.NAME] section with input rows and expected rows".to_owned(),
             Self::Sample { .. } => "pass a file or a folder of JSON, CSV, Parquet or lines of text".to_owned(),
             Self::Table(_) => "pass --from postgres://USER@HOST/DATABASE and --table TABLE".to_owned(),
+            Self::Topic(_) => "pass --from kafka://HOST:PORT/TOPIC, for a topic that has messages".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
             Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml".to_owned(),
         }

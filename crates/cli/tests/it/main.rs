@@ -11,8 +11,12 @@ mod deploy;
 mod edits;
 mod event_time;
 mod helm;
+mod inference;
 mod limits;
 mod new;
 mod pipeline;
 mod python;
 mod sql;
+mod statements;
+#[cfg(all(feature = "kafka", feature = "avro"))]
+mod topics;

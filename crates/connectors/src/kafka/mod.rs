@@ -3,6 +3,7 @@
 mod client;
 mod link;
 mod oauth;
+pub(crate) mod sample;
 mod sasl;
 mod sink;
 mod source;

@@ -74,6 +74,8 @@ pub(crate) struct ParquetReader {
     selected: Vec<Vec<usize>>,
     /// The readers of those columns in the current row group.
     readers: Vec<Vec<Values>>,
+    /// The fields that come from the path of the file.
+    folders: Vec<(usize, Value)>,
     next_group: usize,
     /// The number of rows up to the end of the current row group.
     group_end: u64,
@@ -113,6 +115,7 @@ impl ParquetReader {
         let columns = guarded(name, || Ok(file.metadata().file_metadata().schema().get_fields()))?;
         let names: Vec<_> = columns.iter().map(|column| column.name()).collect();
         let selected = decoder.select_columns_in(name, &names);
+        let folders = decoder.folder_values(name).map_err(|reason| format!("cannot read {name}: {reason}"))?;
         let (name, decoder, readers) = (name.into(), decoder.clone(), Vec::new());
         Ok(Self {
             file,
@@ -120,6 +123,7 @@ impl ParquetReader {
             decoder,
             selected,
             readers,
+            folders,
             next_group: 0,
             group_end: 0,
             row: 0,
@@ -186,6 +190,9 @@ impl ParquetReader {
                 });
             }
             fields.push(field.unwrap_or(Column::Values(Vec::new())));
+        }
+        for (field, value) in &self.folders {
+            fields[*field] = Column::Values(vec![value.clone(); rows]);
         }
         let heap: usize = fields.iter().map(Column::heap_bytes).sum();
         let bytes = heap + rows * fields.len() * size_of::<Value>();

@@ -104,6 +104,10 @@ impl Converter {
             DataType::Float if self.decimal != Some(',') => {
                 number::short_decimal(cell).map(|it| *value = Value::Float(it))
             }
+            // A short decimal is held as the nearest float, and has no negative zero.
+            DataType::Numeric if self.decimal != Some(',') => {
+                number::short_decimal(cell).map(|it| *value = Value::Float(it + 0.0))
+            }
             DataType::Int => cell.parse().ok().map(|it| *value = Value::Int(it)),
             _ => None,
         };

@@ -111,7 +111,7 @@ fn is_group_separator(c: char) -> bool {
 }
 
 /// Removes thousands separators and makes the decimal separator a point.
-fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
+pub(crate) fn plain(text: &str, decimal: Option<char>) -> Result<Cow<'_, str>, String> {
     let (sign, digits) = match text.strip_prefix(['-', '\u{2212}']) {
         Some(digits) => ("-", digits),
         None => ("", text.strip_prefix('+').unwrap_or(text)),

@@ -76,7 +76,7 @@ fn numbered(path: &str) -> Option<(&str, usize)> {
 }
 
 /// Normalizes a column name, so that `Created At` matches `created_at`.
-fn fold(name: &str) -> String {
+pub(crate) fn fold(name: &str) -> String {
     let is_separator = |c: char| c.is_whitespace() || matches!(c, '_' | '-' | '\u{200b}' | '\u{feff}');
     name.chars().filter(|&c| !is_separator(c)).flat_map(char::to_lowercase).collect()
 }

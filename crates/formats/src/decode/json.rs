@@ -34,10 +34,16 @@ pub(crate) fn parse_path(path: &str) -> Option<Vec<String>> {
 
 /// Joins keys into a path that [`parse_path`] splits again.
 pub(crate) fn format_path(keys: &[String]) -> String {
-    let quote = |key: &String| {
-        if key.is_empty() || key == "$" || key.contains(['.', '[']) { format!("\"{key}\"") } else { key.clone() }
-    };
-    keys.iter().map(quote).collect::<Vec<_>>().join(".")
+    let mut path = String::new();
+    keys.iter().for_each(|key| push_key(&mut path, key));
+    path
+}
+
+/// Appends a key to a path.
+pub(crate) fn push_key(path: &mut String, key: &str) {
+    let dot = if path.is_empty() { "" } else { "." };
+    let quote = if key.is_empty() || key == "$" || key.contains(['.', '[']) { "\"" } else { "" };
+    path.extend([dot, quote, key, quote]);
 }
 
 /// A tree of the paths to find. Each path has a slot, which receives the byte range of its value.

@@ -8,13 +8,14 @@ pub(crate) mod coverage;
 pub(crate) mod csv;
 mod debezium;
 mod direct;
+pub(crate) mod folders;
 pub(crate) mod json;
 pub(crate) mod local_time;
 mod pattern;
 pub(crate) mod plan;
 mod prepare;
 mod presence;
-mod shape;
+pub(crate) mod shape;
 mod typed;
 
 use std::collections::BTreeSet;
@@ -332,6 +333,7 @@ impl Decoder {
     fn records(&mut self, chunk: &Chunk, range: Range<usize>, text: Option<&str>, out: &mut impl Output) {
         self.set_extra(&[]);
         let data = chunk.data();
+        let folders = self.folder_values(&chunk.name);
         for (index, record) in range.clone().zip(&chunk.records[range]) {
             let bytes = &data[record.range.clone()];
             let dropped = chunk.oversized.as_deref().filter(|_| index == 0);
@@ -343,7 +345,12 @@ impl Decoder {
                 emit(&self.plan, &mut self.row, &mut self.order, out, |_, _| Ok(Value::Bytes(bytes.into())))
             } else if let Some(defect) = record.defect {
                 Err(defect.reason().to_owned())
+            } else if let Err(reason) = &folders {
+                Err(reason.clone())
             } else {
+                for (field, value) in folders.as_deref().unwrap_or_default() {
+                    self.row[*field] = value.clone();
+                }
                 let line = text.and_then(|text| text.get(record.range.clone())).or_else(|| str::from_utf8(bytes).ok());
                 // Concatenated files have byte order marks in the middle, and old Windows tools end with Ctrl-Z.
                 match line.map(|line| line.strip_prefix('\u{feff}').unwrap_or(line)) {

@@ -13,7 +13,7 @@ use super::local_time::LocalTimes;
 use super::presence::Presence;
 use super::{Filter, Pushdown};
 use crate::convert::{Converter, time};
-use crate::dialect::Quoting;
+use crate::dialect::{Dialect, Quoting};
 use crate::pattern::Pattern;
 use crate::schema::{self, Schemas, Selection};
 use crate::{DecodeOptions, Field, FieldType, Fields, Format, FormatError, Size, SourceOptions, options};
@@ -65,6 +65,8 @@ pub(crate) struct Plan {
     pub(super) watched_slots: Vec<usize>,
     /// The fields that are converted before the filter runs.
     pub(super) early: Vec<usize>,
+    /// The used fields that come from the names of folders, with their keys.
+    pub(super) folders: Vec<(usize, String)>,
     /// The other used fields.
     pub(super) late: Vec<usize>,
     /// The text fields that may not be converted. Their JSON type is checked anyway, because that is cheap.
@@ -80,7 +82,7 @@ impl Plan {
         pushdown: &Pushdown,
     ) -> Result<Self, Vec<FormatError>> {
         let (format, fields) = (options.format.unwrap_or_default(), options.effective_fields());
-        let mut errors = check(options, format, &fields);
+        let mut errors = check(options, source, &fields);
         let delimiter = valid(options::delimiter(options.delimiter, format), &mut errors).flatten();
         let quoting = valid(Quoting::new(options), &mut errors).unwrap_or_default();
         let records = valid(records(options.records.as_deref(), format), &mut errors).unwrap_or_default();
@@ -97,8 +99,6 @@ impl Plan {
         let split_paths: Vec<_> = fields.iter().map(split_paths).collect();
         let (tree, slots, slot_count) = paths_tree(&split_paths);
         let paths: Vec<Vec<String>> = fields.iter().map(alternatives).collect();
-        let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
-        let order = if options.columns.is_empty() { &declared } else { &options.columns };
         let is_tested = |field: &usize| {
             pushdown.event_time == Some(*field) || pushdown.filter.as_ref().is_some_and(|it| it.0.contains(field))
         };
@@ -122,9 +122,9 @@ impl Plan {
         let may_be_skipped = |field: &usize| !is_early(field) && (pushdown.filter.is_some() || !is_used(field));
         let is_text = |field: &usize| converters[*field].data_type == DataType::Text;
         let skipped_text = (0..paths.len()).filter(is_text).filter(may_be_skipped).collect();
-        let (early, late) = (0..paths.len()).filter(is_used).partition(is_early);
+        let (folders, in_records) = by_origin(&fields, is_used);
+        let (early, late) = in_records.into_iter().partition(is_early);
         let presence = presence(&fields, &paths, source);
-        let watched_slots = presence.watched().flat_map(|field| &slots[field]).copied().collect();
         let key_fields = key.as_deref().unwrap_or_default();
         Ok(Self {
             format,
@@ -136,6 +136,7 @@ impl Plan {
             max_record_size: options.max_record_size.0 as usize,
             names: fields.iter().map(|(name, _)| name.to_owned()).collect(),
             columns: options.columns.clone(),
+            watched_slots: presence.watched().flat_map(|field| &slots[field]).copied().collect(),
             presence,
             messages: Coverage::of_messages(),
             local_times,
@@ -150,14 +151,14 @@ impl Plan {
             pattern,
             converters,
             skipped_text,
-            message_header: Header::new(quoting.with_delimiter(delimiter.unwrap_or(b',')), "", order, &paths),
+            message_header: message_header(quoting.with_delimiter(delimiter.unwrap_or(b',')), options, &paths),
             paths,
             tree,
             slots,
             slot_count,
-            watched_slots,
             early,
             late,
+            folders,
             filter: pushdown.filter.as_ref().map(|(_, filter)| filter.clone()),
             event_time: pushdown.event_time,
         })
@@ -176,6 +177,19 @@ impl Plan {
     }
 }
 
+fn message_header(dialect: Dialect, options: &DecodeOptions, paths: &[Vec<String>]) -> Header {
+    let declared: Vec<String> = paths.iter().map(|paths| paths[0].clone()).collect();
+    Header::new(dialect, "", if options.columns.is_empty() { &declared } else { &options.columns }, paths)
+}
+
+/// Returns the used fields that come from folders, with their keys, and those that come from records.
+fn by_origin(fields: &Fields, is_used: impl Fn(&usize) -> bool) -> (Vec<(usize, String)>, Vec<usize>) {
+    let used = || fields.iter().map(|(_, field)| field).enumerate().filter(|(index, _)| is_used(index));
+    let folders = used().filter_map(|(index, field)| Some((index, field.folder.clone()?)));
+    let others = used().filter(|(_, field)| field.folder.is_none()).map(|(index, _)| index);
+    (folders.collect(), others.collect())
+}
+
 fn alternatives((name, field): (&str, &Field)) -> Vec<String> {
     if field.path.is_empty() { vec![name.into()] } else { field.path.clone() }
 }
@@ -189,7 +203,9 @@ fn presence(fields: &Fields, paths: &[Vec<String>], source: SourceOptions<'_>) -
     // A key's fields are required, or come from the message's key.
     let is_key = |name: &str| source.key.is_some_and(|key| key.iter().any(|it| it == name));
     let named = fields.iter().zip(paths);
-    Presence::new(named.map(|((name, field), paths)| (name, &paths[..], field.required.is_some() || is_key(name))))
+    Presence::new(named.map(|((name, field), paths)| {
+        (name, &paths[..], field.required.is_some() || field.folder.is_some() || is_key(name))
+    }))
 }
 
 /// Validates the source's option `key`, and returns its declared fields.
@@ -225,7 +241,7 @@ fn converter(field: &Field, options: &DecodeOptions, zone: Option<&TimeZone>, pa
         // A date is the same in every zone.
         zone: zone.filter(|_| data_type.item().unwrap_or(data_type) != DataType::Date).cloned(),
         decimal: options.decimal_separator,
-        null_values: options.null_values.clone(),
+        null_values: [&options.null_values[..], &field.null_values].concat(),
         required: field.required == Some(true),
         rejects_codes: is_number && field.leading_zeros == Some(false),
         max_memory: MAX_JSON_MEMORY.max((options.max_record_size.0 as usize).saturating_mul(4)),
@@ -265,7 +281,7 @@ fn records(path: Option<&str>, format: Format) -> Result<Vec<String>, FormatErro
     json::parse_path(path).ok_or_else(invalid)
 }
 
-fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {
+pub(crate) fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {
     let label = if label.eq_ignore_ascii_case("latin-1") { "latin1" } else { label };
     Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
         let examples = "\"windows-1252\", \"utf-16le\" or \"shift_jis\"";
@@ -273,7 +289,8 @@ fn encoding(label: &str) -> Result<&'static Encoding, FormatError> {
     })
 }
 
-fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<FormatError> {
+fn check(options: &DecodeOptions, source: SourceOptions<'_>, fields: &Fields) -> Vec<FormatError> {
+    let format = options.format.unwrap_or_default();
     let mut errors = Vec::new();
     let mut require = |holds: bool, key: &str, message: &str| {
         if !holds {
@@ -296,6 +313,9 @@ fn check(options: &DecodeOptions, format: Format, fields: &Fields) -> Vec<Format
     require(format == Format::DebeziumJson || options.decimal_encoding.is_none(), "decimal_encoding", only_debezium);
     let size = "`max_record_size` must be between 1B and 1GiB";
     require((1..=1 << 30).contains(&options.max_record_size.0), "max_record_size", size);
+    let has_folders = !(source.has_messages || format.is_debezium() || matches!(format, Format::Text | Format::Bytes));
+    let only_files = "`folder` applies only to files of JSON, CSV, logs, Avro or Parquet; remove it";
+    require(has_folders || fields.iter().all(|(_, field)| field.folder.is_none()), "fields", only_files);
     errors.extend((format == Format::Parquet).then(options::no_parquet));
     if format != Format::Csv && !options.columns.is_empty() {
         errors.push(options::csv_only("columns"));
@@ -319,6 +339,9 @@ fn check_field(field: &Field, format: Format) -> Result<(), String> {
         && (field.format.is_some() || field.unit.is_some())
     {
         return Err("`format` and `unit` apply only to timestamps and dates; remove them or change the type".to_owned());
+    }
+    if field.folder.is_some() && !field.path.is_empty() {
+        return Err("a field has either a `folder` or a `path`; remove one".to_owned());
     }
     if let Some(pattern) = &field.format {
         time::check_format(pattern).map_err(|error| {

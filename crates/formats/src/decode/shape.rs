@@ -21,7 +21,7 @@ const MAX_PLAIN_NUMBER: usize = 32;
 
 /// Returns `true` if the record has no escape and no control character, so that every quote starts or ends a string.
 #[inline]
-pub(super) fn is_simple(record: &str) -> bool {
+pub(crate) fn is_simple(record: &str) -> bool {
     // Without an early exit, the compiler uses vector instructions.
     record.bytes().fold(0, |found, byte| found | u8::from((byte < 0x20) | (byte == b'\\'))) == 0
 }
@@ -54,7 +54,7 @@ impl Leaf {
 
 /// The layout of a recent record.
 #[derive(Default)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     is_known: bool,
     leaves: Vec<Leaf>,
     /// The slots that have no leaf.

@@ -80,6 +80,8 @@ impl Decoder {
         out: &mut impl Output,
     ) {
         let plan = &*self.plan;
+        plan.folders.iter().for_each(|(field, _)| self.row[*field] = value(*field).clone());
+
         let size = || (0..plan.names.len()).map(|field| value(field).payload_bytes()).sum::<usize>();
         let is_too_large = max_bytes > plan.max_record_size && size() > plan.max_record_size;
         let result = if is_too_large {

@@ -1,215 +1,268 @@
-//! Chooses the type of a field from the values in the sample.
+//! Chooses the type of a field from the classes of its values.
 
-use crate::convert::number::{self, is_code};
+use super::class::{Class, Context, Magnitude, Number, Precision};
+use super::observed::Observed;
 use crate::convert::time;
 use crate::error::quote;
 use crate::{Field, FieldType, TimeUnit};
 
-pub(super) const MAX_RECORDS: usize = 1_000;
-pub(super) const MAX_FIELDS: usize = 200;
-/// Words that often stand for a missing value, in lower case.
-const NULL_MARKERS: [&str; 12] = ["na", "n/a", "#n/a", "n.a.", "<na>", "null", "none", "nil", "\\n", "-", "--", "?"];
-
-/// The values seen at one path.
-pub(super) struct Observed {
-    pub path: String,
-    pub values: Vec<(FieldType, String)>,
-    /// Whether the values are numbers whose separators can be read in two ways.
-    pub is_ambiguous: bool,
+/// The decimal separator of an input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Separator {
+    /// The user has set it.
+    Given(char),
+    Comma,
+    Point,
+    /// A number such as `1.250` needs proof from its own column.
+    Doubtful,
 }
 
-impl Observed {
-    pub fn new(path: String) -> Self {
-        Self { path, values: Vec::new(), is_ambiguous: false }
-    }
+impl Separator {
+    pub fn guess(columns: &[Observed], notes: &mut Vec<String>) -> Self {
+        let proof = |own: fn(Number) -> bool, other: fn(Number) -> bool| {
+            let fits = |column: &&Observed| column.has_only(|class| matches!(class, Class::Number(it) if own(it)));
+            columns.iter().filter(fits).find_map(|column| column.number(|it| !other(it)))
+        };
+        let comma = proof(|it| it.comma.is_some(), |it| it.point.is_some());
+        let point = proof(|it| it.point.is_some(), |it| it.comma.is_some());
+        // Between other delimiters, `1,5` may be a list.
+        let has_semicolons = columns.iter().any(|it| it.number(|it| it.context == Context::SemicolonCell).is_some());
 
-    /// Returns the narrowest type that holds the values, or `None` if there are none.
-    fn kind(&self, is_ignored: impl Fn(&str) -> bool) -> Option<FieldType> {
-        let values = || self.values.iter().filter(|(_, text)| !is_ignored(text));
-        let is_special =
-            |text: &str| ["nan", "inf", "-inf", "infinity", "-infinity"].iter().any(|it| it.eq_ignore_ascii_case(text));
-        let has = |wanted| values().any(|(kind, _)| *kind == wanted);
-        let (has_floats, has_ints) = (has(FieldType::Float), has(FieldType::Int));
-        // On their own, `NaN` and `12E3` are more likely words and codes.
-        let in_context = |(kind, text): &(FieldType, String)| match kind {
-            FieldType::Text if (has_floats || has_ints) && is_special(text) => FieldType::Float,
-            FieldType::Text
-                if has_floats && !is_code(text) && text.contains(['e', 'E']) && number::float(text, None).is_ok() =>
-            {
-                FieldType::Float
+        match (comma.map(quote), has_semicolons && point.is_none()) {
+            (Some(example), true) => {
+                let help = "see `decimal_separator`";
+                notes.push(format!("numbers such as {example} have a decimal comma, so `1.250` is 1250; {help}"));
+                Self::Comma
             }
-            _ => *kind,
-        };
-        values().map(in_context).reduce(widen).map(|kind| if self.is_ambiguous { FieldType::Text } else { kind })
+            (None, false) => Self::Point,
+            _ => Self::Doubtful,
+        }
     }
 
-    pub fn field(&self, name: &str, notes: &mut Vec<String>) -> Field {
-        let (Some(kind), Some((_, example))) = (self.kind(|_| false), self.values.first()) else {
-            return Field::new(FieldType::Text);
+    fn read(self, number: Number) -> Option<Precision> {
+        if matches!(self, Self::Comma | Self::Given(',')) { number.comma } else { number.point }
+    }
+}
+
+/// The decision about one column.
+pub(super) struct Choice<'a> {
+    pub column: &'a Observed,
+    pub name: &'a str,
+    pub separator: Separator,
+    pub date_format: Option<&'a str>,
+    pub notes: &'a mut Vec<String>,
+}
+
+impl Choice<'_> {
+    /// Returns the field. `given` is the type that the user has set.
+    pub fn field(mut self, given: Option<FieldType>) -> Field {
+        let mut field = match given {
+            Some(kind @ (FieldType::Date | FieldType::Timestamp)) => {
+                let format = self.time().and_then(|it| it.format);
+                Field { format, unit: self.epoch_unit(), ..Field::new(kind) }
+            }
+            Some(kind) => Field::new(kind),
+            None => self.guess(),
         };
-        if matches!(kind, FieldType::Int | FieldType::Float)
-            && let Some(unit) = self.epoch_unit(name)
-        {
-            notes.push(format!("`{name}` looks like an epoch time ({example}); check its `unit`"));
+        if matches!(field.kind, FieldType::Text | FieldType::Json) {
+            return field;
+        }
+
+        // Types other than text read the word `null` as null without an option.
+        for (class, text) in &self.column.examples {
+            if *class == Class::NullMarker && !text.eq_ignore_ascii_case("null") {
+                self.notes.push(format!("{} is read as null in `{}`", quote(text), self.name));
+                field.null_values.push(text.clone());
+            }
+        }
+        field.null_values.sort();
+        field
+    }
+
+    fn guess(&mut self) -> Field {
+        let column = self.column;
+        if column.classes().any(|class| class == Class::Nested) {
+            return FieldType::Json.into();
+        }
+        if column.has_only(|class| class == Class::Bool) {
+            return FieldType::Bool.into();
+        }
+        if let Some(field) = self.time() {
+            return field;
+        }
+
+        let is_numeric = column.has_only(|class| matches!(class, Class::Number(_) | Class::NonFinite));
+        if is_numeric && let Some(example) = column.number(|_| true) {
+            return if self.rules_out_numbers(example) { FieldType::Text.into() } else { self.number(example) };
+        }
+        self.explain_text();
+        FieldType::Text.into()
+    }
+
+    fn note(&mut self, finding: &str, example: &str, help: &str) {
+        self.notes.push(format!("`{}` {finding} {}; {help}", self.name, quote(example)));
+    }
+
+    fn is_named(&self, words: &[&str]) -> bool {
+        self.name.split('_').any(|word| words.contains(&word))
+    }
+
+    fn time(&self) -> Option<Field> {
+        let column = self.column;
+        let first = column.find(|class| class != Class::NullMarker)?;
+        let with_format = |format: &str| {
+            let has_clock = ["%H", "%I", "%T", "%R", "%k", "%l", "%s"].iter().any(|it| format.contains(it));
+            Field::new(if has_clock { FieldType::Timestamp } else { FieldType::Date }).format(format)
+        };
+        if let Some(format) = self.date_format.filter(|format| time::with_format(first, format, None).is_ok()) {
+            return Some(with_format(format));
+        }
+        if column.has_only(|class| class == Class::Date) {
+            return Some(FieldType::Date.into());
+        }
+        if column.has_only(|class| matches!(class, Class::Date | Class::Timestamp)) {
+            return Some(FieldType::Timestamp.into());
+        }
+
+        let Class::LocalDate(model) = column.classes().next()? else { return None };
+        let fits = |starts_with_day| {
+            column.has_only(|class| {
+                matches!(class, Class::LocalDate(date) if date.format(true) == model.format(true)
+                    && if starts_with_day { date.can_start_with_day } else { date.can_start_with_month })
+            })
+        };
+        (fits(true) != fits(false)).then(|| with_format(&model.format(fits(true))))
+    }
+
+    fn with_precision(&self, wanted: &[Precision]) -> Option<String> {
+        self.column.number(|it| self.separator.read(it).is_some_and(|it| wanted.contains(&it))).map(str::to_owned)
+    }
+
+    fn has_fractions(&self) -> bool {
+        self.with_precision(&[Precision::Decimal, Precision::LongDecimal, Precision::Float]).is_some()
+    }
+
+    /// Returns `true`, and notes the reason, if values that look like numbers must stay text.
+    fn rules_out_numbers(&mut self, example: &str) -> bool {
+        let column = self.column;
+        let help = "to read it as a number, set its type";
+        if column.number(|it| it.context != Context::JsonString).is_none() {
+            if !self.is_named(&["id", "code", "zip", "phone", "version"]) {
+                self.note("is text because its numbers are strings, such as", example, help);
+            }
+            return true;
+        }
+
+        let is_point_proved = column.number(|it| it.comma.is_none()).is_some();
+        let is_ambiguous = |it: Number| match self.separator {
+            _ if self.separator.read(it).is_none() => true,
+            Separator::Given(_) => false,
+            // A file with another delimiter may come from another locale.
+            Separator::Comma => (it.has_point || it.has_comma) && it.context != Context::SemicolonCell,
+            Separator::Point => !is_point_proved && it.has_comma,
+            Separator::Doubtful => !is_point_proved && (it.has_comma || it.has_point),
+        };
+        let is_mixed = column.number(|it| it.context == Context::Cell).is_some();
+        let is_foreign = |it: Number| {
+            let has_two_readings = it.point.is_some() && it.comma.is_some() && (it.has_point || it.has_comma);
+            let is_guessed = matches!(self.separator, Separator::Point | Separator::Doubtful);
+            is_mixed && is_guessed && has_two_readings && it.context == Context::SemicolonCell
+        };
+        if let Some(example) = column.number(|it| is_ambiguous(it) || is_foreign(it)) {
+            let help = "it is text unless you set its type and `decimal_separator`, which must suit all files";
+            self.note("has ambiguous numbers such as", example, help);
+            return true;
+        }
+
+        // Among unsigned whole numbers, `+49` is a dialling code.
+        let is_signed = column.number(|it| it.sign == Some(b'-')).is_some();
+        let plus = column.number(|it| !is_signed && it.sign == Some(b'+')).map(str::to_owned);
+        let code = self.with_precision(&[Precision::BareExponent, Precision::HugeInt]).or(plus);
+        let version = self.version().filter(|_| self.is_named(&["version", "ver", "release", "section"]));
+        let Some(example) = code.filter(|_| !self.has_fractions()).or(version) else { return false };
+        self.note("is text because of", &example, help);
+        true
+    }
+
+    /// Returns a value such as `3.10` if others have one place, so that its zero may not be padding.
+    fn version(&self) -> Option<String> {
+        self.column.number(|it| it.has_point && it.places == 1)?;
+        let is_measured = self.column.number(|it| it.sign.is_some() || it.places > 2).is_some();
+        self.column.number(|it| !is_measured && it.places == 2 && it.has_trailing_zero).map(str::to_owned)
+    }
+
+    fn number(&mut self, example: &str) -> Field {
+        let column = self.column;
+        let is_time = self.is_named(&["time", "timestamp", "ts", "at", "date", "epoch", "created", "updated"]);
+        if let Some(unit) = self.epoch_unit().filter(|_| is_time) {
+            self.note("looks like an epoch time, such as", example, "check its `unit`");
             return Field::new(FieldType::Timestamp).unit(unit);
         }
-        if matches!(kind, FieldType::Int | FieldType::Float) && self.has_serial_dates(name) {
-            let help = "save it as dates to read it as a timestamp";
-            notes.push(format!("`{name}` is a number, but looks like a spreadsheet's date ({example}); {help}"));
+        if self.is_named(&["at", "date", "day", "timestamp"]) && self.has_magnitude(Magnitude::SerialDate) {
+            self.note("is a number, but looks like a spreadsheet's date, such as", example, "save it as dates");
         }
-        if kind == FieldType::Float
-            && let Some((_, long)) = self.values.iter().find(|(_, text)| is_rounded_as_float(text))
+        if let Some(version) = self.version() {
+            self.note("is a number, which drops the last zero of", &version, "if that matters, set its type to text");
+        }
+
+        let is_float = self.with_precision(&[Precision::Float, Precision::BareExponent]).is_some()
+            || column.classes().any(|class| class == Class::NonFinite);
+        let long = self.with_precision(&[Precision::LongInt, Precision::HugeInt, Precision::LongDecimal]);
+        if let Some(long) = long.filter(|_| is_float) {
+            self.note("is a float, which rounds", &long, "declare it as decimal");
+        }
+        let kind = match is_float {
+            true => FieldType::Float,
+            false if self.has_fractions() => FieldType::Numeric,
+            false => FieldType::Int,
+        };
+
+        // A code makes a field text, so a code in later input must not become a number.
+        let has_plus = column.number(|it| it.sign == Some(b'+')).is_some();
+        Field { leading_zeros: (!has_plus).then_some(false), ..Field::new(kind) }
+    }
+
+    fn has_magnitude(&self, magnitude: Magnitude) -> bool {
+        self.column.has_only(|class| matches!(class, Class::Number(it) if it.magnitude == magnitude))
+    }
+
+    fn epoch_unit(&self) -> Option<TimeUnit> {
+        let units = [TimeUnit::Seconds, TimeUnit::Millis, TimeUnit::Micros, TimeUnit::Nanos];
+        units.into_iter().find(|unit| self.has_magnitude(Magnitude::Epoch(*unit)))
+    }
+
+    /// Notes the reason why a column that looks like numbers or times is text.
+    fn explain_text(&mut self) {
+        let column = self.column;
+        if column.words * 2 > column.values {
+            return;
+        }
+
+        if let Some(word) = column.find(|class| class == Class::Word) {
+            self.note("is text because of", word, "to read it as null, list it in `null_values` and set the type");
+        } else if let Some(date) = column.find(|class| matches!(class, Class::LocalDate(_))) {
+            let help = "it is text unless you set its type and `format`, or `date_format` in a query";
+            self.note("has ambiguous dates such as", date, help);
+        } else if let Some(price) = column.find(|class| class == Class::Decorated) {
+            self.note("is text because of", price, "remove the sign of a currency or unit in SQL");
+        } else if column.number(|it| it.context != Context::JsonString).is_some()
+            && !self.is_named(&["id", "code", "zip", "phone"])
+            && let Some(other) = column.find(|class| !matches!(class, Class::Number(_) | Class::NullMarker))
         {
-            notes.push(format!("`{name}` is a float, which rounds {}; declare it as decimal", quote(long)));
+            self.note("is text because of", other, "to read it as a number, set its type");
         }
-        if kind == FieldType::Text {
-            let values = || self.values.iter().map(|(_, text)| text).filter(|text| !is_null_marker(text));
-            if values().next().is_some() && values().all(|text| time::is_ambiguous_date(text)) {
-                let help = "to read it as a timestamp, change its type and set its `format`";
-                notes.push(format!("`{name}` has ambiguous dates such as {}; {help}", quote(example)));
-            } else if let Some(example) =
-                values().find(|text| text.contains(',') || (self.is_ambiguous && text.contains('.')))
-                && values().all(|text| is_number(text, ',') || is_number(text, '.'))
-            {
-                let help = "to read it as a float, change its type and set `decimal_separator`";
-                notes.push(format!("`{name}` has ambiguous numbers such as {}; {help}", quote(example)));
-            } else {
-                notes.extend(self.reason_for_text(name));
-            }
-        }
-        // A code in the sample makes the field text, so a code beyond the sample must not become a number.
-        Field { leading_zeros: matches!(kind, FieldType::Int | FieldType::Float).then_some(false), ..Field::new(kind) }
-    }
-
-    /// Explains why a column that looks like numbers or times is text.
-    fn reason_for_text(&self, name: &str) -> Option<String> {
-        let (texts, typed): (Vec<_>, Vec<_>) = self.values.iter().partition(|(kind, _)| *kind == FieldType::Text);
-        // A null marker gets its own note, and a code such as `007` is meant to be text.
-        let example = texts.iter().map(|(_, text)| text).find(|text| !is_null_marker(text) && !is_code(text))?;
-        let is_decorated = |text: &str| {
-            let bare = text.trim_matches(['$', '€', '£', '¥', '%', ' ', '\u{a0}']).replace(['\u{a0}', '\u{202f}'], "");
-            bare != text && (is_number(&bare, '.') || is_number(&bare, ','))
-        };
-        let help = if texts.iter().all(|(_, text)| is_decorated(text)) {
-            "remove the sign of a currency or unit in SQL"
-        } else if typed.len() > 2 * texts.len() {
-            "list that in `null_values` or remove its row, and change the type"
-        } else {
-            return None;
-        };
-        Some(format!("`{name}` is text because of {}; {help}", quote(example)))
-    }
-
-    /// Returns `true` if the name suggests a date, and every value as days since 1900 is between 1982 and 2064.
-    fn has_serial_dates(&self, name: &str) -> bool {
-        let is_day = |text: &str| text.parse().is_ok_and(|days: f64| (30_000.0..60_000.0).contains(&days));
-        name.split('_').any(|word| ["at", "date", "day", "timestamp"].contains(&word))
-            && self.values.iter().all(|(_, text)| is_day(text))
-    }
-
-    /// Returns the unit that puts every value between the years 2001 and 2096, if the name suggests a time.
-    fn epoch_unit(&self, name: &str) -> Option<TimeUnit> {
-        let words = ["time", "timestamp", "ts", "at", "date", "epoch", "created", "updated"];
-        name.split('_').find(|word| words.contains(word))?;
-        let units =
-            [(TimeUnit::Seconds, 1e9), (TimeUnit::Millis, 1e12), (TimeUnit::Micros, 1e15), (TimeUnit::Nanos, 1e18)];
-        let fits =
-            |low: f64| self.values.iter().all(|it| it.1.parse().is_ok_and(|n: f64| (low..4.0 * low).contains(&n)));
-        units.into_iter().find(|(_, low)| fits(*low)).map(|(unit, _)| unit)
     }
 }
 
 /// Returns a type that holds the values of both types.
 pub(super) fn widen(a: FieldType, b: FieldType) -> FieldType {
+    let is_exact = |kind| matches!(kind, FieldType::Int | FieldType::Numeric | FieldType::Decimal { .. });
     match (a, b) {
         _ if a == b => a,
-        (FieldType::Int, FieldType::Float) | (FieldType::Float, FieldType::Int) => FieldType::Float,
+        _ if is_exact(a) && is_exact(b) => FieldType::Numeric,
+        (other, FieldType::Float) | (FieldType::Float, other) if is_exact(other) => FieldType::Float,
+        (FieldType::Date, FieldType::Timestamp) | (FieldType::Timestamp, FieldType::Date) => FieldType::Timestamp,
         (FieldType::Json, _) | (_, FieldType::Json) => FieldType::Json,
         _ => FieldType::Text,
-    }
-}
-
-pub(super) fn is_null_marker(text: &str) -> bool {
-    NULL_MARKERS.iter().any(|marker| marker.eq_ignore_ascii_case(text))
-}
-
-/// Removes words such as `NA` from columns that otherwise have a type, and returns the `null_values` that this needs.
-///
-/// The option applies to all fields, so it is not used for a word that also occurs in text: `NA` may be Namibia.
-pub(super) fn take_null_markers(columns: &mut [Observed], notes: &mut Vec<String>) -> Vec<String> {
-    let is_typed =
-        |column: &Observed| !matches!(column.kind(is_null_marker), None | Some(FieldType::Text | FieldType::Json));
-    let markers = |column: &Observed| -> Vec<String> {
-        column.values.iter().map(|(_, text)| text).filter(|text| is_null_marker(text)).cloned().collect()
-    };
-    let is_text = |column: &&Observed| !is_typed(column) && column.kind(is_null_marker).is_some();
-    let in_text: Vec<String> = columns.iter().filter(is_text).flat_map(markers).collect();
-    let mut null_values = Vec::new();
-    for column in columns.iter_mut().filter(|column| is_typed(column)) {
-        // Types other than text read the word `null` as null without an option.
-        let needed: Vec<String> = markers(column).into_iter().filter(|it| !it.eq_ignore_ascii_case("null")).collect();
-        if let Some(marker) = needed.iter().find(|marker| in_text.contains(marker)) {
-            let (path, marker) = (quote(&column.path), quote(marker));
-            let help = "if that means null in all fields, list it in `null_values` and change the type";
-            notes.push(format!("{path} is text because of {marker}; {help}"));
-        } else {
-            column.values.retain(|(_, text)| !is_null_marker(text));
-            null_values.extend(needed);
-        }
-    }
-    null_values.sort();
-    null_values.dedup();
-    notes.extend(
-        null_values.iter().map(|marker| format!("{} is read as null in all fields; see `null_values`", quote(marker))),
-    );
-    null_values
-}
-
-/// Returns `true` for a number without an exponent that has more digits than a float keeps.
-fn is_rounded_as_float(text: &str) -> bool {
-    let digits = text.trim_matches(['-', '0', '.', ',']).bytes().filter(u8::is_ascii_digit).count();
-    let is_rounded_int = text.parse().is_ok_and(|number: i64| number as f64 as i128 != i128::from(number));
-    is_rounded_int || (digits > 17 && !text.contains(['e', 'E']))
-}
-
-/// Returns `true` if `text` is a number with this decimal separator.
-pub(super) fn is_number(text: &str, decimal: char) -> bool {
-    let is_address = text.parse::<std::net::Ipv4Addr>().is_ok();
-    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || b".,eE+-".contains(&byte));
-    is_plain && !is_address && !is_code(text) && number::float(text, Some(decimal)).is_ok()
-}
-
-/// Rewrites a number that has a typographic minus sign, or spaces or apostrophes between its digits, in plain form.
-/// Returns other text unchanged.
-///
-/// Without a fraction, digits that ordinary spaces or apostrophes divide may be a phone number or a code.
-pub(super) fn plain_number(text: &str) -> String {
-    let has_fraction = text.contains(['.', ',']);
-    let is_grouping =
-        |c: char| matches!(c, '\u{a0}' | '\u{202f}') || (has_fraction && matches!(c, ' ' | '\'' | '\u{2019}'));
-    let plain = text.replace(is_grouping, "").replace('\u{2212}', "-");
-    let is_equal = |decimal| {
-        let value = number::float(text, Some(decimal));
-        value.is_ok() && value == number::float(&plain, Some(decimal))
-    };
-    if plain != text && (is_equal('.') || is_equal(',')) { plain } else { text.to_owned() }
-}
-
-/// Returns the type of a CSV cell or an unquoted JSON scalar.
-pub(super) fn classify(text: &str) -> FieldType {
-    if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
-        FieldType::Bool
-    } else if is_code(text) || text.parse::<f64>().is_ok() {
-        let is_fraction = text.contains('.') || text.get(1..).is_some_and(|rest| rest.contains(['+', '-']));
-        match text.parse::<i64>() {
-            _ if is_code(text) => FieldType::Text,
-            Ok(_) => FieldType::Int,
-            Err(_) if is_fraction && number::float(text, None).is_ok() => FieldType::Float,
-            Err(_) => FieldType::Text,
-        }
-    } else if text.len() <= 64 && text.contains(|c: char| c.is_ascii_digit()) && time::any(text, None).is_ok() {
-        FieldType::Timestamp
-    } else {
-        FieldType::Text
     }
 }

@@ -23,7 +23,7 @@ pub struct Disorder {
 
 /// Returns the index of the first timestamp field.
 pub(super) fn time_field(options: &DecodeOptions) -> Option<usize> {
-    options.fields.columns().iter().position(|column| column.data_type == DataType::Timestamp)
+    options.fields.columns().iter().position(|column| column.data_type.base() == DataType::Timestamp)
 }
 
 /// Measures the rows of one input.

@@ -1,40 +1,51 @@
 //! Collects the paths and the values of a JSON sample.
 
+use std::ops::Range;
+
 use jiter::{Jiter, Peek};
 
-use super::column::{MAX_FIELDS, MAX_RECORDS, Observed, classify, is_number};
+use super::MAX_RECORDS;
+use super::class::{Class, Context};
+use super::observed::{Columns, Observed};
+use super::sample::Sample;
 use crate::decode::json;
+use crate::decode::shape::{self, Shape};
 use crate::error::quote;
 use crate::read::layout;
 use crate::read::scan::{Framing, Scanner};
-use crate::{DecodeOptions, FieldType};
 
 /// Objects below this depth become one `json` field.
 const FLATTENED_DEPTH: usize = 3;
 
-/// Returns the values at each path, or nothing if the sample is not JSON. Sets `records` for a wrapped array.
-pub(super) fn columns(text: &str, end: bool, options: &mut DecodeOptions, notes: &mut Vec<String>) -> Vec<Observed> {
+/// Returns `true` if the sample is JSON. With `may_unwrap`, sets `records` for a wrapped array.
+pub(super) fn recognize(text: &str, end: bool, may_unwrap: bool, sample: &mut Sample) -> bool {
+    let has_elements = |keys: &[String]| {
+        count_paths(&records(text, Scanner::new(Framing::Json, 0, 1).with_array(keys, false), end)) > 0
+    };
+    if let Some(path) = &sample.options.records {
+        return json::parse_path(path).is_some_and(|keys| has_elements(&keys));
+    }
+
     let framing = layout::json(text.as_bytes(), true).unwrap_or(Framing::Lines);
     let whole = records(text, Scanner::new(framing, 0, 1), end);
-    let (columns, mut array) = (observe(&whole), None);
-    if whole.len() <= 1 {
+    let paths = count_paths(&whole);
+    let mut array = None;
+    if may_unwrap && whole.len() <= 1 {
         // An object that the sample cuts off is searched up to that point.
         let _ = find_array(&mut Jiter::new(text.as_bytes()), &mut Vec::new(), &mut array);
     }
-    let Some((_, keys)) = array else { return columns };
+    let Some((_, keys)) = array else { return paths > 0 };
+
     let path = json::format_path(&keys);
-    if columns.len() > 1 {
+    if paths > 1 {
         let help = "to read its elements as rows, set `records` to that path and declare their fields";
-        notes.push(format!("the sample is one record with the array {}; {help}", quote(&path)));
-        return columns;
+        sample.notes.push(format!("the sample is one record with the array {}; {help}", quote(&path)));
+    } else if has_elements(&keys) {
+        sample.notes.push(format!("each element of {} is a row; values outside that array are not read", quote(&path)));
+        sample.options.records = Some(path);
+        return true;
     }
-    let elements = observe(&records(text, Scanner::new(Framing::Json, 0, 1).with_array(&keys, false), end));
-    if elements.is_empty() {
-        return columns;
-    }
-    notes.push(format!("each element of {} is a row; values outside that array are not read", quote(&path)));
-    options.records = Some(path);
-    elements
+    paths > 0
 }
 
 fn records(text: &str, mut scanner: Scanner, end: bool) -> Vec<&str> {
@@ -70,44 +81,106 @@ fn find_array(
     Some(())
 }
 
-fn observe(records: &[&str]) -> Vec<Observed> {
-    let mut columns: Vec<Observed> = Vec::new();
-    let is_valid = |record: &&&str| json::leaves(record, 1, &mut Vec::new(), &mut |_, _| {}).is_ok();
-    let valid: Vec<&&str> = records.iter().filter(is_valid).collect();
-    if valid.len() * 2 < records.len() {
-        return columns;
-    }
-    let mut observe = |keys: &[String], value: &str| {
-        let path = json::format_path(keys);
-        let known = columns.iter().position(|column| column.path == path);
-        if known.is_none() && (columns.len() > MAX_FIELDS || json::parse_path(&path).as_deref() != Some(keys)) {
+/// Returns the number of distinct paths, or 0 if most records are not objects.
+fn count_paths(records: &[&str]) -> usize {
+    let mut walker = Walker::default();
+    let mut columns = Columns::default();
+    records.iter().for_each(|record| walker.observe(record, &mut columns));
+    if walker.invalid * 2 > records.len() { 0 } else { columns.all.len() }
+}
+
+/// Adds the values of records to their columns. One walker must always get the same columns.
+#[derive(Default)]
+pub(super) struct Walker {
+    shape: Shape,
+    /// The scalar of each column in the current record.
+    slots: Vec<Range<usize>>,
+    path: String,
+    /// The paths of the current record, one after another.
+    paths: String,
+    /// The place in `paths` and the place in the record of each value.
+    leaves: Vec<(Range<usize>, Range<usize>)>,
+    invalid: usize,
+}
+
+impl Walker {
+    pub fn observe(&mut self, record: &str, columns: &mut Columns) {
+        // A record with a known shape has no new keys.
+        if !self.shape.matches(record.as_bytes(), &mut self.slots) && self.parse(record, columns).is_none() {
+            self.invalid += 1;
             return;
         }
-        let at = known.unwrap_or_else(|| {
-            columns.push(Observed::new(path));
-            columns.len() - 1
-        });
-        columns[at].values.extend(match Jiter::new(value.as_bytes()).next_str() {
-            Ok("") => None,
-            Ok(text) if classify(text) == FieldType::Timestamp => Some((FieldType::Timestamp, text.to_owned())),
-            Ok(text) => Some((FieldType::Text, text.to_owned())),
-            Err(_) if value == "null" => None,
-            Err(_) if value.starts_with(['{', '[']) => Some((FieldType::Json, String::new())),
-            Err(_) if value.contains(['e', 'E']) && is_number(value, '.') => Some((FieldType::Float, value.to_owned())),
-            Err(_) => Some((classify(value), value.to_owned())),
-        });
-    };
-    for record in valid {
-        // The record was validated above.
-        let _ = json::leaves(record, FLATTENED_DEPTH, &mut Vec::new(), &mut observe);
+
+        for (column, slot) in columns.all.iter_mut().zip(&mut self.slots).filter(|it| !it.0.is_settled) {
+            let value = &record[std::mem::take(slot)];
+            match value.as_bytes().first() {
+                None | Some(b'n') => {}
+                Some(b'"') => column.add(Jiter::new(value.as_bytes()).next_str().unwrap_or(value), Context::JsonString),
+                Some(_) => column.add(value, Context::JsonScalar),
+            }
+        }
     }
-    // A value that is an object in some records is covered by the fields inside it, or must be JSON.
+
+    /// Fills the slots. Returns `None`, and adds no column, if the record is not a valid object.
+    fn parse(&mut self, record: &str, columns: &mut Columns) -> Option<()> {
+        self.slots.fill(0..0);
+        self.path.clear();
+        self.paths.clear();
+        self.leaves.clear();
+
+        let mut parser = Jiter::new(record.as_bytes()).with_allow_inf_nan();
+        self.object(&mut parser, FLATTENED_DEPTH)?;
+        parser.finish().ok()?;
+
+        for (path, value) in self.leaves.drain(..) {
+            let Some(index) = columns.index(&self.paths[path]) else { continue };
+            self.slots.resize(columns.all.len(), 0..0);
+            if record[value.start..].starts_with(['{', '[']) {
+                columns.all[index].add_example(Class::Nested, "");
+            } else {
+                self.slots[index] = value;
+            }
+        }
+        if shape::is_simple(record) {
+            self.shape.learn(record.as_bytes(), &self.slots);
+        }
+        Some(())
+    }
+
+    fn object(&mut self, parser: &mut Jiter<'_>, depth: usize) -> Option<()> {
+        let parent = self.path.len();
+        let mut next = parser.next_object().ok()?;
+        while let Some(key) = next {
+            // A path cannot hold a quote inside quotes.
+            let has_path = !(key.starts_with('"') || (key.contains('"') && key.contains(['.', '['])));
+            self.path.truncate(parent);
+            json::push_key(&mut self.path, key);
+
+            let peek = parser.peek().ok()?;
+            let start = parser.current_index();
+            if has_path && peek == Peek::Object && depth > 1 {
+                self.object(parser, depth - 1)?;
+            } else {
+                parser.known_skip(peek).ok()?;
+                let path = self.paths.len()..self.paths.len() + self.path.len();
+                self.paths += &self.path;
+                self.leaves.extend(has_path.then_some((path, start..parser.current_index())));
+            }
+            next = parser.next_key().ok()?;
+        }
+        Some(())
+    }
+}
+
+/// Handles the values that are objects in only some records. The fields inside cover them, or they must be JSON.
+pub(super) fn resolve_parents(columns: &mut Vec<Observed>) {
     let paths: Vec<String> = columns.iter().map(|column| column.path.clone()).collect();
     columns.retain_mut(|column| {
         let is_parent = paths.iter().any(|it| it.strip_prefix(&column.path).is_some_and(|rest| rest.starts_with('.')));
-        let keep = !is_parent || !column.values.is_empty();
-        column.values.extend(is_parent.then(|| (FieldType::Json, String::new())));
+        let keep = !is_parent || !column.examples.is_empty();
+        if is_parent {
+            column.add_example(Class::Nested, "");
+        }
         keep
     });
-    columns
 }

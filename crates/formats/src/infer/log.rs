@@ -1,7 +1,9 @@
 //! Recognizes the logs for which the `regex` format has a ready pattern.
 
-use super::Sample;
-use super::column::{MAX_FIELDS, MAX_RECORDS, Observed, classify};
+use super::MAX_RECORDS;
+use super::class::Context;
+use super::observed::Columns;
+use super::sample::Sample;
 use crate::Format;
 use crate::pattern::{logfmt, ready};
 
@@ -25,7 +27,6 @@ pub(super) fn recognize(text: &str, sample: &mut Sample) -> bool {
         }
         ready.names[0]
     } else if is_usual(&is_logfmt) {
-        sample.declare_all(logfmt_columns(&lines), &[]);
         logfmt::NAME
     } else {
         return false;
@@ -52,16 +53,11 @@ fn is_logfmt(line: &str) -> bool {
     logfmt::split(line).is_ok_and(|pairs| pairs.len() >= 2 && pairs[..2].iter().all(is_pair))
 }
 
-fn logfmt_columns(lines: &[&str]) -> Vec<Observed> {
-    let mut columns: Vec<Observed> = Vec::new();
-    for (key, value) in lines.iter().filter_map(|line| logfmt::split(line).ok()).flatten() {
-        let Some(value) = value.filter(|_| is_key(key)) else { continue };
-        if columns.len() <= MAX_FIELDS && columns.iter().all(|column| column.path != key) {
-            columns.push(Observed::new(key.to_owned()));
-        }
-        if let Some(column) = columns.iter_mut().find(|column| column.path == key).filter(|_| !value.is_empty()) {
-            column.values.push((classify(&value), value.into_owned()));
+/// Adds the values of a logfmt line to their columns.
+pub(super) fn observe(line: &str, columns: &mut Columns) {
+    for (key, value) in logfmt::split(line).unwrap_or_default() {
+        if let Some(value) = value.filter(|_| is_key(key)) {
+            columns.add(key, &value, Context::Cell);
         }
     }
-    columns
 }

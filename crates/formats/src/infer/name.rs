@@ -4,26 +4,69 @@ use unicode_normalization::UnicodeNormalization;
 use unicode_normalization::char::is_combining_mark;
 
 use crate::Fields;
+use crate::decode::csv::fold;
 
 /// The number of characters of a path that its field name is made from.
 const MAX_NAME: usize = 64;
 
-/// Makes a lower-case ASCII name, not yet in `taken`, that SQL accepts without quotes.
+/// The size limit of a name without its number. A field name may have 128 bytes.
+const MAX_NAME_BYTES: usize = 120;
+
+/// Makes a distinct name for each path. If several give the same name, the one that is closest to it keeps it.
+pub(super) fn identifiers(paths: &[String]) -> Vec<String> {
+    let wanted = Vec::from_iter(paths.iter().map(|path| simplify(path)));
+    let mut order = Vec::from_iter(0..paths.len());
+    order.sort_by_cached_key(|&at| {
+        let path = &paths[at];
+        let name = &wanted[at];
+        (path != name, path.to_lowercase() != *name, fold(path) != fold(name))
+    });
+
+    let mut names = vec![String::new(); paths.len()];
+    for at in order {
+        names[at] =
+            numbered(&wanted[at], |name| names.contains(name) || (*name != wanted[at] && wanted.contains(name)));
+    }
+    names
+}
+
+/// Makes a name that is not yet in `taken`.
 pub(super) fn identifier(path: &str, taken: &Fields) -> String {
-    let (mut name, mut previous) = (String::new(), '_');
-    for c in path.nfc().filter(|&c| !is_combining_mark(c)).take(MAX_NAME) {
+    numbered(&simplify(path), |name| taken.iter().any(|(other, _)| other == name))
+}
+
+fn numbered(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
+    let mut names = std::iter::once(name.to_owned()).chain((2..).map(|number| format!("{name}_{number}")));
+    names.find(|name| !is_taken(name)).unwrap_or_default()
+}
+
+/// Returns the words of a path in lower case, joined by underscores. Latin letters become ASCII.
+fn simplify(path: &str) -> String {
+    let mut name = String::new();
+    let mut previous = '_';
+    for c in path.nfc().take(MAX_NAME) {
+        if is_combining_mark(c) {
+            // Scripts such as Devanagari and Thai write vowels as marks.
+            name.extend(name.ends_with(|last: char| !last.is_ascii()).then_some(c));
+            continue;
+        }
+
         let starts_word = !previous.is_alphanumeric() || (previous.is_lowercase() && c.is_uppercase());
-        let letters: String = c.to_lowercase().map(to_ascii).collect();
+        let mut letters: String = c.to_lowercase().map(to_ascii).collect();
+        // The letters of Latin-1 that have no ASCII form, such as `µ` and `º`, are used as symbols.
+        if letters.is_empty() && c.is_alphabetic() && c > '\u{ff}' {
+            letters.extend(c.to_lowercase());
+        }
         name.extend((starts_word && !name.is_empty() && !letters.is_empty()).then_some('_'));
         name += &letters;
         previous = c;
     }
+
     if !name.starts_with(char::is_alphabetic) {
         name = format!("field_{name}").trim_end_matches('_').to_owned();
     }
-    let numbered = (2..).map(|number| format!("{name}_{number}"));
-    let mut names = std::iter::once(name.clone()).chain(numbered);
-    names.find(|name| taken.iter().all(|(other, _)| other != name)).unwrap_or_default()
+    name.truncate(name.floor_char_boundary(MAX_NAME_BYTES));
+    name
 }
 
 /// Spells a lower-case letter or a digit in ASCII. Returns an empty string for other characters and scripts.

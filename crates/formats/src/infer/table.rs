@@ -1,16 +1,17 @@
-//! Finds the delimiter, the quoting, the header and the number format of a CSV sample.
+//! Finds the delimiter, the quoting and the header of a CSV sample.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::column::{MAX_FIELDS, MAX_RECORDS, Observed, classify, is_null_marker, is_number, plain_number};
+use super::MAX_RECORDS;
+use super::class::{Class, Context, is_null_marker};
+use super::hints::Hints;
 use crate::decode::csv::Header;
 use crate::dialect::{DELIMITERS, Dialect, Quoting, Splitter};
-use crate::error::quote;
-use crate::options::is_tsv;
+use crate::options::{self, is_tsv};
 use crate::read::header::{HEADER_LINES, is_comment};
 use crate::read::scan::{Framing, Scanner};
-use crate::{DecodeOptions, FieldType, Format};
+use crate::{DecodeOptions, Format, FormatError};
 
 /// A record that is not blank.
 struct Row {
@@ -19,6 +20,8 @@ struct Row {
     is_comment: bool,
     /// Whether its quoting is valid, or it has no quotes.
     is_well_formed: bool,
+    /// Whether a quoted cell has a doubled quote, which only a writer that quotes produces.
+    has_doubled_quote: bool,
     is_before_blank: bool,
 }
 
@@ -58,8 +61,12 @@ impl Table {
             // Each of several concatenated files can have a byte order mark.
             let line = line.strip_prefix('\u{feff}').unwrap_or(line);
             let dialect = dialect.for_header(line);
+            let cells = splitter.split_any(line, dialect);
+            let is_doubled =
+                |cell: &String| cell.contains('"') && line.contains(&format!("\"{}\"", cell.replace('"', "\"\"")));
             let row = Row {
-                cells: splitter.split_any(line, dialect),
+                has_doubled_quote: cells.iter().any(is_doubled),
+                cells,
                 line: record.line,
                 is_comment: is_comment(line),
                 is_well_formed: splitter.split(line, Dialect { lenient: false, ..dialect }).is_ok(),
@@ -99,7 +106,7 @@ impl Table {
         let cells =
             || self.rows[row].cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty() && !is_null_marker(cell));
         let below = |column| self.below(row, column).filter(|cell| !is_null_marker(cell)).take(HEADER_LINES);
-        let is_typed = |cell: &str| classify(cell) != FieldType::Text || is_number(cell, ',') || is_number(cell, '.');
+        let is_typed = |cell: &str| Class::of(cell, Context::Cell).is_typed();
         // A name such as `0-14` has no letters either, but it stands above numbers.
         let is_data = |(column, cell): (usize, &String)| {
             is_typed(cell) || (is_symbolic(cell) && below(column).all(|other| is_symbolic(other) && !is_typed(other)))
@@ -118,14 +125,32 @@ impl Table {
         }
     }
 
-    /// Returns `true` for a row such as `region,2024,2025`: labels and consecutive years, with no years below them.
+    /// Returns `true` for a row such as `region,2024,2025`: labels and years in order, with no years below them.
     fn has_years_as_names(&self, row: usize) -> bool {
         let year = |cell: &str| cell.parse::<i32>().ok().filter(|year| (1900..2100).contains(year));
         let numbers = self.rows[row].cells.iter().enumerate().filter(|(_, cell)| is_symbolic(cell));
         let years: Option<Vec<i32>> = numbers
             .map(|(column, cell)| year(cell).filter(|_| self.below(row, column).any(|other| year(other).is_none())))
             .collect();
-        years.is_some_and(|years| years.len() > 1 && years.is_sorted_by(|a, b| a.abs_diff(*b) == 1))
+        let Some(years) = years.filter(|years| !years.is_empty()) else { return false };
+        if years.len() > 1 && years.is_sorted_by(|a, b| a.abs_diff(*b) == 1) {
+            return true;
+        }
+
+        // Other numbers can look like years by chance, so nothing below may resemble this row.
+        let resembles = |cell: &str, other: &str| {
+            cell == other || (year(cell).is_some() && other.parse().is_ok_and(|it: i32| (1_000..3_000).contains(&it)))
+        };
+        let mut cells = self.rows[row].cells.iter().enumerate();
+        years.len() < self.rows[row].filled()
+            && (years.is_sorted_by(|a, b| a < b) || years.is_sorted_by(|a, b| a > b))
+            && cells.all(|(column, cell)| self.below(row, column).all(|other| !resembles(cell, other)))
+    }
+
+    /// Returns `true` if a column holds only numbers, which lines of prose with commas do not have.
+    fn has_column_of_numbers(&self) -> bool {
+        let is_number = |cell: &str| matches!(Class::of(cell, Context::Cell), Class::Number(_));
+        (0..self.width).any(|column| self.regular(0).all(|row| is_number(&row.cells[column])))
     }
 
     /// Returns the index of the first row below any titles and comments.
@@ -158,116 +183,114 @@ fn is_symbolic(cell: &str) -> bool {
     is_address || (cell.contains(|c: char| c.is_ascii_digit()) && !cell.contains(char::is_alphabetic))
 }
 
-/// Splits the sample with the delimiter that gives the most rows of one width.
-fn best_table(text: &str, end: bool, path: &Path) -> Option<Table> {
-    let is_decimal = |around: &[u8]| around[1] != b',' || (around[0].is_ascii_digit() && around[2].is_ascii_digit());
-    let has_only_decimal_commas = text.as_bytes().windows(3).all(is_decimal);
-    let tables = DELIMITERS.into_iter().rev().map(|it| Table::new(text, end, Quoting::default().with_delimiter(it)));
-    tables.max_by_key(|table| {
-        let (delimiter, rows) = (table.dialect.delimiter, table.regular(0).count());
-        let is_implied = delimiter == b'\t' && is_tsv(path);
-        (table.width > 1, is_implied, rows, !(delimiter == b',' && has_only_decimal_commas), table.width)
-    })
+/// Text that may be a table.
+pub(super) struct Text<'a> {
+    pub text: &'a str,
+    /// Whether the text is the whole input.
+    pub end: bool,
+    pub path: &'a Path,
+    pub hints: &'a Hints,
 }
 
-/// Sets `escape` or `quote` if the sample has quotes that the default rules find malformed.
-fn choose_quoting(table: Table, text: &str, end: bool, options: &mut DecodeOptions) -> Table {
-    if table.malformed() == 0 {
-        return table;
+impl Text<'_> {
+    fn split(&self, dialect: Dialect) -> Table {
+        Table::new(self.text, self.end, dialect)
     }
-    let escaped = Table::new(text, end, Dialect { escape: Some(b'\\'), ..table.dialect });
-    if escaped.malformed() == 0 {
-        options.escape = Some('\\');
-        return escaped;
-    }
-    if table.dialect.lenient {
-        options.quote = Some(String::new());
-        return Table::new(text, end, Dialect { quote: None, lenient: false, ..table.dialect });
-    }
-    table
-}
 
-/// Returns the columns and their names, and sets the options of the format. Returns `None` for other text.
-pub(super) fn columns(
-    text: &str,
-    end: bool,
-    path: &Path,
-    options: &mut DecodeOptions,
-    notes: &mut Vec<String>,
-) -> Option<(Vec<Observed>, Vec<String>)> {
-    let mut chosen = DecodeOptions { format: Some(Format::Csv), ..options.clone() };
-    let table = choose_quoting(best_table(text, end, path)?, text, end, &mut chosen);
-    let first = table.first_row();
-    let (row, verdict, count) = (table.rows.get(first)?, table.is_header(first), table.regular(0).count());
-    let has_header = verdict != Some(false);
-    let is_table = table.width > 1
-        && has_header
-        && count + usize::from(row.cells.len() != table.width) > 1
-        && count * 2 > table.rows.len();
-    if !is_table && Format::of_path(path).is_none() {
-        return None;
-    }
-    *options = chosen;
-    let from = if has_header { first + 1 } else { 0 };
-    let mut names = row.cells.clone();
-    if has_header {
-        let used = table.regular(from).map(Row::extent).max().unwrap_or(0);
-        names.truncate(used.max(row.extent()));
-        let line = row.line;
-        notes.extend(
-            (first > 0).then(|| format!("line {line} is taken as the header, and the lines above it are skipped")),
-        );
-        notes.extend(
-            verdict.is_none().then(|| format!("line {line} is taken as the header; if it is data, set `columns`")),
-        );
-    } else {
-        names = (1..=table.width).map(|number| format!("column_{number}")).collect();
-        options.columns.clone_from(&names);
-        options.delimiter = (table.dialect.delimiter != b',').then_some(char::from(table.dialect.delimiter));
-        notes.push("the first line is not a header; name the columns in `columns` and `fields`".to_owned());
-    }
-    let mut columns: Vec<Observed> = paths(&names).into_iter().map(Observed::new).collect();
-    for other in table.regular(from).filter(|other| !has_header || other.cells != row.cells) {
-        for (column, cell) in columns.iter_mut().zip(&other.cells).take(MAX_FIELDS).filter(|it| !it.1.is_empty()) {
-            let text = plain_number(cell);
-            column.values.push((classify(&text), text));
+    /// Splits the sample with the delimiter that gives the most rows of one width.
+    fn best_table(&self, options: &DecodeOptions) -> Result<Option<Table>, FormatError> {
+        let quoting = Quoting::new(options)?;
+        if let Some(delimiter) = options::delimiter(options.delimiter, Format::Csv)? {
+            return Ok(Some(self.split(quoting.with_delimiter(delimiter))));
         }
-    }
-    options.decimal_separator = choose_separator(&mut columns, table.dialect.delimiter, notes);
-    Some((columns, names))
-}
 
-/// Decides whether numbers have a decimal comma, and marks the columns for which the sample cannot tell.
-fn choose_separator(columns: &mut [Observed], delimiter: u8, notes: &mut Vec<String>) -> Option<char> {
-    fn values(column: &Observed) -> impl Iterator<Item = &str> {
-        column.values.iter().map(|(_, text)| text.as_str()).filter(|text| !is_null_marker(text))
+        let is_decimal =
+            |around: &[u8]| around[1] != b',' || (around[0].is_ascii_digit() && around[2].is_ascii_digit());
+        let has_only_decimal_commas = self.text.as_bytes().windows(3).all(is_decimal);
+        let tables = DELIMITERS.into_iter().rev().map(|it| self.split(quoting.with_delimiter(it)));
+        Ok(tables.max_by_key(|table| {
+            let delimiter = table.dialect.delimiter;
+            let is_implied = delimiter == b'\t' && is_tsv(self.path);
+            let rows = table.regular(0).count();
+            (table.width > 1, is_implied, rows, !(delimiter == b',' && has_only_decimal_commas), table.width)
+        }))
     }
-    let fits = |column: &Observed, decimal| values(column).all(|text| is_number(text, decimal));
-    let proof = |decimal, other| {
-        let proves = |text: &&str| text.contains(decimal) && !is_number(text, other);
-        columns.iter().filter(|column| fits(column, decimal)).flat_map(values).find(proves).map(quote)
-    };
-    let (comma, has_point) = (proof(',', '.'), proof('.', ',').is_some());
-    // Spreadsheets write semicolons where the comma is the decimal separator. Elsewhere, `1,5` may be a list.
-    if let Some(example) = comma.as_ref().filter(|_| delimiter == b';' && !has_point) {
-        notes.push(format!(
-            "numbers such as {example} have a decimal comma, so `1.250` is 1250; see `decimal_separator`"
-        ));
-        for column in columns {
-            // The option rejects decimal points, so a column that does not fit it cannot be a number.
-            column.is_ambiguous = !fits(column, ',') && values(column).any(|text| classify(text) == FieldType::Float);
-            for (kind, text) in column.values.iter_mut().filter(|(_, text)| is_number(text, ',')) {
-                *kind = classify(&text.replace('.', "").replace(',', "."));
+
+    /// Sets `escape` or `quote` if the default rules do not suit the quotes of the sample.
+    fn choose_quoting(&self, table: Table, options: &mut DecodeOptions) -> Table {
+        if options.quote.is_some() || options.escape.is_some() {
+            return table;
+        }
+        if table.dialect.lenient && table.rows.iter().any(|row| row.has_doubled_quote) {
+            let quoted = self.split(Dialect { lenient: false, ..table.dialect });
+            if quoted.malformed() == 0 {
+                options.quote = Some('"'.into());
+                return quoted;
             }
         }
-        return Some(',');
-    }
-    if comma.is_some() || (delimiter == b';' && !has_point) {
-        for column in columns {
-            column.is_ambiguous = fits(column, ',') && values(column).any(|text| text.contains('.'));
+        if table.malformed() == 0 {
+            return table;
         }
+
+        let escaped = self.split(Dialect { escape: Some(b'\\'), ..table.dialect });
+        if escaped.malformed() == 0 {
+            options.escape = Some('\\');
+            return escaped;
+        }
+        if table.dialect.lenient {
+            options.quote = Some(String::new());
+            return self.split(Dialect { quote: None, lenient: false, ..table.dialect });
+        }
+        table
     }
-    None
+
+    /// Returns the names of the columns, and sets the options of the format. Unless `is_csv` is set, returns `None` for
+    /// text that is not a table.
+    pub fn layout(
+        &self,
+        is_csv: bool,
+        options: &mut DecodeOptions,
+        notes: &mut Vec<String>,
+    ) -> Result<Option<Vec<String>>, FormatError> {
+        let mut chosen = DecodeOptions { format: Some(Format::Csv), ..options.clone() };
+        let Some(table) = self.best_table(&chosen)? else { return Ok(None) };
+        let table = self.choose_quoting(table, &mut chosen);
+        let first = table.first_row();
+        let Some(row) = table.rows.get(first) else { return Ok(None) };
+
+        let given = self.hints.header.or((!chosen.columns.is_empty()).then_some(false));
+        let verdict = given.or_else(|| table.is_header(first));
+        let has_header = verdict != Some(false);
+        let count = table.regular(0).count();
+        let is_regular =
+            table.width > 1 && count + usize::from(row.cells.len() != table.width) > 1 && count * 2 > table.rows.len();
+        if !(is_csv || (is_regular && (has_header || table.has_column_of_numbers()))) {
+            let help = "if it is a table, set `format`, or use `read_csv` in a query";
+            notes.extend(is_regular.then(|| format!("the input is read as lines of text; {help}")));
+            return Ok(None);
+        }
+
+        if options.quote.is_none() && chosen.quote.as_deref() == Some("") {
+            notes.push("some quotes do not enclose a value, so all are read as text; see `quote`".to_owned());
+        }
+        *options = chosen;
+        if !has_header {
+            if options.columns.is_empty() {
+                options.columns = (1..=table.width).map(|number| format!("column_{number}")).collect();
+            }
+            let delimiter = char::from(table.dialect.delimiter);
+            options.delimiter = options.delimiter.or((delimiter != ',').then_some(delimiter));
+            let help = "name the columns in `columns`, or set `header` in a query";
+            notes.extend(given.is_none().then(|| format!("the first line is not a header; {help}")));
+            return Ok(Some(options.columns.clone()));
+        }
+
+        let taken = format!("line {} is taken as the header", row.line);
+        notes.extend((first > 0).then(|| format!("{taken}, and the lines above it are skipped")));
+        notes.extend(verdict.is_none().then(|| format!("{taken}; if it is data, set `columns`")));
+        let used = table.regular(first + 1).map(Row::extent).max().unwrap_or(0);
+        Ok(Some(row.cells.iter().take(used.max(row.extent())).cloned().collect()))
+    }
 }
 
 /// Returns the path of each column: its name, with a number if the name is empty or repeated.

@@ -100,7 +100,9 @@ impl Pattern {
             let own = [name.to_owned()];
             let wanted = if field.path.is_empty() { &own[..] } else { &field.path[..] };
             let groups = || regexes.iter().flat_map(|regex| regex.capture_names().flatten());
-            if let Some(missing) = wanted.iter().find(|wanted| groups().all(|group| group != wanted.as_str())) {
+            if let Some(missing) =
+                wanted.iter().find(|wanted| field.folder.is_none() && groups().all(|group| group != wanted.as_str()))
+            {
                 let known = Vec::from_iter(std::collections::BTreeSet::from_iter(groups())).join(", ");
                 let message = format!("field `{name}`: the pattern has no group {}; it has {known}", quote(missing));
                 return Err(FormatError::new("fields", message));

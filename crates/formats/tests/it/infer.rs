@@ -1,5 +1,7 @@
 //! Inference of options from samples.
 
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use squall_formats::{infer, infer_stream, read_all};
 
 use crate::support::{read_in_pieces, rows};
@@ -36,11 +38,11 @@ fn json_is_flattened_and_typed() {
     let sample = r#"[{"n":1,"user":{"screenName":"a"},"at":"2026-01-01 10:00:00","tags":[],"time_us":1779719009132431},
         {"n":1.5,"user":null,"id":"12","big":18446744073709551616}]"#;
     let (options, notes) = inferred("sample", sample, 2);
-    let expected = "{'format':'json','fields':{'n':{'type':'float','leading_zeros':false},\
+    let expected = "{'format':'json','fields':{'n':{'type':'decimal','leading_zeros':false},\
         'user_screen_name':{'type':'text','path':['user.screenName']},\
         'at':'timestamp','tags':'json','time_us':{'type':'timestamp','unit':'us'},'id':'text','big':'text'}}";
     assert_eq!(options, expected);
-    assert!(matches!(&notes[..], [note] if note.contains("`unit`")));
+    assert!(matches!(&notes[..], [unit, big] if unit.contains("`unit`") && big.contains("`big` is text")));
 }
 
 #[test]
@@ -56,10 +58,10 @@ fn ambiguous_csv_columns_stay_text() {
 }
 
 #[test]
-fn names_are_ascii_and_distinct() {
+fn latin_names_become_ascii() {
     let expected = "{'format':'csv','fields':{'cafe':{'type':'int','path':['Café'],'leading_zeros':false},\
-        'field':{'type':'int','path':['名'],'leading_zeros':false},\
-        'field_2':{'type':'int','path':['前'],'leading_zeros':false}}}";
+        '名':{'type':'int','leading_zeros':false},\
+        '前':{'type':'int','leading_zeros':false}}}";
     assert_eq!(inferred("a.csv", "Café,名,前\n1,2,3\n", 1).0, expected);
     check("Größe,Łódź,Ma\u{308}rz\n1,2,3\n", "groesse,lodz,maerz", &["1,2,3"], "");
 }
@@ -110,7 +112,7 @@ fn a_header_may_have_years_or_recur_in_concatenated_files() {
 
 #[test]
 fn a_note_names_numbers_that_are_rounded_or_may_be_dates() {
-    let notes = |values: &str| result("a.csv", format!("id,paid_at\n1,0.5\n2,{values}\n")).2;
+    let notes = |values: &str| result("a.csv", format!("id,paid_at\n1,5e-1\n2,{values}\n")).2;
     assert!(["9007199254740993", "1234567890123456.789"].iter().all(|long| notes(long).contains("as decimal")));
     assert_eq!([notes("0.30000000000000004"), notes("1.50000000000000000000")], ["", ""]);
     check("id,paid_at\n1,46095.5\n", "id,paid_at", &["1,46095.5"], "a spreadsheet's date");
@@ -119,7 +121,7 @@ fn a_note_names_numbers_that_are_rounded_or_may_be_dates() {
 #[test]
 fn repeated_and_unnamed_columns_are_declared() {
     check(",tag,n,tag,\nr,a,1,b,c\n", "field_1,tag_1,n,tag_2,field_5", &["'r','a',1,'b','c'"], "");
-    check("Tag,tag,a b,A_B\n1,2,3,4\n", "tag,tag_2,a_b,a_b_2", &["1,2,3,4"], "");
+    check("Tag,tag,a b,A_B\n1,2,3,4\n", "tag_2,tag,a_b_2,a_b", &["1,2,3,4"], "");
 }
 
 #[test]
@@ -142,12 +144,7 @@ fn grouped_digits_and_a_typographic_minus_keep_a_column_numeric() {
 fn exponents_and_null_markers_keep_a_column_numeric() {
     check("a,b,code\n5E-01,1.5,12E3\n2E+02,1E2,7E1\n", "a,b,code", &["0.5,1.5,'12E3'", "200.0,100.0,'7E1'"], "");
     check("a,b,c\nNA,NULL,NaN\n1,2,3\n", "a,b,c", &["null,null,'NaN'", "1,2,3.0"], "\"NA\" is read as null");
-    check(
-        "country,n,m\nNA,1,5\nZA,NA,6\n",
-        "country,n,m",
-        &["'NA','1',5", "'ZA','NA',6"],
-        "\"n\" is text because of \"NA\"",
-    );
+    check("country,n,m\nNA,1,5\nZA,NA,6\n", "country,n,m", &["'NA',1,5", "'ZA',null,6"], "null in `n`");
     assert_eq!(result("a.jsonl", "{\"v\":1E2}\n{\"v\":\"N/A\"}\n").1, ["100.0", "null"]);
 }
 
@@ -183,13 +180,45 @@ fn a_note_names_the_value_that_makes_a_column_of_numbers_text() {
 
 #[test]
 fn a_code_beyond_the_sample_is_not_read_as_a_number() {
-    let late = ["01234", " 007", "-01", "+49", "0", "-0", "10"];
-    let csv = format!("n,f\n{}{}", "1,1.5\n".repeat(1_000), late.map(|n| format!("{n},0.5\n")).concat() + "1,01.5\n");
-    let (_, rows, notes) = result("a.csv", csv);
-    assert_eq!(rows[1_000..], ["0,0.5", "0,0.5", "10,0.5"]);
-    assert!(notes.contains("\"01234\" starts with a zero"), "{notes}");
-    let json = "{\"n\":1}\n".repeat(1_000) + "{\"n\":\"01234\"}\n{\"n\":\"1234\"}\n";
-    assert_eq!(result("a.jsonl", json).1[1_000..], ["1234"]);
+    let sample = infer_stream(&b"n,f\n1,1.5\n"[..], "a.csv").unwrap();
+    let mut decoder = squall_formats::Decoder::new(&sample.options, &Default::default()).unwrap();
+    let late = ["01234", " 007", "-01", "+49", "0", "-0", "10"].map(|n| format!("{n},0.5\n")).concat();
+
+    let batch = read_in_pieces(&mut decoder, format!("n,f\n{late}1,01.5\n").as_bytes(), usize::MAX).unwrap();
+    assert_eq!(rows(&batch), ["0,0.5", "0,0.5", "10,0.5"]);
+    assert!(batch.rejected()[0].reason.contains("\"01234\" starts with a zero"));
+}
+
+#[test]
+fn unusual_tables_are_recognized() {
+    check("land,2019\nx,0.5\ny,7\n", "land,field_2019", &["'x',0.5", "'y',7.0"], "if it is data");
+    check("x,2019\ny,1850\n", "column_1,column_2", &["'x',2019", "'y',1850"], "not a header");
+    check("k,n,t\na,\"-2\"\t,b\n", "k,n,t", &["'a',-2,'b'"], "");
+    check("k,os_version\na,1.2\nb,1.20\n", "k,os_version", &["'a','1.2'", "'b','1.20'"], "is text");
+    assert_eq!(result("a.tsv", "n\tt\n1\t\"a\"\"\"\n2\t\"b\nc\td\"\n").1, ["1,'a\\''", "2,'b\\nc\\td'"]);
+    assert_eq!(result("a.out", "7|x\n8|y\n").1, ["7,'x'", "8,'y'"]);
+    assert_eq!(result("a.log", "2026-01-01 10:00:00,123 up\n2026-01-01 10:00:01,456 down\n").0, "line");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn a_type_holds_every_value_and_does_not_depend_on_their_order(
+        mut values in prop::collection::vec(
+            "[-+]?[019]{1,3}([., ][05]{1,3}){0,2}(E-?2)?|[1-9]{17,20}|NA|NaN|true|2026-01-02( 10:00)?|[01][23]/[01][23]/2026",
+            1..4,
+        ),
+        delimiter in "[,;]",
+    ) {
+        let read = |values: &[String]| {
+            let rows = String::from_iter(values.iter().map(|value| format!("1{delimiter}\"{value}\"\n")));
+            inferred("a.csv", &format!("k{delimiter}v\n{rows}"), values.len()).0
+        };
+        let forwards = read(&values);
+        values.reverse();
+        prop_assert_eq!(forwards, read(&values));
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The sources that are declared for the files, pipes and lookup tables that a query scans.
+//! The sources that are declared for the files, pipes, topics and lookup tables that a query scans.
 
 use std::collections::BTreeSet;
 use std::io::{self, Cursor, Read};
@@ -6,10 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use squall::{Column, DataType};
-use squall_connectors::file;
-use squall_formats::{DecodeOptions, EncodeOptions, Encoder, Field, FieldType, Fields, Format, Sample, infer_stream};
+use squall_connectors::{TopicUrl, file};
+use squall_formats::{
+    DecodeOptions, EncodeOptions, Encoder, Field, FieldType, Fields, Format, Hints, ReadError, Sample, Survey,
+};
+use squall_sql::sqlparser::tokenizer::Word;
 use tempfile::NamedTempFile;
 
+use super::drift::{Drift, Watcher};
 use super::pipe::{Pace, Sampled};
 use crate::connectors::AnyTable;
 use crate::document::write::{escape_placeholders, key, string};
@@ -17,6 +21,12 @@ use crate::source_text::{self, UNLIMITED};
 
 /// The least `max_delay` of a live pipe.
 const LIVE_DELAY: Duration = Duration::from_secs(5);
+/// The part of an input from which the first plan is made.
+const FIRST_BYTES: u64 = 1 << 20;
+/// The part of a topic that is sampled if it has no end.
+pub(crate) const TOPIC_BYTES: u64 = 16 << 20;
+/// The size limit of a field's name.
+const MAX_NAME_BYTES: usize = 128;
 /// The first bytes of the formats that can only be read from a file, with their extensions.
 const CONTAINERS: [(&[u8], &str); 2] = [(b"PAR1\x15", ".parquet"), (b"Obj\x01", ".avro")];
 
@@ -27,6 +37,7 @@ pub(super) enum Origin {
     Spooled(NamedTempFile),
     /// A pipe, until the query has started.
     Pipe(Option<Sampled>),
+    Topic(TopicUrl),
     Table(Arc<dyn AnyTable>),
     /// No rows. The planner requires a stream even for a query that only has constants.
     Nothing,
@@ -42,6 +53,12 @@ pub(super) struct Input {
     pub notes: Vec<String>,
     pub event_time: Option<String>,
     disorder: Duration,
+    /// The name of each field in the input.
+    headings: Vec<String>,
+    /// The path as it was written and the hints, if the input has records that inference can still read.
+    unread: Option<(String, Hints)>,
+    /// The inference of a pipe, which continues while the query runs.
+    survey: Option<Survey>,
 }
 
 impl Input {
@@ -54,30 +71,84 @@ impl Input {
             notes: Vec::new(),
             event_time: None,
             disorder: Duration::ZERO,
+            headings: Vec::new(),
+            unread: None,
+            survey: None,
         }
     }
 
     fn sampled(id: String, origin: Origin, sample: Sample) -> Self {
+        let headings = sample.options.fields.iter().map(|(name, _)| sample.heading(name).to_owned()).collect();
         let disorder = sample.disorder.map_or(Duration::ZERO, |it| it.max_delay);
-        Self { notes: sample.notes, disorder, ..Self::new(id, origin, sample.options) }
+        Self { notes: sample.notes, disorder, headings, ..Self::new(id, origin, sample.options) }
     }
 
-    /// Infers the fields of a file, a folder or a pattern.
-    pub fn of_files(id: String, path: &str) -> Result<Self, String> {
-        file::sample_fields(path).map(|(path, sample)| Self::sampled(id, Origin::File(path), sample))
+    /// Infers the fields from the start of a file, a folder, a pattern or a topic.
+    pub fn of_path(id: String, path: &str, hints: &Hints) -> Result<Self, String> {
+        Self::read(id, path, hints, &|bytes| bytes < FIRST_BYTES)
+    }
+
+    fn read(id: String, path: &str, hints: &Hints, proceed: &dyn Fn(u64) -> bool) -> Result<Self, String> {
+        let (sample, origin) = match TopicUrl::matches(path).then(|| TopicUrl::parse(path)).transpose()? {
+            Some(url) if url.is_bounded() => (url.sample(hints, proceed)?, Origin::Topic(url)),
+            Some(url) => {
+                let sample = url.sample(hints, &|bytes| bytes < TOPIC_BYTES)?;
+                return Ok(Self { pace: Pace::Live, ..Self::sampled(id, Origin::Topic(url), sample) });
+            }
+            None => file::survey(path, hints, proceed).map(|(path, sample)| (sample, Origin::File(path)))?,
+        };
+
+        let unread = (!sample.is_complete).then(|| (path.to_owned(), hints.clone()));
+        Ok(Self { unread, ..Self::sampled(id, origin, sample) })
+    }
+
+    /// Infers the fields again from all records, and returns `true`, if there are more. If the `used` fields are known,
+    /// the values of the others are not examined.
+    pub fn read_rest(&mut self, used: Option<&BTreeSet<usize>>, proceed: &dyn Fn(u64) -> bool) -> Result<bool, String> {
+        let Some((path, mut hints)) = self.unread.take() else { return Ok(false) };
+        hints.unused = used.map(|used| self.unused_headings(used)).unwrap_or_default();
+        *self = Self::read(self.id.clone(), &path, &hints, proceed)?;
+        Ok(true)
+    }
+
+    fn unused_headings(&self, used: &BTreeSet<usize>) -> BTreeSet<String> {
+        let unused = self.headings.iter().enumerate().filter(|(index, _)| !used.contains(index));
+        unused.map(|(_, heading)| heading.clone()).collect()
+    }
+
+    /// Returns a watcher if this is a pipe that continues after its sample.
+    pub fn take_watcher(&mut self, used: &BTreeSet<usize>, drift: &Drift) -> Option<Watcher> {
+        let kinds = self.options.fields.iter().map(|(_, field)| field.kind);
+        let declared = self.headings.iter().cloned().zip(kinds).collect();
+        Some(Watcher {
+            survey: self.survey.take()?,
+            declared,
+            unused: self.unused_headings(used),
+            drift: drift.clone(),
+        })
     }
 
     /// Infers the fields of a pipe. An extension in `name` implies the format.
-    pub fn of_pipe(id: String, name: &str, mut pipe: Sampled, pace: Pace) -> Result<Self, String> {
+    pub fn of_pipe(id: String, name: &str, mut pipe: Sampled, pace: Pace, hints: &Hints) -> Result<Self, String> {
         if let Some((_, extension)) = CONTAINERS.iter().find(|(magic, _)| pipe.sample().starts_with(magic)) {
             let copy =
                 NamedTempFile::with_suffix(extension).and_then(|mut copy| io::copy(&mut pipe, &mut copy).map(|_| copy));
             let copy = copy.map_err(|error| format!("cannot copy {name} to a temporary file: {error}"))?;
-            let (_, sample) = file::sample_fields(&copy.path().to_string_lossy())?;
+            let (_, sample) = file::survey(&copy.path().to_string_lossy(), hints, &|_| true)?;
             return Ok(Self::sampled(id, Origin::Spooled(copy), sample));
         }
-        let sample = infer_stream(Cursor::new(pipe.sample().to_vec()), name).map_err(|error| error.to_string())?;
-        Ok(Self { pace, ..Self::sampled(id, Origin::Pipe(Some(pipe)), sample) })
+
+        let describe = |error: ReadError| error.to_string();
+        let start = || Cursor::new(pipe.sample().to_vec());
+        let mut survey = Survey::new(start(), name, hints).map_err(describe)?;
+        // A compressed sample can hold much more than has been examined.
+        if pace == Pace::Recorded && !survey.covers_first_input() {
+            survey.read(start(), name, &|_| true).map_err(describe)?;
+        }
+
+        let sample = survey.sample().map_err(describe)?;
+        let survey = (pace != Pace::Recorded && survey.needs_records()).then_some(survey);
+        Ok(Self { pace, survey, ..Self::sampled(id, Origin::Pipe(Some(pipe)), sample) })
     }
 
     /// Declares a source for the rows of a lookup table.
@@ -95,8 +166,14 @@ impl Input {
     /// It is the first that they name. Otherwise, a window that names none takes the first, and a join the only one.
     pub fn choose_event_time(&mut self, windows: &[Vec<String>], version_times: &[String]) {
         let columns = self.options.fields.columns();
-        let times = || columns.iter().filter(|it| it.data_type == DataType::Timestamp).map(|it| &it.name);
-        let named = windows.iter().flatten().chain(version_times).find(|name| times().any(|time| time == *name));
+        let from_folder = |name: &str| self.options.fields.iter().any(|it| it.0 == name && it.1.folder.is_some());
+        let all = || columns.iter().filter(|it| it.data_type.base() == DataType::Timestamp).map(|it| &it.name);
+        let times = || all().filter(|name| !from_folder(name));
+        let named = windows
+            .iter()
+            .flatten()
+            .chain(version_times)
+            .find_map(|name| all().find(|time| time.eq_ignore_ascii_case(name)));
         // Such as `GROUP BY tumble(INTERVAL '1' HOUR)`, in which the only names are keywords.
         let names_nothing = |names: &Vec<String>| names.first().is_none_or(|first| first == "interval");
         let takes_first = windows.iter().any(names_nothing) || (!version_times.is_empty() && times().count() == 1);
@@ -106,14 +183,14 @@ impl Input {
     /// Declares the fields that the query does not read as optional text, so that they are neither decoded nor able to
     /// reject a record.
     pub fn skip_unused(&mut self, used: &BTreeSet<usize>) {
-        if !matches!(self.origin, Origin::File(_) | Origin::Pipe(_))
+        if !matches!(self.origin, Origin::File(_) | Origin::Pipe(_) | Origin::Topic(_))
             || matches!(self.options.format, Some(Format::Parquet | Format::Avro))
         {
             return;
         }
         let mut fields = Fields::new();
         for (index, (name, field)) in self.options.fields.iter().enumerate() {
-            if used.contains(&index) || self.event_time.as_deref() == Some(name) {
+            if used.contains(&index) || field.folder.is_some() || self.event_time.as_deref() == Some(name) {
                 fields = fields.with(name, field.clone());
             } else {
                 self.notes.retain(|note| !note.contains(&format!("`{name}`")));
@@ -127,21 +204,35 @@ impl Input {
         self.options.fields = fields;
     }
 
-    /// Changes the type of a number field of a file. Returns `false` if nothing changes.
-    pub fn widen(&mut self, name: &str, kind: FieldType) -> bool {
-        let mut fields = Fields::new();
-        for (own, field) in self.options.fields.iter() {
-            let mut field = field.clone();
-            let is_number = matches!(field.kind, FieldType::Int | FieldType::Float);
-            if own == name && is_number && matches!(self.origin, Origin::File(_)) {
-                field.kind = kind;
-                field.leading_zeros = field.leading_zeros.filter(|_| kind != FieldType::Text);
+    /// Renames the fields that `words` spell as the input does, such as `"Margin %"`. Returns `false` if there are none.
+    pub fn use_spellings(&mut self, words: &[Word]) -> bool {
+        let is_ascii_match = |word: &Word, name: &str| {
+            word.value == name || (word.quote_style.is_none() && word.value.eq_ignore_ascii_case(name))
+        };
+        let mut fields =
+            Vec::from_iter(self.options.fields.iter().map(|(name, field)| (name.to_owned(), field.clone())));
+        let mut is_changed = false;
+
+        for word in words.iter().filter(|it| it.value.len() <= MAX_NAME_BYTES && !it.value.contains(char::is_control)) {
+            if fields.iter().any(|(name, _)| is_ascii_match(word, name)) {
+                continue;
             }
-            fields = fields.with(own, field);
+            let lower = word.value.to_lowercase();
+            let has_other_case = |at: &usize| self.headings[*at].to_lowercase() == lower || fields[*at].0 == lower;
+            let exact = self.headings.iter().position(|heading| *heading == word.value);
+            let folded = || (0..self.headings.len()).find(has_other_case).filter(|_| word.quote_style.is_none());
+            let Some(index) = exact.or_else(folded) else { continue };
+
+            let heading = &self.headings[index];
+            let (name, field) = &mut fields[index];
+            name.clone_from(if is_ascii_match(word, heading) { heading } else { &word.value });
+            if field.folder.is_none() {
+                field.path = vec![heading.clone()];
+            }
+            is_changed = true;
         }
-        let is_changed = std::mem::replace(&mut self.options.fields, fields) != self.options.fields;
-        // The note about sampled records that the field rejects no longer holds.
-        self.notes.retain(|note| !is_changed || !note.contains(&format!("field `{name}`: ")));
+
+        self.options.fields = fields.into_iter().fold(Fields::new(), |all, (name, field)| all.with(name, field));
         is_changed
     }
 
@@ -150,6 +241,7 @@ impl Input {
         let file = |path: &str| format!("type = \"file\"\npath = {}", string(&escape_placeholders(path)));
         let kind = match &self.origin {
             Origin::File(path) => file(path),
+            Origin::Topic(url) => topic_options(url)?,
             Origin::Spooled(copy) => file(&copy.path().to_string_lossy()),
             Origin::Pipe(_) | Origin::Table(_) | Origin::Nothing => "type = \"stdin\"".to_owned(),
         };
@@ -164,10 +256,10 @@ impl Input {
         Ok(text + &source_text::fields(&self.id, &self.options.fields, &self.notes)?)
     }
 
-    /// Returns the bytes that the source reads in place of standard input, or `None` if it reads files.
+    /// Returns the bytes that the source reads in place of standard input, or `None` if it reads files or a topic.
     pub fn take_bytes(&mut self) -> Result<Option<Box<dyn Read + Send>>, String> {
         Ok(Some(match &mut self.origin {
-            Origin::File(_) | Origin::Spooled(_) => return Ok(None),
+            Origin::File(_) | Origin::Spooled(_) | Origin::Topic(_) => return Ok(None),
             Origin::Pipe(pipe) => Box::new(pipe.take().ok_or("a pipe can be read only once")?),
             Origin::Nothing => Box::new(io::empty()),
             Origin::Table(table) => {
@@ -178,6 +270,13 @@ impl Input {
             }
         }))
     }
+}
+
+/// Returns the lines that connect a source to a topic, without a final line break.
+pub(crate) fn topic_options(url: &TopicUrl) -> Result<String, String> {
+    let options = toml::Table::try_from(url.options()).map_err(|error| error.to_string())?;
+    let lines = options.iter().map(|(name, value)| format!("\n{name} = {}", escape_placeholders(&value.to_string())));
+    Ok(format!("type = \"kafka\"{}", String::from_iter(lines)))
 }
 
 fn field_type(data_type: DataType) -> FieldType {

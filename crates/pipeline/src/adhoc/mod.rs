@@ -5,14 +5,20 @@
 
 mod base;
 mod chart;
+mod copy;
+mod drift;
 mod input;
 mod pipe;
 mod query;
+mod read_call;
 mod results;
 mod rewrite;
 mod session;
 mod statement;
+mod tokens;
+mod views;
 
+pub(crate) use input::{TOPIC_BYTES, topic_options};
 pub use query::AdHocQuery;
 pub use results::{Form, Results};
 pub use session::{KEYWORDS, NamedInput, Session, Stdin};

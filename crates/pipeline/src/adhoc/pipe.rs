@@ -1,10 +1,14 @@
 //! Samples a pipe, and later passes all of its bytes to a `stdin` source.
 
-use std::io::{self, Cursor, ErrorKind, PipeReader, Read};
+use std::io::{self, Cursor, ErrorKind, PipeReader, PipeWriter, Read, Write as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use squall_types::lock;
+
+use super::drift::Watcher;
 
 /// The size of the sample, which is as much as inference reads.
 const SAMPLE_BYTES: usize = 1 << 20;
@@ -92,22 +96,43 @@ impl Read for Sampled {
 }
 
 /// Returns a pipe that delivers the bytes of `input`. An error in reading them ends the pipe, and is stored in `failure`.
-pub(super) fn feed(mut input: Box<dyn Read + Send>, failure: Arc<OnceLock<String>>) -> io::Result<PipeReader> {
-    let (reader, mut writer) = io::pipe()?;
-    // The thread ends with its input, or at its first write after the reader has been dropped.
+pub(super) fn feed(
+    input: Box<dyn Read + Send>,
+    watcher: Option<Watcher>,
+    failure: Arc<OnceLock<String>>,
+) -> io::Result<PipeReader> {
+    let (reader, writer) = io::pipe()?;
+    let tee = Tee { input: Arc::new(Mutex::new(input)), writer: Arc::new(writer), failure };
+
+    // The thread ends with its input, or at its first write after the reader has been dropped. The pipe stays open
+    // until the watcher has reported, so the query cannot end before that.
     thread::Builder::new().name("squall-feed".to_owned()).spawn(move || {
-        let mut input = io::BufReader::with_capacity(CHUNK_BYTES, &mut input);
-        if let Some(error) = io::copy(&mut input, &mut writer).err().filter(|it| it.kind() != ErrorKind::BrokenPipe) {
-            let _ = failure.set(format!("cannot read the input: {error}"));
+        if let Some(watcher) = watcher {
+            watcher.run(tee.clone());
         }
+        let _ = io::copy(&mut io::BufReader::with_capacity(CHUNK_BYTES, tee), &mut io::sink());
     })?;
     Ok(reader)
 }
 
+/// Writes everything that is read from it to a pipe.
+#[derive(Clone)]
+struct Tee {
+    input: Arc<Mutex<Box<dyn Read + Send>>>,
+    writer: Arc<PipeWriter>,
+    failure: Arc<OnceLock<String>>,
+}
+
+impl Read for Tee {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = lock(&self.input).read(buffer);
+        let count = read.inspect_err(|error| _ = self.failure.set(format!("cannot read the input: {error}")))?;
+        (&*self.writer).write_all(&buffer[..count]).map(|()| count)
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::io::Write as _;
-
     use super::*;
 
     #[test]
@@ -118,7 +143,7 @@ mod tests {
         assert_eq!((sampled.pace, sampled.sample()), (Pace::Live, &b"a,b\n1,2\n"[..]));
         writer.write_all(b"4\n").unwrap();
         drop(writer);
-        let fed = feed(Box::new(sampled), Arc::default()).unwrap();
+        let fed = feed(Box::new(sampled), None, Arc::default()).unwrap();
         assert_eq!(io::read_to_string(fed).unwrap(), "a,b\n1,2\n3,4\n");
     }
 

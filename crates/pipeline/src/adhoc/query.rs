@@ -5,19 +5,20 @@ use std::io::Read;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
-use squall::{Code, Column, DataType, Outcome, TopologyBuilder};
+use squall::{Code, Column, TopologyBuilder};
 use squall_connectors::stdio::StdinOptions;
-use squall_formats::FieldType;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
 use squall_sql::physical::SortOrder;
 
 use super::base::Base;
+use super::drift::{Drift, Watcher};
 use super::input::{Input, Origin};
 use super::pipe::{self, Pace, Sampled};
 use super::results::{Form, Results};
 use super::rewrite::{Edits, Rewritten};
 use super::statement::{KeyName, Statement};
+use super::tokens::Mistake;
 use super::{chart, identifier};
 use crate::codes;
 use crate::connectors::erase_source;
@@ -30,11 +31,8 @@ use crate::problem::{InvalidFile, Problems, Quotable, Span};
 
 /// The name of the topology, and of the query's text in messages.
 const NAME: &str = "query";
-/// The endings of the reasons for which a number field rejects a fraction or a code, with the types that hold them.
-const WIDENINGS: [(&str, FieldType); 2] = [
-    ("declare the field as float", FieldType::Float),
-    ("`leading_zeros = true`, or declare the field as text", FieldType::Text),
-];
+/// The part of the input that decides the fields of `SELECT * FROM input LIMIT n`, which should answer at once.
+const PEEK_BYTES: u64 = 64 << 20;
 
 /// Returns problems as an error that quotes `sql`.
 pub(super) fn into_error(sql: &str, problems: Problems) -> InvalidFile {
@@ -53,6 +51,12 @@ pub(super) fn invalid(
     let problem = problems.general(message).code(code);
     (problem.span, problem.help) = (span.cloned(), (!help.is_empty()).then(|| help.to_owned()));
     into_error(sql, problems)
+}
+
+/// Returns a mistake as an error that quotes `sql`.
+pub(super) fn mistaken(sql: &str, mistake: &Mistake) -> InvalidFile {
+    let (message, help) = mistake.message.rsplit_once("; ").unwrap_or((&mistake.message, ""));
+    invalid(sql, codes::INVALID_SQL, mistake.span.as_ref(), message, help)
 }
 
 /// Everything that a query reads.
@@ -105,18 +109,82 @@ pub struct AdHocQuery {
     used: Vec<BTreeSet<usize>>,
     /// Whether a [`Form::Table`] is read while recorded input is still being read.
     shows_progress: bool,
+    drift: Drift,
 }
 
 impl AdHocQuery {
-    pub(super) fn new(statement: Statement, mut sources: Sources) -> Result<Self, InvalidFile> {
+    pub(super) fn new(
+        statement: Statement,
+        mut sources: Sources,
+        is_stopped: &dyn Fn() -> bool,
+    ) -> Result<Self, InvalidFile> {
         let ids = ["result", "out", "chart"].map(|name| sources.free_name(name));
         let (schema, order, sort_columns, used) = Default::default();
-        let mut query = Self { statement, sources, ids, schema, order, sort_columns, used, shows_progress: true };
-        query.plan()?;
-        Ok(query)
+        let mut query = Self {
+            statement,
+            sources,
+            ids,
+            schema,
+            order,
+            sort_columns,
+            used,
+            shows_progress: true,
+            drift: Drift::default(),
+        };
+
+        // The first plan tells which fields matter. If it fails, the rest of the input may still make the query valid.
+        let first = query.plan_with_any_spelling();
+        let planned = if query.read_rest(first.is_ok(), is_stopped)? { query.plan_with_any_spelling() } else { first };
+        match planned {
+            Ok(()) => Ok(query),
+            Err(error) => Err(query.with_notes(&error)),
+        }
+    }
+
+    /// Infers the fields from all records. Returns `false` if that has been done.
+    fn read_rest(&mut self, is_planned: bool, is_stopped: &dyn Fn() -> bool) -> Result<bool, InvalidFile> {
+        let statement = &self.statement;
+        let proceed = |bytes| !(is_stopped() || (statement.is_peek && bytes >= PEEK_BYTES));
+
+        let mut has_read = false;
+        for (index, input) in self.sources.inputs.iter_mut().enumerate() {
+            let read = input.read_rest(self.used.get(index).filter(|_| is_planned), &proceed);
+            has_read |= read.map_err(|cause| invalid(&statement.sql, codes::UNUSABLE_SAMPLE, None, cause, ""))?;
+        }
+        Ok(has_read)
+    }
+
+    /// Plans with the simplified names of the fields, or else with the names that the input gives them.
+    fn plan_with_any_spelling(&mut self) -> Result<(), InvalidFile> {
+        let Err(error) = self.plan() else { return Ok(()) };
+        let mut is_renamed = false;
+        for input in &mut self.sources.inputs {
+            is_renamed |= input.use_spellings(&self.statement.words);
+        }
+        if is_renamed { self.plan() } else { Err(error) }
+    }
+
+    /// Adds the reasons for which fields of the query are text, because they may explain an error about types.
+    fn with_notes(&self, error: &InvalidFile) -> InvalidFile {
+        let names = Vec::from_iter(self.statement.words.iter().map(|word| format!("`{}`", word.value.to_lowercase())));
+        let is_relevant = |note: &&str| note.contains("is text") && names.iter().any(|name| note.starts_with(name));
+
+        let mut problems = Problems::default();
+        for problem in error.problems() {
+            let notes = self.notes().filter(|_| problem.message.contains("text")).filter(is_relevant);
+            let help = Vec::from_iter(problem.help.as_deref().into_iter().chain(notes)).join(". ");
+            let explained = problems.general(&problem.message).code(problem.code);
+            explained.span.clone_from(&problem.span);
+            explained.help = (!help.is_empty()).then_some(help);
+        }
+        into_error(&self.statement.sql, problems)
     }
 
     fn plan(&mut self) -> Result<(), InvalidFile> {
+        for input in self.sources.inputs.iter_mut().filter(|input| !matches!(input.origin, Origin::Table(_))) {
+            input.choose_event_time(&self.statement.windows, &self.statement.version_times);
+        }
+
         (self.order, self.sort_columns, self.schema) = Default::default();
         let mut pipeline = self.check(&self.edits(true, true), false)?;
         self.schema = pipeline.streams[&self.ids[0]].clone();
@@ -137,7 +205,10 @@ impl AdHocQuery {
             let column = match &key.name {
                 KeyName::Position(position) if (1..=columns.len()).contains(position) => Some(position - 1),
                 KeyName::Position(_) => return Err(fail("this position is not in the select list", "")),
-                KeyName::Name(name) => columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)),
+                KeyName::Name(name) => {
+                    let exact = columns.iter().position(|column| column.name == *name);
+                    exact.or_else(|| columns.iter().position(|column| column.name.eq_ignore_ascii_case(name)))
+                }
                 KeyName::Expression => None,
             };
             if column.is_none() && self.statement.select_end.is_none() {
@@ -234,13 +305,35 @@ impl AdHocQuery {
         self.sources.inputs.iter().flat_map(|input| &input.notes).map(String::as_str)
     }
 
+    /// Returns the ways in which the records that pipes have delivered so far differ from their samples.
+    pub fn late_notes(&self) -> Vec<String> {
+        self.drift.notes()
+    }
+
+    /// Returns `true` if one of the [`late_notes`](Self::late_notes) can make the result wrong without a rejected row.
+    pub fn has_misread_field(&self) -> bool {
+        self.drift.has_misread_field()
+    }
+
+    /// Returns the plan of the query, and the state that it keeps.
+    ///
+    /// # Errors
+    /// Fails if a file of the pipeline has become unusable since the query was checked.
+    pub fn explain(&self) -> Result<String, InvalidFile> {
+        let edits = self.edits(true, true);
+        let components = self.check(&edits, false)?.explain().components;
+        let plan = components.into_iter().find(|it| it.name == self.ids[0]).and_then(|it| it.plan).unwrap_or_default();
+        let last = edits.cut.map(|cut| format!("On output: {}\n", &self.statement.sql[cut])).unwrap_or_default();
+        Ok(format!("{last}{}\n", plan.trim_end()))
+    }
+
     /// Returns a pipeline file named `name` that prints and charts the result. It does not sort the rows.
     ///
     /// # Errors
     /// Fails if the name is invalid, or the query reads something that a file cannot declare.
     pub fn to_file(&self, name: &str) -> Result<String, InvalidFile> {
         let is_declarable = |input: &Input| match input.origin {
-            Origin::File(_) => true,
+            Origin::File(_) | Origin::Topic(_) => true,
             Origin::Pipe(_) => self.sources.reads_stdin && input.id.starts_with("stdin"),
             Origin::Spooled(_) | Origin::Table(_) | Origin::Nothing => false,
         };
@@ -308,61 +401,29 @@ impl AdHocQuery {
 
     /// Makes each `stdin` source read its own pipe.
     fn connect_pipes(&mut self, pipeline: &mut Pipeline, results: &mut Results) -> Result<(), String> {
-        let mut pipes: Vec<(&str, Box<dyn Read + Send>)> = Vec::new();
+        let mut pipes: Vec<(&str, Box<dyn Read + Send>, Option<Watcher>)> = Vec::new();
         if let Some((id, pipe)) = &mut self.sources.declared_pipe {
-            pipes.push((id, Box::new(pipe.take().ok_or("a pipe can be read only once")?)));
+            pipes.push((id, Box::new(pipe.take().ok_or("a pipe can be read only once")?), None));
         }
-        for input in &mut self.sources.inputs {
+        for (index, input) in self.sources.inputs.iter_mut().enumerate() {
             if let Some(bytes) = input.take_bytes()? {
-                pipes.push((&input.id, bytes));
+                let watcher = self.used.get(index).and_then(|used| input.take_watcher(used, &self.drift));
+                pipes.push((&input.id, bytes, watcher));
             }
         }
-        for (id, bytes) in pipes {
+        for (id, bytes, watcher) in pipes {
             let section = ["spout", id].into_iter().try_fold(&pipeline.root, Node::get);
             let options = section.and_then(|section| Reader::default().read_own::<StdinOptions>(section));
             let source = pipeline.components.iter_mut().find(|component| component.id == id).map(|it| &mut it.kind);
             let (Some(mut options), Some(Kind::Source { connector, .. })) = (options, source) else {
                 unreachable!("the file declares `{id}` as a stdin source, and has been checked");
             };
-            let reader =
-                pipe::feed(bytes, results.failure.clone()).map_err(|error| format!("cannot create a pipe: {error}"))?;
+            let reader = pipe::feed(bytes, watcher, results.failure.clone())
+                .map_err(|error| format!("cannot create a pipe: {error}"))?;
             options.pipe = Some(format!("/dev/fd/{}", reader.as_raw_fd()).into());
             *connector = erase_source(options);
             results.pipes.push(reader);
         }
         Ok(())
-    }
-
-    /// Widens a number field to float or text if the run rejected a value that the sample did not predict. Returns a
-    /// note for the user; the query can then be built again.
-    ///
-    /// # Errors
-    /// Fails if the query is invalid with the new type.
-    pub fn widen_after(&mut self, outcome: &Outcome) -> Result<Option<String>, InvalidFile> {
-        let sources = &mut self.sources;
-        if sources.reads_stdin || sources.inputs.iter().any(|input| matches!(input.origin, Origin::Pipe(_))) {
-            return Ok(None);
-        }
-        let widened = sources.inputs.iter_mut().find_map(|input| {
-            let source = outcome.last.components.iter().find(|it| it.id.as_str() == input.id)?;
-            source.user.texts.values().find_map(|reason| {
-                let (_, kind) = WIDENINGS.into_iter().find(|(ending, _)| reason.ends_with(ending))?;
-                let (field, rest) = reason.strip_prefix("field `")?.split_once("`: ")?;
-                let (cause, _) = rest.rsplit_once("; ")?;
-                input.widen(field, kind).then(|| (field.to_owned(), DataType::from(kind), cause.to_owned()))
-            })
-        });
-        let Some((field, kind, cause)) = widened else { return Ok(None) };
-        let note = format!("`{field}` is read as {kind}, because {cause}");
-        self.plan().map_err(|found| {
-            let mut problems = Problems::default();
-            for problem in found.problems() {
-                let explained = problems.general(&problem.message).code(problem.code);
-                explained.span.clone_from(&problem.span);
-                explained.help = Some(format!("{note}; cast it to the type that the query needs"));
-            }
-            into_error(&self.statement.sql, problems)
-        })?;
-        Ok(Some(note))
     }
 }

@@ -3,19 +3,22 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
 use serde::Serialize;
 use squall::{Code, Column};
-use squall_formats::Format;
+use squall_connectors::TopicUrl;
+use squall_formats::{EncodeOptions, Format};
+use squall_types::lock;
 
 use super::base::Base;
 use super::input::Input;
 use super::pipe::{Pace, Sampled};
-use super::query::{AdHocQuery, Sources, invalid};
+use super::query::{AdHocQuery, Sources, invalid, mistaken};
 use super::rewrite::{Edits, Rewritten};
 use super::statement::{Mention, Statement, identifier};
+use super::views::Views;
 use crate::codes;
 use crate::model::{Kind, owner};
 use crate::problem::{InvalidFile, Problems, Span};
@@ -104,9 +107,9 @@ pub struct NamedInput {
     pub name: String,
     /// The name as it is written in a query.
     pub sql: String,
-    /// `source`, `bolt`, `table` or `file`.
+    /// `source`, `bolt`, `table`, `view` or `file`.
     pub kind: &'static str,
-    /// The columns. A file that has not been sampled has none.
+    /// The columns. A view, and a file that has not been sampled, have none.
     pub columns: Vec<Column>,
 }
 
@@ -121,6 +124,9 @@ impl NamedInput {
 pub struct Session {
     base: Option<Arc<Base>>,
     stdin: Stdin,
+    /// Clones share the views, so that completion sees those of the shell.
+    views: Arc<Mutex<Views>>,
+    refuses_urls: bool,
 }
 
 impl Session {
@@ -138,20 +144,56 @@ impl Session {
         Self { stdin, ..self }
     }
 
-    /// Returns the spouts, tables and bolts of the pipeline file, and the data files in the working folder.
+    /// Returns a session for queries that are checked while they are typed. It has no pipes and no views, and does not
+    /// connect to URLs, which may be half written.
+    #[must_use]
+    pub fn for_editor(self) -> Self {
+        Self { base: self.base, refuses_urls: true, ..Self::default() }
+    }
+
+    /// Runs `CREATE VIEW` or `DROP VIEW`. See [`prepare_until`](Self::prepare_until) for `is_stopped`.
+    ///
+    /// # Errors
+    /// Fails, and changes nothing, if the statement or its query is invalid.
+    pub fn define(&self, sql: &str, is_stopped: &dyn Fn() -> bool) -> Result<(), InvalidFile> {
+        let mut views = lock(&self.views).clone();
+        let is_taken = |name: &str| name == "stdin" || self.find(name).is_some();
+        let created = views.apply(sql, is_taken).map_err(|mistake| mistaken(sql, &mistake))?;
+
+        if let Some(name) = created {
+            let trial = Self { views: Arc::new(Mutex::new(views.clone())), stdin: Stdin::Unavailable, ..self.clone() };
+            trial.prepare_until(&format!("SELECT * FROM {}", identifier(&name)), is_stopped)?;
+        }
+        *lock(&self.views) = views;
+        Ok(())
+    }
+
+    /// Returns the query, the file and the format of a `COPY ... TO` statement.
+    ///
+    /// # Errors
+    /// Fails if the statement is invalid. The query is not checked.
+    pub fn parse_copy(sql: &str) -> Result<(String, PathBuf, EncodeOptions), InvalidFile> {
+        super::copy::parse(sql).map_err(|mistake| mistaken(sql, &mistake))
+    }
+
+    /// Returns the spouts, tables and bolts of the pipeline file, the views, and the data files in the working folder.
     pub fn inputs(&self) -> Vec<NamedInput> {
         let names = self.base.iter().flat_map(|base| base.names()).filter(|name| owner(name) == *name);
         let is_data = |path: &String| Format::of_path(Path::new(path)).is_some() || path.ends_with(".log");
         let files = list_folder("", "").into_iter().filter(is_data).map(|path| NamedInput::file(&path, Vec::new()));
-        names.filter_map(|name| self.declared(name)).chain(files).collect()
+        let view =
+            |name: &String| NamedInput { name: name.clone(), sql: identifier(name), kind: "view", columns: Vec::new() };
+        let views = Vec::from_iter(lock(&self.views).names().map(view));
+        names.filter_map(|name| self.declared(name)).chain(views).chain(files).collect()
     }
 
     /// Returns the inputs that `sql` names, with their columns. The query may be incomplete.
     pub fn inputs_of(&self, sql: &str) -> Vec<NamedInput> {
         let mut inputs: Vec<NamedInput> = Vec::new();
         let statement = Statement::new(&sql[..sql.floor_char_boundary(MAX_QUERY_BYTES)]);
-        for Mention { text, is_path, .. } in statement.mentions.iter().take(MAX_PATHS) {
-            let sampled = || Input::of_files(String::new(), text).ok().map(|it| it.options.fields.columns());
+        for Mention { text, is_path, hints, .. } in statement.mentions.iter().take(MAX_PATHS) {
+            let Some(hints) = hints.as_ref().ok().filter(|_| !TopicUrl::matches(text)) else { continue };
+            let sampled = || Input::of_path(String::new(), text, hints).ok().map(|it| it.options.fields.columns());
             let found = if *is_path { sampled().map(|it| NamedInput::file(text, it)) } else { self.declared(text) };
             inputs.extend(found.filter(|found| inputs.iter().all(|known| known.sql != found.sql)));
         }
@@ -189,11 +231,36 @@ impl Session {
     /// # Errors
     /// Returns the problems of the query, with their places in `sql`.
     pub fn prepare(&self, sql: &str) -> Result<AdHocQuery, InvalidFile> {
-        if sql.len() > MAX_QUERY_BYTES {
+        self.prepare_until(sql, &|| false)
+    }
+
+    /// Like [`prepare`](Self::prepare), which reads files to their ends. Once `is_stopped` returns `true`, the fields are
+    /// inferred from the records read so far, and a note says so.
+    ///
+    /// # Errors
+    /// Fails as `prepare` does. If the query reads views, the places refer to the text that includes them.
+    pub fn prepare_until(&self, sql: &str, is_stopped: &dyn Fn() -> bool) -> Result<AdHocQuery, InvalidFile> {
+        let expanded = lock(&self.views).expand(sql, MAX_QUERY_BYTES);
+        let Some(sql) = expanded.as_deref() else {
             let message = format!("the query is longer than {} KiB", MAX_QUERY_BYTES >> 10);
             return Err(invalid("", codes::INVALID_SQL, None, message, "split it into the bolts of a pipeline file"));
-        }
+        };
+
         let statement = Statement::new(sql);
+        for url in statement.mentions.iter().filter(|it| it.is_path && TopicUrl::matches(&it.text)) {
+            // The error does not quote the query, which may hold a password.
+            TopicUrl::parse(&url.text).map_err(|cause| invalid("", codes::UNUSABLE_SAMPLE, None, cause, ""))?;
+            if self.refuses_urls {
+                let help = "pass the query to `squall sql`, or declare the source in a file for --with";
+                return Err(invalid(
+                    sql,
+                    codes::INPUT_NOT_QUERYABLE,
+                    Some(&url.span),
+                    "a URL cannot be read here",
+                    help,
+                ));
+            }
+        }
         if let Some(span) = &statement.separator {
             let message = "only one statement can run at a time";
             return Err(invalid(sql, codes::INVALID_SQL, Some(span), message, "remove the others"));
@@ -202,7 +269,7 @@ impl Session {
         resolver.sources.base.clone_from(&self.base);
         resolver.resolve()?;
         let sources = resolver.sources;
-        AdHocQuery::new(statement, sources)
+        AdHocQuery::new(statement, sources, is_stopped)
     }
 
     /// Returns the name in the pipeline file that `name` refers to.
@@ -255,8 +322,7 @@ impl Resolver<'_> {
         }
         self.add_declared(&declared)?;
         for (id, mention) in paths {
-            let mut input = self.open(id, mention)?;
-            input.choose_event_time(&self.statement.windows, &self.statement.version_times);
+            let input = self.open(id, mention)?;
             self.sources.inputs.push(input);
         }
         if names.is_empty() {
@@ -325,13 +391,18 @@ impl Resolver<'_> {
 
     fn open(&mut self, id: String, mention: &Mention) -> Result<Input, InvalidFile> {
         let (path, span) = (path_of(mention), Some(&mention.span));
+        let hints = mention.hints.as_ref().map_err(|mistake| mistaken(&self.statement.sql, mistake))?;
         let input = if path == STDIN || fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir()) {
             let (pipe, pace) = self.sample_pipe(Some(path).filter(|path| *path != STDIN), span)?;
-            Input::of_pipe(id, if path == STDIN { "stdin" } else { path }, pipe, pace)
+            Input::of_pipe(id, if path == STDIN { "stdin" } else { path }, pipe, pace, hints)
         } else {
-            Input::of_files(id, path)
+            Input::of_path(id, path, hints)
         };
-        let help = "name a file, a folder or a pattern of JSON, CSV, Parquet, logs or lines of text";
+        let help = if TopicUrl::matches(path) {
+            "check the URL; for an empty topic, declare the fields with read_json(URL, types => {'id': 'int'})"
+        } else {
+            "name a file, a folder or a pattern of JSON, CSV, Parquet, logs or lines of text"
+        };
         input.map_err(|cause| self.error(codes::UNUSABLE_SAMPLE, span, cause, help))
     }
 
@@ -365,7 +436,8 @@ impl<'a> Resolver<'a> {
         let (files, names): (Vec<_>, Vec<_>) = statement.mentions.iter().partition(|it| it.is_path || is_stdin(it));
         self.sources.taken.extend(names.iter().map(|it| it.text.to_ascii_lowercase()));
         for mention in files {
-            let known = paths.iter().find(|(_, known)| path_of(known) == path_of(mention)).map(|(id, _)| id.clone());
+            let is_same = |known: &Mention| path_of(known) == path_of(mention) && known.hints == mention.hints;
+            let known = paths.iter().find(|(_, known)| is_same(known)).map(|(id, _)| id.clone());
             let id = known.clone().unwrap_or_else(|| self.sources.free_name(&stem(path_of(mention))));
             self.sources.names.push((mention.span.clone(), identifier(&id)));
             paths.extend(known.is_none().then_some((id, mention)));
@@ -392,6 +464,7 @@ fn path_of(mention: &Mention) -> &str {
 
 /// Returns a name for the source of a path: its file name up to the first dot or wildcard.
 fn stem(path: &str) -> String {
+    let path = path.split_once('?').filter(|_| TopicUrl::matches(path)).map_or(path, |(address, _)| address);
     let name = path.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
     let letters = name.chars().take_while(|it| !matches!(it, '.' | '*' | '?' | '[')).take(48);
     let name: String =

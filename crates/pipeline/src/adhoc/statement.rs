@@ -2,12 +2,14 @@
 //!
 //! The scan reads tokens instead of a syntax tree, so it also finds the inputs of a query that is still being typed.
 
+use squall_formats::Hints;
 use squall_sql::physical::SortOrder;
 use squall_sql::sqlparser::ast::Expr;
-use squall_sql::sqlparser::dialect::PostgreSqlDialect;
 use squall_sql::sqlparser::keywords::RESERVED_FOR_COLUMN_ALIAS;
-use squall_sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
+use squall_sql::sqlparser::tokenizer::{Token, Word};
 
+use super::read_call;
+use super::tokens::{Mistake, Tokens};
 use crate::problem::Span;
 
 const WINDOWS: [&str; 4] = ["TUMBLE", "HOP", "SESSION", "CUMULATE"];
@@ -15,7 +17,7 @@ const SET_OPERATORS: [&str; 3] = ["UNION", "EXCEPT", "INTERSECT"];
 const LIMITS: [&str; 3] = ["LIMIT", "OFFSET", "FETCH"];
 const AFTER_FROM: [&str; 7] = ["WHERE", "GROUP", "HAVING", "QUALIFY", "WINDOW", "ORDER", "LIMIT"];
 
-/// A name or a quoted path in the place of a table.
+/// A name, a quoted path or a call such as `read_csv(...)` in the place of a table.
 #[derive(Debug)]
 pub(super) struct Mention {
     pub span: Span,
@@ -23,6 +25,7 @@ pub(super) struct Mention {
     pub is_path: bool,
     /// Whether it is the first item of its `FROM`, where a lookup table cannot stand.
     pub is_first: bool,
+    pub hints: Result<Hints, Mistake>,
 }
 
 /// The way in which a key of `ORDER BY` names its value.
@@ -51,6 +54,10 @@ pub(super) struct Statement {
     /// The place of a semicolon that has a statement after it.
     pub separator: Option<Span>,
     pub mentions: Vec<Mention>,
+    /// The words that may refer to columns.
+    pub words: Vec<Word>,
+    /// Whether the query is `SELECT * FROM input LIMIT n`.
+    pub is_peek: bool,
     /// The names that `WITH` defines, in lower case.
     pub defined: Vec<String>,
     /// For each call of a window function, the names in its arguments.
@@ -66,9 +73,6 @@ pub(super) struct Statement {
     pub select_end: Option<usize>,
 }
 
-/// The tokens of a text other than white space and comments, with their places.
-struct Tokens(Vec<(Token, Span)>);
-
 /// The state of the scan inside one pair of parentheses.
 #[derive(Clone, Copy, Default)]
 struct Frame {
@@ -77,42 +81,6 @@ struct Frame {
 }
 
 impl Tokens {
-    /// Returns `None` if a quote or a comment is not closed.
-    fn new(text: &str) -> Option<Self> {
-        let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().ok()?;
-        let (mut letters, mut at, mut offset) = (text.chars(), Location::new(1, 1), 0);
-        let mut advance = |to: Location| {
-            while at < to
-                && let Some(letter) = letters.next()
-            {
-                offset += letter.len_utf8();
-                at = if letter == '\n' { Location::new(at.line + 1, 1) } else { Location::new(at.line, at.column + 1) };
-            }
-            offset
-        };
-        let tokens = tokens.into_iter().filter(|it| !matches!(it.token, Token::Whitespace(_)));
-        Some(Self(tokens.map(|it| (it.token, advance(it.span.start)..advance(it.span.end))).collect()))
-    }
-
-    fn token(&self, at: usize) -> &Token {
-        self.0.get(at).map_or(&Token::EOF, |(token, _)| token)
-    }
-
-    fn is(&self, at: usize, keywords: &[&str]) -> bool {
-        matches!(self.token(at), Token::Word(word)
-            if word.quote_style.is_none() && keywords.iter().any(|it| word.value.eq_ignore_ascii_case(it)))
-    }
-
-    /// Returns the name that the token at `at` refers to.
-    fn name(&self, at: usize) -> Option<String> {
-        let Token::Word(word) = self.token(at) else { return None };
-        Some(if word.quote_style.is_some() { word.value.clone() } else { word.value.to_ascii_lowercase() })
-    }
-
-    fn span(&self, first: usize, last: usize) -> Span {
-        self.0[first].1.start..self.0[last].1.end
-    }
-
     fn is_from(&self, at: usize) -> bool {
         self.is(at, &["FROM"]) && !self.is(at.wrapping_sub(1), &["DISTINCT"])
     }
@@ -138,7 +106,13 @@ impl Tokens {
         for (at, (token, span)) in self.0.iter().enumerate() {
             let current = place.take();
             let mut mention = |text: &str, is_path, is_first| {
-                mentions.push(Mention { span: span.clone(), text: text.to_owned(), is_path, is_first });
+                mentions.push(Mention {
+                    span: span.clone(),
+                    text: text.to_owned(),
+                    is_path,
+                    is_first,
+                    hints: Ok(Hints::default()),
+                });
             };
             match (token, current) {
                 (Token::LParen, _) => {
@@ -153,7 +127,10 @@ impl Tokens {
                 _ if self.is(at, &["JOIN"]) => place = Some(false),
                 _ if self.is(at, &AFTER_FROM) => frame.is_in_from = false,
                 _ if self.is(at, &["TABLE", "LATERAL"]) => place = current,
-                (_, Some(_)) if *self.token(at + 1) == Token::LParen => {
+                (_, Some(is_first)) if *self.token(at + 1) == Token::LParen => {
+                    if let Some(read_call::Call { span, path, hints }) = read_call::parse(self, at) {
+                        mentions.push(Mention { span, text: path, is_path: true, is_first, hints });
+                    }
                     place = current.filter(|_| self.is(at, &WINDOWS));
                 }
                 (Token::Word(word), Some(is_first)) => mention(&word.value, false, is_first),
@@ -210,6 +187,11 @@ impl Statement {
         statement.separator = tokens.0.iter().find(|(token, _)| *token == Token::SemiColon).map(|it| it.1.clone());
         statement.mentions = tokens.mentions();
         for at in 0..tokens.0.len() {
+            if let Token::Word(word) = tokens.token(at)
+                && !tokens.is(at.wrapping_sub(1), &["AS"])
+            {
+                statement.words.push(word.clone());
+            }
             if tokens.is(at + 1, &["AS"]) && *tokens.token(at + 2) == Token::LParen {
                 statement.defined.extend(tokens.name(at).map(|name| name.to_ascii_lowercase()));
             }
@@ -227,6 +209,10 @@ impl Statement {
             }
         }
         statement.read_final_clauses(&tokens);
+        if let ([input], Some((limit, _))) = (&statement.mentions[..], &statement.limit) {
+            let is_unfiltered = sql.get(input.span.end..limit.start).is_some_and(|between| between.trim().is_empty());
+            statement.is_peek = *tokens.token(1) == Token::Mul && tokens.is_from(2) && is_unfiltered;
+        }
         statement
     }
 
@@ -338,7 +324,7 @@ mod tests {
 
         #[test]
         fn every_place_is_inside_the_text(
-            sql in r"(SELECT |FROM |ORDER BY |LIMIT |DESC |NULLS LAST |TUMBLE|[(),;'1é\n]){0,12}",
+            sql in r"(SELECT |FROM |ORDER BY |LIMIT |DESC |NULLS LAST |TUMBLE|FROM read_csv\('a',|types=|[(),;'1é{}:\[\]\n]){0,12}",
         ) {
             let it = Statement::new(&sql);
             let spans = it.mentions.iter().map(|it| &it.span).chain(it.order.iter().map(|it| &it.span));

@@ -8,11 +8,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use squall::DataType;
-use squall_connectors::file;
-use squall_formats::{Disorder, infer};
+use squall_connectors::{TopicUrl, file};
+use squall_formats::{Disorder, Hints, infer};
 use tempfile::TempDir;
 
 use self::summary::Profile;
+use crate::adhoc::{TOPIC_BYTES, topic_options};
 use crate::document::write::string;
 use crate::model::Pipeline;
 use crate::source_text::{self, UNLIMITED};
@@ -23,13 +24,37 @@ const PIPE_SAMPLE_BYTES: u64 = (1 << 20) + 1;
 /// Returns a pipeline file that reads `sample`, and prints and charts a summary of its rows. Guesses about the data
 /// become comments that start with `# Check: `.
 ///
-/// `sample` is a file, a folder or a pattern. For `-` or a pipe, the topology reads standard input.
+/// `sample` is a file, a folder, a pattern or a `kafka://` URL. For `-` or a pipe, the topology reads standard input.
 ///
 /// # Errors
 /// Returns the cause if the sample cannot be read or its fields cannot be inferred.
 pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     let given = sample.to_str().ok_or("the path is not UTF-8")?;
-    let mut file = format!("name = {}\n\n", string(name));
+    let sections = if TopicUrl::matches(given) { topic_sections(given) } else { file_sections(given) }?;
+    let file = format!("name = {}\n\n{sections}", string(name));
+
+    let checked = Pipeline::parse(name, file.as_bytes(), &[]);
+    checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+}
+
+/// Returns sections that print the rows of a topic as they arrive, and count them.
+fn topic_sections(url: &str) -> Result<String, String> {
+    let url = TopicUrl::parse(url)?;
+    let sample = url.sample(&Hints::default(), &|bytes| bytes < TOPIC_BYTES)?;
+
+    let mut file = format!("[spout.events]\n{}\n{}", topic_options(&url)?, source_text::options(&sample.options)?);
+    if let Some(time) = sample.options.fields.columns().iter().find(|it| it.data_type == DataType::Timestamp) {
+        file += "# Windows need an event time. Rows that are more than max_delay out of order are late.\n";
+        file += &format!("# event_time = {{ field = {}, max_delay = \"1m\" }}\n", string(&time.name));
+    }
+    file += &source_text::fields("events", &sample.options.fields, &sample.notes)?;
+    // A topic has no end, so a summary by a column could grow without limit.
+    file += &Profile::default().sections(&[]);
+    Ok(file + "\n[sink.out]\ntype = \"stdout\"\ninput = \"events\"\nformat = \"json\"\n")
+}
+
+fn file_sections(given: &str) -> Result<String, String> {
+    let mut file = String::new();
     let copy = copy_pipe(given).map_err(|error| format!("cannot read {given}: {error}"))?;
     let (path, inferred) = match &copy {
         Some((_, path)) => {
@@ -48,14 +73,13 @@ pub fn scaffold(name: &str, sample: &Path) -> Result<String, String> {
     };
     file += &source_text::options(&inferred.options)?;
     let columns = inferred.options.fields.columns();
-    if let Some(time) = columns.iter().find(|column| column.data_type == DataType::Timestamp) {
+    if let Some(time) = columns.iter().find(|column| column.data_type.base() == DataType::Timestamp) {
         file += &event_time(&time.name, inferred.disorder.as_ref());
     }
     file += &source_text::fields("events", &inferred.options.fields, &inferred.notes)?;
     file += &Profile::measure(&path, &columns).unwrap_or_default().sections(&columns);
     file += "\n[sink.out]\ntype = \"stdout\"\ninput = \"summary\"\nemit = \"final\"\nformat = \"json\"\n";
-    let checked = Pipeline::parse(name, file.as_bytes(), &[]);
-    checked.map(|_| file).map_err(|invalid| invalid.problems()[0].message.clone())
+    Ok(file)
 }
 
 /// If `path` names standard input or a pipe, copies its start to a temporary folder and returns the copy's path.

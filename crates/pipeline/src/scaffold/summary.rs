@@ -1,6 +1,6 @@
 //! Chooses a first query for a sample, and a chart of its result.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use squall::{Column, DataType, Runner, Timestamp, Value};
 
@@ -48,7 +48,9 @@ impl Profile {
         items.extend(labels.iter().map(|name| format!("approx_count_distinct({})", identifier(name))));
         items.extend(first_of(columns, DataType::Timestamp).map(|it| format!("min({0}), max({0})", identifier(it))));
         let sql = format!("SELECT {} FROM '{}'", items.join(", "), path.replace('\'', "''"));
-        let (topology, _, mut results) = Session::default().prepare(&sql).ok()?.build(1, false, false).ok()?;
+        let start = Instant::now();
+        let mut query = Session::default().prepare_until(&sql, &|| start.elapsed() > PROFILE_TIME).ok()?;
+        let (topology, _, mut results) = query.build(1, false, false).ok()?;
         results.run(Runner::new(topology.build().ok()?).without_signals().run_for(PROFILE_TIME), |_| true).ok()?;
         let table = results.table(1);
         let (counts, times) = table.first()?.split_at(1 + labels.len());
@@ -104,7 +106,7 @@ impl Profile {
         };
         let title = string(&title);
         let grouping = if keys.is_empty() { "" } else { "\nGROUP BY ALL" };
-        keys.extend(values.iter().map(|(name, call)| format!("{call} AS {name}")));
+        keys.extend(values.iter().map(|(name, call)| format!("{call} AS {}", identifier(name))));
         let sql = multiline(&format!("SELECT {}\nFROM events{filter}{grouping}\n", keys.join(", ")));
         format!("\n[bolt.summary]\nsql = {sql}\n\n[view.chart]\ninput = \"summary\"\n{view}title = {title}\n")
     }

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use squall::{Cause, Options, Runner, Value};
 use squall_pipeline::{AdHocQuery, Form, InvalidFile, Session, codes, scaffold};
 use tempfile::TempDir;
@@ -162,29 +164,32 @@ fn errors_point_into_the_text_that_the_user_wrote() {
 fn values_beyond_the_sample_lose_no_rows() {
     let (folder, session) = (Folder::new(), Session::default());
     folder.write("late.csv", &format!("n,unused\n{}0.5,word\n", "1,2\n".repeat(1_200)));
-    let mut query = folder.prepare(&session, "SELECT count(*), sum(n) FROM '@late.csv'");
-    let (first, outcome) = run(&mut query, false);
-    assert_eq!(first, "1200 1200");
-    assert!(query.widen_after(&outcome).unwrap().unwrap().starts_with("`n` is read as float"));
-    let (second, outcome) = run(&mut query, false);
-    assert_eq!((second.as_str(), query.widen_after(&outcome).unwrap()), ("1201 1200.5", None));
+    assert_eq!(folder.answer(&session, "SELECT count(*), sum(n) FROM '@late.csv'"), "1201 1200.5");
 }
 
 #[test]
-fn a_code_beyond_the_sample_makes_its_field_text() {
-    let (folder, session) = (Folder::new(), Session::default());
-    folder.write("zips.csv", &format!("zip,n\n{}01234,1\n", "1234,1\n".repeat(1_200)));
-    let mut query = folder.prepare(&session, "SELECT zip, count(*) FROM '@zips.csv' GROUP BY ALL ORDER BY 2");
-    assert!(query.to_file("saved").unwrap().contains("zip = { type = \"int\", leading_zeros = false }"));
-    let (_, outcome) = run(&mut query, false);
-    assert!(query.widen_after(&outcome).unwrap().unwrap().starts_with("`zip` is read as text"));
-    assert_eq!(run(&mut query, false).0, "01234 1, 1234 1200");
-    assert_eq!(query.notes().count(), 0);
+fn inference_that_is_stopped_says_so() {
+    let folder = Folder::new();
+    folder.write("long.csv", &format!("n,t\n{}", format!("1,{}\n", "x".repeat(2_000)).repeat(1_000)));
+    for is_stopped in [false, true] {
+        let query =
+            Session::default().prepare_until(&folder.expand("SELECT n FROM '@long.csv'"), &|| is_stopped).unwrap();
+        assert_eq!(query.notes().any(|note| note.contains("the start of the input")), is_stopped);
+    }
+}
 
-    let mut query = folder.prepare(&session, "SELECT sum(zip) FROM '@zips.csv'");
-    let (_, outcome) = run(&mut query, false);
-    let error = query.widen_after(&outcome).unwrap_err().to_string();
-    assert!(error.contains("because \"01234\" starts with a zero"), "{error}");
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn errors_of_other_statements_point_into_their_text(
+        sql in r"(COPY |CREATE VIEW |DROP VIEW )(v |AS |TO 'a.csv' |HEADER |IF |SELECT 1 |[(),'é]){0,7}",
+    ) {
+        let errors = [Session::parse_copy(&sql).err(), Session::default().define(&sql, &|| false).err()];
+        prop_assert!(errors.iter().any(Option::is_some));
+        let place = errors[0].as_ref().and_then(|error| error.problems()[0].range());
+        prop_assert!(place.is_none_or(|range| sql.get(range).is_some()));
+    }
 }
 
 const PLANT: &str = r#"

@@ -9,7 +9,7 @@ use squall::{Cause, Code, Column, Runner, Value};
 use squall_dashboard::editor::{
     Catalog, PreviewState, PreviewViewer, QueryCheck, QueryColumn, QueryEditor, QueryError, QueryRows, QueryTable,
 };
-use squall_pipeline::{AdHocQuery, Form, InvalidFile, KEYWORDS, NamedInput, Results, Session, Stdin, codes};
+use squall_pipeline::{AdHocQuery, Form, InvalidFile, KEYWORDS, NamedInput, Results, Session, codes};
 
 use super::progress::counter;
 use super::runtime_options;
@@ -32,7 +32,7 @@ pub(super) struct Editor(Mutex<(Session, String)>);
 impl Editor {
     /// Replaces the session, and the query with which the editor starts.
     pub fn set(&self, session: Session, query: &str) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (session.stdin(Stdin::Unavailable), query.to_owned());
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = (session.for_editor(), query.to_owned());
     }
 
     fn get(&self) -> (Session, String) {
@@ -48,7 +48,8 @@ impl QueryEditor for Editor {
 
     fn check(&self, sql: &str) -> QueryCheck {
         let session = self.get().0;
-        let (columns, errors) = match session.prepare(sql) {
+        let start = Instant::now();
+        let (columns, errors) = match session.prepare_until(sql, &|| start.elapsed() > REFRESH) {
             Ok(query) => (columns(query.columns()), Vec::new()),
             Err(invalid) => (Vec::new(), errors(sql, &invalid)),
         };
@@ -57,14 +58,10 @@ impl QueryEditor for Editor {
 
     fn preview(&self, sql: &str, viewer: &dyn PreviewViewer) -> Result<QueryRows, QueryError> {
         let first = |invalid: InvalidFile| errors(sql, &invalid).swap_remove(0);
-        let mut query = self.get().0.prepare(sql).map_err(first)?;
         let deadline = Instant::now() + TIME_LIMIT;
-        loop {
-            let (rows, outcome) = run(&mut query, viewer, deadline, &first)?;
-            if rows.state == PreviewState::Stopped || query.widen_after(&outcome).map_err(first)?.is_none() {
-                return Ok(rows);
-            }
-        }
+        let is_stopped = || Instant::now() > deadline || viewer.has_left();
+        let mut query = self.get().0.prepare_until(sql, &is_stopped).map_err(first)?;
+        run(&mut query, viewer, deadline, &first)
     }
 }
 
@@ -73,7 +70,7 @@ fn run(
     viewer: &dyn PreviewViewer,
     deadline: Instant,
     first: &dyn Fn(InvalidFile) -> QueryError,
-) -> Result<(QueryRows, squall::Outcome), QueryError> {
+) -> Result<QueryRows, QueryError> {
     let options = runtime_options(None);
     let (topology, outline, mut results) = query.build(options.cores, false, false).map_err(first)?;
     results.set_max_bytes(MAX_RESULT_BYTES);
@@ -107,8 +104,7 @@ fn run(
     warnings.extend(summary.lost_rejects().map(|error| error.to_string()));
     let is_complete = outcome.cause == Cause::Finished || results.has_reached_limit();
     let state = if is_complete { PreviewState::Finished } else { PreviewState::Stopped };
-    let rows = QueryRows { state, warnings, ..snapshot(&results, &kept, counter(&outcome.last, "records")) };
-    Ok((rows, outcome))
+    Ok(QueryRows { state, warnings, ..snapshot(&results, &kept, counter(&outcome.last, "records")) })
 }
 
 fn snapshot(results: &Results, kept: &[Vec<Value>], read: u64) -> QueryRows {

@@ -73,12 +73,14 @@ fn the_options_of_a_partitioned_parquet_folder_are_inferred() {
     scratch.resume = false;
     let row = r#"{"at":"2026-03-04T10:00:00Z","b":true,"f":0.5,"j":[1],"n":1,"raw":"AP8=","t":"007"}"#;
     scratch.write("in.jsonl", row);
-    let fields =
+    let mut fields =
         json!({ "at": "timestamp", "b": "bool", "f": "float", "j": "json", "n": "int", "raw": "bytes", "t": "text" });
     let lake = json!({ "path": "lake/", "format": "parquet", "partition": { "field": "at", "by": "day" } });
     scratch.files(json!({ "path": "in.jsonl", "fields": fields }), lake).finish();
     scratch.write("lake/_SUCCESS", "");
     let (path, sample) = squall_connectors::file::sample(scratch.path("lake").to_str().unwrap()).unwrap();
+    fields["date"] = json!({ "type": "date", "folder": "date" });
+    let row = row.replace('{', r#"{"date":"2026-03-04","#);
     assert_eq!(serde_json::to_value(&sample.options.fields).unwrap(), fields);
     let source = squall_connectors::file::FileSourceOptions::new(path, sample.options);
     scratch.start(&source, json!({ "path": "out" })).finish();

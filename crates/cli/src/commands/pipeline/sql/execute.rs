@@ -1,11 +1,13 @@
 //! Runs one query and prints its result.
 
+use std::cell::RefCell;
 use std::io::{self, IsTerminal as _};
 
 use squall::{Cause, Outcome, RunError, Runner};
-use squall_pipeline::{AdHocQuery, Form, Outline, Results, Session};
+use squall_pipeline::{AdHocQuery, Form, InvalidFile, Outline, Results, Session};
 
-use super::printer::{Printer, Style};
+use super::interrupt::Interrupt;
+use super::printer::{Printer, Style, Target};
 use super::{Emit, SqlArgs};
 use crate::client::Output;
 use crate::commands::pipeline::progress::{Progress, REFRESH};
@@ -26,7 +28,7 @@ pub(super) struct Executor<'a> {
 }
 
 /// One run of a query.
-struct Attempt {
+struct Run {
     outline: Outline,
     outcome: Outcome,
     results: Results,
@@ -34,18 +36,26 @@ struct Attempt {
 }
 
 impl Executor<'_> {
-    /// Runs a query. Returns `false` if it was stopped, or the reader of the output has gone.
-    pub fn execute(&self, sql: &str) -> Result<bool, CliError> {
-        let mut query = self.session.prepare(sql)?;
-        let Attempt { outline, outcome, results, mut printer } = loop {
-            let attempt = self.attempt(&mut query)?;
-            let can_repeat = attempt.outcome.cause == Cause::Finished && !attempt.printer.has_printed();
-            match if can_repeat { query.widen_after(&attempt.outcome)? } else { None } {
-                Some(note) => self.note(&format!("note: the query runs again; {note}\n")),
-                None => break attempt,
-            }
-        };
-        for note in query.notes() {
+    /// Runs a step that infers fields, and that Ctrl-C and `--for` can stop.
+    pub fn infer<T>(&self, step: impl FnOnce(&dyn Fn() -> bool) -> Result<T, InvalidFile>) -> Result<T, CliError> {
+        let interrupt = RefCell::new(Interrupt::new(self.args.run_for));
+        let result = step(&|| interrupt.borrow_mut().poll());
+        if interrupt.into_inner().has_fired() {
+            return Err(PipelineError::Incomplete("the query was stopped before its input ended".to_owned()).into());
+        }
+        Ok(result?)
+    }
+
+    pub fn prepare(&self, sql: &str) -> Result<AdHocQuery, CliError> {
+        self.infer(|is_stopped| self.session.prepare_until(sql, is_stopped))
+    }
+
+    /// Runs a query, and writes its result to `target` or to stdout. Returns `false` if it was stopped, or the reader of
+    /// the output has gone.
+    pub fn execute(&self, sql: &str, target: Option<Target>) -> Result<bool, CliError> {
+        let mut query = self.prepare(sql)?;
+        let Run { outline, outcome, results, mut printer } = self.run(&mut query, target)?;
+        for note in query.notes().map(str::to_owned).chain(query.late_notes()) {
             write_stderr(&match self.output {
                 Output::Json => format!("{}\n", serde_json::json!({ "warning": note })),
                 _ => format!("check: {note}\n"),
@@ -77,20 +87,18 @@ impl Executor<'_> {
             (_, Some(PipelineError::Rejected { count, .. })) if !results.has_reached_limit() => {
                 return Err(PipelineError::LeftOut(count).into());
             }
+            _ if query.has_misread_field() && !results.has_reached_limit() => {
+                "the result may be wrong, because a field changed its type after the sample"
+            }
             _ => return Ok(is_finished),
         };
         Err(PipelineError::Incomplete(cause.to_owned()).into())
     }
 
-    fn note(&self, text: &str) {
-        if self.output != Output::Json {
-            write_stderr(text);
-        }
-    }
-
-    fn attempt(&self, query: &mut AdHocQuery) -> Result<Attempt, CliError> {
-        let can_redraw = matches!(self.style, Style::Table { .. }) && io::stdout().is_terminal();
-        let wants_changes = self.args.emit.map_or(query.is_live() && !can_redraw, |emit| emit == Emit::Changes);
+    fn run(&self, query: &mut AdHocQuery, target: Option<Target>) -> Result<Run, CliError> {
+        let can_redraw = target.is_none() && matches!(self.style, Style::Table { .. }) && io::stdout().is_terminal();
+        let wants_changes =
+            target.is_none() && self.args.emit.map_or(query.is_live() && !can_redraw, |emit| emit == Emit::Changes);
         let options = runtime_options(self.args.cores);
         query.skip_partial_results();
         let (topology, outline, mut results) = query.build(options.cores, wants_changes, self.ui.is_some())?;
@@ -98,6 +106,9 @@ impl Executor<'_> {
         let is_table = results.form() == Form::Table;
         let redraws = is_table && can_redraw && !query.is_recorded() && self.args.emit.is_none();
         let mut printer = Printer::new(&results, self.style, query.is_live(), redraws);
+        if let Some(target) = target {
+            printer.redirect(&results, target)?;
+        }
         let progress = match printer.display() {
             Some(display) => Progress::around(display, self.output),
             None => Progress::new(is_table && query.is_recorded(), true, self.output),
@@ -122,6 +133,6 @@ impl Executor<'_> {
             RunError::Interrupted => PipelineError::Incomplete("the query was stopped before it started".to_owned()),
             error => PipelineError::Run(error),
         })?;
-        Ok(Attempt { outline, outcome, results, printer })
+        Ok(Run { outline, outcome, results, printer })
     }
 }

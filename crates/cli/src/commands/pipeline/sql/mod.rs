@@ -3,8 +3,10 @@
 mod editor;
 mod execute;
 mod grid;
+mod interrupt;
 mod printer;
 mod shell;
+mod statements;
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::num::NonZeroUsize;
@@ -114,7 +116,7 @@ pub fn sql(args: &SqlArgs, flags: &SettingsFlags) -> Result<ExitCode, CliError> 
     // An empty argument is reported as an empty query.
     statements.extend(rest.or(args.query.as_deref().filter(|_| statements.is_empty())));
     for statement in statements {
-        if !shell::run_statement(&executor, statement)? {
+        if !statements::run(&executor, statement)? {
             return Ok(ExitCode::SUCCESS);
         }
     }

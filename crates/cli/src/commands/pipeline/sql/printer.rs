@@ -1,6 +1,8 @@
 //! Prints the result of a query as a table, JSON or CSV.
 
-use std::io::{self, IsTerminal as _};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -12,11 +14,11 @@ use terminal_size::{Height, Width};
 
 use super::grid::{Grid, cut};
 use crate::commands::pipeline::progress::REFRESH;
-use crate::error::CliError;
+use crate::error::{CliError, PipelineError};
 use crate::output::{Grouped, write_exact};
 
 /// If the input is not live, up to this many rows are held back before any is printed. They set the widths of the
-/// columns, and a query that ends while they are held can still be repeated with corrected types.
+/// columns.
 const HELD_ROWS: usize = 20_000;
 /// The longest time for which the first rows are held back.
 const HELD_TIME: Duration = Duration::from_secs(1);
@@ -38,9 +40,24 @@ enum Layout {
     Encoded(Encoder, Vec<u8>),
 }
 
-/// Writes one result to stdout.
+impl Layout {
+    fn encoded(encoder: Encoder) -> Self {
+        let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
+        Self::Encoded(encoder, header)
+    }
+}
+
+/// A file that receives a result.
+pub(super) struct Target {
+    pub file: File,
+    pub path: PathBuf,
+    pub options: EncodeOptions,
+}
+
+/// Writes one result to stdout or to a file.
 pub(super) struct Printer {
     layout: Layout,
+    target: Option<Target>,
     /// The number of values of a delivered row that are printed.
     width: usize,
     is_live: bool,
@@ -64,9 +81,7 @@ impl Printer {
             _ => columns.extend(has_changes.then(|| Column::new("op", DataType::Text))),
         }
         let encoded = |options: EncodeOptions| {
-            let encoder = Encoder::new(&options, &columns).expect("JSON and CSV can hold any columns");
-            let header = encoder.header().map(|line| [line, vec![b'\n']].concat()).unwrap_or_default();
-            Layout::Encoded(encoder, header)
+            Layout::encoded(Encoder::new(&options, &columns).expect("JSON and CSV can hold any columns"))
         };
         let layout = match style {
             Style::Table { is_wide } => Layout::Grid(
@@ -85,7 +100,17 @@ impl Printer {
             ProgressBar::with_draw_target(None, ProgressDrawTarget::stdout()).with_style(style)
         });
         let (width, since) = (columns.len(), Instant::now());
-        Self { layout, width, is_live, is_terminal, has_printed: false, written: Ok(true), display, since }
+        Self {
+            layout,
+            target: None,
+            width,
+            is_live,
+            is_terminal,
+            has_printed: false,
+            written: Ok(true),
+            display,
+            since,
+        }
     }
 
     /// Returns the table that is redrawn in place, above which warnings must be printed.
@@ -93,9 +118,13 @@ impl Printer {
         self.display.clone()
     }
 
-    /// Returns `true` if any part of the result has been written.
-    pub fn has_printed(&self) -> bool {
-        self.has_printed
+    /// Writes the result to a file instead.
+    pub fn redirect(&mut self, results: &Results, target: Target) -> Result<(), CliError> {
+        let encoder = Encoder::new(&target.options, results.columns());
+        self.layout = Layout::encoded(encoder.map_err(|error| PipelineError::Command(error.message))?);
+        self.is_terminal = false;
+        self.target = Some(target);
+        Ok(())
     }
 
     /// Prints the rows that have arrived. Returns `false` if no more can be written.
@@ -147,7 +176,13 @@ impl Printer {
         };
         self.has_printed = true;
         if !bytes.is_empty() && matches!(self.written, Ok(true)) {
-            self.written = write_exact(&bytes);
+            self.written = match &mut self.target {
+                Some(Target { file, path, .. }) => {
+                    let failed = |source| CliError::File { what: "write", path: path.clone(), source };
+                    file.write_all(&bytes).map(|()| true).map_err(failed)
+                }
+                None => write_exact(&bytes),
+            };
         }
     }
 

@@ -1,27 +1,19 @@
-//! The interactive shell of `squall sql`, and its commands.
+//! The interactive shell of `squall sql`.
 
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::process::ExitCode;
 
-use squall_pipeline::{NamedInput, split_statements};
+use squall_pipeline::split_statements;
 
 use super::editor::{Input, LineEditor};
 use super::execute::Executor;
+use super::statements;
 use crate::error::{CliError, PipelineError, report};
-use crate::output::{Table, write, write_stderr};
+use crate::output::write_stderr;
 
 /// The size limit of a script on standard input.
 const MAX_SCRIPT_BYTES: u64 = 1 << 20;
-const HELP: &str = "\
-End a query with a semicolon. Tab completes names, Ctrl-R searches the history, and Ctrl-C stops a query.
-
-.tables          list the sources, tables, bolts and files
-.describe NAME   list the columns of one of them; write a file's path in single quotes
-.functions       list the functions
-.save FILE       write the last query as a pipeline file
-.quit            leave, as Ctrl-D does
-";
 
 /// Reads statements from standard input, without a prompt.
 pub(super) fn read_script() -> Result<String, CliError> {
@@ -31,41 +23,6 @@ pub(super) fn read_script() -> Result<String, CliError> {
     let script = String::from_utf8(bytes).ok().filter(|script| script.len() as u64 <= MAX_SCRIPT_BYTES);
     script
         .ok_or_else(|| PipelineError::Command("standard input is not a SQL script of at most 1 MiB".to_owned()).into())
-}
-
-/// Runs a query, or a command that needs no shell. Returns `false` if it was stopped.
-pub(super) fn run_statement(executor: &Executor<'_>, statement: &str) -> Result<bool, CliError> {
-    let (session, text) = (executor.session, statement.trim());
-    let (command, argument) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
-    let printed = match command {
-        ".help" => HELP.to_owned(),
-        ".functions" => session.functions().join("\n") + "\n",
-        ".tables" => {
-            let mut table = Table::new(["NAME", "KIND"]);
-            session.inputs().into_iter().for_each(|input| table.row([input.sql, input.kind.to_owned()]));
-            table.text("no data files in this folder; name others by their paths")
-        }
-        ".describe" => {
-            let sql = format!("SELECT * FROM {argument}");
-            let columns = match session.inputs_of(&sql).pop() {
-                Some(NamedInput { columns, .. }) => columns,
-                // Prepare the name as a query, so that its error explains why it is unknown.
-                None => session.prepare(&sql)?.columns().to_vec(),
-            };
-            let mut table = Table::new(["COLUMN", "TYPE"]);
-            columns.into_iter().for_each(|column| table.row([column.name, column.data_type.to_string()]));
-            table.text("no columns")
-        }
-        _ if command.starts_with('.') => {
-            return Err(PipelineError::Command(format!("the command {command:?} is not available here")).into());
-        }
-        _ if ["describe", "show"].iter().any(|word| command.eq_ignore_ascii_case(word)) => {
-            let cause = format!("{command} is not supported; use .tables or .describe NAME");
-            return Err(PipelineError::Command(cause).into());
-        }
-        _ => return executor.execute(statement),
-    };
-    write(&printed).map(|()| true)
 }
 
 /// Reads and runs statements until Ctrl-D. An error is printed and does not end the shell.
@@ -104,9 +61,9 @@ pub(super) fn run(executor: &Executor<'_>) -> Result<ExitCode, CliError> {
                     super::save(executor.session, sql, Path::new(file.trim().trim_matches('\'')), executor.output)
                         .map(|()| true)
                 }
-                _ => run_statement(executor, statement),
+                _ => statements::run(executor, statement),
             };
-            if !statement.starts_with('.') {
+            if statements::is_query(statement) {
                 last = Some(statement.to_owned());
             }
             if done.map_err(|error| report(&error, Some(executor.output))) != Ok(true) {

@@ -1,0 +1,57 @@
+//! Kafka URLs in `squall sql` and `squall new --from`.
+
+use serde_json::json;
+use squall_test_servers::{Kafka, SchemaRegistry};
+
+use crate::pipeline::{Folder, column};
+use crate::sql::{output, sql};
+
+#[test]
+fn a_kafka_url_is_sampled_and_read() {
+    let kafka = Kafka::start();
+    let folder = Folder::with(&[]);
+    let url = |rest: &str| format!("kafka://{}/{rest}", kafka.brokers());
+    let query =
+        |query: String, code| output(sql(&folder, "-o csv", &query).env("SQUALL_SECRET_K", Kafka::PASSWORD), code);
+    ["orders", "avro", "rows", "empty"].iter().for_each(|topic| kafka.create_topic(topic, 2));
+
+    let padded = format!("{}\n", json!({ "n": 1, "pad": "x".repeat(2_000) }));
+    kafka.kcat(&["-P", "-t", "orders", "-p", "0"], padded.repeat(600) + "{\"n\":2,\"tip\":0.1}\n");
+    kafka.kcat(&["-P", "-t", "orders", "-p", "1", "-k", "north"], "{\"n\":3}\n");
+    let orders = url("orders?bounded=true&key_column=shop");
+    let totals = format!("SELECT sum(orders.n) AS n, max(tip) AS tip, max(shop) AS shop FROM '{orders}'");
+    assert_eq!(query(totals, 0), ("n,tip,shop\n605,0.1,north\n".to_owned(), String::new()));
+    assert_eq!(query(format!("SELECT n FROM '{}' WHERE n = 3 LIMIT 1", url("orders")), 0).0, "n\n3\n");
+
+    folder.run(&format!("new shop --from {orders}"), 0);
+    assert_eq!(column(&folder.run("run shop.toml", 0).0, "n").iter().sum::<i64>(), 605);
+
+    kafka.kcat(&["-P", "-t", "rows"], "a;1\nb;2\n");
+    let login = format!("sasl.mechanism=PLAIN&sasl.username={}&sasl.password.env=SQUALL_SECRET_K", Kafka::USER);
+    let tls = format!("tls.ca_file={}", kafka.certificates().ca.display());
+    let rows = format!("kafka://{}/rows?bounded&{login}&{tls}", kafka.sasl_brokers());
+    assert_eq!(query(format!("SELECT sum(n) FROM read_csv('{rows}', columns => ['k', 'n'])"), 0).0, "sum\n3\n");
+
+    let schema = json!({ "type": "record", "name": "R", "fields": [{ "name": "id", "type": "int" }] }).to_string();
+    let answers = [("/schemas/ids/1".to_owned(), json!({ "schema": schema }).to_string())];
+    let registry = SchemaRegistry::start(answers.into(), false);
+    kafka.kcat(&["-P", "-t", "avro"], "\0\0\0\0\x01\x0e\n");
+    let avro = url(&format!("avro?bounded&schema_registry.url={}", registry.url()));
+    assert_eq!(query(format!("SELECT * FROM '{avro}'"), 0).0, "id\n7\n");
+
+    let declared = format!("SELECT count(n) FROM read_json('{}', types => {{'n': 'int'}})", url("empty?bounded"));
+    assert_eq!(query(declared, 0).0, "count\n0\n");
+    for (rest, cause) in [
+        ("empty", "no messages"),
+        ("absent", "does not exist"),
+        ("avro", "schema_registry.url"),
+        ("orders?group=g", "unknown parameter"),
+        ("orders?sasl.password=hunter2", "cannot hold a password"),
+    ] {
+        let from_query = query(format!("SELECT * FROM '{}'", url(rest)), 2).1;
+        let from_new = folder.run(&format!("new other --from {}", url(rest)), 1).1;
+        for error in [from_query, from_new] {
+            assert!(error.contains(cause) && !error.contains("hunter2"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Summarizes any number of values in bounded memory.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::class::{Class, Context, Number};
+
+pub(super) const MAX_FIELDS: usize = 200;
+/// After this many words, the scalars of a column are no longer classified.
+const MAX_WORDS: u64 = 100;
+
+/// The values seen at one path.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observed {
+    pub path: String,
+    /// The first value of each class, and each spelling of a null marker.
+    pub examples: Vec<(Class, String)>,
+    pub values: u64,
+    pub words: u64,
+    /// Whether further scalars are ignored.
+    pub is_settled: bool,
+    null_values: Arc<[String]>,
+}
+
+impl Observed {
+    #[inline]
+    pub fn add(&mut self, text: &str, context: Context) {
+        if self.is_settled {
+            return;
+        }
+        let text = text.trim();
+        if text.is_empty() || self.null_values.iter().any(|null| null == text) {
+            return;
+        }
+
+        let class = Class::of(text, context);
+        self.values += 1;
+        if class == Class::Word {
+            self.words += 1;
+            self.is_settled = self.words >= MAX_WORDS;
+        }
+        self.add_example(class, text);
+    }
+
+    #[inline]
+    pub fn add_example(&mut self, class: Class, text: &str) {
+        let is_same = |known: &(Class, String)| known.0 == class && (class != Class::NullMarker || known.1 == text);
+        if !self.examples.iter().any(is_same) {
+            self.examples.push((class, text[..text.floor_char_boundary(256)].to_owned()));
+        }
+    }
+
+    /// Returns the classes other than null markers.
+    pub fn classes(&self) -> impl Iterator<Item = Class> {
+        self.examples.iter().map(|(class, _)| *class).filter(|class| *class != Class::NullMarker)
+    }
+
+    /// Returns `true` if there are values, and all pass `test`.
+    pub fn has_only(&self, test: impl Fn(Class) -> bool) -> bool {
+        self.classes().next().is_some() && self.classes().all(test)
+    }
+
+    /// Returns the first value whose class passes `test`.
+    pub fn find(&self, test: impl Fn(Class) -> bool) -> Option<&str> {
+        self.examples.iter().find(|(class, _)| test(*class)).map(|(_, text)| text.as_str())
+    }
+
+    /// Returns the first number that passes `test`.
+    pub fn number(&self, test: impl Fn(Number) -> bool) -> Option<&str> {
+        self.find(|class| matches!(class, Class::Number(number) if test(number)))
+    }
+}
+
+/// The columns of an input, in the order of their first appearance.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Columns {
+    pub all: Vec<Observed>,
+    indexes: HashMap<String, usize>,
+    /// The first path beyond [`MAX_FIELDS`].
+    pub overflow: Option<String>,
+    null_values: Arc<[String]>,
+}
+
+impl Columns {
+    /// Creates columns that ignore the given values.
+    pub fn new(null_values: &[String]) -> Self {
+        Self { null_values: null_values.into(), ..Self::default() }
+    }
+
+    fn column(&self, path: &str) -> Observed {
+        Observed { path: path.to_owned(), null_values: self.null_values.clone(), ..Observed::default() }
+    }
+
+    pub fn find(&self, path: &str) -> Option<usize> {
+        self.indexes.get(path).copied()
+    }
+
+    /// Returns the index of a column, which is added if it is new. Returns `None` if there are too many.
+    pub fn index(&mut self, path: &str) -> Option<usize> {
+        if let Some(index) = self.find(path) {
+            return Some(index);
+        }
+        if self.all.len() == MAX_FIELDS {
+            self.overflow.get_or_insert_with(|| path.to_owned());
+            return None;
+        }
+
+        self.indexes.insert(path.to_owned(), self.all.len());
+        self.all.push(self.column(path));
+        Some(self.all.len() - 1)
+    }
+
+    pub fn add(&mut self, path: &str, text: &str, context: Context) {
+        if let Some(index) = self.index(path) {
+            self.all[index].add(text, context);
+        }
+    }
+
+    /// Returns the same columns without their values.
+    pub fn blank(&self) -> Self {
+        let blank = |it: &Observed| Observed { is_settled: it.is_settled, ..self.column(&it.path) };
+        Self {
+            all: self.all.iter().map(blank).collect(),
+            indexes: self.indexes.clone(),
+            overflow: None,
+            null_values: self.null_values.clone(),
+        }
+    }
+
+    /// Adds the values of later records.
+    pub fn merge(&mut self, later: Self) {
+        for column in later.all {
+            let Some(index) = self.index(&column.path) else { continue };
+            let known = &mut self.all[index];
+            known.values += column.values;
+            known.words += column.words;
+            known.is_settled |= column.is_settled;
+            column.examples.iter().for_each(|(class, text)| known.add_example(*class, text));
+        }
+        self.overflow = self.overflow.take().or(later.overflow);
+    }
+}

@@ -1,0 +1,136 @@
+//! Parses a call such as `read_csv('a.txt', delimiter => ';', types => {'zip': 'text'})`.
+
+use squall_formats::{FieldType, Format, Hints};
+use squall_sql::sqlparser::tokenizer::Token;
+
+use super::tokens::{Mistake, Parser, Tokens};
+use crate::problem::Span;
+
+const CSV_OPTIONS: [&str; 5] = ["header", "columns", "delimiter", "quote", "escape"];
+const TEXT_OPTIONS: [&str; 3] = ["encoding", "decimal_separator", "date_format"];
+const COMMON_OPTIONS: [&str; 3] = ["types", "null_values", "timezone"];
+
+pub(super) struct Call {
+    pub span: Span,
+    pub path: String,
+    pub hints: Result<Hints, Mistake>,
+}
+
+/// Parses the call whose name is at `at`. Returns `None` if it is another function, or is not closed.
+pub(super) fn parse(tokens: &Tokens, at: usize) -> Option<Call> {
+    let format = match tokens.name(at)?.trim_end_matches("_auto") {
+        "read_csv" => Format::Csv,
+        "read_json" | "read_ndjson" => Format::Json,
+        "read_parquet" => Format::Parquet,
+        "read_lines" => Format::Text,
+        _ => return None,
+    };
+    let end = tokens.closing(at + 1)?;
+    let span = tokens.span(at, end);
+
+    let path = match tokens.token(at + 2) {
+        Token::SingleQuotedString(path) => path.clone(),
+        _ if tokens.is(at + 2, &["stdin"]) => "-".to_owned(),
+        _ => {
+            let mistake = tokens.mistake(at + 2, "expected a path; write one path or pattern in single quotes");
+            return Some(Call { span, path: String::new(), hints: Err(mistake) });
+        }
+    };
+    Some(Call { span, path, hints: Parser { tokens, at: at + 3 }.hints(format) })
+}
+
+impl Parser<'_> {
+    fn texts(&mut self) -> Result<Vec<String>, Mistake> {
+        self.eat_keyword(&["ARRAY"]);
+        if self.eat(&Token::LBracket) { self.items(&Token::RBracket, Self::text) } else { Ok(vec![self.text()?]) }
+    }
+
+    fn types(&mut self) -> Result<Vec<(String, FieldType)>, Mistake> {
+        if !self.eat(&Token::LBrace) {
+            return Err(self.tokens.mistake(self.at, "expected names and types; write them like {'zip': 'text'}"));
+        }
+
+        self.items(&Token::RBrace, |this| {
+            let name = this.text()?;
+            this.expect(&Token::Colon)?;
+            let help = "use bool, int, float, decimal, decimal(P, S), text, bytes, date, timestamp, json, or a list such as int[]";
+            let kind = field_type(&this.text()?).ok_or_else(|| this.mistake(format!("unknown type; {help}")))?;
+            Ok((name, kind))
+        })
+    }
+
+    fn hints(&mut self, format: Format) -> Result<Hints, Mistake> {
+        let mut hints = Hints::default();
+        hints.options.format = Some(format);
+
+        if !self.eat(&Token::RParen) {
+            self.expect(&Token::Comma)?;
+            self.items(&Token::RParen, |this| this.option(format, &mut hints))?;
+        }
+        if hints.header == Some(true) && !hints.options.columns.is_empty() {
+            return Err(
+                self.mistake("`columns` is for input without a header; use `types`, and rename columns with AS")
+            );
+        }
+        Ok(hints)
+    }
+
+    fn option(&mut self, format: Format, hints: &mut Hints) -> Result<(), Mistake> {
+        let written = self.text()?.to_lowercase();
+        // These are DuckDB's names.
+        let name = match written.as_str() {
+            "delim" | "sep" => "delimiter",
+            "names" => "columns",
+            "nullstr" => "null_values",
+            "dateformat" => "date_format",
+            name => name,
+        };
+        let known = match format {
+            Format::Csv => [&CSV_OPTIONS[..], &TEXT_OPTIONS, &COMMON_OPTIONS].concat(),
+            Format::Json => [&["records"][..], &TEXT_OPTIONS, &COMMON_OPTIONS].concat(),
+            Format::Text => [&["encoding"][..], &COMMON_OPTIONS].concat(),
+            _ => COMMON_OPTIONS.to_vec(),
+        };
+        if !known.contains(&name) {
+            return Err(self.mistake(format!("unknown option {name:?}; use {}", known.join(", "))));
+        }
+        if !self.eat(&Token::Eq) && !self.eat(&Token::Assignment) {
+            self.expect(&Token::RArrow)?;
+        }
+
+        let options = &mut hints.options;
+        match name {
+            "header" => hints.header = Some(self.flag()?),
+            "types" => hints.types = self.types()?,
+            "date_format" => hints.date_format = Some(self.text()?),
+            "columns" if *self.tokens.token(self.at) == Token::LBrace => {
+                return Err(self.mistake("`columns` is a list of names; set their types in `types`"));
+            }
+            "columns" => options.columns = self.texts()?,
+            "delimiter" => options.delimiter = Some(self.character()?),
+            "quote" => options.quote = Some(self.text()?),
+            "escape" => options.escape = Some(self.character()?),
+            "encoding" => options.encoding = Some(self.text()?),
+            "decimal_separator" => options.decimal_separator = Some(self.character()?),
+            "records" => options.records = Some(self.text()?),
+            "null_values" => options.null_values = self.texts()?,
+            _ => options.timezone = Some(self.text()?),
+        }
+        Ok(())
+    }
+}
+
+/// Parses the name of a type in a pipeline file or in SQL.
+fn field_type(name: &str) -> Option<FieldType> {
+    let name = name.trim().to_lowercase().replace("numeric", "decimal");
+    let name = match name.as_str() {
+        "varchar" | "string" => "text",
+        "integer" | "bigint" | "smallint" => "int",
+        "double" | "double precision" | "real" => "float",
+        "boolean" => "bool",
+        "timestamptz" => "timestamp",
+        "jsonb" => "json",
+        name => name,
+    };
+    serde_json::from_value(name.into()).ok()
+}
