@@ -31,7 +31,7 @@ pub(super) enum Class {
     NonFinite,
     /// Digits with a leading zero.
     Code,
-    /// A number with the sign of a currency or a unit.
+    /// A number with a currency, a unit, or an accountant's form of the minus sign.
     Decorated,
     Date,
     Timestamp,
@@ -147,7 +147,11 @@ impl Class {
             return if is_date { Self::Date } else { Self::Timestamp };
         }
 
-        let bare = text.replace(['$', '€', '£', '¥', '%', '(', ')'], "");
+        let unit = text.rsplit_once(' ').filter(|(_, unit)| unit.len() <= 5 && unit.chars().all(char::is_alphabetic));
+        let bare = unit
+            .map_or(text, |(number, _)| number)
+            .trim_end_matches('-')
+            .replace(['$', '€', '£', '¥', '%', '(', ')'], "");
         if bare != text && other_number(bare.trim(), context).is_some() { Self::Decorated } else { Self::Word }
     }
 

@@ -244,7 +244,7 @@ impl Choice<'_> {
             let help = "it is text unless you set its type and `format`, or `date_format` in a query";
             self.note("has ambiguous dates such as", date, help);
         } else if let Some(price) = column.find(|class| class == Class::Decorated) {
-            self.note("is text because of", price, "remove the sign of a currency or unit in SQL");
+            self.note("is text because of", price, "remove its symbols or unit in SQL, and cast it");
         } else if column.number(|it| it.context != Context::JsonString).is_some()
             && !self.is_named(&["id", "code", "zip", "phone"])
             && let Some(other) = column.find(|class| !matches!(class, Class::Number(_) | Class::NullMarker))

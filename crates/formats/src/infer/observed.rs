@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::class::{Class, Context, Number};
 
 pub(super) const MAX_FIELDS: usize = 200;
-/// After this many words, the scalars of a column are no longer classified.
-const MAX_WORDS: u64 = 100;
+/// A value that can only be text settles its column once there are this many, which are enough to choose a note.
+const MIN_VALUES: u64 = 100;
 
 /// The values seen at one path.
 #[derive(Clone, Debug, Default)]
@@ -35,10 +35,8 @@ impl Observed {
 
         let class = Class::of(text, context);
         self.values += 1;
-        if class == Class::Word {
-            self.words += 1;
-            self.is_settled = self.words >= MAX_WORDS;
-        }
+        self.words += u64::from(class == Class::Word);
+        self.is_settled = self.values >= MIN_VALUES && matches!(class, Class::Word | Class::Code | Class::Decorated);
         self.add_example(class, text);
     }
 

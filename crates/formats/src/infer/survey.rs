@@ -23,6 +23,8 @@ use crate::{
 
 /// The most chunks that are examined at a time.
 const MAX_PENDING: usize = 16;
+/// The part of each input that the calling thread examines, so that small files start no threads.
+const INLINE_BYTES: u64 = 256 << 10;
 
 /// An inference in progress. The start of the first input decides the layout, and all records decide the fields.
 #[derive(Clone, Debug)]
@@ -143,7 +145,36 @@ impl Survey {
         name: &str,
         proceed: &dyn Fn(u64) -> bool,
     ) -> Result<bool, ReadError> {
-        let mut reader = self.reader(stream, name)?;
+        let known = self.findings.columns.all.len();
+        let outcome = self.read_chunks(self.reader(stream, name)?, name, proceed);
+
+        if name != self.name() {
+            let added = self.findings.columns.all[known..].iter().map(|it| name::identifier(&it.path, &Fields::new()));
+            self.base.notes.extend(added.map(|field| format!("`{field}` is in {name}, but not in the first file")));
+        }
+        outcome
+    }
+
+    fn read_chunks(
+        &mut self,
+        mut reader: Reader,
+        name: &str,
+        proceed: &dyn Fn(u64) -> bool,
+    ) -> Result<bool, ReadError> {
+        let start = self.bytes;
+        let mut is_whole = true;
+        let mut next_chunk = |bytes: &mut u64| -> Result<Option<Chunk>, ReadError> {
+            let Step::Chunk(chunk) = reader.next(false)? else { return Ok(None) };
+            is_whole = proceed(*bytes);
+            *bytes = start + chunk.end().offset;
+            Ok(is_whole.then_some(chunk))
+        };
+
+        while self.bytes - start < INLINE_BYTES {
+            let Some(chunk) = next_chunk(&mut self.bytes)? else { return Ok(is_whole) };
+            self.findings.merge(self.job(chunk)());
+        }
+
         let waiting = thread::current();
         let queue = pool::ordered(usize::MAX / 2, move || waiting.unpark());
         let (jobs, results) = queue.map_err(|error: io::Error| ReadError::Io { name: name.to_owned(), error })?;
@@ -154,18 +185,16 @@ impl Survey {
             }
         };
 
-        let start = self.bytes;
         let mut pending = 0;
         let outcome = loop {
-            let chunk = match reader.next(false) {
-                Ok(Step::Chunk(chunk)) if proceed(self.bytes) => chunk,
-                other => break other.map(|step| matches!(step, Step::End)),
+            let chunk = match next_chunk(&mut self.bytes) {
+                Ok(Some(chunk)) => chunk,
+                other => break other.map(|_| is_whole),
             };
             if pending == MAX_PENDING {
                 self.findings.merge(next());
                 pending -= 1;
             }
-            self.bytes = start + chunk.end().offset;
             jobs.submit(0, self.job(chunk));
             pending += 1;
         };

@@ -171,7 +171,9 @@ fn a_wrapped_array_is_split_unless_that_loses_values_of_a_small_record() {
 
 #[test]
 fn a_note_names_the_value_that_makes_a_column_of_numbers_text() {
-    for (prices, value) in [(["1.5", "#DIV/0!", "2", "3"], "#DIV/0!"), (["$1.5", "$2", "$3", "$4"], "$1.5")] {
+    for (prices, value) in
+        [(["1.5", "#DIV/0!", "2", "3"], "#DIV/0!"), (["$1.5", "$2", "$3", "$4"], "$1.5"), (["9 kg"; 4], "9 kg")]
+    {
         let rows = String::from_iter(prices.iter().zip(1..).map(|(price, id)| format!("{id},{price}\n")));
         let (_, _, notes) = result("a.csv", format!("id,price\n{rows}"));
         assert!(notes.contains(&format!("`price` is text because of \"{value}\"")), "{notes}");

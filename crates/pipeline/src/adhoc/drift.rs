@@ -71,5 +71,6 @@ fn compare(heading: &str, declared: Option<FieldType>, found: FieldType) -> Opti
     };
 
     let note = format!("{heading:?} is read as {}, which suits only the sample; {help}", DataType::from(declared));
-    (declared != found).then_some(Difference { note, is_misread: [declared, found].contains(&FieldType::Text) })
+    let fits = declared == found || (declared == FieldType::Timestamp && found == FieldType::Date);
+    (!fits).then_some(Difference { note, is_misread: [declared, found].contains(&FieldType::Text) })
 }

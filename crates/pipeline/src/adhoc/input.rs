@@ -178,6 +178,17 @@ impl Input {
         let names_nothing = |names: &Vec<String>| names.first().is_none_or(|first| first == "interval");
         let takes_first = windows.iter().any(names_nothing) || (!version_times.is_empty() && times().count() == 1);
         self.event_time = named.or_else(|| times().next().filter(|_| takes_first)).cloned();
+
+        // Windows and joins by time do not accept a date.
+        let mut fields = Fields::new();
+        for (name, field) in self.options.fields.iter() {
+            let mut field = field.clone();
+            if self.event_time.as_deref() == Some(name) {
+                field.kind = FieldType::Timestamp;
+            }
+            fields = fields.with(name, field);
+        }
+        self.options.fields = fields;
     }
 
     /// Declares the fields that the query does not read as optional text, so that they are neither decoded nor able to

@@ -400,6 +400,8 @@ impl Resolver<'_> {
         };
         let help = if TopicUrl::matches(path) {
             "check the URL; for an empty topic, declare the fields with read_json(URL, types => {'id': 'int'})"
+        } else if hints.options.format.is_some() {
+            "check the path and the options"
         } else {
             "name a file, a folder or a pattern of JSON, CSV, Parquet, logs or lines of text"
         };

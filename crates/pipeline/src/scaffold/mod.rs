@@ -75,6 +75,9 @@ fn file_sections(given: &str) -> Result<String, String> {
     let columns = inferred.options.fields.columns();
     if let Some(time) = columns.iter().find(|column| column.data_type.base() == DataType::Timestamp) {
         file += &event_time(&time.name, inferred.disorder.as_ref());
+        if time.data_type == DataType::Date {
+            file += "# For windows, also change the type of that field to timestamp.\n";
+        }
     }
     file += &source_text::fields("events", &inferred.options.fields, &inferred.notes)?;
     file += &Profile::measure(&path, &columns).unwrap_or_default().sections(&columns);

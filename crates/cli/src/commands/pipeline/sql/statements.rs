@@ -57,6 +57,9 @@ pub(super) fn run(executor: &Executor<'_>, statement: &str) -> Result<bool, CliE
             let rows = session.inputs().into_iter().map(|input| [input.sql, input.kind.to_owned()]);
             return list(["NAME", "KIND"], rows, NO_TABLES, style);
         }
+        ".describe" | "describe" | "desc" if argument.is_empty() => {
+            return refuse("DESCRIBE takes a name, a quoted path or a query".to_owned());
+        }
         ".describe" | "describe" | "desc" => {
             let rows = describe(executor, argument)?.into_iter().map(|it| [it.name, it.data_type.to_string()]);
             return list(["COLUMN", "TYPE"], rows, "no columns", style);
