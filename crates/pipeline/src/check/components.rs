@@ -181,10 +181,12 @@ impl Checker<'_> {
 
     /// Refuses a field name that looks like a column's heading, which belongs in `path`.
     fn check_field_names(&mut self, node: &Node) {
-        let is_legal = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '_' | '-' | '.');
-        for field in node.section("fields").iter().filter(|field| !field.key.chars().all(is_legal)) {
+        let is_legal =
+            |letter: char| letter.is_ascii_alphanumeric() || !letter.is_ascii() || matches!(letter, '_' | '-' | '.');
+        let found_by_name = node.section("fields").iter().filter(|field| field.node.get("path").is_none());
+        for field in found_by_name.filter(|field| !field.key.chars().all(is_legal)) {
             self.reader.problems.at(&field.span, format!("invalid field name `{}`", field.key)).help(format!(
-                "use ASCII letters, digits and _; to read this column, write name = {{ type = ..., path = {} }}",
+                "use letters, digits and _; to read this column, write name = {{ type = ..., path = {} }}",
                 write::string(&field.key)
             ));
         }
