@@ -64,10 +64,14 @@ def ratios(numerators: Sequence[float], denominators: Sequence[float]) -> str:
     return spread([a / b for a, b in zip(numerators, denominators, strict=True)] if numerators and denominators else [])
 
 
+def print_row(cells: Sequence[str]) -> None:
+    print("|", " | ".join(cells), "|", flush=True)
+
+
 def print_table(headings: Sequence[str], rows: Iterable[Sequence[str]]) -> None:
     print()
     for row in [headings, ["---"] * len(headings), *rows]:
-        print("|", " | ".join([*row, *[""] * (len(headings) - len(row))]), "|")
+        print_row([*row, *[""] * (len(headings) - len(row))])
 
 
 def print_comparisons(comparisons: Iterable[Comparison]) -> None:

@@ -29,6 +29,10 @@ enum Suite {
     Stdio(Arguments),
     /// Time a `GROUP BY` in `squall sql` over large and small files, and compare with DuckDB.
     Sql(Arguments),
+    /// Run each operator at N and 10 N rows, with many keys and with one, and compare the CPU times.
+    Growth(Arguments),
+    /// Compare a rebuild over a file's history with the first run.
+    Rebuild(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
     /// Compare the results of the TPC-H and TPC-DS queries with DuckDB's.
@@ -67,6 +71,8 @@ impl Options {
             Some(Suite::Pipeline(it)) => ("pipeline", &it.args),
             Some(Suite::Stdio(it)) => ("pipeline.stdio", &it.args),
             Some(Suite::Sql(it)) => ("pipeline.adhoc", &it.args),
+            Some(Suite::Growth(it)) => ("growth", &it.args),
+            Some(Suite::Rebuild(it)) => ("rebuild", &it.args),
             Some(Suite::Nexmark(it)) => ("nexmark", &it.args),
             Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),

@@ -1,0 +1,1 @@
+"""Measures how the cost of each operator grows with its input."""

@@ -1,0 +1,96 @@
+"""Runs each operator in `squall sql` at N and 10 N rows, with many keys and with one, and compares the CPU times.
+
+Fails if a query fails, or if ten times the rows cost more than 15 times the CPU. Times exclude start-up.
+"""
+
+import json
+import shutil
+import sys
+from pathlib import Path
+
+from growth.data import dataset
+from growth.queries import QUERIES
+from harness import process
+from harness.options import Options, new_parser, parse, positive_int
+from harness.report import CPU, figure, print_row, print_table
+
+STREAMS = Path(__file__).with_name("streams.toml")
+FACTOR = 10
+MAX_RATIO = 15
+ROWS_PER_KEY = 10
+STARTUP_ROWS = 20
+
+
+def run(options: Options, query: str, rows: int, keys: int) -> process.Cost:
+    """Runs a query once. Only a summary of its result is printed, so that the output costs nothing."""
+    sql = f"SELECT count(r) AS results FROM ({query.format(tenth=rows // 10)})"
+    file = dataset(options, rows, keys)
+    command: process.Command = [options.squall, "sql", "-o", "json", "--with", STREAMS, f"--param=input={file}", sql]
+
+    folder = options.cache.run_folder("growth")
+    try:
+        with process.start(command, folder, options.timeout) as running:
+            cost = running.wait()
+    except process.RunError as error:
+        raise process.RunError(f"{error} at {rows:,} rows (see {folder})") from error
+
+    results = [json.loads(line)["results"] for line in (folder / "log").read_text().splitlines() if line[:1] == "{"]
+    if not any(results):
+        raise process.RunError(f"no result at {rows:,} rows (see {folder})")
+
+    shutil.rmtree(folder)
+    return cost
+
+
+def compare(options: Options, query: str, has_many_keys: bool) -> tuple[list[str], bool]:
+    """Returns the cells of a query's row in the report, and whether it has passed."""
+
+    def cheapest(rows: int) -> process.Cost:
+        keys = max(rows // ROWS_PER_KEY, 1) if has_many_keys else 1
+        return min((run(options, query, rows, keys) for _ in range(options.rounds)), key=CPU)
+
+    try:
+        startup, small, large = map(cheapest, [STARTUP_ROWS, options.events, FACTOR * options.events])
+    except process.RunError as error:
+        return ["", "", str(error), ""], False
+
+    small_seconds = small.cpu_seconds - startup.cpu_seconds
+    large_seconds = large.cpu_seconds - startup.cpu_seconds
+
+    # A difference that is small beside the start-up is mostly noise, so it gives only a lower bound.
+    floor = startup.cpu_seconds / 2
+    ratio = large_seconds / max(small_seconds, floor)
+    shown = f"{'at least ' if small_seconds < floor else ''}{figure(ratio)}{' (too high)' if ratio > MAX_RATIO else ''}"
+
+    return [f"{small_seconds:.3f}", f"{large_seconds:.3f}", shown, f"{large.peak_mib:.0f}"], ratio <= MAX_RATIO
+
+
+def main() -> None:
+    parser = new_parser("growth", __doc__, events=50_000)
+    parser.set_defaults(timeout=60)
+    add = parser.add_argument
+    add("--rounds", metavar="N", type=positive_int, default=3, help="take the least of N runs (default: %(default)s)")
+    add("--only", metavar="PREFIX", nargs="+", default=[""], help="run the queries whose names begin like this")
+    add("--keys", nargs="+", choices=["many", "one"], default=["many", "one"], help="default: both")
+    options = parse(parser)
+
+    for prefix in options.only:
+        if not any(name.startswith(prefix) for name in QUERIES):
+            parser.error(f"no query begins with {prefix}; the queries are {', '.join(QUERIES)}")
+
+    print(f"N = {options.events:,}; {options.cores} core(s); the least of {options.rounds} run(s).")
+    print_table(["query", "keys", "CPU-s at N", "CPU-s at 10 N", "ratio", "peak MiB at 10 N"], [])
+    failed = []
+    for name in (name for name in QUERIES if name.startswith(tuple(options.only))):
+        for keys in options.keys:
+            cells, has_passed = compare(options, QUERIES[name], keys == "many")
+            print_row([name, keys, *cells])
+            if not has_passed:
+                failed.append(f"{name} ({keys})")
+
+    if failed:
+        sys.exit(f"failed: {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    main()
