@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use hashbrown::HashMap;
 use squall::{HealthReporter, Value};
-use squall_sql::physical::Lookup;
+use squall_sql::physical::{JoinRange, Lookup};
 use squall_types::lock;
 
 use crate::Table;
+use crate::range::{Intervals, MIN_INDEXED_ROWS};
 use crate::transform::Checked;
 
 /// The longest wait before a failed refresh is retried.
@@ -21,10 +22,54 @@ const RETRY: Duration = Duration::from_secs(10);
 const CONFIRM: Duration = Duration::from_secs(10);
 
 /// A table's rows by join key. Rows with a null in the key match nothing and are left out.
-pub(crate) type Index = HashMap<Box<[Value]>, Vec<Vec<Value>>>;
+pub(crate) struct Index {
+    rows: HashMap<Box<[Value]>, Vec<Vec<Value>>>,
+    range: Option<JoinRange>,
+    /// The positions of each large key's rows by their intervals, if the join has a range.
+    intervals: HashMap<Box<[Value]>, Intervals<usize>>,
+}
+
+impl Index {
+    fn new(rows: HashMap<Box<[Value]>, Vec<Vec<Value>>>, range: Option<JoinRange>) -> Self {
+        let mut intervals = HashMap::new();
+
+        if let Some(range) = &range {
+            for (key, rows) in rows.iter().filter(|(_, rows)| rows.len() >= MIN_INDEXED_ROWS) {
+                let positions = intervals.entry(key.clone()).or_insert_with(Intervals::new);
+                for (position, row) in rows.iter().enumerate() {
+                    if let Some(interval) = range.interval(false, row) {
+                        positions.insert(interval, position);
+                    }
+                }
+            }
+        }
+
+        Self { rows, range, intervals }
+    }
+
+    /// Returns the rows that may match a stream's row with this key, in the order of the table.
+    #[inline]
+    pub fn candidates<'a>(&'a self, key: &[Value], row: &[Value]) -> impl Iterator<Item = &'a Vec<Value>> + use<'a> {
+        let rows = self.rows.get(key).map_or(&[][..], Vec::as_slice);
+        let found = self.search(key, row);
+        let scanned = if found.is_some() { &[] } else { rows };
+
+        scanned.iter().chain(found.into_iter().flatten().map(move |position| &rows[*position]))
+    }
+
+    /// Returns the positions of the candidates, or `None` if all rows of the key are candidates.
+    fn search(&self, key: &[Value], row: &[Value]) -> Option<Vec<&usize>> {
+        let range = self.range.as_ref()?;
+        let positions = self.intervals.get(key)?;
+
+        let mut found = range.interval(true, row).map(|it| positions.overlapping(&it)).unwrap_or_default();
+        found.sort_unstable();
+        Some(found)
+    }
+}
 
 fn count_rows(index: &Index) -> usize {
-    index.values().map(Vec::len).sum()
+    index.rows.values().map(Vec::len).sum()
 }
 
 /// Returns `true` if a load of `rows` rows may have caught the table while it is being rewritten.
@@ -39,12 +84,13 @@ fn may_be_partial(rows: usize, current: usize, previous: Option<usize>) -> bool 
 struct Loader {
     table: Table,
     lookup: Lookup,
+    range: Option<JoinRange>,
 }
 
 impl Loader {
     fn load(&self) -> Checked<Arc<Index>> {
         let rows = catch_unwind(AssertUnwindSafe(|| (self.table.load)())).map_err(|_| "the loader panicked")??;
-        let mut index = Index::new();
+        let mut index = HashMap::new();
         for (number, row) in (1_u64..).zip(rows) {
             if row.len() != self.lookup.width {
                 return Err(format!(
@@ -59,7 +105,7 @@ impl Loader {
                 index.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(row);
             }
         }
-        Ok(Arc::new(index))
+        Ok(Arc::new(Index::new(index, self.range.clone())))
     }
 
     /// Sends the first result, then refreshes the table until its last reader is dropped.
@@ -128,8 +174,8 @@ pub(crate) struct SharedTable {
 }
 
 impl SharedTable {
-    pub fn new(table: Table, lookup: Lookup) -> Self {
-        Self { loader: Loader { table, lookup }, loaded: Mutex::default() }
+    pub fn new(table: Table, lookup: Lookup, range: Option<JoinRange>) -> Self {
+        Self { loader: Loader { table, lookup, range }, loaded: Mutex::default() }
     }
 
     /// Returns a reader. Blocks until the table is loaded.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use squall::{BoltDeclarer, CustomGrouping, LATE, REJECTED, SourceSettings, TaskId, TopologyBuilder, Value};
 use squall_sql::Query;
-use squall_sql::physical::{Demand, Emit, Input, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window};
+use squall_sql::physical::{
+    Demand, Emit, Input, JoinRange, Operator, Origin, PhysicalNode, PhysicalPlan, Shuffle, Step, Window,
+};
 use squall_types::topology::settings::{EARLIER_STATE, SAME_KEY, STATE_LAYOUT};
 use squall_types::topology::{Component, Execution, Kind};
 
@@ -133,16 +135,17 @@ impl Instance<'_> {
     pub fn setup(&self, builder: &TopologyBuilder, index: usize, inputs: &[(String, String)]) -> Setup {
         let node = &self.plan.nodes[index];
         let is_last = index + 1 == self.plan.nodes.len();
-        let table = |step: &Step| {
+        let table = |(position, step): (usize, &Step)| {
             let Step::Lookup(lookup) = step else { return None };
-            Some(SharedTable::new(self.options.tables.get(&lookup.table)?.clone(), lookup.clone()))
+            let range = JoinRange::of_lookup(&node.transform, position);
+            Some(SharedTable::new(self.options.tables.get(&lookup.table)?.clone(), lookup.clone(), range))
         };
 
         Setup {
             node: node.clone(),
             on_error: self.options.on_error,
             stream: if is_last && node.output.is_retract() { CHANGES } else { "default" },
-            tables: node.transform.steps.iter().map(table).collect(),
+            tables: node.transform.steps.iter().enumerate().map(table).collect(),
             ttl: self.options.ttl.filter(|_| self.plan.expires(index)),
             keep_closed: self.options.keep_closed,
             error: self.check(builder, node, inputs).err(),

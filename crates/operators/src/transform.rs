@@ -447,7 +447,7 @@ impl Expansion<'_> {
             key.push(item.eval(row)?);
         }
         let (width, mut matched) = (row.len(), false);
-        for candidate in index.get(key.as_slice()).into_iter().flatten() {
+        for candidate in index.candidates(key, row) {
             self.buffers.row.extend_from_slice(candidate);
             match all_hold(&lookup.conditions, &self.buffers.row) {
                 Ok(true) => {

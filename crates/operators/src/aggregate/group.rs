@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Arguments, Slot};
 use super::pages::{DistinctPages, MAX_INLINE_VALUES};
-use super::total::Total;
+use crate::total::Total;
 
 /// The properties that all groups of a bolt share.
 pub(super) struct Shape {

@@ -9,13 +9,13 @@ use squall_component::api::{BoltContextExt as _, OwnKeys};
 use squall_sql::physical::{Accumulator, Aggregation, DecimalSum};
 
 use super::arguments::Slot;
-use super::exact_sum::ExactSum;
 use super::group::{self, Shape, Stored, Stores};
-use super::total::Total;
 use crate::decoder::{Decoder, decode};
 use crate::keyed::{COUNTS, Counts, Keyed};
 use crate::legacy;
 use crate::setup::Setup;
+use crate::total::ExactSum;
+use crate::total::Total;
 
 pub(super) const DECODER: Decoder = decode::<Group>;
 

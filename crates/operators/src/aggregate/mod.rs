@@ -5,13 +5,11 @@
 //! back into range.
 
 mod arguments;
-mod exact_sum;
 mod group;
 mod latest;
 mod legacy;
 mod pages;
 mod partial;
-mod total;
 
 use std::sync::Arc;
 use std::time::Duration;

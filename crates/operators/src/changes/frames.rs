@@ -1,12 +1,11 @@
 //! Computes the calls with `OVER` for the sorted rows of one partition.
 
-use std::cmp::Ordering;
-use std::ops::Range;
-
 use serde::{Deserialize, Serialize};
-use squall::{Timestamp, Value};
-use squall_sql::physical::{Accumulator, Edge, Frame, Limit, OverCall, OverWindow, Ranking, Relative, SortOrder};
+use squall::Value;
+use squall_sql::physical::{Accumulator, Edge, Frame, Limit, OverCall, OverWindow, Ranking, Relative};
 
+use super::edges::frame;
+use super::moving::{Arguments, Moving, Rounding};
 use crate::transform::Checked;
 
 /// The rows of a partition that are no longer stored, as far as later results depend on them. Stored in keyed state.
@@ -28,7 +27,9 @@ impl Past {
         self.running.resize(over.calls.len(), None);
         for (call, running) in over.calls.iter().zip(&mut self.running) {
             if let OverCall::Aggregate(aggregate, Frame { start: Edge::Unbounded, .. }, argument) = call {
-                running.get_or_insert_with(|| aggregate.start()).update(&row[*argument]);
+                let running = running.get_or_insert_with(|| aggregate.start());
+                running.update(&row[*argument]);
+                aggregate.discard_excess(running);
             }
         }
     }
@@ -72,65 +73,39 @@ pub(super) fn are_peers(over: &OverWindow, a: &[Value], b: &[Value]) -> bool {
     a[..over.order.len()] == b[..over.order.len()]
 }
 
-fn compare(order: &[SortOrder], a: &[Value], b: &[Value]) -> Ordering {
-    let by_key = |((a, b), order): ((&Value, &Value), &SortOrder)| match a.is_null().cmp(&b.is_null()) {
-        Ordering::Equal if order.descending => b.cmp(a),
-        Ordering::Equal => a.cmp(b),
-        by_null if order.nulls_first => by_null.reverse(),
-        by_null => by_null,
-    };
-    a.iter().zip(b).zip(order).map(by_key).find(|ordering| ordering.is_ne()).unwrap_or(Ordering::Equal)
-}
-
-/// Returns the positions of the rows in the frame of the row at `current`.
-fn frame(order: &[SortOrder], rows: &[&[Value]], current: usize, frame: Frame) -> Range<usize> {
-    let position = |edge: Edge, is_end: bool| match edge {
-        Edge::Unbounded => usize::from(is_end) * rows.len(),
-        Edge::Rows(distance) => (current as i64 + distance + i64::from(is_end)).clamp(0, rows.len() as i64) as usize,
-        Edge::Range(distance) => {
-            let distance = if order.first().is_some_and(|key| key.descending) { -distance } else { distance };
-            let shifted = [match rows[current].first().filter(|_| distance != 0) {
-                Some(Value::Int(number)) => Value::Int(number.saturating_add(distance)),
-                Some(Value::Float(number)) => Value::Float(number + distance as f64),
-                Some(Value::Timestamp(at)) => Timestamp::from_micros(at.micros().saturating_add(distance)).into(),
-                _ => Value::Null,
-            }];
-            let bound = if distance == 0 { rows[current] } else { &shifted[..] };
-            rows.partition_point(|row| {
-                if is_end { compare(order, row, bound).is_le() } else { compare(order, row, bound).is_lt() }
-            })
-        }
-    };
-    let end = position(frame.end, true);
-    position(frame.start, false).min(end)..end
-}
-
 /// Returns the `ntile` of a position, from 1. The first buckets take the rows that do not divide evenly.
 fn bucket(position: usize, rows: usize, buckets: usize) -> usize {
     let (size, larger) = (rows / buckets, rows % buckets);
     1 + if position < larger * (size + 1) { position / (size + 1) } else { (position - larger) / size }
 }
 
-/// The rows that an aggregate has seen, and its state. A frame that only grows reuses it.
-type State = Option<(Range<usize>, Accumulator)>;
-
 /// Returns the position and the results of each row from `first` on that is within the limit. The earlier rows have been
-/// counted in `past`, and the others are counted now.
+/// counted in `past`, and the others are counted now. `is_final` is set if later rows do not update the results.
 pub(super) fn evaluate(
     over: &OverWindow,
     rows: &[&[Value]],
     first: usize,
     past: &mut Past,
+    is_final: bool,
 ) -> Vec<(usize, Checked<Vec<Value>>)> {
-    let mut states: Vec<State> = vec![None; over.calls.len()];
+    let rounding = match (over.has_exact_frames, is_final) {
+        (false, _) => Rounding::Sequential,
+        (true, false) => Rounding::Stable,
+        (true, true) => Rounding::Any,
+    };
+
+    let running = &past.running;
+    let mut states: Vec<Option<Moving<'_>>> = over.calls.iter().map(|_| None).collect();
     let mut results = Vec::new();
     for current in first..rows.len() {
         past.ranks.advance(current > first && are_peers(over, rows[current - 1], rows[current]));
         if !past.ranks.pass(over.limit) {
             continue;
         }
-        let result = |(index, (call, state)): (usize, (&OverCall<usize>, &mut State))| {
-            let range = call.frame().map_or(0..0, |it| frame(&over.order, rows, current, it));
+        let result = |index: usize| {
+            let call = &over.calls[index];
+            let rows_of = |it| frame(over, rows, current, it, over.units[index]);
+            let range = call.frame().map_or(0..0, rows_of);
             let value = |row: Option<&&[Value]>, column: &usize| row.map(|row| row[*column].clone());
             Ok(match call {
                 OverCall::Rank(ranking) => Value::Int(past.ranks.get(*ranking)),
@@ -142,7 +117,7 @@ pub(super) fn evaluate(
                 }
                 OverCall::Relative(Relative::Cumulative) => {
                     let through_peers = Frame { start: Edge::Unbounded, end: Edge::Range(0) };
-                    Value::Float(frame(&over.order, rows, current, through_peers).end as f64 / rows.len() as f64)
+                    Value::Float(rows_of(through_peers).end as f64 / rows.len() as f64)
                 }
                 OverCall::Shift(_, column, default) => {
                     value(rows[range].first(), column).unwrap_or_else(|| rows[current][*default].clone())
@@ -152,17 +127,48 @@ pub(super) fn evaluate(
                     value(forgotten.as_ref().or(rows[range].first()), column).unwrap_or_default()
                 }
                 OverCall::Last(_, column) => value(rows[range].last(), column).unwrap_or_default(),
-                OverCall::Aggregate(aggregate, _, column) => {
-                    state.take_if(|(seen, _)| seen.start != range.start || seen.end > range.end);
-                    let start = || past.running.get(index).cloned().flatten().unwrap_or_else(|| aggregate.start());
-                    let (seen, accumulator) = state.get_or_insert_with(|| (range.start..range.start, start()));
-                    rows[seen.end..range.end].iter().for_each(|row| accumulator.update(&row[*column]));
-                    seen.end = range.end;
-                    aggregate.finish(accumulator).map_err(|error| error.to_string())?
+                OverCall::Aggregate(aggregate, frame, column) => {
+                    let arguments = Arguments { rows, column: *column };
+                    let forgotten = running.get(index).and_then(Option::as_ref);
+                    let start = || Moving::new(aggregate, *frame, arguments, forgotten, rounding);
+                    states[index].get_or_insert_with(start).result(range).map_err(|error| error.to_string())?
                 }
             })
         };
-        results.push((current, over.calls.iter().zip(&mut states).enumerate().map(result).collect()));
+        results.push((current, (0..over.calls.len()).map(result).collect()));
     }
     results
+}
+
+#[cfg(test)]
+mod tests {
+    use squall::{Column, DataType};
+    use squall_sql::physical::Operator;
+    use squall_sql::{Catalog, StreamSchema};
+
+    use super::*;
+
+    /// Returns the last result of a call over sorted values of `x`, without and with exact frames.
+    fn last_results(call: &str, data_type: DataType, values: &[f64]) -> [Value; 2] {
+        let mut catalog = Catalog::default();
+        catalog.streams.insert("t".into(), StreamSchema::new(vec![Column::new("x", data_type)]));
+        let query = squall_sql::plan(&format!("SELECT {call} FROM t"), &catalog).unwrap();
+        let Operator::Over(over) = &query.lowered().nodes[1].operator else { panic!("not an OVER") };
+
+        let rows: Vec<_> = values.iter().map(|value| vec![Value::Float(*value); 2]).collect();
+        let rows: Vec<_> = rows.iter().map(Vec::as_slice).collect();
+        [false, true].map(|has_exact_frames| {
+            let over = OverWindow { has_exact_frames, ..over.clone() };
+            evaluate(&over, &rows, 0, &mut Past::default(), false).pop().unwrap().1.unwrap().remove(0)
+        })
+    }
+
+    #[test]
+    fn the_first_revision_repeats_its_rounded_results() {
+        let counts = last_results("count(x) OVER (ORDER BY x RANGE 1 PRECEDING)", DataType::Numeric, &[0.1, 1.1]);
+        assert_eq!(counts, [1, 2].map(Value::Int));
+
+        let sums = last_results("sum(x) OVER (ORDER BY x ROWS 99 PRECEDING)", DataType::Float, &[0.1; 150]);
+        assert_eq!(sums, [9.999_999_999_999_98, 10.0].map(Value::Float));
+    }
 }

@@ -83,9 +83,10 @@ impl OverBolt {
 
     /// Emits the difference between the results for two versions of a partition.
     fn emit_difference(&mut self, versions: [&Entries; 2], out: &mut Collector<'_>) {
+        let is_final = self.over.mode != OverMode::Updating || self.output.node().emit == Emit::AtEnd;
         let [before, after] = versions.map(|entries| {
             let (sorts, rows) = rows(&self.over, entries);
-            let results = evaluate(&self.over, &rows, 0, &mut Past::default());
+            let results = evaluate(&self.over, &rows, 0, &mut Past::default(), is_final);
             Vec::from_iter(results.into_iter().map(|(row, results)| ((sorts[row], results), rows[row])))
         });
         let (mut after, mut added) = (after.into_iter().peekable(), Vec::new());
@@ -196,7 +197,7 @@ impl OverBolt {
         let Progress { last, mut past } = progress.get_mut(out, key)?.map(std::mem::take).unwrap_or_default();
         let (_, all) = rows(&unlimited, &entries);
         let first = all.partition_point(|row| Some(time_of(row)) <= last);
-        for (row, results) in evaluate(&over, &all, first, &mut past) {
+        for (row, results) in evaluate(&over, &all, first, &mut past, true) {
             self.emit(all[row], &results, 1, out);
         }
         let (last, (kept_rows, kept_time)) = (all.last().map(|row| time_of(row)).max(last), reach(&over));

@@ -13,6 +13,7 @@ use squall_sql::physical::{Emit, JoinKind, PairJoin};
 
 use super::{JoinInput, Output};
 use crate::builtin::Builtin;
+use crate::range::{Location, RangeIndexes};
 use crate::setup::Planned;
 use crate::transform::all_hold;
 
@@ -27,6 +28,33 @@ struct Entry {
     matches: i64,
 }
 
+fn decode(sort: &SortKey) -> impl Iterator<Item = Value> {
+    let mut reader = sort.reader();
+    std::iter::from_fn(move || reader.value())
+}
+
+/// Visits a key's rows of one side. Returns their number.
+fn scan(
+    side: MapState<Entry>,
+    key: &[Value],
+    out: &mut Collector<'_>,
+    mut visit: impl FnMut(&SortKey, Entry, &mut Collector<'_>) -> Result,
+) -> Result<usize> {
+    let mut start = Unbounded;
+    let mut rows = 0;
+
+    loop {
+        let mut entries = side.scan(out, key, (start, Unbounded), PAGE)?;
+        entries.iter().try_for_each(|(sort, entry)| visit(sort, *entry, out))?;
+        rows += entries.len();
+
+        match (entries.len() == PAGE, entries.pop()) {
+            (true, Some((last, _))) => start = Excluded(last),
+            _ => return Ok(rows),
+        }
+    }
+}
+
 pub(crate) struct PairBolt {
     output: Output,
     keys: usize,
@@ -37,6 +65,7 @@ pub(crate) struct PairBolt {
     end: Option<StoredTimers>,
     /// Whether rows expire. A match then writes both rows, so a matched row never outlives all its partners.
     has_ttl: bool,
+    indexes: RangeIndexes,
     joined: Vec<Value>,
 }
 
@@ -67,74 +96,87 @@ impl PairBolt {
     }
 
     /// Emits the pairs of a changed row, and updates its partners. Returns the number of its matches.
-    fn probe(
-        &mut self,
-        key: &[Value],
-        (is_left, row): (bool, &[Value]),
-        change: i64,
-        out: &mut Collector<'_>,
-    ) -> Result<i64> {
+    fn probe(&mut self, change: &JoinInput<'_>, out: &mut Collector<'_>) -> Result<i64> {
+        let JoinInput { key, is_left, row, .. } = *change;
         let other = self.sides[usize::from(is_left)];
-        let (mut start, mut matches) = (Unbounded, 0);
-        loop {
-            let mut entries = other.scan(out, key, (start, Unbounded), PAGE)?;
-            for (sort, entry) in entries.iter().filter(|(_, entry)| entry.copies > 0) {
-                let (mut reader, copies) = (sort.reader(), self.effective(!is_left, entry.copies));
-                let (before, after) = if is_left { (row, &[][..]) } else { (&[][..], row) };
-                self.joined.clear();
-                self.joined.extend_from_slice(before);
-                self.joined.extend(std::iter::from_fn(|| reader.value()));
-                let partner = before.len()..self.joined.len();
-                self.joined.extend_from_slice(after);
-                match all_hold(&self.join.conditions, &self.joined) {
-                    Ok(true) => matches += copies,
-                    Ok(false) => continue,
-                    Err(reason) => {
-                        let left_width = if is_left { row.len() } else { partner.len() };
-                        let width = if self.join.kind.has_pairs() { self.joined.len() } else { left_width };
-                        self.output.fail(&self.joined[..width], change * copies, reason);
-                        continue;
-                    }
-                }
-                if self.join.kind.has_pairs() {
-                    self.output.emit(&self.joined, change * copies, out);
-                }
-                if self.stands_alone(!is_left) {
-                    let (was_matched, is_matched) = (entry.matches > 0, entry.matches + change > 0);
-                    other.insert(out, key, sort, &Entry { matches: entry.matches + change, ..*entry })?;
-                    if was_matched != is_matched && self.end.is_none() {
-                        let partner = self.joined[partner].to_vec();
-                        self.emit_alone((!is_left, &partner), was_matched, -copies, out);
-                        self.emit_alone((!is_left, &partner), is_matched, copies, out);
-                    }
-                } else if self.has_ttl {
-                    other.insert(out, key, sort, entry)?;
-                }
+        let found = self.indexes.search(key, is_left, row, |visit| {
+            let scanned = scan(other, key, out, |sort, _, _| {
+                visit(Location { sort: sort.clone(), offset: 0 }, &Vec::from_iter(decode(sort)));
+                Ok(())
+            });
+            scanned.map(drop)
+        })?;
+
+        let mut matches = 0;
+        if let Some(found) = found {
+            for Location { sort, .. } in found {
+                let entry = other.get(out, key, &sort)?.unwrap_or_default();
+                matches += self.pair(change, &sort, entry, out)?;
             }
-            match (entries.len() == PAGE, entries.pop()) {
-                (true, Some((last, _))) => start = Excluded(last),
-                _ => return Ok(matches),
+        } else {
+            let rows = scan(other, key, out, |sort, entry, out| {
+                matches += self.pair(change, sort, entry, out)?;
+                Ok(())
+            })?;
+            self.indexes.record_scan(key, !is_left, rows);
+        }
+        Ok(matches)
+    }
+
+    /// Joins a changed row with a stored row of the other side. Returns the number of copies that match.
+    fn pair(&mut self, change: &JoinInput<'_>, sort: &SortKey, entry: Entry, out: &mut Collector<'_>) -> Result<i64> {
+        let JoinInput { key, is_left, row, weight } = *change;
+        let copies = self.effective(!is_left, entry.copies);
+        if copies == 0 {
+            return Ok(0);
+        }
+
+        let (before, after) = if is_left { (row, &[][..]) } else { (&[][..], row) };
+        self.joined.clear();
+        self.joined.extend_from_slice(before);
+        self.joined.extend(decode(sort));
+        let partner = before.len()..self.joined.len();
+        self.joined.extend_from_slice(after);
+
+        match all_hold(&self.join.conditions, &self.joined) {
+            Ok(true) => {}
+            Ok(false) => return Ok(0),
+            Err(reason) => {
+                let left_width = if is_left { row.len() } else { partner.len() };
+                let width = if self.join.kind.has_pairs() { self.joined.len() } else { left_width };
+                self.output.fail(&self.joined[..width], weight * copies, reason);
+                return Ok(0);
             }
         }
+        if self.join.kind.has_pairs() {
+            self.output.emit(&self.joined, weight * copies, out);
+        }
+
+        let other = self.sides[usize::from(is_left)];
+        if self.stands_alone(!is_left) {
+            let was_matched = entry.matches > 0;
+            let is_matched = entry.matches + weight > 0;
+            other.insert(out, key, sort, &Entry { matches: entry.matches + weight, ..entry })?;
+
+            if was_matched != is_matched && self.end.is_none() {
+                let partner = self.joined[partner].to_vec();
+                self.emit_alone((!is_left, &partner), was_matched, -copies, out);
+                self.emit_alone((!is_left, &partner), is_matched, copies, out);
+            }
+        } else if self.has_ttl {
+            other.insert(out, key, sort, &entry)?;
+        }
+        Ok(copies)
     }
 
     /// Emits the results that a key's rows of one side have without a partner.
     fn emit_side_alone(&mut self, key: &[Value], is_left: bool, out: &mut Collector<'_>) -> Result {
-        let mut start = Unbounded;
-
-        loop {
-            let mut entries = self.sides[usize::from(!is_left)].scan(out, key, (start, Unbounded), PAGE)?;
-            for (sort, entry) in &entries {
-                let mut reader = sort.reader();
-                let row: Vec<_> = std::iter::from_fn(|| reader.value()).collect();
-                self.emit_alone((is_left, &row), entry.matches > 0, self.effective(is_left, entry.copies), out);
-            }
-
-            match (entries.len() == PAGE, entries.pop()) {
-                (true, Some((last, _))) => start = Excluded(last),
-                _ => return Ok(()),
-            }
-        }
+        let scanned = scan(self.sides[usize::from(!is_left)], key, out, |sort, entry, out| {
+            let row: Vec<_> = decode(sort).collect();
+            self.emit_alone((is_left, &row), entry.matches > 0, self.effective(is_left, entry.copies), out);
+            Ok(())
+        });
+        scanned.map(drop)
     }
 }
 
@@ -160,6 +202,7 @@ impl Builtin for PairBolt {
             sides: [left, right],
             end: (setup.node.emit == Emit::AtEnd).then(|| context.stored_timers("end")).transpose()?,
             has_ttl: setup.ttl.is_some(),
+            indexes: RangeIndexes::new(join),
             joined: Vec::new(),
             output: Output::open(setup, context)?,
         })
@@ -178,7 +221,7 @@ impl Builtin for PairBolt {
         entry.copies += weight;
         if change != 0 {
             let was_matched = entry.matches > 0;
-            entry.matches = self.probe(key, (is_left, row), change, out)?;
+            entry.matches = self.probe(&JoinInput { key, is_left, row, weight: change }, out)?;
 
             // A partner from before the TTL was set can expire first. The earlier copies have no result without a partner,
             // so a later match must not remove one.
@@ -192,6 +235,9 @@ impl Builtin for PairBolt {
             }
         }
 
+        if stored.is_none() && self.indexes.has_index(key, is_left) {
+            self.indexes.insert(key, is_left, Location { sort: sort.clone(), offset: 0 }, row);
+        }
         match stored {
             _ if entry.copies == 0 => _ = own.remove(out, key, &sort)?,
             Some(_) => own.insert(out, key, &sort, &entry)?,

@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
-use squall::{BoltContext, Collector, Declarer, MapState, Result, Tuple, Value, ValueState};
+use squall::{BoltContext, Collector, Declarer, MapState, Result, SortKey, Tuple, Value, ValueState};
 use squall_sql::physical::PairJoin;
 
-use super::page::Page;
+use super::page::{Kept, Page};
 use super::sides::{FullPages, LEFT, RIGHT, Sides};
 use crate::builtin::Builtin;
 use crate::changes::{JoinInput, Output};
+use crate::range::{Location, RangeIndexes};
 use crate::setup::Planned;
 use crate::transform::all_hold;
 use crate::values::append;
@@ -40,20 +41,35 @@ struct Pairs {
     copies: Vec<(i64, Option<String>)>,
     /// The offsets of the rows to renew in the current page.
     renewed: Vec<usize>,
+    /// The number of stored rows that were tested.
+    tested: usize,
 }
 
 impl Pairs {
-    /// Joins a row with a page of the other side. Returns `true` if it has renewed any of the page's rows.
-    fn probe(&mut self, probe: &Probe<'_>, page: &mut Page) -> Result<bool> {
-        let (before, after) = if probe.side == LEFT { (probe.row, &[][..]) } else { (&[][..], probe.row) };
+    /// Joins a row with a page of the other side, or with `only` some of its rows. Returns `true` if it has renewed any.
+    fn probe(&mut self, probe: &Probe<'_>, page: &mut Page, only: Option<&[Location]>) -> Result<bool> {
         self.renewed.clear();
+        match only {
+            Some(only) => self.test(probe, only.iter().filter_map(|location| page.row_at(location.offset)))?,
+            None => self.test(probe, page.rows())?,
+        }
 
-        for kept in page.rows().filter(|kept| kept.time >= probe.since) {
+        if let Some(now) = probe.renewal {
+            self.renewed.iter().for_each(|offset| page.set_time(*offset, now));
+        }
+        Ok(!self.renewed.is_empty())
+    }
+
+    fn test<'a>(&mut self, probe: &Probe<'_>, rows: impl Iterator<Item = Kept<'a>>) -> Result {
+        let (before, after) = if probe.side == LEFT { (probe.row, &[][..]) } else { (&[][..], probe.row) };
+
+        for kept in rows.filter(|kept| kept.time >= probe.since) {
             let start = self.values.len();
             append(&mut self.values, before);
             kept.decode(&mut self.values)?;
             append(&mut self.values, after);
 
+            self.tested += 1;
             let holds = all_hold(&probe.join.conditions, &self.values[start..]);
             if holds == Ok(false) {
                 self.values.truncate(start);
@@ -65,11 +81,7 @@ impl Pairs {
                 self.renewed.push(kept.offset);
             }
         }
-
-        if let Some(now) = probe.renewal {
-            self.renewed.iter().for_each(|offset| page.set_time(*offset, now));
-        }
-        Ok(!self.renewed.is_empty())
+        Ok(())
     }
 
     /// Emits and removes the pairs.
@@ -86,6 +98,18 @@ impl Pairs {
     }
 }
 
+/// Visits each row of a full page with its location, which never changes.
+fn locate_rows(sort: &SortKey, page: &Page, visit: &mut dyn FnMut(Location, &[Value])) -> Result {
+    let mut row = Vec::new();
+
+    for kept in page.rows() {
+        row.clear();
+        kept.decode(&mut row)?;
+        visit(Location { sort: sort.clone(), offset: kept.offset }, &row);
+    }
+    Ok(())
+}
+
 pub(crate) struct AppendJoinBolt {
     output: Output,
     keys: usize,
@@ -93,6 +117,8 @@ pub(crate) struct AppendJoinBolt {
     values: ValueState<Sides>,
     pages: MapState<Page>,
     has_ttl: bool,
+    /// These cover only the full pages.
+    indexes: RangeIndexes,
     pairs: Pairs,
     /// The number of rows since each side's last duplicate.
     misses: [u64; 2],
@@ -115,6 +141,7 @@ impl Builtin for AppendJoinBolt {
             values: context.value_state_with_ttl("values", setup.ttl)?.compact(),
             pages: context.map_state_with_ttl("pages", setup.ttl)?.compact(),
             has_ttl: setup.ttl.is_some(),
+            indexes: RangeIndexes::new(join),
             pairs: Pairs::default(),
             misses: [0; 2],
             output: Output::open(setup, context)?,
@@ -132,7 +159,7 @@ impl Builtin for AppendJoinBolt {
             return Ok(());
         }
 
-        let Self { output, join, values, pages, has_ttl, pairs, misses, .. } = self;
+        let Self { output, join, values, pages, has_ttl, indexes, pairs, misses, .. } = self;
         let map = *pages;
         let own = if is_left { LEFT } else { RIGHT };
         let other = if is_left { RIGHT } else { LEFT };
@@ -143,22 +170,41 @@ impl Builtin for AppendJoinBolt {
         // An earlier row may have failed half way.
         pairs.values.clear();
         pairs.copies.clear();
+        pairs.tested = 0;
         let mut sides = values.get_or_insert_with(out, key, Sides::default)?;
         if let Some(times) = sides.sides[other].full.and_then(|full| full.overlapping((since, i64::MAX))) {
+            let full = FullPages { map, key, side: other };
+            let found = indexes.search(key, is_left, row, |visit| {
+                full.visit_entries(times, out, |sort, page, _| locate_rows(sort, page, visit).map(|()| false))
+            })?;
+
             let mut has_renewed = false;
-            FullPages { map, key, side: other }.visit(times, out, |_, page, out| {
-                let is_changed = pairs.probe(&probe, page)?;
+            let mut join_page = |page: &mut Page, only, out: &mut Collector<'_>| -> Result<bool> {
+                let is_changed = pairs.probe(&probe, page, only)?;
                 has_renewed |= is_changed;
                 pairs.emit(join, weight, output, out);
                 Ok(is_changed)
-            })?;
+            };
+
+            if let Some(found) = &found {
+                for rows in found.chunk_by(|a, b| a.sort == b.sort) {
+                    if let Some(mut page) = map.get(out, key, &rows[0].sort)?
+                        && join_page(&mut page, Some(rows), out)?
+                    {
+                        map.insert(out, key, &rows[0].sort, &page)?;
+                    }
+                }
+            } else {
+                full.visit_entries(times, out, |_, page, out| join_page(page, None, out))?;
+                indexes.record_scan(key, !is_left, pairs.tested);
+            }
 
             sides = values.get_or_insert_with(out, key, Sides::default)?;
             if has_renewed && let Some(full) = &mut sides.sides[other].full {
                 *full = full.renewed(now);
             }
         }
-        pairs.probe(&probe, &mut sides.sides[other].open)?;
+        pairs.probe(&probe, &mut sides.sides[other].open, None)?;
 
         for _ in 0..weight {
             let (page, misses) = (&mut sides.sides[own].open, &mut misses[own]);
@@ -171,6 +217,9 @@ impl Builtin for AppendJoinBolt {
         }
         if let Some((sort, page)) = sides.take_full(own) {
             map.insert_new(out, key, &sort, &page)?;
+            if indexes.has_index(key, is_left) {
+                locate_rows(&sort, &page, &mut |location, row| indexes.insert(key, is_left, location, row))?;
+            }
         }
         pairs.emit(join, weight, output, out);
         Ok(())

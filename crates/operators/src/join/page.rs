@@ -104,8 +104,9 @@ impl Page {
         Ok(true)
     }
 
+    /// Returns the row that starts at `offset`.
     #[inline]
-    fn row_at(&self, offset: usize) -> Option<Kept<'_>> {
+    pub fn row_at(&self, offset: usize) -> Option<Kept<'_>> {
         let (header, rest) = self.0.get(offset..)?.split_first_chunk::<HEADER>()?;
         let [time @ .., a, b, c, d, matched, low, high] = *header;
         let (values, copies) =

@@ -124,9 +124,19 @@ impl FullPages<'_> {
     /// the page.
     pub fn visit<S: Scope>(
         self,
-        (first, last): (i64, i64),
+        times: (i64, i64),
         out: &mut S,
         mut visit: impl FnMut(i64, &mut Page, &mut S) -> Result<bool>,
+    ) -> Result {
+        self.visit_entries(times, out, |sort, page, out| visit(locate(sort)?.1, page, out))
+    }
+
+    /// Like [`visit`](Self::visit), but passes each page's sort key.
+    pub fn visit_entries<S: Scope>(
+        self,
+        (first, last): (i64, i64),
+        out: &mut S,
+        mut visit: impl FnMut(&SortKey, &mut Page, &mut S) -> Result<bool>,
     ) -> Result {
         let mut from = Some(Bound::Included(position(self.side, first)));
         while let Some(start) = from.take() {
@@ -134,7 +144,7 @@ impl FullPages<'_> {
             let pages = self.map.scan(out, self.key, (start, end), MAX_READ)?;
             from = pages.get(MAX_READ - 1).map(|(sort, _)| Bound::Excluded(sort.clone()));
             for (sort, mut page) in pages {
-                if visit(locate(&sort)?.1, &mut page, out)? {
+                if visit(&sort, &mut page, out)? {
                     self.map.insert(out, self.key, &sort, &page)?;
                 }
             }

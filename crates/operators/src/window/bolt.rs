@@ -152,6 +152,8 @@ impl<W: Windows> WindowBolt<W> {
         let before = windows.count();
         let (accumulators, timer) = windows.inline.open(self.shape, times, calls)?;
         add(accumulators)?;
+        calls.aggregates.iter().zip(accumulators).for_each(|(call, accumulator)| call.discard_excess(accumulator));
+
         let (after, surplus) = (windows.count(), windows.unload(calls));
         tables.store(out, key, &surplus)?;
         self.open.change(out, before, after)?;

@@ -9,6 +9,7 @@ mod distinct;
 mod errors;
 mod event_time;
 mod functions;
+mod growth;
 mod idle;
 mod learning;
 mod log;

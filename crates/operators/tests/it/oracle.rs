@@ -292,6 +292,89 @@ fn joins_match_postgres() {
 }
 
 #[test]
+fn range_joins_match_postgres() {
+    let oracle = Oracle::start(6);
+    let near = "a.id BETWEEN b.id - 1 AND b.id + b.n";
+
+    for (kind, on) in [
+        ("JOIN", near),
+        ("JOIN", "a.id <> b.id AND a.x < b.x + 0.5 AND b.x < a.x + 0.5"),
+        ("LEFT JOIN", "a.id::numeric / 4 >= b.x AND a.id::numeric / 4 < b.x + 1"),
+        ("LEFT JOIN", "b.at < a.at - INTERVAL '2 minutes'"),
+        ("FULL JOIN", "a.id % 2 = b.id % 2 AND coalesce(a.x, 'NaN') BETWEEN b.x AND coalesce(b.x + b.n / 9, 'NaN')"),
+    ] {
+        oracle.same(&format!("SELECT a.id, b.id AS other FROM a {kind} b ON {on}"));
+    }
+    oracle.same(&format!("SELECT id FROM a WHERE NOT EXISTS (SELECT 1 FROM b WHERE {near} AND b.n < 5)"));
+
+    // These rows are removed, and some come back.
+    oracle.same(
+        "SELECT a.id, s.v FROM a LEFT JOIN (SELECT id % 100 * 5 + count(*) % 2 AS v FROM b GROUP BY id % 100) s \
+         ON s.v BETWEEN a.id AND a.id + 2",
+    );
+}
+
+#[test]
+fn long_frames_match_postgres() {
+    let oracle = Oracle::start(7);
+    let calls = [
+        "count(n)",
+        "sum(n)",
+        "avg(x)",
+        "sum(x::numeric)",
+        "min(x)",
+        "max(id % 97)",
+        "bit_xor(id)",
+        "stddev(x)",
+        "covar_pop(x, n)",
+        "count(DISTINCT n)",
+        "sum(DISTINCT x)",
+        "mode(n)",
+        "median(x)",
+    ];
+    let select = |suffix: &str| {
+        let columns = calls.iter().zip(1..).map(|(call, number)| format!("({call}{suffix})::float8 AS c{number}"));
+        Vec::from_iter(columns).join(", ")
+    };
+
+    let batch = select("")
+        .replace("mode(", "mode() WITHIN GROUP (ORDER BY ")
+        .replace("median(", "percentile_cont(0.5) WITHIN GROUP (ORDER BY ");
+
+    // PostgreSQL has no DISTINCT or percentiles with OVER, so a subquery selects the rows of each frame.
+    for (frame, rows) in [
+        ("id ROWS BETWEEN 40 PRECEDING AND 2 FOLLOWING", "id BETWEEN o.id - 40 AND o.id + 2"),
+        ("id DESC ROWS BETWEEN 1 FOLLOWING AND UNBOUNDED FOLLOWING", "id < o.id"),
+        ("at RANGE INTERVAL '6 seconds' PRECEDING", "at BETWEEN o.at - INTERVAL '6 seconds' AND o.at"),
+        ("at", "at <= o.at"),
+    ] {
+        let input = "WITH t AS (SELECT * FROM a WHERE id < 130)";
+        oracle.chain(
+            &[&format!("{input} SELECT id, {} FROM t WINDOW w AS (ORDER BY {frame})", select(" OVER w"))],
+            &format!("{input} SELECT id, f.* FROM t o, LATERAL (SELECT {batch} FROM t WHERE {rows}) f"),
+        );
+    }
+}
+
+#[test]
+fn the_bounds_of_range_frames_match_postgres() {
+    let oracle = Oracle::start(8);
+
+    for (key, frame) in [
+        ("n::numeric / 10", "1 PRECEDING"),
+        ("n::numeric / 10 DESC", "BETWEEN 0.1 PRECEDING AND 0.25 FOLLOWING"),
+        ("n::numeric / 10 + '12345678901234567890123'::numeric NULLS FIRST", "BETWEEN 1 PRECEDING AND 0.3 PRECEDING"),
+        ("n::numeric * '1e-38'::numeric", "BETWEEN 100 PRECEDING AND CURRENT ROW"),
+        ("coalesce(x, 'NaN')::numeric", "BETWEEN 2.5 PRECEDING AND 1 FOLLOWING"),
+        ("n::float8 / 10", "BETWEEN 1 PRECEDING AND 0.1 FOLLOWING"),
+        ("9223372036854775807 - abs(n)", "BETWEEN 1 FOLLOWING AND 3 FOLLOWING"),
+        ("n * 500000000000000001 DESC", "9000000000000000017 PRECEDING"),
+    ] {
+        oracle.same(&format!("SELECT id, count(*) OVER (ORDER BY {key} RANGE {frame}) FROM a WHERE id < 60"));
+    }
+}
+
+#[test]
 fn unwindowed_queries_match_postgres() {
     let oracle = Oracle::start(4);
     oracle.same(&format!("SELECT k, {SIMPLE} FROM a GROUP BY k"));

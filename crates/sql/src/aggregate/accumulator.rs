@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use squall_types::{Decimal, FromValue as _, Value};
 
 use super::AggregateError;
-use super::collections::{Cardinality, Digest, ValueSet};
+use super::collections::{Cardinality, Digest, Items, ValueSet};
 use super::ordered::{Order, part};
 use super::regression::Pairs;
 use crate::functions::decimal;
@@ -50,7 +50,7 @@ pub(super) enum State {
         best: Value,
     },
     /// All arguments, in the order of their arrival.
-    Items(Vec<Value>),
+    Items(Items),
     Pairs(Box<Pairs>),
     /// The number of distinct values that the operator stores itself. Such a state cannot be merged into another.
     Paged(i64),
@@ -219,7 +219,7 @@ impl Accumulator {
             }
             (State::Bits(..), State::Bits(_, bits)) => self.update(&(*bits).into()),
             (State::Pick { .. }, State::Pick { best, .. }) => self.update(best),
-            (State::Items(items), State::Items(more)) => items.extend_from_slice(more),
+            (State::Items(items), State::Items(more)) => more.iter().for_each(|item| items.push(item.clone())),
             (State::Pairs(pairs), State::Pairs(more)) => pairs.merge(more),
             _ => return Err(AggregateError::Malformed),
         }
@@ -252,7 +252,7 @@ impl Accumulator {
             State::DecimalSum { sum, count } => row.extend([sum, Int(!count)]),
             State::Bits(_, bits) => row.push(bits.into()),
             State::Pick { best, .. } => row.push(best),
-            State::Items(items) => row.push(Value::List(items.into())),
+            State::Items(items) => row.push(Value::List(items[..].into())),
             State::Pairs(pairs) => pairs.write(row),
         }
     }

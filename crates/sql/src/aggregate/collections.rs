@@ -1,4 +1,6 @@
-//! Serializable sets and sketches for `DISTINCT` and the approximate aggregates.
+//! The serializable lists, sets and sketches of the aggregates whose state grows.
+
+use std::ops::Deref;
 
 use datasketches::hll::{HllSketch, HllType, HllUnion};
 use datasketches::tdigest::TDigestMut;
@@ -8,6 +10,78 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use squall_types::Value;
 
 use super::AggregateError;
+use crate::functions::param::{MAX_BYTES, MAX_ITEMS};
+
+/// All arguments of a group, in the order of their arrival. Only the arguments are stored.
+#[derive(Clone, Default)]
+pub(super) struct Items {
+    arguments: Vec<Value>,
+    /// The sum of their [`result_bytes`].
+    bytes: usize,
+}
+
+/// Returns a lower bound on the bytes that an argument adds to a list.
+fn result_bytes(argument: &Value) -> usize {
+    argument.as_list().and_then(<[Value]>::first).map_or(0, least_payload)
+}
+
+/// Returns a lower bound on [`Value::payload_bytes`] that, unlike it, is the same after a restore.
+fn least_payload(value: &Value) -> usize {
+    let nested = |item| size_of::<Value>() + least_payload(item);
+
+    match value {
+        Value::Str(text) if text.len() > size_of::<Value>() => text.len(),
+        Value::Bytes(bytes) => bytes.len(),
+        Value::List(items) => items.iter().map(nested).sum(),
+        Value::Map(entries) => entries.values().map(nested).sum(),
+        _ => 0,
+    }
+}
+
+impl Items {
+    pub fn push(&mut self, argument: Value) {
+        self.bytes += result_bytes(&argument);
+        self.arguments.push(argument);
+    }
+
+    /// Returns `true` if a list of the values is certain to be too large.
+    pub fn exceed_limit(&self) -> bool {
+        self.arguments.len() > MAX_ITEMS || self.bytes > MAX_BYTES
+    }
+
+    /// Drops the arguments after the first one that [exceeds the limit](Self::exceed_limit).
+    pub fn discard_excess(&mut self) {
+        while self.exceed_limit()
+            && let Some(last) = self.arguments.pop()
+        {
+            self.bytes -= result_bytes(&last);
+            if !self.exceed_limit() {
+                return self.push(last);
+            }
+        }
+    }
+}
+
+impl Deref for Items {
+    type Target = [Value];
+
+    fn deref(&self) -> &[Value] {
+        &self.arguments
+    }
+}
+
+impl Serialize for Items {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.arguments.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Items {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let arguments = Vec::deserialize(deserializer)?;
+        Ok(Self { bytes: arguments.iter().map(result_bytes).sum(), arguments })
+    }
+}
 
 /// The distinct arguments of a group.
 #[derive(Clone)]

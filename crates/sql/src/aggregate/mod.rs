@@ -15,7 +15,7 @@ use squall_types::{DataType, Decimal, FromValue as _, Value};
 
 pub use accumulator::Accumulator;
 use accumulator::{BitOperator, State, add_decimals};
-use collections::{Cardinality, Digest, ValueSet};
+use collections::{Cardinality, Digest, Items, ValueSet};
 pub use decimal_sum::DecimalSum;
 pub(crate) use ordered::{Collect, Order};
 
@@ -160,7 +160,7 @@ impl Function {
             Self::SumDecimal | Self::AvgDecimal => State::exact_sum(0.0, 0),
             Self::Bits(operator) => State::Bits(operator, None),
             Self::Pick { order, is_last } => State::Pick { order, is_last, best: Value::Null },
-            Self::Collect(..) => State::Items(Vec::new()),
+            Self::Collect(..) => State::Items(Items::default()),
             Self::Regression(_) => State::Pairs(Box::default()),
         }
     }
@@ -311,11 +311,11 @@ impl Aggregate {
     #[doc(hidden)]
     #[inline]
     pub fn discard_excess(&self, accumulator: &mut Accumulator) {
-        if let Function::Collect(Collect::List | Collect::JsonArray | Collect::JsonObject | Collect::Text, _) =
-            self.function
+        if let Function::Collect(kind, _) = self.function
+            && kind.has_size_limit()
             && let State::Items(items) = &mut accumulator.0
         {
-            items.truncate(MAX_ITEMS + 1);
+            items.discard_excess();
         }
     }
 

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use squall_types::Value;
 
 use super::AggregateError;
+use super::collections::Items;
 use crate::functions::json_edit;
-use crate::functions::param::{MAX_BYTES, MAX_ITEMS};
+use crate::functions::param::MAX_BYTES;
 
 /// The directions of the sort keys, with one bit for each key. This type is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,23 +73,47 @@ pub(crate) enum Collect {
 }
 
 impl Collect {
-    pub(super) fn finish(self, arguments: &[Value], order: Order) -> Result<Value, AggregateError> {
+    /// Returns `true` if the result holds all values, so that it can be too large.
+    pub(super) fn has_size_limit(self) -> bool {
+        matches!(self, Self::List | Self::JsonArray | Self::JsonObject | Self::Text)
+    }
+
+    /// Returns the position of a percentile among `count` sorted arguments, rounded down.
+    pub(super) fn position(self, count: usize) -> Option<usize> {
+        let last = count.checked_sub(1)?;
+
+        match self {
+            Self::Interpolated(fraction) => Some((fraction * last as f64) as usize),
+            Self::Nearest(fraction) => Some(((fraction * count as f64).ceil() as usize).saturating_sub(1)),
+            _ => None,
+        }
+    }
+
+    /// Returns the result for the argument that was selected from `count`. `next` follows it, or repeats the last one.
+    pub(super) fn select(self, count: usize, selected: &Value, next: &Value) -> Value {
+        let Self::Interpolated(fraction) = self else { return part(selected, 0).clone() };
+        let share = (fraction * (count - 1) as f64).fract();
+        let [low, high] = [selected, next].map(|argument| part(argument, 0).as_f64().unwrap_or(f64::NAN));
+
+        Value::Float(if share == 0.0 || low == high { low } else { low + share * (high - low) })
+    }
+
+    pub(super) fn finish(self, arguments: &Items, order: Order) -> Result<Value, AggregateError> {
         if arguments.is_empty() {
             return Ok(Value::Null);
         }
+        if self.has_size_limit() && arguments.exceed_limit() {
+            return Err(AggregateError::TooLarge);
+        }
+
         let mut sorted: Vec<&Value> = arguments.iter().collect();
         sorted.sort_by(|a, b| order.compare(a, b));
         let values = || sorted.iter().map(|argument| part(argument, 0));
-        let is_too_large = |bytes: usize| sorted.len() > MAX_ITEMS || bytes > MAX_BYTES;
+        let is_too_large = |bytes: usize| bytes > MAX_BYTES;
         match self {
-            Self::Interpolated(fraction) => {
-                let place = fraction * (sorted.len() - 1) as f64;
-                let number = |index: f64| part(sorted[index as usize], 0).as_f64().unwrap_or(f64::NAN);
-                let (low, high) = (number(place.floor()), number(place.ceil()));
-                Ok(Value::Float(if low == high { low } else { low + place.fract() * (high - low) }))
-            }
-            Self::Nearest(fraction) => {
-                Ok(part(sorted[((fraction * sorted.len() as f64).ceil() as usize).saturating_sub(1)], 0).clone())
+            Self::Interpolated(_) | Self::Nearest(_) => {
+                let at = self.position(sorted.len()).ok_or(AggregateError::Malformed)?;
+                Ok(self.select(sorted.len(), sorted[at], sorted.get(at + 1).unwrap_or(&sorted[at])))
             }
             Self::Mode => {
                 let longest = sorted.chunk_by(PartialEq::eq).min_by_key(|run| Reverse(run.len()));

@@ -1,9 +1,11 @@
 //! The properties of aggregates that decide how their arguments can be removed again.
 
+use std::cmp::Ordering;
+
 use squall_types::{Decimal, FromValue as _, Value};
 
 use super::accumulator::{State, add_decimals};
-use super::{Accumulator, Aggregate, Function};
+use super::{Accumulator, Aggregate, Collect, Function};
 
 impl Aggregate {
     /// Returns `true` if the call has `DISTINCT` and duplicates affect its function.
@@ -42,7 +44,44 @@ impl Aggregate {
     }
 }
 
+/// These let an operator follow a moving frame without aggregating it again.
+#[doc(hidden)]
+impl Aggregate {
+    /// Returns `true` if an accumulator rounds, so that its result can depend on the order of the arguments.
+    pub fn rounds(&self) -> bool {
+        self.sums_floats()
+            || self.sums_decimals()
+            || matches!(self.function, Function::Variance { .. } | Function::Stddev { .. } | Function::Regression(_))
+    }
+
+    /// Returns `true` for `mode`.
+    pub fn is_mode(&self) -> bool {
+        matches!(self.function, Function::Collect(Collect::Mode, _))
+    }
+
+    /// Compares two arguments in the order in which the aggregate sorts them.
+    pub fn compare_arguments(&self, a: &Value, b: &Value) -> Ordering {
+        if let Function::Collect(_, order) = self.function { order.compare(a, b) } else { a.cmp(b) }
+    }
+
+    /// Returns the position of the result among `count` sorted arguments, rounded down, if this is an exact percentile.
+    pub fn percentile_position(&self, count: usize) -> Option<usize> {
+        if let Function::Collect(kind, _) = self.function { kind.position(count) } else { None }
+    }
+
+    /// Returns a percentile or the mode of `count` arguments, given the one that it selects and the next in order.
+    pub fn select(&self, count: usize, selected: &Value, next: &Value) -> Value {
+        if let Function::Collect(kind, _) = self.function { kind.select(count, selected, next) } else { Value::Null }
+    }
+}
+
 impl Accumulator {
+    /// Returns the arguments, if the state is a list or a set.
+    #[doc(hidden)]
+    pub fn arguments(&self) -> Vec<Value> {
+        if let State::Items(items) = &self.0 { items.to_vec() } else { self.distinct_values() }
+    }
+
     /// Adds an argument `copies` times. That number may be negative for counts and sums.
     pub fn add(&mut self, value: &Value, copies: i64) {
         match &mut self.0 {

@@ -154,6 +154,22 @@ impl Expr {
         }
     }
 
+    /// Returns the operands of `<`, `<=`, `>`, `>=` or `BETWEEN`, in pairs whose first is at most the second.
+    pub(crate) fn inequalities(&self) -> Vec<[Self; 2]> {
+        use ast::BinaryOperator::{Gt, GtEq, Lt, LtEq};
+        let Some(tree) = &self.tree else { return Vec::new() };
+
+        let pairs = match &tree.syntax {
+            ast::Expr::BinaryOp { left, op: Lt | LtEq, right } => vec![[left, right]],
+            ast::Expr::BinaryOp { left, op: Gt | GtEq, right } => vec![[right, left]],
+            ast::Expr::Between { expr, negated: false, low, high } => vec![[low, expr], [expr, high]],
+            _ => Vec::new(),
+        };
+        let bind = |syntax: &ast::Expr| compile(syntax, &mut Replay(&tree.references), &tree.env, None).ok();
+
+        pairs.into_iter().filter_map(|[less, greater]| Some([bind(less)?, bind(greater)?])).collect()
+    }
+
     /// Returns `true` if the result is a date and time without a zone.
     pub(crate) fn is_local(&self) -> bool {
         self.tree.as_ref().filter(|_| self.data_type == DataType::Timestamp).is_some_and(|tree| {

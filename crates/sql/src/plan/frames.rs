@@ -88,6 +88,23 @@ impl<A> OverCall<A> {
         }
     }
 
+    /// Returns `true` if `OverWindow::has_exact_frames` can change the call's result.
+    pub(super) fn needs_exact_frames(&self, unit: RangeUnit) -> bool {
+        let Some(Frame { start, end }) = self.frame() else { return false };
+        if unit.has_exact_key && [start, end].iter().any(|edge| matches!(edge, Edge::Range(distance) if *distance != 0))
+        {
+            return true;
+        }
+
+        let Self::Aggregate(aggregate, ..) = self else { return false };
+        match (start, end) {
+            _ if !aggregate.rounds() => false,
+            (Edge::Unbounded, _) => aggregate.is_distinct(),
+            (Edge::Rows(first), Edge::Rows(last)) => last - first >= Frame::MAX_SHORT_ROWS as i64,
+            _ => true,
+        }
+    }
+
     /// Returns the first argument, if the call has one.
     pub(super) fn argument(&self) -> Option<&A> {
         match self {
@@ -119,6 +136,22 @@ pub struct Frame {
     pub end: Edge,
 }
 
+impl Frame {
+    /// A sliding frame with at most this many rows is aggregated again for each row, which rounds floats as PostgreSQL
+    /// does. Emitted results depend on this number, so a change needs a new revision.
+    #[doc(hidden)]
+    pub const MAX_SHORT_ROWS: usize = 32;
+}
+
+/// The meaning of the distances in one call's [`Edge::Range`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RangeUnit {
+    /// The number of their digits that follow the decimal point.
+    pub scale: u8,
+    /// Whether the sort key is an int or a decimal.
+    pub has_exact_key: bool,
+}
+
 /// An end of a [`Frame`]. Negative distances precede the current row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Edge {
@@ -126,6 +159,7 @@ pub enum Edge {
     Unbounded,
     /// A distance in rows.
     Rows(i64),
-    /// A distance in the value of the sort key, in microseconds for a timestamp. Zero stands for the row's peers.
+    /// A distance in the value of the sort key, in microseconds for a timestamp. Zero stands for the row's peers. If
+    /// either distance of a frame has a fraction, both are multiplied by the least power of ten that removes it.
     Range(i64),
 }

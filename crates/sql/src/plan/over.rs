@@ -2,14 +2,14 @@
 
 use sqlparser::ast::{self, Spanned, WindowFrameBound, WindowFrameUnits};
 use sqlparser::tokenizer::Span;
-use squall_types::{Column, DataType, Value};
+use squall_types::{Column, DataType, Decimal, FromValue as _, Value};
 
 use super::calls::{self, sort_order};
 use super::clauses::{self, function_name, positional, unsupported};
 use super::context::Context;
 use super::entries::{Entry, aliased, with_aliases};
 use super::nodes::{Over, Plan};
-use super::physical::{Edge, Frame, Item, MAX_FAN_OUT, OverCall, OverMode, Ranking, Relative, SortOrder};
+use super::physical::{Edge, Frame, Item, MAX_FAN_OUT, OverCall, OverMode, RangeUnit, Ranking, Relative, SortOrder};
 use super::planner::{Planner, error};
 use super::relation::{Relation, as_name, is_over};
 use super::window::MAX_INTERVAL;
@@ -25,6 +25,7 @@ pub(super) struct Call {
     spec: ast::WindowSpec,
     /// Whether the frame has a `RANGE` distance, and whether that is an interval.
     range: Option<bool>,
+    unit: RangeUnit,
     span: Span,
 }
 
@@ -67,15 +68,42 @@ pub(super) fn constant(syntax: &ast::Expr, most: usize, env: &Environment) -> Re
         .ok_or_else(|| error(format!("expected a constant from 0 to {most}"), syntax.span()))
 }
 
-/// Returns a frame, and the kind of its `RANGE` distance.
-fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame, Option<bool>), SqlError> {
+/// Evaluates a `RANGE` distance. Returns `true` with an interval, which is in microseconds.
+fn range_distance(syntax: &ast::Expr, env: &Environment) -> Result<(Decimal, bool), SqlError> {
+    if let Ok(number) = constant(syntax, MAX_INTERVAL as usize, env) {
+        return Ok(((number as i64).into(), false));
+    }
+    let not_interval = match crate::interval(syntax, env) {
+        Ok(length) => return Ok(((length.as_micros().min(MAX_INTERVAL as u128) as i64).into(), true)),
+        Err(error) => error,
+    };
+
+    let bound = crate::bind_as(syntax, &mut Relation::default(), env, DataType::Numeric).map_err(|_| not_interval)?;
+    let number = bound.as_constant().and_then(Decimal::from_value).filter(|number| number.digits() >= 0);
+    Ok((
+        number.ok_or_else(|| error("the distance must be a constant that is not negative or NULL", syntax.span()))?,
+        false,
+    ))
+}
+
+/// Returns a frame, and the kind and the scale of its `RANGE` distances.
+fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame, Option<bool>, u8), SqlError> {
     let Some(ast::WindowFrame { units, start_bound, end_bound }) = &spec.window_frame else {
-        return Ok((Frame { start: Edge::Unbounded, end: Edge::Range(0) }, None));
+        return Ok((Frame { start: Edge::Unbounded, end: Edge::Range(0) }, None, 0));
     };
     let (end_bound, mut range) = (end_bound.as_ref().unwrap_or(&WindowFrameBound::CurrentRow), None);
     if *start_bound == WindowFrameBound::Following(None) || *end_bound == WindowFrameBound::Preceding(None) {
         return Err(error("the frame ends before it starts", span));
     }
+    let scale_of = |bound: &WindowFrameBound| match bound {
+        WindowFrameBound::Preceding(Some(it)) | WindowFrameBound::Following(Some(it)) => {
+            range_distance(it, env).map_or(0, |(number, _)| number.scale())
+        }
+        _ => 0,
+    };
+    let scale = scale_of(start_bound).max(scale_of(end_bound));
+    let mut is_numeric = scale > 0;
+
     let mut edge = |bound: &WindowFrameBound| {
         let (distance, sign) = match bound {
             WindowFrameBound::Preceding(None) | WindowFrameBound::Following(None) => return Ok(Edge::Unbounded),
@@ -89,16 +117,20 @@ fn frame(spec: &ast::WindowSpec, env: &Environment, span: Span) -> Result<(Frame
             (WindowFrameUnits::Range, None) => Ok(Edge::Range(0)),
             (WindowFrameUnits::Rows, Some(rows)) => Ok(Edge::Rows(sign * constant(rows, MAX_FAN_OUT, env)? as i64)),
             (WindowFrameUnits::Range, Some(distance)) => {
-                let number = constant(distance, MAX_INTERVAL as usize, env);
-                range = Some(number.is_err());
-                let interval =
-                    || crate::interval(distance, env).map(|it| it.as_micros().min(MAX_INTERVAL as u128) as usize);
-                Ok(Edge::Range(sign * number.or_else(|_| interval())? as i64))
+                let (number, is_interval) = range_distance(distance, env)?;
+                let digits = number.unscaled(scale).and_then(|digits| i64::try_from(digits).ok()).ok_or_else(|| {
+                    error("the distance has too many digits", distance.span()).help("use at most 18, or UNBOUNDED")
+                })?;
+
+                // Beside an interval, a small int counts as microseconds. No other number does.
+                is_numeric |= digits > MAX_INTERVAL;
+                range = Some(is_interval && !is_numeric);
+                Ok(Edge::Range(sign * digits))
             }
         }
     };
     let frame = Frame { start: edge(start_bound)?, end: edge(end_bound)? };
-    Ok((frame, range))
+    Ok((frame, range, scale))
 }
 
 /// Binds a call's arguments, and returns the type of its result.
@@ -195,7 +227,7 @@ impl Planner<'_> {
                 return self
                     .fail(error("calls with OVER cannot be nested", span).help("put the inner one in a subquery"));
             }
-            let (frame, range) = self.check(frame(spec, env, span))?;
+            let (frame, range, scale) = self.check(frame(spec, env, span))?;
             let (function, data_type) = self.check(function(call, &name, frame, context, env))?;
             let is_local = function.argument().is_some_and(|item| item.is_local(&|column| context.is_local(column)));
             found.push(Call {
@@ -204,6 +236,7 @@ impl Planner<'_> {
                 name,
                 spec: spec.clone(),
                 range,
+                unit: RangeUnit { scale, has_exact_key: false },
                 span,
             });
         }
@@ -219,7 +252,7 @@ impl Planner<'_> {
         context: &mut Context<'_>,
     ) -> Option<Vec<Keys>> {
         let mut groups: Vec<Keys> = Vec::new();
-        for call in calls {
+        for mut call in calls {
             let (ast::WindowSpec { partition_by, order_by, .. }, mut text, mut keys) =
                 (&call.spec, String::new(), Vec::new());
             for key in partition_by.iter().chain(order_by.iter().map(|key| &key.expr)) {
@@ -243,6 +276,8 @@ impl Planner<'_> {
                     "RANGE with a distance needs one ORDER BY key: a timestamp for an interval, or else a number";
                 return self.fail(error(message, call.span));
             }
+            let is_exact = |it: DataType| it.is_decimal() || it.base() == DataType::Int;
+            call.unit.has_exact_key = order.first().map(Expr::data_type).is_some_and(is_exact);
             let directions: Vec<_> = self.check(order_by.iter().map(sort_order).collect::<Result<_, _>>())?;
             text += &format!("{directions:?}");
             let key = |key: Expr| as_key(key.clone().into(), key.data_type());
@@ -269,6 +304,7 @@ impl Keys {
             partition: self.partition.iter().map(place).collect(),
             order: self.order.iter().map(|(item, order)| (place(item), *order)).collect(),
             calls: self.calls.iter().map(call).collect(),
+            units: self.calls.iter().map(|call| call.unit).collect(),
             limit: None,
             mode: OverMode::Updating,
             by_arrival: false,

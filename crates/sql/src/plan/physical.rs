@@ -3,13 +3,13 @@
 //! This module is the interface between the planner and Squall's other crates. It can change in any release.
 
 pub use super::changelog::{Changelog, WEIGHT};
-pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, Ranking, Relative, SortOrder};
+pub use super::frames::{Edge, Frame, Limit, OverCall, OverMode, RangeUnit, Ranking, Relative, SortOrder};
 pub use super::legacy::layout_version;
 pub use super::nodes::{
     Aggregation, CurrentJoin, Emit, GroupAggregate, Input, IntervalJoin, JoinKind, Operator, Origin, OverWindow,
     PairJoin, PhysicalNode, PhysicalPlan, Shuffle, TemporalJoin, TopN, WindowAggregate,
 };
-pub use super::rules::Demand;
+pub use super::rules::{Demand, JoinRange};
 pub use super::schema::{VERSION_COLUMNS, VERSIONS};
 pub use super::spans::Spans;
 pub use super::transform::{Item, Lookup, Step, Transform};

@@ -167,7 +167,7 @@ impl Operator {
             physical::Operator::Temporal(join) => Self::Temporal(join),
             physical::Operator::Pair(join) => Self::Pair(regular(join)),
             physical::Operator::Current(join) => Self::Current(regular(join.0)),
-            physical::Operator::Over(physical::OverWindow { order, calls, limit, mode, by_arrival }) => {
+            physical::Operator::Over(physical::OverWindow { order, calls, limit, mode, by_arrival, .. }) => {
                 Self::Over(Over { order, calls, limit, mode, has_removals, by_arrival })
             }
             _ => Self::Map,

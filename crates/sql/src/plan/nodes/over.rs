@@ -10,7 +10,7 @@ use super::{
     Derived, Expiry, Flow, Kind, Logical, Lowering, Needed, Node, Operator, Passed, Physical, PhysicalNode, Plan, Time,
     unique_names,
 };
-use crate::plan::frames::{Edge, Limit, OverCall, OverMode, Ranking, SortOrder};
+use crate::plan::frames::{Edge, Limit, OverCall, OverMode, RangeUnit, Ranking, SortOrder};
 use crate::plan::transform::Item;
 
 /// Appends the result of each call to the input row.
@@ -19,6 +19,8 @@ pub(in crate::plan) struct Over {
     pub partition: Vec<Item>,
     pub order: Vec<(Item, SortOrder)>,
     pub calls: Vec<(OverCall<Item>, Column)>,
+    /// The unit of each call. It may be empty if no call has a frame.
+    pub units: Vec<RangeUnit>,
     pub limit: Option<Limit>,
     pub mode: OverMode,
     pub by_arrival: bool,
@@ -50,6 +52,11 @@ pub struct OverWindow {
     pub order: Vec<SortOrder>,
     /// The calls whose results are appended to each row.
     pub calls: Vec<OverCall<usize>>,
+    /// The unit of each call.
+    pub units: Vec<RangeUnit>,
+    /// Whether the bounds of `RANGE` over ints and decimals, and the sums of long sliding frames, are exact. Revision 1
+    /// rounds them, and must go on doing so to remove the results that it has emitted.
+    pub has_exact_frames: bool,
     /// The ranks to keep.
     pub limit: Option<Limit>,
     /// The time at which results are emitted.
@@ -268,7 +275,8 @@ impl OverNode<'_> {
             items.push(item.clone());
             items.len() - keys - 1
         };
-        let calls = results.iter().map(|column| over.calls[column - input.width()].0.map(&mut argument)).collect();
+        let calls: Vec<_> =
+            results.iter().map(|column| over.calls[column - input.width()].0.map(&mut argument)).collect();
         names.extend(numbered("argument", items.len() - keys - names.len()));
         let first_result = names.len();
         names.extend(results.iter().map(|column| plan.columns[*column].name.clone()));
@@ -288,8 +296,20 @@ impl OverNode<'_> {
             flow.columns[*column] = Item::Column(position);
         }
 
+        let unit = |column: &usize| over.units.get(column - input.width()).copied().unwrap_or_default();
+        let units: Vec<_> = results.iter().map(unit).collect();
+        let has_exact_frames = calls.iter().zip(&units).any(|(call, unit)| call.needs_exact_frames(*unit));
+
         let Over { limit, mode, by_arrival, .. } = *over;
-        let operator = Operator::Over(OverWindow { order: self.directions(), calls, limit, mode, by_arrival });
+        let operator = Operator::Over(OverWindow {
+            order: self.directions(),
+            calls,
+            units,
+            has_exact_frames,
+            limit,
+            mode,
+            by_arrival,
+        });
         flow.keyed(keys, operator, layout).updating(input.updates, plan.updates)
     }
 }

@@ -41,9 +41,18 @@ pub(in crate::plan) fn sort(input: &Plan, mut order: Vec<(Item, SortOrder)>) -> 
         timed = Kind::Extend(timed, step, vec![Column::new("window_time", DataType::Timestamp)]).plan();
         *first = Item::Column(width);
     }
-    let (partition, calls, selected) = Default::default();
-    let spec =
-        Over { partition, order, calls, limit: None, mode: OverMode::InOrder, by_arrival: false, text, selected };
+    let (partition, calls, units, selected) = Default::default();
+    let spec = Over {
+        partition,
+        order,
+        calls,
+        units,
+        limit: None,
+        mode: OverMode::InOrder,
+        by_arrival: false,
+        text,
+        selected,
+    };
     Some(select(Kind::Over(timed, spec).plan(), 0..width))
 }
 
@@ -65,6 +74,7 @@ pub(in crate::plan) fn top_n(input: Plan, partition: Vec<Item>, order: Vec<(Item
     let text = format!("by {keys:?} in the order of {:?}", describe_order(&input, &order));
     let calls = vec![(OverCall::Rank(limit.ranking), Column::new("rank", DataType::Int))];
     let (limit, mode, width) = (Some(limit), OverMode::Updating, input.width());
-    let spec = Over { partition, order, calls, limit, mode, by_arrival: false, text, selected: Vec::new() };
+    let spec =
+        Over { partition, order, calls, units: Vec::new(), limit, mode, by_arrival: false, text, selected: Vec::new() };
     select(over(input, spec), 0..width)
 }

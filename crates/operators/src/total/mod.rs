@@ -1,17 +1,19 @@
 //! The running result of one aggregate.
 
+mod exact_sum;
+
 use serde::{Deserialize, Serialize};
 use squall::Value;
 use squall_sql::physical::{Accumulator, Aggregate, AggregateError, DecimalSum};
 
-use super::exact_sum::ExactSum;
+pub(crate) use self::exact_sum::ExactSum;
 
 /// The running result of one aggregate, over the arguments that count. Sums are exact, so they depend neither on the
 /// order of the rows nor on rows that were removed again.
 ///
 /// Checkpoints store this type. Add new variants at the end.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Total {
+pub(crate) enum Total {
     Plain(Accumulator),
     Floats { count: i64, sum: Box<ExactSum> },
     Decimals(Box<DecimalSum>),
@@ -64,7 +66,7 @@ impl Total {
         }
     }
 
-    /// Adds the state of some rows that a [`PartialBolt`](super::PartialBolt) has combined.
+    /// Adds the state of some rows that a `PartialBolt` has combined.
     pub fn merge(&mut self, state: &Value) -> Result<(), AggregateError> {
         match (self, state.as_list()) {
             (Self::Plain(accumulator), _) if accumulator.width() == 1 => {

@@ -8,7 +8,7 @@ const SCALE: f64 = (1_u128 << 120) as f64;
 
 /// The sum is that of floats whose bits do not overlap (Shewchuk's expansions). Stored in keyed state.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct ExactSum {
+pub(crate) struct ExactSum {
     parts: Vec<f64>,
     huge_parts: Vec<f64>,
     /// The numbers of terms that are NaN, infinity and minus infinity.

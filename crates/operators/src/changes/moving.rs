@@ -1,0 +1,223 @@
+//! Computes an aggregate over the frames of consecutive rows, from the rows that enter and leave them.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use squall::Value;
+use squall_sql::physical::{Accumulator, Aggregate, AggregateError, Edge, Frame};
+
+use super::multiset::{Mode, Percentile, Sorted, add_copies};
+use crate::total::Total;
+
+type Computed<T = Value> = Result<T, AggregateError>;
+
+/// The ways in which the results of long frames may be rounded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rounding {
+    /// After each row of the frame. A reader may hold such a result from an earlier release, and needs its removal.
+    Sequential,
+    /// In any way that depends only on the frame's rows. Otherwise, one new row would update all later results.
+    Stable,
+    /// In any way.
+    Any,
+}
+
+/// One column of a partition's sorted rows.
+#[derive(Clone, Copy)]
+pub(super) struct Arguments<'a> {
+    pub rows: &'a [&'a [Value]],
+    pub column: usize,
+}
+
+impl<'a> Arguments<'a> {
+    fn get(self, range: Range<usize>) -> impl DoubleEndedIterator<Item = &'a Value> {
+        self.rows[range].iter().map(move |row| &row[self.column])
+    }
+}
+
+/// A state from which any argument can be removed.
+enum Removable<'a> {
+    Total(Total),
+    Percentile(Percentile<'a>),
+    Mode(Mode<'a>),
+    /// The copies of each argument, and the state for one copy of each.
+    Distinct(BTreeMap<Value, i64>, Box<Self>),
+}
+
+impl<'a> Removable<'a> {
+    fn new(aggregate: &Aggregate) -> Option<Self> {
+        let state = if aggregate.is_invertible() {
+            Self::Total(Total::new(aggregate))
+        } else if aggregate.percentile_position(1).is_some() {
+            Self::Percentile(Percentile::default())
+        } else if aggregate.is_mode() {
+            Self::Mode(Mode::default())
+        } else {
+            return None;
+        };
+
+        Some(if aggregate.is_distinct() { Self::Distinct(BTreeMap::new(), Box::new(state)) } else { state })
+    }
+
+    /// Adds an argument if `sign` is 1, and removes it if that is -1.
+    fn add(&mut self, aggregate: &'a Aggregate, argument: &Value, sign: i64) {
+        match self {
+            _ if argument.is_null() => {}
+            Self::Total(total) => total.add(argument, sign),
+            Self::Percentile(arguments) => arguments.add(&Sorted(aggregate, argument.clone()), sign),
+            Self::Mode(arguments) => arguments.add(&Sorted(aggregate, argument.clone()), sign),
+            Self::Distinct(copies, state) => {
+                let after = add_copies(copies, argument, sign);
+                if after == 0 || after == sign {
+                    state.add(aggregate, argument, sign);
+                }
+            }
+        }
+    }
+
+    fn result(&mut self, aggregate: &Aggregate) -> Computed {
+        match self {
+            Self::Total(total) => total.finish(aggregate),
+            Self::Percentile(arguments) => Ok(arguments.result(aggregate).unwrap_or_default()),
+            Self::Mode(arguments) => Ok(arguments.result().unwrap_or_default()),
+            Self::Distinct(_, state) => state.result(aggregate),
+        }
+    }
+}
+
+/// The state of the rows in a frame.
+enum State<'a> {
+    /// Rows can only be added.
+    Growing(Accumulator),
+    Removable(Removable<'a>),
+    /// A queue of two stacks, for an aggregate that can merge but not subtract.
+    Stacks {
+        /// The state of each suffix of the older rows, longest last.
+        older: Vec<Accumulator>,
+        newer: Accumulator,
+    },
+}
+
+/// One call's aggregate over a frame that moves through a partition.
+pub(super) struct Moving<'a> {
+    aggregate: &'a Aggregate,
+    arguments: Arguments<'a>,
+    /// The state of the forgotten rows, if the frame has no start.
+    past: Option<&'a Accumulator>,
+    is_sliding: bool,
+    rounding: Rounding,
+    /// The previous frame, with its state and its result.
+    previous: Option<(Range<usize>, State<'a>, Computed)>,
+}
+
+impl<'a> Moving<'a> {
+    pub fn new(
+        aggregate: &'a Aggregate,
+        frame: Frame,
+        arguments: Arguments<'a>,
+        past: Option<&'a Accumulator>,
+        rounding: Rounding,
+    ) -> Self {
+        Self { aggregate, arguments, past, is_sliding: frame.start != Edge::Unbounded, rounding, previous: None }
+    }
+
+    /// Returns the aggregate over the rows in `range`.
+    pub fn result(&mut self, range: Range<usize>) -> Computed {
+        if let Some((seen, _, result)) = &self.previous
+            && *seen == range
+        {
+            return result.clone();
+        }
+
+        let (seen, mut state) = match self.previous.take() {
+            Some((seen, state, _)) if self.can_move(&state, &seen, &range) => (seen, state),
+            _ => (range.start..range.start, self.start(&range)),
+        };
+        let result = self.advance(&mut state, &seen, &range);
+
+        self.previous = Some((range, state, result.clone()));
+        result
+    }
+
+    fn is_short(&self, range: &Range<usize>) -> bool {
+        self.is_sliding && range.len() <= Frame::MAX_SHORT_ROWS
+    }
+
+    fn can_move(&self, state: &State<'_>, from: &Range<usize>, to: &Range<usize>) -> bool {
+        let last_start = if let State::Growing(_) = state { from.start } else { from.end };
+        (from.start..=last_start).contains(&to.start) && from.end <= to.end && self.is_short(from) == self.is_short(to)
+    }
+
+    /// Returns the state that suits a frame, without the frame's stored rows.
+    fn start(&self, range: &Range<usize>) -> State<'a> {
+        let aggregate = self.aggregate;
+        let growing = || State::Growing(self.past.cloned().unwrap_or_else(|| aggregate.start()));
+
+        let has_cheap_result = !aggregate.is_collection() || aggregate.counts_distinct();
+        let may_reorder = match self.rounding {
+            Rounding::Sequential => !aggregate.rounds(),
+            Rounding::Stable => !aggregate.rounds() || aggregate.is_invertible(),
+            Rounding::Any => true,
+        };
+        if !may_reorder || self.is_short(range) || (!self.is_sliding && has_cheap_result) {
+            return growing();
+        }
+
+        match Removable::new(aggregate) {
+            Some(mut state) => {
+                self.past.iter().flat_map(|past| past.arguments()).for_each(|it| state.add(aggregate, &it, 1));
+                State::Removable(state)
+            }
+            None if aggregate.is_collection() => growing(),
+            None => State::Stacks { older: Vec::new(), newer: aggregate.start() },
+        }
+    }
+
+    /// Moves a state from one frame to the next, and returns its result.
+    fn advance(&self, state: &mut State<'a>, from: &Range<usize>, to: &Range<usize>) -> Computed {
+        let Self { aggregate, arguments, .. } = *self;
+        let entering = arguments.get(from.end..to.end);
+        let leaving = from.start..to.start;
+
+        match state {
+            State::Growing(accumulator) => {
+                entering.for_each(|argument| accumulator.update(argument));
+                aggregate.finish(accumulator)
+            }
+            State::Removable(state) => {
+                arguments.get(leaving).for_each(|argument| state.add(aggregate, argument, -1));
+                entering.for_each(|argument| state.add(aggregate, argument, 1));
+                state.result(aggregate)
+            }
+            State::Stacks { older, newer } => {
+                if let Some(kept) = older.len().checked_sub(leaving.len()) {
+                    older.truncate(kept);
+                    entering.for_each(|argument| newer.update(argument));
+                } else {
+                    *older = self.suffixes(to.clone())?;
+                    *newer = aggregate.start();
+                }
+
+                let mut whole = older.last().cloned().unwrap_or_else(|| aggregate.start());
+                whole.merge(newer)?;
+                aggregate.finish(&whole)
+            }
+        }
+    }
+
+    /// Returns the state of each suffix of some rows, longest last.
+    fn suffixes(&self, range: Range<usize>) -> Computed<Vec<Accumulator>> {
+        let mut suffixes = Vec::with_capacity(range.len());
+
+        for argument in self.arguments.get(range).rev() {
+            // The earlier row comes first, because `first_value` and `last_value` depend on the order.
+            let mut suffix = self.aggregate.start();
+            suffix.update(argument);
+            if let Some(rest) = suffixes.last() {
+                suffix.merge(rest)?;
+            }
+            suffixes.push(suffix);
+        }
+        Ok(suffixes)
+    }
+}
