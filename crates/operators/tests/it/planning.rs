@@ -85,8 +85,6 @@ const REFUSED: &[(&str, &str, &str)] = &[
     ("SELECT lag(n, 2) IGNORE NULLS OVER (ORDER BY at) FROM a", "lag", "one argument"),
     ("SELECT sum(n) OVER (ORDER BY k RANGE 1 PRECEDING) FROM a", "sum", "one ORDER BY key"),
     ("SELECT sum(rank() OVER ()) OVER () FROM a", "sum", "nested"),
-    ("SELECT (SELECT n FROM b) FROM a", "SELECT n", "at most one row"),
-    ("SELECT (SELECT max(n) FROM b WHERE b.x < a.x) FROM a", "SELECT", "in this way"),
     ("SELECT k FROM a WHERE n IN (SELECT n, x FROM b)", "n", "2 columns"),
     ("SELECT a.k FROM a RIGHT JOIN sites ON true", "JOIN sites", "kind of join"),
     ("SELECT a.k FROM a JOIN b", "JOIN b", "ON condition"),
@@ -250,4 +248,20 @@ fn with_defines_names_and_streams_match_in_any_case() {
     let sql = "WITH a AS (SELECT * FROM A), t AS (SELECT * FROM a) SELECT `k`, k FROM t";
     assert_eq!(Vec::from_iter(squall_sql::inputs(sql).expect("it parses").into_iter().map(|it| it.0)), ["A"]);
     assert_eq!(Vec::from_iter(plan(sql).output().columns.iter().map(|column| column.name.as_str())), ["k", "k_2"]);
+}
+
+#[test]
+fn notes_name_the_corrections_and_warn_of_joins_without_keys() {
+    for (sql, corrections, warnings) in [
+        ("SELECT avg(n), sum(x * 0.1), sum(n::numeric * 0.1) FROM a WHERE n > 0.5", "", 0),
+        ("SELECT abs(n * 0.1) FROM a", "abs(n * 0.1)", 0),
+        ("SELECT a.k FROM a, b, b AS c WHERE a.k = c.k AND b.n = c.n", "the order of joins", 0),
+        ("SELECT a.k FROM a, b WHERE a.k = b.k OR a.n = b.n", "", 1),
+        ("SELECT k FROM a WHERE n > (SELECT max(n) FROM b) AND k NOT IN (SELECT k FROM b)", "", 0),
+    ] {
+        let mut catalog = catalog();
+        let notes = catalog.env.start_notes();
+        squall_sql::plan(sql, &catalog).unwrap();
+        assert_eq!((notes.corrections().join("; ").as_str(), notes.warnings().len()), (corrections, warnings), "{sql}");
+    }
 }

@@ -58,7 +58,7 @@ pub(in crate::plan) fn lower(root: &Plan, fields: Vec<String>, env: &Environment
 }
 
 pub(super) struct Lowering<'a> {
-    env: &'a Environment,
+    pub env: &'a Environment,
     nodes: Vec<PhysicalNode>,
     /// For each physical node, a hash of the meaning of its output.
     pub lineages: Vec<u32>,

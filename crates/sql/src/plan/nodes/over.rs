@@ -1,5 +1,6 @@
 //! Calls with `OVER`, Top N and sorting.
 
+use sqlparser::tokenizer::Span;
 use squall_types::topology::{LayoutPart, LayoutValue, StateLayout};
 use squall_types::{Column, DataType, Value};
 
@@ -298,7 +299,8 @@ impl OverNode<'_> {
 
         let unit = |column: &usize| over.units.get(column - input.width()).copied().unwrap_or_default();
         let units: Vec<_> = results.iter().map(unit).collect();
-        let has_exact_frames = calls.iter().zip(&units).any(|(call, unit)| call.needs_exact_frames(*unit));
+        let has_exact_frames = calls.iter().zip(&units).any(|(call, unit)| call.needs_exact_frames(*unit))
+            && lowering.env.rules().corrects(Span::empty(), &"the frame of OVER");
 
         let Over { limit, mode, by_arrival, .. } = *over;
         let operator = Operator::Over(OverWindow {
