@@ -9,6 +9,9 @@ use serde::Deserialize;
 use squall::{OnError, S3Store, View};
 use squall_sql::Revision;
 
+/// The column that a spout gets if a query calls `proctime()` and the spout has no `arrival_column`.
+pub(crate) const IMPLICIT_ARRIVAL: &str = "squall.proctime";
+
 /// The highest parallelism and task count of a component.
 pub(crate) const MAX_TASKS: u32 = 1_024;
 

@@ -31,6 +31,7 @@ mod schema;
 mod scripts;
 mod secrets;
 mod source_text;
+mod sql_file;
 mod warnings;
 
 pub use adhoc::{AdHocQuery, Form, KEYWORDS, NamedInput, Results, Session, Stdin, split_statements};

@@ -30,7 +30,7 @@ use crate::output::{Table, View, slot};
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("continues").args(["update", "from"]))]
 pub struct TopologyArgs {
-    /// Pipeline file ending in .toml, or a binary that calls `squall::main`
+    /// Pipeline file ending in .toml or .sql, or a binary that calls `squall::main`
     #[arg(required_unless_present = "description")]
     program: Option<PathBuf>,
     /// Read the topology description from this JSON file; without a binary, the topology is placed but cannot run

@@ -133,7 +133,7 @@ impl PipelineError {
             Self::Table(_) => "pass --from postgres://USER@HOST/DATABASE and --table TABLE".to_owned(),
             Self::Topic(_) => "pass --from kafka://HOST:PORT/TOPIC, for a topic that has messages".to_owned(),
             Self::UiPort { .. } => "choose another --ui-port; 0 picks a free one".to_owned(),
-            Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml".to_owned(),
+            Self::WrongOption(_) => "remove the option; the name of a pipeline file ends in .toml or .sql".to_owned(),
         }
     }
 }

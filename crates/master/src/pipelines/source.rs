@@ -113,7 +113,9 @@ impl Hidden {
                 let end = start + value.len();
                 let next = ranges.partition_point(|range| range.end <= start);
 
-                if line.contains('#') && ranges.get(next).is_none_or(|range| end <= range.start) {
+                let is_comment =
+                    line.contains('#') || ["--", "/*"].iter().any(|mark| line.trim_start().starts_with(mark));
+                if is_comment && ranges.get(next).is_none_or(|range| end <= range.start) {
                     ranges.insert(next, start..end);
                 }
             }

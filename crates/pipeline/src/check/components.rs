@@ -8,11 +8,10 @@ use squall_sql::StreamSchema;
 use squall_sql::physical::PhysicalNode;
 
 use super::Checker;
-use super::event_time::IMPLICIT_ARRIVAL;
 use super::graph::{Declared, LATE_HELP, Section, report_sql};
 use crate::connectors::ConnectorType;
 use crate::document::{Item, Node, span_in_string, write};
-use crate::keys::{CommonKeys, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
+use crate::keys::{CommonKeys, IMPLICIT_ARRIVAL, InputKey, SinkKeys, SpoutKeys, SqlKeys, TableKeys};
 use crate::model::{Component, Kind, Operators, Table, owner};
 use crate::operators::{OPERATORS, OperatorType};
 use crate::options::{keys_of, schema_of};

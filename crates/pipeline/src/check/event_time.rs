@@ -2,12 +2,9 @@
 
 use crate::document::Node;
 use crate::event_time::{computed, is_timed_by_arrival, origin};
-use crate::keys::LatePolicy;
+use crate::keys::{IMPLICIT_ARRIVAL, LatePolicy};
 use crate::model::{Component, Kind};
 use crate::problem::Problems;
-
-/// The column that a spout gets if a query calls `proctime()` and the spout has no `arrival_column`.
-pub(super) const IMPLICIT_ARRIVAL: &str = "squall.proctime";
 
 pub(super) fn check(components: &[Component], root: &Node, problems: &mut Problems) {
     let mut timed: Vec<(&str, &str)> = Vec::new();

@@ -3,7 +3,7 @@
 use squall_sql::SqlError;
 
 use crate::codes;
-use crate::document::{Entry, Node, span_in_string};
+use crate::document::{Entry, Node};
 use crate::model::owner;
 use crate::problem::{Problems, Span};
 
@@ -41,10 +41,10 @@ pub(super) struct Declared<'n> {
     pub inputs: Option<Vec<(String, Span)>>,
 }
 
-/// Records a SQL error at its place inside the TOML string `sql`.
+/// Records a SQL error at its place inside the string `sql`.
 pub(super) fn report_sql(error: &SqlError, sql: &Node, file: &str, problems: &mut Problems) {
     let range = error.byte_range(sql.as_text().unwrap_or_default());
-    let span = range.map_or_else(|| sql.span.clone(), |range| span_in_string(file, &sql.span, &range));
+    let span = sql.place(file, range);
     problems.at(&span, &error.message).code(codes::INVALID_SQL).help.clone_from(&error.help);
 }
 
@@ -54,11 +54,8 @@ impl<'n> Declared<'n> {
         let inputs = match (section, sql) {
             (Section::Table | Section::Spout, _) => Some(Vec::new()),
             (Section::Bolt, Some((node, sql))) => {
-                let place = |range: Option<Span>| {
-                    range.map_or_else(|| node.span.clone(), |range| span_in_string(file, &node.span, &range))
-                };
                 let names = squall_sql::inputs(sql).map_err(|error| report_sql(&error, node, file, problems));
-                names.ok().map(|names| names.into_iter().map(|(name, range)| (name, place(range))).collect())
+                names.ok().map(|names| names.into_iter().map(|(name, range)| (name, node.place(file, range))).collect())
             }
             (Section::Bolt | Section::Sink | Section::View, _) => {
                 let nodes = entry.node.get("input").map_or(&[][..], Node::one_or_many);

@@ -29,6 +29,7 @@ use crate::keys::TopKeys;
 use crate::model::{Component, Original, Pipeline, Table};
 use crate::options::Reader;
 use crate::problem::{InvalidFile, Problems, Quotable};
+use crate::sql_file;
 
 /// The size limit of a pipeline file.
 pub const MAX_FILE_BYTES: usize = 256 << 10;
@@ -71,7 +72,8 @@ struct Checker<'a> {
 }
 
 impl Pipeline {
-    /// Checks the contents of a pipeline file. `file` names it in messages, and `params` override its parameters.
+    /// Checks the contents of a pipeline file, in TOML or SQL. `file` names it in messages, and `params` override its
+    /// parameters.
     ///
     /// # Errors
     /// Returns every problem found.
@@ -91,8 +93,15 @@ impl Pipeline {
         let mut problems = Problems::default();
         let text = decode(file, contents)?;
         let mut quotable = Quotable::new(file, text);
-        let Some(mut root) = document::parse(text, &mut problems).filter(|root| has_valid_size(root, &mut problems))
-        else {
+        if sql_file::is_script(file, text) {
+            sql_file::secrets::likely(text).iter().for_each(|span| quotable.mask(span));
+            if !params.is_empty() {
+                problems.general("a SQL file has no parameters").help("write the values in the file");
+            }
+        }
+
+        let document = read_document(file, text, &readable, &mut problems);
+        let Some((mut root, script_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
         let params = Params::new(&root, params, &mut problems);
@@ -104,20 +113,8 @@ impl Pipeline {
             return Err(problems.into_error(&quotable));
         }
 
-        let mut catalog = Catalog::default();
-        catalog.env.params = params.sql_values();
-        let reader = Reader { problems, ..Reader::default() };
-        let mut checker = Checker {
-            text,
-            readable: &readable,
-            registry: Registry::new(),
-            reader,
-            catalog,
-            need_arrival: BTreeSet::new(),
-            bolts: BTreeSet::new(),
-            unbounded: BTreeSet::new(),
-            notes: BTreeMap::new(),
-        };
+        let mut checker = Checker::new(text, &readable, problems);
+        checker.catalog.env.params = params.sql_values();
         let top = checker.top_level(&root);
         let revision = top.as_ref().and_then(|top| top.sql_revision).map_or(revision, Revision::of_number);
         checker.catalog.env.set_revision(revision);
@@ -161,6 +158,7 @@ impl Pipeline {
                     revision,
                     notes,
                     original,
+                    script_warnings,
                 };
                 pipeline.validate_topology()?;
                 Ok(pipeline)
@@ -168,6 +166,32 @@ impl Pipeline {
             None => Err(problems.into_error(&quotable)),
         }
     }
+}
+
+/// Parses a file in either syntax. Returns its document before parameters are substituted, and a script's warnings.
+pub(crate) fn read_document(
+    file: &str,
+    text: &str,
+    readable: &Readable,
+    problems: &mut Problems,
+) -> Option<(Node, Vec<String>)> {
+    if !sql_file::is_script(file, text) {
+        return Some((document::parse(text, problems)?, Vec::new()));
+    }
+
+    let check = |mut root: Node, problems: &mut Problems| {
+        Params::default().substitute(&mut root, problems);
+        readable.check(&root, problems);
+        if !has_valid_size(&root, problems) || !problems.is_empty() {
+            return Vec::new();
+        }
+
+        let mut checker = Checker::new(text, readable, Problems::default());
+        let (components, ..) = checker.components(&root);
+        problems.append(checker.reader.problems);
+        components
+    };
+    sql_file::parse(file, text, check, problems)
 }
 
 fn decode<'a>(file: &str, contents: &'a [u8]) -> Result<&'a str, InvalidFile> {
@@ -207,7 +231,21 @@ fn name_rule() -> String {
     format!("use up to {MAX_NAME} ASCII letters, digits, _ and -, starting with a letter or a digit")
 }
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
+    fn new(text: &'a str, readable: &'a Readable, problems: Problems) -> Self {
+        Self {
+            text,
+            readable,
+            registry: Registry::new(),
+            reader: Reader { problems, ..Reader::default() },
+            catalog: Catalog::default(),
+            need_arrival: BTreeSet::new(),
+            bolts: BTreeSet::new(),
+            unbounded: BTreeSet::new(),
+            notes: BTreeMap::new(),
+        }
+    }
+
     fn top_level(&mut self, root: &Node) -> Option<TopKeys> {
         let problems = &mut self.reader.problems;
         for Entry { key, span, node } in root.entries() {

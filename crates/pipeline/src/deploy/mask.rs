@@ -6,6 +6,7 @@ use std::ops::Range;
 use crate::document::{self, Item, Node};
 use crate::problem::{Problems, Span};
 use crate::secrets::{is_secret_name, likely_secrets};
+use crate::sql_file;
 
 /// The literal secrets of a submission.
 #[derive(Debug, Default)]
@@ -20,6 +21,10 @@ pub struct Literals {
 /// Finds the secrets in `text` and `overrides`. `hidden` has the places of the values that are secret after parameters
 /// are substituted.
 pub(super) fn find(text: &str, overrides: &[(String, String)], hidden: &[Span]) -> Literals {
+    if sql_file::is_script("", text) {
+        return Literals { ranges: sql_file::secrets::to_hide(text, hidden), params: BTreeSet::new() };
+    }
+
     let mut literals = Literals::default();
     let Some(root) = document::parse(text, &mut Problems::default()) else { return literals };
     let mut values = Vec::new();

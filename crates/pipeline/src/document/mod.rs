@@ -1,4 +1,4 @@
-//! A TOML document as a tree that keeps the order of keys and the place of every value.
+//! A pipeline file as a tree that keeps the order of keys and the place of every value.
 
 mod deserialize;
 mod offsets;
@@ -8,7 +8,7 @@ pub(crate) mod write;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use offsets::{range_in_string, span_in_string};
+pub(crate) use offsets::{Origin, range_in_string, span_in_origins, span_in_string};
 
 use crate::problem::{Problems, Span};
 
@@ -22,6 +22,8 @@ pub(crate) struct Node {
     pub span: Span,
     /// Whether the value is that of a parameter, and may be converted to text.
     pub is_param: bool,
+    /// For a query of a SQL file: the parts of its text that were copied from the file.
+    pub origins: Option<Vec<Origin>>,
 }
 
 /// A TOML value.
@@ -73,7 +75,16 @@ impl Item {
 
 impl Node {
     pub fn new(item: Item, span: Span) -> Self {
-        Self { item, span, is_param: false }
+        Self { item, span, is_param: false, origins: None }
+    }
+
+    /// Returns the place in `file` of a range of this string, or else the place of the whole string.
+    pub fn place(&self, file: &str, range: Option<Span>) -> Span {
+        let span = range.and_then(|range| match &self.origins {
+            Some(origins) => span_in_origins(origins, &range),
+            None => Some(span_in_string(file, &self.span, &range)),
+        });
+        span.unwrap_or_else(|| self.span.clone())
     }
 
     pub fn as_text(&self) -> Option<&str> {

@@ -17,6 +17,7 @@ mod held;
 mod onnx;
 mod released;
 mod scaling;
+mod sql_files;
 mod ttl;
 
 use squall_pipeline::{InvalidFile, Pipeline};

@@ -26,7 +26,7 @@ sink.one = { type = "postgres", input = "rows", url = 'postgres://me:hunter3@127
 sink.two = { type = "postgres", input = "rows", url = "postgres://127.0.0.1:1/db", password = "${other}", table = "two" }
 "#;
 
-async fn connect(cluster: &Whole) -> PipelinesClient<Channel> {
+pub(super) async fn connect(cluster: &Whole) -> PipelinesClient<Channel> {
     let master = cluster.members().iter().find(|it| it.role == "master").unwrap();
     PipelinesClient::connect(format!("http://{}", master.address)).await.unwrap()
 }

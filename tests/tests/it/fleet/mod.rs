@@ -7,3 +7,4 @@ mod killed;
 mod nodes;
 mod secrets;
 mod site;
+mod sql_files;

@@ -1,9 +1,9 @@
 //! Finds pipeline files, and turns each into a request.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use squall_pipeline::{Attachment, Pipeline};
+use squall_pipeline::{Attachment, MAX_FILE_BYTES, Pipeline};
 use squall_proto::v1;
 use tempfile::{NamedTempFile, TempPath};
 
@@ -74,11 +74,27 @@ fn walk(folder: &Path, depth: usize, found: &mut Vec<PathBuf>) -> Result<(), Cli
 
         if path.is_dir() {
             walk(&path, depth + 1, found)?;
-        } else if is_topology_file(&path) {
+        } else if is_topology_file(&path) && !is_other_sql(&path).map_err(unreadable(&path))? {
             found.push(path);
         }
     }
     Ok(())
+}
+
+/// Returns `true` for a `.sql` file that sets no `connector`, such as a database's schema.
+///
+/// The text is not parsed, so that a pipeline with a syntax error is reported instead of being pruned.
+fn is_other_sql(path: &Path) -> io::Result<bool> {
+    if !path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("sql")) {
+        return Ok(false);
+    }
+
+    let mut start = Vec::new();
+    std::fs::File::open(path)?.take(MAX_FILE_BYTES as u64).read_to_end(&mut start)?;
+
+    // Without its zero bytes, a file that was saved as UTF-16 is recognized too.
+    start.retain(|byte| !byte.is_ascii_whitespace() && !b"\0'\"`".contains(byte));
+    Ok(!String::from_utf8_lossy(&start).to_ascii_lowercase().contains("connector="))
 }
 
 impl File {
@@ -96,6 +112,7 @@ impl File {
         let mut request = v1::PipelineRequest { text, ..template.clone() };
         request.params.retain(|name, _| document.get("params").is_some_and(|params| params.get(name).is_some()));
         let pipeline = Pipeline::parse(&path.to_string_lossy(), &contents, &Vec::from_iter(request.params.clone()))?;
+        request.text = pipeline.text_to_submit(&request.text);
 
         let mut large = Vec::new();
         let mut generated = Vec::new();

@@ -39,7 +39,8 @@ impl From<Submission> for Prepared {
 
 /// Returns `true` if `path` names a pipeline rather than a binary.
 pub fn is_topology_file(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("toml"))
+    path.extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("toml") || extension.eq_ignore_ascii_case("sql"))
 }
 
 /// The state from which a submission continues.

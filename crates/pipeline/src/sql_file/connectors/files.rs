@@ -1,0 +1,80 @@
+//! Translates the `filesystem` connector.
+
+use std::path::Path;
+
+use super::formats::Format;
+use super::shape::{self, Reading, SourceKind, Writing};
+use crate::document::Item;
+use crate::sql_file::options::{Options, quantity};
+use crate::sql_file::syntax::ast::{Table, Word};
+
+/// Writes the type and the location. `complete` turns the path into a pattern or a folder.
+fn locate(options: &mut Options<'_>, complete: impl Fn(&str) -> String) {
+    let Word { text, span } = options.require(&["path"]);
+    let (kind, key, path) = match text.split_once("://") {
+        Some(("s3" | "s3a" | "s3p", rest)) => ("s3", "url", format!("s3://{}", complete(rest))),
+        Some(("file", rest)) => ("file", "path", complete(rest)),
+        Some(_) => return options.refuse(&span, "unsupported file system", "use a local path, file:// or s3://"),
+        None => ("file", "path", complete(text.strip_prefix("file:").unwrap_or(&text))),
+    };
+    if text.is_empty() && span != options.section.span {
+        options.refuse(&span, "`path` is empty", "name a file or a folder");
+    }
+
+    options.set("type", kind);
+    options.set(key, &Word::new(path, &span));
+}
+
+pub(super) fn source(table: &Table, options: &mut Options<'_>) -> Reading {
+    // Flink also reads subfolders. The files may be on another machine, so only the spelling can identify a folder.
+    locate(options, |path| {
+        let is_folder = path.ends_with('/') || (Path::new(path).extension().is_none() && !path.contains('*'));
+        if is_folder { format!("{}/**/*", path.trim_end_matches('/')) } else { path.to_owned() }
+    });
+
+    if let Some(interval) = options.duration(&["source.monitor-interval"]) {
+        options.set("follow", true);
+        if options.section.get("url").is_some() {
+            options.set("poll_interval", interval);
+        }
+    }
+
+    let mut reading = Reading::default();
+    let format = Format::new(table, options);
+    options.choice(&["FORMAT"], &["PLAIN", "DEBEZIUM"]);
+    if format.is_change_log() {
+        reading.kind = SourceKind::Updating;
+        shape::set_source_key(table, options);
+        if table.key.is_empty() {
+            shape::refuse_missing_key(table, options);
+        }
+    }
+
+    format.decode(table, &Vec::from_iter(table.physical()), true, options);
+    reading
+}
+
+pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Writing {
+    locate(options, |path| format!("{}/", path.trim_end_matches('/')));
+
+    if let Some(bytes) = options.parsed(&["sink.rolling-policy.file-size"], "write a size such as '128MB'", size) {
+        options.set("roll_size", Item::Int(bytes));
+    }
+    if let Some(interval) = options.duration(&["sink.rolling-policy.rollover-interval"]) {
+        options.set("roll_interval", interval);
+    }
+    options.ignore(&["sink.rolling-policy.check-interval", "auto-compaction", "compaction.file-size"]);
+
+    let format = Format::new(table, options);
+    if format.name == "csv" {
+        options.set("header", false);
+    }
+    format.encode(table, options)
+}
+
+/// Parses a size in Flink's notation, whose units are powers of 1,024.
+fn size(text: &str) -> Option<i64> {
+    let (number, unit) = quantity(text)?;
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == unit.trim_end_matches('b'))?;
+    i64::try_from(number).ok()?.checked_mul(1 << (10 * power))
+}

@@ -1,0 +1,209 @@
+//! Translates the options of formats.
+
+use squall::DataType;
+
+use super::shape::{Updates, Writing};
+use crate::sql_file::nodes;
+use crate::sql_file::options::Options;
+use crate::sql_file::syntax::ast::{Column, Dialect, Table, Type, Word};
+
+/// The name of each format in a script, and in a document.
+const FORMATS: [(&str, &str); 13] = [
+    ("json", "json"),
+    ("csv", "csv"),
+    ("raw", "text"),
+    ("raw_string", "text"),
+    ("raw_bytes", "bytes"),
+    ("bytes", "bytes"),
+    ("avro", "avro"),
+    ("avro-confluent", "avro"),
+    ("protobuf", "protobuf"),
+    ("parquet", "parquet"),
+    ("debezium-json", "debezium-json"),
+    ("debezium_json", "debezium-json"),
+    ("debezium-avro-confluent", "debezium-avro"),
+];
+
+pub(super) struct Format {
+    /// The value of the key `format`.
+    pub name: &'static str,
+    /// Whether the table has `FORMAT UPSERT`.
+    pub is_upsert: bool,
+    /// The prefix of the format's options, such as `value.json.`.
+    prefix: String,
+}
+
+impl Format {
+    pub fn new(table: &Table, options: &mut Options<'_>) -> Self {
+        let names = ["format", "value.format", "ENCODE"];
+        options.require(&names);
+        let written = options.choice(&names, &FORMATS.map(|(written, _)| written)).unwrap_or("json");
+        let own = FORMATS.iter().find(|(other, _)| *other == written).map_or(written, |(_, own)| own);
+
+        let has_envelope = matches!(own, "json" | "avro");
+        let envelopes: &[_] = if has_envelope { &["PLAIN", "UPSERT", "DEBEZIUM"] } else { &["PLAIN", "UPSERT"] };
+        let envelope = options.choice(&["FORMAT"], envelopes);
+        let name = match (own, envelope) {
+            ("json", Some("DEBEZIUM")) => "debezium-json",
+            ("avro", Some("DEBEZIUM")) => "debezium-avro",
+            ("text", _) if table.physical().all(|(_, it)| it.data_type == DataType::Bytes) => "bytes",
+            _ => own,
+        };
+        options.set("format", name);
+
+        let scope = if table.option("value.format").is_some() { "value." } else { "" };
+        let format = Self { name, is_upsert: envelope == Some("UPSERT"), prefix: format!("{scope}{written}.") };
+        match name {
+            "csv" => format.csv(table, options),
+            "avro" | "debezium-avro" | "protobuf" => format.registry(options),
+            "text" | "bytes" => _ = options.choice(&[&format.option("charset")], &["UTF-8"]),
+            _ => {}
+        }
+        format
+    }
+
+    pub fn is_change_log(&self) -> bool {
+        self.name.starts_with("debezium")
+    }
+
+    fn option(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    fn csv(&self, table: &Table, options: &mut Options<'_>) {
+        let names = [&self.option("field-delimiter"), "delimiter"];
+        let delimiter = options.parsed(&names, r"write one character, '\t' or '\u0001'", character);
+        options.set("delimiter", delimiter.unwrap_or(',').to_string());
+
+        // Flink separates the members with semicolons, where Squall expects JSON.
+        for (column, Type { data_type, .. }) in table.physical() {
+            if data_type == DataType::Json || data_type.item().is_some() {
+                options.refuse(
+                    &column.name.span,
+                    "a CSV column cannot be an ARRAY, MAP or ROW",
+                    "declare it as STRING",
+                );
+            }
+        }
+    }
+
+    fn registry(&self, options: &mut Options<'_>) {
+        let urls =
+            [&self.option("url"), &self.option("schema-registry.url"), "schema.registry", "schema_registry.endpoint"];
+        options.copy(&urls, "schema_registry.url");
+        options.copy(&["schema.registry.username", "schema_registry.api_key"], "schema_registry.username");
+        options.copy(&["schema.registry.password", "schema_registry.api_secret"], "schema_registry.password");
+        options.copy(&["message"], "message_type");
+        options.choice(&[&self.option("confluent_schema_registry")], &["true"]);
+        options.choice(&[&self.option("basic-auth.credentials-source")], &["USER_INFO"]);
+
+        if let Some(login) = options.text(&[&self.option("basic-auth.user-info")]) {
+            let (user, password) = login.text.split_once(':').unwrap_or(("", &login.text));
+            options.set("schema_registry.username", user);
+            options.set("schema_registry.password", &Word::new(password, &login.span));
+        }
+    }
+
+    /// Writes the keys with which a source decodes `columns`.
+    pub fn decode(&self, table: &Table, columns: &[(&Column, Type)], is_file: bool, options: &mut Options<'_>) {
+        let mut has_names = !matches!(self.name, "text" | "bytes");
+        let mut unit = None;
+        if self.name == "csv" {
+            self.decode_csv(options);
+            has_names = is_file && options.flag(&[&self.option("ignore-first-line")]);
+            if has_names {
+                options.warnings.push("finds its columns by the names in the header, and not by position".to_owned());
+            } else {
+                options.set("columns", Vec::from_iter(columns.iter().map(|(column, _)| column.field())));
+            }
+        } else if self.name.ends_with("json") {
+            // The decoder recognizes both standards, and a Debezium event with or without its schema.
+            options.choice(&[&self.option("timestamp-format.standard")], &["SQL", "ISO-8601"]);
+            options.flag(&[&self.option("schema-include")]);
+
+            let is_off = |text: &str| text.eq_ignore_ascii_case("false").then_some(());
+            options.parsed(&[&self.option("fail-on-missing-field")], "declare the columns as NOT NULL", is_off);
+
+            let timestamps = options.choice(&["json.timestamp_format"], &["rfc3339", "unix_millis"]);
+            unit = (timestamps == Some("unix_millis")).then_some("ms");
+        }
+
+        for (column, declared) in columns {
+            let name = &column.name.text;
+            let mut field = nodes::table(&column.name.span);
+            nodes::set(&mut field, &["type"], declared.to_string());
+
+            if has_names && column.field() != *name {
+                let path = if matches!(self.name, "csv" | "parquet") { name.clone() } else { format!("\"{name}\"") };
+                nodes::set(&mut field, &["path"], path);
+            }
+            // A deletion has only the key.
+            if column.is_required && options.section.get("key").is_none() {
+                nodes::set(&mut field, &["required"], true);
+            }
+            if let Some(unit) = unit.filter(|_| declared.data_type == DataType::Timestamp) {
+                nodes::set(&mut field, &["unit"], unit);
+            }
+            options.set(&format!("fields.{}", column.field()), field);
+        }
+
+        let ignores_errors = options.flag(&[&self.option("ignore-parse-errors")]);
+        if ignores_errors {
+            options.warnings.push("skips a record with an invalid field, where Flink makes that field null".to_owned());
+        }
+        if options.choice(&["bad_data"], &["fail", "drop"]) == Some("drop") || ignores_errors {
+            options.set("on_error", "skip");
+        } else if table.dialect != Dialect::RisingWave {
+            options.set("on_error", "fail");
+        }
+    }
+
+    fn decode_csv(&self, options: &mut Options<'_>) {
+        let has_quotes = !options.flag(&[&self.option("disable-quote-character")]);
+        options.set("quote", if has_quotes { "\"" } else { "" });
+        options.copy(&[&self.option("quote-character")], "quote");
+        options.copy(&[&self.option("escape-character")], "escape");
+
+        if let Some(null) = options.text(&[&self.option("null-literal")]) {
+            options.set("null_values", vec![null]);
+        }
+        options.choice(&[&self.option("allow-comments")], &["false"]);
+        options.choice(&["without_header"], &["true"]);
+    }
+
+    /// Writes the keys with which a sink encodes rows.
+    pub fn encode(&self, table: &Table, options: &mut Options<'_>) -> Writing {
+        let mut separator = None;
+        if self.name == "csv" {
+            separator = Some(' ');
+            options.choice(&[&self.option("quote-character")], &["\""]);
+            options.choice(&[&self.option("disable-quote-character")], &["false"]);
+            options.choice(&[&self.option("write-bigdecimal-in-scientific-notation")], &["false"]);
+            options.unsupported(&self.option("escape-character"), "remove it; a sink doubles quotes");
+            options.unsupported(&self.option("null-literal"), "remove it, and use coalesce in the query");
+        } else if self.name.ends_with("json") {
+            let standard = options.choice(&[&self.option("timestamp-format.standard")], &["SQL", "ISO-8601"]);
+            separator = Some(if standard == Some("ISO-8601") { 'T' } else { ' ' });
+            options.choice(&[&self.option("encode.decimal-as-plain-number")], &["true"]);
+            options.choice(&[&self.option("schema-include")], &["false"]);
+            options.choice(&["json.timestamp_format"], &["rfc3339"]);
+        } else if self.name == "avro" {
+            options
+                .copy(&[&self.option("subject"), &self.option("schema-registry.subject")], "schema_registry.subject");
+        }
+
+        let mut writing = Writing::new(table, if self.is_change_log() { Updates::Logged } else { Updates::Refused });
+        let times = writing.columns.iter_mut().filter(|column| column.declared.data_type == DataType::Timestamp);
+        times.for_each(|column| column.separator = separator.filter(|_| table.dialect == Dialect::Flink));
+        writing
+    }
+}
+
+/// Parses one character, which may be written as in Java.
+fn character(text: &str) -> Option<char> {
+    match text.strip_prefix("\\u") {
+        Some(digits) => char::from_u32(u32::from_str_radix(digits, 16).ok()?),
+        None if text == "\\t" => Some('\t'),
+        None => text.parse().ok(),
+    }
+}

@@ -1,0 +1,223 @@
+//! Translates the `kafka` and `upsert-kafka` connectors.
+
+use squall::{DataType, Timestamp};
+
+use super::formats::Format;
+use super::kafka_client::{COMPRESSION, GROUP, OFFSET_RESET, connect};
+use super::shape::{self, KEY_COLUMN, Reading, SourceKind, Updates, Writing};
+use crate::sql_file::nodes;
+use crate::sql_file::options::Options;
+use crate::sql_file::syntax::ast::{Column, ColumnKind, Dialect, Table};
+use crate::sql_file::text::{identifier, literal};
+
+const KEY_FIELDS: [&str; 3] = ["key.fields", "primary_key", "sink.key_field"];
+
+/// The layout of the messages' keys.
+struct Key<'t> {
+    columns: Vec<&'t Column>,
+    is_json: bool,
+    /// The prefix that the columns have in the table, but not in the key.
+    prefix: String,
+    /// Whether the value repeats the key's columns.
+    is_in_value: bool,
+}
+
+impl<'t> Key<'t> {
+    fn new(table: &'t Table, formats: &[&'static str], options: &mut Options<'_>) -> Self {
+        let columns = shape::key(table, &KEY_FIELDS, options);
+        let default = if table.dialect == Dialect::Arroyo { "raw" } else { "json" };
+        let format = options.choice(&["key.format"], formats).unwrap_or(default);
+
+        // Flink's raw format encodes a number in binary.
+        let is_string = |column: &Column| match column.kind {
+            ColumnKind::Physical(declared) => matches!(declared.data_type, DataType::Text | DataType::Bytes),
+            _ => false,
+        };
+        if let Some(last) = columns.last().filter(|_| matches!(format, "raw" | "text"))
+            && (columns.len() > 1 || (format == "raw" && !is_string(last)))
+        {
+            options.refuse(
+                &last.name.span,
+                "a raw key must be one STRING or BYTES column",
+                "set 'key.format' = 'json'",
+            );
+        }
+
+        Self {
+            columns,
+            is_json: format == "json",
+            prefix: options.text(&["key.fields-prefix"]).map(|prefix| prefix.text.clone()).unwrap_or_default(),
+            is_in_value: options.choice(&["value.fields-include"], &["ALL", "EXCEPT_KEY"]) != Some("EXCEPT_KEY"),
+        }
+    }
+
+    fn is_only_in_key(&self, column: &Column) -> bool {
+        !self.is_in_value && self.columns.iter().any(|own| own.name.text == column.name.text)
+    }
+}
+
+pub(super) fn source(table: &Table, is_upsert: bool, options: &mut Options<'_>) -> Reading {
+    connect(options);
+    start(table, is_upsert, options);
+
+    let format = Format::new(table, options);
+    let is_updating = is_upsert || format.is_upsert || format.is_change_log();
+    let key = Key::new(table, if is_updating { &["json", "raw", "avro-confluent"] } else { &["json", "raw"] }, options);
+    options.copy(&["key.avro-confluent.url"], "schema_registry.url");
+
+    let mut reading = Reading { has_metadata: true, ..Reading::default() };
+    let mut fields = Vec::from_iter(table.physical());
+    if is_updating {
+        reading.kind = SourceKind::Updating;
+        shape::set_source_key(table, options);
+        if table.key.is_empty() {
+            shape::refuse_missing_key(table, options);
+        }
+        if format.name == "csv" {
+            options.choice(&["value.fields-include"], &["ALL"]);
+        }
+        options.unsupported("key.fields-prefix", "name the columns as the message's key does");
+    } else {
+        for (column, declared) in fields.extract_if(.., |(column, _)| key.is_only_in_key(column)) {
+            let name = &column.name.text;
+            let mut value = identifier(KEY_COLUMN);
+            if key.is_json {
+                let member = literal(name.strip_prefix(&key.prefix).unwrap_or(name));
+                value = format!("CAST({value}::json ->> {member} AS {declared})");
+            } else {
+                options.set("key_type", declared.to_string());
+            }
+            options.set("key_column", KEY_COLUMN);
+            reading.expressions.insert(name.clone(), value);
+        }
+    }
+
+    format.decode(table, &fields, false, options);
+
+    // One policy covers the key and the value.
+    let skips = options.section.get("on_error").is_some_and(|policy| policy.as_text() == Some("skip"));
+    if options.flag(&["key.json.ignore-parse-errors"]) && !skips {
+        options.warnings.push("treats a message with an invalid key as an invalid record".to_owned());
+    }
+
+    table.columns.iter().for_each(|column| read_metadata(column, &mut reading, options));
+    reading
+}
+
+/// Writes the offsets at which the source starts and ends.
+fn start(table: &Table, is_upsert: bool, options: &mut Options<'_>) {
+    let times = ["scan.startup.timestamp-millis", "scan.startup.timestamp.millis"];
+    let time = options.number(&times).map(Timestamp::from_millis);
+    let default = match table.dialect {
+        Dialect::Flink if !is_upsert => "group-offsets",
+        Dialect::Arroyo => "latest",
+        Dialect::RisingWave if time.is_some() => "timestamp",
+        Dialect::Flink | Dialect::RisingWave => "earliest",
+    };
+
+    let modes = ["group-offsets", "earliest-offset", "latest-offset", "timestamp", "group", "earliest", "latest"];
+    let mode = options.choice(&["scan.startup.mode", "source.offset"], &modes).unwrap_or(default);
+    let reset = options.choice(&[OFFSET_RESET], &["earliest", "latest"]);
+    match (mode, time) {
+        ("timestamp", Some(time)) => options.set("start_at", time.to_string()),
+        ("timestamp", None) => _ = options.require(&times),
+        (_, Some(_)) => {
+            times.iter().for_each(|name| options.unsupported(name, "set 'scan.startup.mode' = 'timestamp'"))
+        }
+        ("group-offsets" | "group", None) => options.set("start", reset.unwrap_or("earliest")),
+        (_, None) => options.set("start", mode.trim_end_matches("-offset")),
+    }
+
+    // A source with a `group` starts at the group's offsets, whatever its `start`.
+    if mode.starts_with("group") {
+        options.copy(&GROUP, "group");
+    } else if options.get(&GROUP).is_some() {
+        options.warnings.push("commits no offsets to its group; 'scan.startup.mode' = 'group-offsets' does".to_owned());
+    }
+
+    if options.choice(&["scan.bounded.mode"], &["unbounded", "latest-offset"]) == Some("latest-offset") {
+        options.set("bounded", true);
+    }
+    if let Some(level) = options.get(&["source.read_mode"]) {
+        nodes::set(&mut options.section, &["properties", "isolation.level"], level);
+    }
+}
+
+fn read_metadata(column: &Column, reading: &mut Reading, options: &mut Options<'_>) {
+    let ColumnKind::Metadata { declared, key, .. } = &column.kind else { return };
+    let name = column.name.text.clone();
+
+    let (option, data_type) = match key.text.to_ascii_lowercase().as_str() {
+        "timestamp" => ("timestamp_column", DataType::Timestamp),
+        "partition" => ("partition_column", DataType::Int),
+        "offset" | "offset_id" => ("offset_column", DataType::Int),
+        "headers" => ("headers_column", DataType::Json),
+        "key" => {
+            options.set("key_type", declared.to_string());
+            ("key_column", declared.data_type)
+        }
+        "topic" => {
+            reading.expressions.insert(name, literal(&options.require(&["topic"]).text));
+            return;
+        }
+        _ => {
+            let help = "use timestamp, partition, offset, headers, key or topic";
+            return options.refuse(&key.span, format!("unsupported metadata `{}`", key.text), help);
+        }
+    };
+
+    if options.section.get(option).is_some() {
+        options.refuse(&key.span, format!("`{}` is read twice", key.text), "use a computed column for the copy");
+    }
+    options.set(option, column.field());
+    if declared.data_type != data_type {
+        reading.expressions.insert(name, format!("CAST({} AS {declared})", identifier(&column.field())));
+    }
+}
+
+pub(super) fn sink(table: &Table, is_upsert: bool, options: &mut Options<'_>) -> Writing {
+    connect(options);
+    options.copy(&COMPRESSION, "compression");
+    options.choice(&["sink.partitioner"], &["default"]);
+
+    let guarantees = ["at-least-once", "exactly-once", "none", "at_least_once", "exactly_once"];
+    let guarantee = options.choice(&["sink.delivery-guarantee", "sink.semantic", "sink.commit_mode"], &guarantees);
+    options.set("exactly_once", guarantee.is_some_and(|it| it.starts_with("exactly")));
+
+    let format = Format::new(table, options);
+    let mut writing = Writing { has_metadata: true, ..format.encode(table, options) };
+    let key = Key::new(table, &["json", "raw", "text"], options);
+    if is_upsert || format.is_upsert || table.option("type").is_some_and(|kind| kind.value.is("upsert")) {
+        writing.updates = Updates::Upserted;
+        options.set("emit", "upsert");
+        if key.columns.is_empty() {
+            shape::refuse_missing_key(table, options);
+        }
+    }
+
+    // The sink itself writes only a key of several columns as an object.
+    writing.key = key.columns.iter().map(|column| column.name.text.clone()).collect();
+    if key.is_json && !key.columns.is_empty() && (key.columns.len() == 1 || !key.prefix.is_empty()) {
+        if format.is_change_log() {
+            options.unsupported("key.fields-prefix", "remove it");
+            options.warnings.push("writes its key as plain text, and not as a JSON object".to_owned());
+        } else {
+            writing.json_key = Some(key.prefix.clone());
+        }
+    }
+
+    for column in &table.columns {
+        let ColumnKind::Metadata { key, is_virtual: false, .. } = &column.kind else { continue };
+        if !matches!(key.text.as_str(), "timestamp" | "headers") {
+            options.refuse(&key.span, format!("the metadata `{}` cannot be written", key.text), "add VIRTUAL");
+        }
+        options.set(&format!("{}_column", key.text), &column.name);
+        writing.columns.iter_mut().filter(|it| it.name == column.name.text).for_each(|it| it.separator = None);
+    }
+
+    let value = Vec::from_iter(table.physical().filter(|(it, _)| !key.is_only_in_key(it)).map(|(it, _)| &it.name));
+    if writing.json_key.is_some() || value.len() < writing.columns.len() {
+        options.set("value", value);
+    }
+    writing
+}

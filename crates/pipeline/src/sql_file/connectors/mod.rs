@@ -1,0 +1,96 @@
+//! Translates the options of other systems' connectors.
+//!
+//! A translation looks up all its options even after an error, because those that it skips count as unknown.
+
+mod datagen;
+mod files;
+mod formats;
+mod kafka;
+mod kafka_client;
+mod postgres;
+pub(super) mod shape;
+
+use self::shape::{Reading, Updates, Writing};
+use super::options::Options;
+use super::syntax::ast::Table;
+
+const CONNECTORS: [&str; 10] = [
+    "kafka",
+    "upsert-kafka",
+    "filesystem",
+    "jdbc",
+    "postgres",
+    "postgres-cdc",
+    "datagen",
+    "print",
+    "stdout",
+    "blackhole",
+];
+
+fn connector(table: &Table, options: &mut Options<'_>) -> Option<&'static str> {
+    if table.option("connector").is_none() {
+        let help = "add WITH ('connector' = ...), or use CREATE VIEW for an intermediate result";
+        options.refuse(&table.name.span, format!("the table `{}` has no connector", table.name.text), help);
+    }
+    options.choice(&["connector"], &CONNECTORS)
+}
+
+/// Writes the section that reads a table. `is_temporal` tells whether a query joins it with `FOR SYSTEM_TIME`.
+pub(super) fn source(table: &Table, is_temporal: bool, options: &mut Options<'_>) -> Option<Reading> {
+    let reading = match connector(table, options)? {
+        name @ ("kafka" | "upsert-kafka") => kafka::source(table, name == "upsert-kafka", options),
+        "filesystem" => files::source(table, options),
+        "jdbc" | "postgres" => postgres::lookup(table, is_temporal, options),
+        "postgres-cdc" => postgres::changes(table, options),
+        "datagen" => datagen::source(table, options),
+        name => {
+            options.refuse(&table.name.span, format!("a {name} table cannot be read"), "read its input instead");
+            return None;
+        }
+    };
+
+    options.choice(&["type"], &["source"]);
+    options.copy_number(&["scan.parallelism"], "parallelism");
+    Some(reading)
+}
+
+/// Writes the section that writes a table.
+pub(super) fn sink(table: &Table, options: &mut Options<'_>) -> Option<Writing> {
+    let mut writing = match connector(table, options)? {
+        name @ ("kafka" | "upsert-kafka") => kafka::sink(table, name == "upsert-kafka", options),
+        "filesystem" => files::sink(table, options),
+        "jdbc" | "postgres" => postgres::sink(table, options),
+        "print" | "stdout" => print(table, options),
+        "blackhole" => {
+            options.set("type", "file");
+            options.set("path", "/dev/null");
+            options.set("shared", true);
+            Writing::new(table, Updates::Printed)
+        }
+        name => {
+            options.refuse(&table.name.span, format!("a {name} table cannot be written"), "insert into another table");
+            return None;
+        }
+    };
+
+    options.choice(&["type"], &["sink", "append-only", "upsert"]);
+    if options.flag(&["force_append_only"]) && writing.updates == Updates::Upserted {
+        writing.updates = Updates::Refused;
+    }
+
+    if writing.updates == Updates::Printed {
+        options.ignore(&["sink.parallelism"]);
+    } else {
+        options.copy_number(&["sink.parallelism"], "parallelism");
+    }
+    Some(writing)
+}
+
+fn print(table: &Table, options: &mut Options<'_>) -> Writing {
+    options.set("type", "stdout");
+    options.choice(&["standard-error"], &["false"]);
+    options.choice(&["format"], &["json"]);
+
+    let label = options.text(&["print-identifier"]).map(|label| label.text.clone());
+    Writing { label, ..Writing::new(table, Updates::Printed) }
+}

@@ -1,0 +1,99 @@
+//! Describes the rows that a connector reads or writes, where they differ from the table's columns.
+
+use std::collections::BTreeMap;
+
+use crate::sql_file::options::Options;
+use crate::sql_file::syntax::ast::{Column, ColumnKind, Table, Type, Word};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SourceKind {
+    #[default]
+    Appending,
+    Updating,
+    Lookup,
+}
+
+#[derive(Default)]
+pub(crate) struct Reading {
+    pub kind: SourceKind,
+    /// The SQL for each declared column that is not simply a field of the source.
+    pub expressions: BTreeMap<String, String>,
+    pub has_metadata: bool,
+}
+
+/// The way in which a sink takes an updating result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Updates {
+    Refused,
+    Upserted,
+    /// The sink's format is a change log.
+    Logged,
+    /// The sink switches to a change log.
+    Printed,
+}
+
+/// A column that a sink gets.
+pub(crate) struct Output {
+    pub name: String,
+    pub declared: Type,
+    /// For a timestamp that is written as text: the character between its date and its time.
+    pub separator: Option<char>,
+}
+
+pub(crate) struct Writing {
+    pub updates: Updates,
+    pub columns: Vec<Output>,
+    /// The names of the key's columns.
+    pub key: Vec<String>,
+    /// If the key is written as a JSON object in [`KEY_COLUMN`]: the prefix that its names lose.
+    pub json_key: Option<String>,
+    /// A constant that is added to each row.
+    pub label: Option<String>,
+    pub has_metadata: bool,
+}
+
+/// The column that holds a message's key.
+pub(crate) const KEY_COLUMN: &str = "message-key";
+
+impl Writing {
+    pub(super) fn new(table: &Table, updates: Updates) -> Self {
+        let output = |column: &Column| match column.kind {
+            ColumnKind::Physical(declared) | ColumnKind::Metadata { declared, is_virtual: false, .. } => {
+                Some(Output { name: column.name.text.clone(), declared, separator: None })
+            }
+            _ => None,
+        };
+        let columns = table.columns.iter().filter_map(output).collect();
+        Self { updates, columns, key: Vec::new(), json_key: None, label: None, has_metadata: false }
+    }
+}
+
+/// Finds a column, or reports it as unknown.
+pub(in crate::sql_file) fn column<'t>(table: &'t Table, name: &Word, options: &mut Options<'_>) -> Option<&'t Column> {
+    let found = table.column(&name.text);
+    if found.is_none() {
+        let known = table.columns.iter().map(|column| column.name.text.as_str());
+        options.problems.at(&name.span, format!("unknown column `{}`", name.text)).suggest(&name.text, known);
+    }
+    found
+}
+
+/// Returns the columns that an option lists, or else those of the primary key.
+pub(super) fn key<'t>(table: &'t Table, names: &[&str], options: &mut Options<'_>) -> Vec<&'t Column> {
+    let listed = match options.text(names) {
+        Some(list) => list.text.split([';', ',']).map(|name| Word::new(name.trim(), &list.span)).collect(),
+        None => table.key.clone(),
+    };
+    listed.iter().filter_map(|name| column(table, name, options)).collect()
+}
+
+/// Makes the primary key the `key` of a source.
+pub(super) fn set_source_key(table: &Table, options: &mut Options<'_>) {
+    let fields = Vec::from_iter(key(table, &[], options).into_iter().map(Column::field));
+    options.set("key", fields);
+}
+
+pub(super) fn refuse_missing_key(table: &Table, options: &mut Options<'_>) {
+    let message = format!("`{}` updates its rows, so it needs a key", table.name.text);
+    options.refuse(&table.name.span, message, "add PRIMARY KEY (column) NOT ENFORCED, or `primary_key` to a SINK");
+}

@@ -1,0 +1,93 @@
+//! Reads a pipeline that is written as a SQL script for Flink, Arroyo or RisingWave.
+//!
+//! A script is translated into the same [document](crate::document) as a TOML file, with the places of its values in the
+//! script. Checks, deployment and edits then treat both alike, and slots see only the portable TOML form.
+
+mod connectors;
+mod inserts;
+mod nodes;
+mod options;
+mod queries;
+pub(crate) mod secrets;
+mod settings;
+mod sources;
+mod syntax;
+mod text;
+mod translate;
+
+use std::path::Path;
+
+use self::queries::Graph;
+use self::syntax::lexer::{Kind, tokens};
+use self::translate::Translator;
+use crate::document::Node;
+use crate::model::{Component, Pipeline};
+use crate::problem::{Problems, printable};
+
+/// The first tokens of scripts. None is a top-level key of a TOML file.
+const FIRST_TOKENS: [&str; 11] =
+    ["BEGIN", "CREATE", "DROP", "END", "EXECUTE", "INSERT", "SELECT", "SET", "USE", "WITH", ";"];
+
+/// Returns `true` if a pipeline is written in SQL. A master gets the text without the name of its file.
+pub(crate) fn is_script(file: &str, text: &str) -> bool {
+    let first = tokens(text).next();
+    stem(file).is_some()
+        || first.is_some_and(|it| it.kind == Kind::Comment || FIRST_TOKENS.iter().any(|word| it.is(word)))
+}
+
+/// Returns the name of a `.sql` file without its extension.
+fn stem(file: &str) -> Option<&str> {
+    let path = Path::new(file);
+    path.extension().filter(|extension| extension.eq_ignore_ascii_case("sql"))?;
+    path.file_stem()?.to_str()
+}
+
+/// Returns the document of a script and its warnings, or `None` if it has problems.
+///
+/// `check` returns the valid components of a document that has no sinks yet.
+pub(crate) fn parse(
+    file: &str,
+    text: &str,
+    check: impl FnOnce(Node, &mut Problems) -> Vec<Component>,
+    problems: &mut Problems,
+) -> Option<(Node, Vec<String>)> {
+    let script = syntax::parse(text, problems);
+    if !problems.is_empty() {
+        return None;
+    }
+
+    let graph = Graph::new(&script, problems);
+    if graph.bolts.is_empty() && problems.is_empty() {
+        problems.general("the file has no result").help("add INSERT INTO, SELECT or CREATE MATERIALIZED VIEW");
+    }
+
+    let mut translator = Translator::new(&script, &graph, stem(file), std::mem::take(problems));
+    translator.add_sources();
+    translator.add_queries();
+
+    let root = &mut translator.root;
+    let checked = if root.problems.is_empty() { check(root.section.clone(), &mut root.problems) } else { Vec::new() };
+    translator.add_results(&checked);
+
+    let mut root = translator.root;
+    root.finish("setting");
+    problems.append(root.problems);
+    problems.is_empty().then(|| (root.section, root.warnings.iter().map(|warning| printable(warning)).collect()))
+}
+
+impl Pipeline {
+    /// Returns this pipeline's `text` as a master needs it.
+    ///
+    /// A script that is named after its file gets a last statement with that name, so its lines keep their numbers.
+    pub fn text_to_submit(&self, text: &str) -> String {
+        let has_name =
+            || syntax::parse(text, &mut Problems::default()).settings.iter().any(|it| it.key.is(settings::NAME));
+        if !is_script("", text) || has_name() {
+            return text.to_owned();
+        }
+
+        let is_ended = tokens(text).filter(|token| token.kind != Kind::Comment).last().is_some_and(|it| it.is(";"));
+        let separator = if is_ended { "\n" } else { "\n;\n" };
+        format!("{text}{separator}SET '{}' = {};\n", settings::NAME, text::literal(self.name()))
+    }
+}

@@ -1,0 +1,178 @@
+//! Reads the options of a table or the settings of a script, and writes the keys that they stand for.
+//!
+//! Every lookup is recorded, and an option that nothing has looked up is refused. No option is therefore dropped unless
+//! [`Options::ignore`] names it.
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::nodes::{self, IntoNode};
+use super::syntax::ast::{Property, Word};
+use crate::document::Node;
+use crate::problem::{Problems, Span};
+
+/// The prefix of an option that sets a key of the document directly.
+const OWN_PREFIX: &str = "squall.";
+/// The most keys in the path of such an option.
+const MAX_PATH: usize = 8;
+
+pub(super) struct Options<'a> {
+    given: &'a [Property],
+    /// The names that were looked up.
+    pub known: BTreeSet<String>,
+    pub section: Node,
+    pub problems: Problems,
+    pub warnings: Vec<String>,
+}
+
+impl<'a> Options<'a> {
+    pub fn new(given: &'a [Property], span: &Span) -> Self {
+        let section = nodes::table(span);
+        Self { given, known: BTreeSet::new(), section, problems: Problems::default(), warnings: Vec::new() }
+    }
+
+    /// Sets a key of the section. Dots separate the keys of nested tables.
+    pub fn set(&mut self, path: &str, value: impl IntoNode) {
+        nodes::set(&mut self.section, &Vec::from_iter(path.splitn(MAX_PATH, '.')), value);
+    }
+
+    pub fn refuse(&mut self, span: &Span, message: impl Into<String>, help: &str) {
+        self.problems.at(span, message).help(help);
+    }
+
+    /// Returns the option that has one of these names, which are synonyms.
+    pub fn get(&mut self, names: &[&str]) -> Option<&'a Property> {
+        self.known.extend(names.iter().map(|name| (*name).to_owned()));
+
+        let mut found = self.given.iter().filter(|option| names.contains(&option.key.text.as_str()));
+        let first = found.next()?;
+        if let Some(other) = found.find(|other| other.value.text != first.value.text) {
+            let message = format!("`{}` contradicts the earlier `{}`", other.key.text, first.key.text);
+            self.refuse(&other.key.span, message, "remove one of them");
+        }
+        Some(first)
+    }
+
+    /// Returns the value of an option that cannot refer to a secret.
+    pub fn text(&mut self, names: &[&str]) -> Option<&'a Word> {
+        let option = self.get(names)?;
+        if option.reference.is_some() {
+            let message = format!("`{}` cannot be read from a secret or a variable", option.key.text);
+            self.refuse(&option.value.span, message, "write the value");
+        }
+        Some(&option.value)
+    }
+
+    /// Returns the value of an option, or reports it as missing and returns an empty one.
+    pub fn require(&mut self, names: &[&str]) -> Word {
+        self.text(names).cloned().unwrap_or_else(|| {
+            let span = self.section.span.clone();
+            self.refuse(&span, format!("missing option `{}`", names[0]), "add it to WITH (...)");
+            Word::new("", &span)
+        })
+    }
+
+    /// Copies an option to the key `path`.
+    pub fn copy(&mut self, names: &[&str], path: &str) {
+        if let Some(option) = self.get(names) {
+            self.set(path, option);
+        }
+    }
+
+    pub fn copy_number(&mut self, names: &[&str], path: &str) {
+        if let Some(option) = self.get(names) {
+            self.set(path, nodes::inferred(option));
+        }
+    }
+
+    /// Returns the value as `choices` spell it, and refuses any other.
+    pub fn choice(&mut self, names: &[&str], choices: &[&'static str]) -> Option<&'static str> {
+        let find = |text: &str| choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(text));
+        self.parsed(names, &format!("use one of: {}", choices.join(", ")), find)
+    }
+
+    pub fn flag(&mut self, names: &[&str]) -> bool {
+        self.choice(names, &["true", "false"]) == Some("true")
+    }
+
+    pub fn number<T: FromStr>(&mut self, names: &[&str]) -> Option<T> {
+        self.parsed(names, "write a number in the range of its type", |text| text.trim().parse().ok())
+    }
+
+    pub fn duration(&mut self, names: &[&str]) -> Option<Duration> {
+        self.parsed(names, "write a duration such as '30 s' or '5 min'", duration)
+    }
+
+    pub fn parsed<T>(&mut self, names: &[&str], help: &str, parse: impl Fn(&str) -> Option<T>) -> Option<T> {
+        let value = self.text(names)?;
+        let parsed = parse(&value.text);
+        if parsed.is_none() {
+            let name = &self.get(names)?.key.text;
+            self.refuse(&value.span, format!("unsupported value `{}` for `{name}`", value.text), help);
+        }
+        parsed
+    }
+
+    /// Accepts options that cannot change results. A name that ends in `*` is a prefix.
+    pub fn ignore(&mut self, names: &[&str]) {
+        for name in names {
+            match name.strip_suffix('*') {
+                Some(prefix) => _ = self.remaining(prefix),
+                None => _ = self.known.insert((*name).to_owned()),
+            }
+        }
+    }
+
+    /// Refuses an option that the other system has.
+    pub fn unsupported(&mut self, name: &str, help: &str) {
+        if let Some(option) = self.get(&[name]) {
+            self.refuse(&option.key.span, format!("the option `{name}` is not supported here"), help);
+        }
+    }
+
+    /// Returns the options with a prefix that were not looked up yet, each with the rest of its name.
+    pub fn remaining(&mut self, prefix: &str) -> Vec<(&'a str, &'a Property)> {
+        let found = self.given.iter().filter_map(|option| Some((option.key.text.strip_prefix(prefix)?, option)));
+        let found = Vec::from_iter(found.filter(|(_, option)| !self.known.contains(&option.key.text)));
+
+        self.known.extend(found.iter().map(|(_, option)| option.key.text.clone()));
+        found
+    }
+
+    /// Applies the options that set keys directly, and refuses those that are still unknown.
+    pub fn finish(&mut self, kind: &str) {
+        for (path, option) in self.remaining(OWN_PREFIX) {
+            self.set(path, nodes::inferred(option));
+        }
+
+        for Property { key, .. } in self.given.iter().filter(|option| !self.known.contains(&option.key.text)) {
+            let help = match squall_types::nearest(&key.text, self.known.iter().map(String::as_str)) {
+                Some(nearest) => format!("did you mean `{nearest}`?"),
+                None => format!("remove it; docs/sql-files.md lists the supported {kind}s"),
+            };
+            self.problems.at(&key.span, format!("unknown {kind} `{}`", key.text)).help(help);
+        }
+    }
+}
+
+/// Splits text such as `5 min` into its number and its unit in lower case.
+pub(super) fn quantity(text: &str) -> Option<(u64, String)> {
+    let text = text.trim();
+    let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    Some((number.parse().ok()?, unit.trim().to_ascii_lowercase()))
+}
+
+/// Parses a duration in Flink's notation, in which a number alone means milliseconds.
+fn duration(text: &str) -> Option<Duration> {
+    let (number, unit) = quantity(text)?;
+    let millis = match unit.as_str() {
+        "" | "ms" | "milli" | "millis" | "millisecond" | "milliseconds" => 1,
+        "s" | "sec" | "secs" | "second" | "seconds" => 1_000,
+        "m" | "min" | "minute" | "minutes" => 60_000,
+        "h" | "hour" | "hours" => 3_600_000,
+        "d" | "day" | "days" => 86_400_000,
+        _ => return None,
+    };
+    number.checked_mul(millis).map(Duration::from_millis)
+}

@@ -1,0 +1,181 @@
+//! Decides which queries become bolts, names them, and finds the tables that they read.
+//!
+//! State is stored under a component's name, so no name depends on the order of the statements.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::sources::Usage;
+use super::syntax::ast::{ColumnKind, Insert, Script, View, Word};
+use super::syntax::lexer::{Kind, tokens};
+use super::text::Sql;
+use crate::model::owner;
+use crate::problem::Problems;
+
+/// The query of a view or an insert.
+pub(super) struct Bolt<'a> {
+    pub name: Word,
+    pub query: &'a Sql,
+    pub insert: Option<&'a Insert>,
+    /// Whether the name depends on the query's text, and so changes with an edit.
+    pub is_named_by_text: bool,
+    /// The views that run inside this bolt, in the order of the script.
+    pub inlined: Vec<&'a View>,
+    /// The tables that the query and those views read.
+    pub tables: BTreeSet<&'a str>,
+}
+
+/// The parts of a script that contribute to a result.
+#[derive(Default)]
+pub(super) struct Graph<'a> {
+    pub bolts: Vec<Bolt<'a>>,
+    /// The tables and views that queries read.
+    pub read: BTreeMap<&'a str, Usage>,
+}
+
+/// A table or view in a query.
+struct Input<'a> {
+    name: &'a str,
+    /// The rest of the stream's name, such as `.rejected`.
+    suffix: String,
+    is_temporal: bool,
+}
+
+/// The inputs of each query, by the query's offset in the script.
+type Inputs<'a> = BTreeMap<usize, Vec<Input<'a>>>;
+
+impl<'a> Bolt<'a> {
+    fn new(name: Word, query: &'a Sql) -> Self {
+        Self { name, query, insert: None, is_named_by_text: false, inlined: Vec::new(), tables: BTreeSet::new() }
+    }
+}
+
+impl<'a> Graph<'a> {
+    pub fn new(script: &'a Script, problems: &mut Problems) -> Self {
+        let inputs: Inputs<'_> = script.queries().map(|it| (it.span.start, inputs(script, it, problems))).collect();
+        let clocks = arrival_columns(script);
+
+        let materialized = script.views.iter().filter(|view| view.is_materialized);
+        let mut pending = Vec::from_iter(materialized.map(|view| Bolt::new(view.name.clone(), &view.query)));
+        pending.extend(script.inserts.iter().filter_map(|insert| insert_bolt(script, insert, &inputs, problems)));
+
+        let mut graph = Self::default();
+        let mut queued = BTreeSet::new();
+        while let Some(mut bolt) = pending.pop() {
+            let mut names = tokens(&bolt.query.text).filter(|token| token.kind != Kind::String);
+            let reads_clock = names.any(|name| clocks.contains(&name.value().to_ascii_lowercase()));
+
+            for view in graph.resolve(script, &inputs, reads_clock, &mut bolt) {
+                if !view.is_materialized && queued.insert(&view.name.text) {
+                    pending.push(Bolt::new(view.name.clone(), &view.query));
+                }
+            }
+            graph.bolts.push(bolt);
+        }
+
+        graph.bolts.sort_by_key(|bolt| bolt.query.span.start);
+        graph
+    }
+
+    /// Records the inputs of a bolt, and returns the views that it reads from other bolts.
+    fn resolve(
+        &mut self,
+        script: &'a Script,
+        inputs: &Inputs<'a>,
+        reads_clock: bool,
+        bolt: &mut Bolt<'a>,
+    ) -> Vec<&'a View> {
+        let mut upstream = Vec::new();
+        let mut pending = Vec::from_iter(&inputs[&bolt.query.span.start]);
+
+        while let Some(input) = pending.pop() {
+            let is_main = input.suffix.is_empty();
+            match script.view(input.name) {
+                // The planner follows arrival times and versions only within one query.
+                Some(view) if is_main && !view.is_materialized && (reads_clock || input.is_temporal) => {
+                    if !bolt.inlined.iter().any(|known| known.name.is(input.name)) {
+                        bolt.inlined.push(view);
+                        pending.extend(&inputs[&view.query.span.start]);
+                    }
+                }
+                Some(view) => upstream.push(view),
+                None if is_main => _ = bolt.tables.insert(input.name),
+                // The rejected rows of a sink need no source.
+                None if script.inserts.iter().any(|insert| insert.table.is(input.name)) => continue,
+                None => {}
+            }
+
+            let usage = self.read.entry(input.name).or_default();
+            usage.is_temporal |= input.is_temporal;
+            usage.reads_rejected |= input.suffix == ".rejected";
+        }
+
+        bolt.inlined.sort_by_key(|view| view.name.span.start);
+        upstream
+    }
+}
+
+fn inputs<'a>(script: &'a Script, query: &Sql, problems: &mut Problems) -> Vec<Input<'a>> {
+    let mentioned = squall_sql::inputs(&query.text).map_err(|error| query.report(&error, problems));
+    let words = Vec::from_iter(tokens(&query.text));
+
+    let mut inputs = Vec::new();
+    for (stream, range) in mentioned.unwrap_or_default() {
+        let Some(Word { text: name, .. }) = script.names().find(|name| name.is(owner(&stream))) else {
+            let problem = problems.at(&query.place(range), format!("unknown table or view `{stream}`"));
+            problem.help("define it with CREATE TABLE").suggest(&stream, script.names().map(|name| name.text.as_str()));
+            continue;
+        };
+        if script.view(name).is_some_and(|view| view.query.span.start >= query.span.start) {
+            let message = format!("the view `{name}` is read before it is defined");
+            problems.at(&query.place(range), message).help("move its CREATE VIEW up; a view cannot read itself");
+        }
+
+        let is_temporal = words.windows(3).any(|it| it[0].names(name) && it[1].is("FOR") && it[2].is("SYSTEM_TIME"));
+        inputs.push(Input { name, suffix: stream[name.len()..].to_ascii_lowercase(), is_temporal });
+    }
+    inputs
+}
+
+/// Returns the names that tables and views give to `proctime()`, in lower case.
+fn arrival_columns(script: &Script) -> BTreeSet<String> {
+    let columns = script.tables.iter().flat_map(|table| &table.columns);
+    let declared = columns.filter(|column| matches!(column.kind, ColumnKind::Arrival));
+    let mut names = BTreeSet::from_iter(declared.map(|column| column.name.text.to_ascii_lowercase()));
+
+    for view in &script.views {
+        let words = Vec::from_iter(tokens(&view.query.text));
+        let aliases = words.windows(5).filter(|it| it[0].is("proctime") && it[1].is("(") && it[3].is("AS"));
+        names.extend(aliases.map(|it| it[4].value().to_ascii_lowercase()));
+    }
+    names
+}
+
+fn insert_bolt<'a>(
+    script: &Script,
+    insert: &'a Insert,
+    inputs: &Inputs<'_>,
+    problems: &mut Problems,
+) -> Option<Bolt<'a>> {
+    let Word { text, span } = &insert.table;
+    let Some(table) = script.table(text).map(|table| &table.name.text) else {
+        let problem = problems.at(span, format!("unknown table `{text}`")).help("define it with CREATE TABLE");
+        problem.suggest(text, script.tables.iter().map(|table| table.name.text.as_str()));
+        return None;
+    };
+
+    let first_input = |insert: &Insert| inputs[&insert.query.span.start].first().map_or("", |input| input.name);
+    let siblings = Vec::from_iter(script.inserts.iter().filter(|other| other.table.is(table)));
+    let is_named_by_text = siblings.iter().filter(|other| first_input(other) == first_input(insert)).count() > 1;
+
+    let name = if is_named_by_text {
+        let words = Vec::from_iter(tokens(&insert.query.text).map(|token| token.text));
+        format!("{table}-{:08x}", xxh3_64(words.join(" ").as_bytes()) >> 32)
+    } else if siblings.len() > 1 {
+        format!("{table}-from-{}", first_input(insert))
+    } else {
+        format!("{table}-query")
+    };
+    Some(Bolt { insert: Some(insert), is_named_by_text, ..Bolt::new(Word::new(name, span), &insert.query) })
+}

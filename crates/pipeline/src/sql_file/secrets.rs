@@ -1,0 +1,97 @@
+//! Finds the literal secrets of a script.
+
+use super::syntax::lexer::{self, Kind, quoted_length};
+use super::syntax::parse;
+use crate::problem::{Problems, Span};
+use crate::secrets::is_secret_name;
+
+/// Parts of the names under which other systems take secrets, with `.` for any separator.
+const SECRET_WORDS: [&str; 8] =
+    ["user.info", "api.key", "access.key", "account.key", "private.key", "keystore.key", "authorization", "headers"];
+
+/// Finds likely secrets without parsing, so that they are also found in comments and after a syntax error.
+pub(crate) fn likely(text: &str) -> Vec<Span> {
+    let is_in_name = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+
+    let mut spans = Vec::new();
+    let mut previous = "";
+    let mut at = 0;
+    while let Some(start) = text[at..].find(is_in_name).map(|found| at + found) {
+        at = text[start..].find(|letter| !is_in_name(letter)).map_or(text.len(), |length| start + length);
+        let name = &text[start..at];
+        let rest = &text[at..];
+
+        let found = if previous.eq_ignore_ascii_case("create") && name.eq_ignore_ascii_case("secret") {
+            lexer::tokens(rest).take_while(|token| !token.is(";")).last().map(|last| 0..last.span().end)
+        } else if rest.starts_with("://") {
+            url_password(rest)
+        } else {
+            is_secret(name).then(|| value(rest)).flatten()
+        };
+        if let Some(found) = found {
+            spans.push(at + found.start..at + found.end);
+            at += found.end;
+        }
+        previous = name;
+    }
+    spans
+}
+
+fn is_secret(name: &str) -> bool {
+    let dotted = name.to_ascii_lowercase().replace(['-', '_'], ".");
+    is_secret_name(name) || SECRET_WORDS.iter().any(|word| dotted.contains(word))
+}
+
+/// Finds the password in `://user:password@host`.
+fn url_password(text: &str) -> Option<Span> {
+    let user = "://".len();
+    let url = text[user..].split("://").next()?.split(char::is_whitespace).next()?;
+    let end = url.rfind('@')?;
+    Some(user + url[..end].find(':')? + 1..user + end)
+}
+
+/// Finds the value in the text after an option's name. A reference to a secret does not count.
+fn value(text: &str) -> Option<Span> {
+    let after_name = text.strip_prefix(['\'', '"', '`']).unwrap_or(text);
+    let value = after_name.trim_start_matches(|it: char| it.is_whitespace() || matches!(it, '=' | ':'));
+    let start = text.len() - value.len();
+
+    let is_quoted = value.starts_with(['\'', '"']);
+    if !is_quoted && !text[..start].contains(['=', ':']) {
+        return None;
+    }
+
+    let length = if is_quoted { quoted_length(value, false).unwrap_or(0) } else { 0 };
+    let (quoted, rest) = value.split_at(length);
+    let is_variable = quoted.starts_with("'{{") && quoted.ends_with("}}'");
+    if is_variable || value.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("secret ")) {
+        return None;
+    }
+
+    // If other text follows the closing quote, that quote may be part of the secret.
+    let is_complete = length > 0 && rest.trim_start().starts_with([',', ')', ';']);
+    let extra = if is_complete { 0 } else { rest.find(['\r', '\n']).unwrap_or(rest.len()) };
+    Some(start..start + length + extra)
+}
+
+/// Returns the parts of a valid script that must not be stored, in order and without overlaps. Each is a whole value or a
+/// part of a comment. `hidden` has the places of the values that connectors take as secrets.
+pub(crate) fn to_hide(text: &str, hidden: &[Span]) -> Vec<Span> {
+    let script = parse(text, &mut Problems::default());
+    let options = script.tables.iter().flat_map(|table| &table.options).chain(&script.settings);
+    let secret = options.filter(|it| {
+        it.reference.is_none()
+            && (is_secret(&it.key.text) || hidden.contains(&it.value.span) || !likely(&it.value.text).is_empty())
+    });
+    let mut spans = Vec::from_iter(secret.map(|option| option.value.span.clone()));
+
+    for comment in lexer::tokens(text).filter(|token| token.kind == Kind::Comment) {
+        let body = comment.text.strip_suffix("*/").unwrap_or(comment.text);
+        spans.extend(likely(body).iter().map(|span| comment.start + span.start..comment.start + span.end));
+    }
+
+    spans.retain(|span| !span.is_empty());
+    spans.sort_by_key(|span| span.start);
+    spans.dedup();
+    spans
+}

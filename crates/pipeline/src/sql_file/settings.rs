@@ -1,0 +1,77 @@
+//! Translates `SET` statements.
+
+use std::time::Duration;
+
+use super::nodes;
+use super::options::Options;
+use super::syntax::ast::{Script, Word};
+
+pub(super) const NAME: &str = "pipeline.name";
+const TTL: &str = "table.exec.state.ttl";
+const IDLE_TIMEOUT: &str = "table.exec.source.idle-timeout";
+const MODE: &str = "execution.runtime-mode";
+
+/// The settings that only tune Flink's runtime or its client.
+const TUNING: [&str; 14] = [
+    "execution.checkpointing.*",
+    "jobmanager.*",
+    "pipeline.max-parallelism",
+    "pipeline.object-reuse",
+    "pipeline.operator-chaining*",
+    "restart-strategy*",
+    "sql-client.*",
+    "state.backend*",
+    "state.checkpoint*",
+    "state.savepoints.dir",
+    "table.dml-sync",
+    "table.exec.mini-batch.*",
+    "table.optimizer.*",
+    "taskmanager.*",
+];
+
+/// The settings that apply to the components.
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    pub ttl: Option<Duration>,
+    pub idle_timeout: Option<Duration>,
+    pub is_batch: bool,
+}
+
+/// Writes the top-level keys. `stem` is the name of the script's file, if it has one.
+pub(super) fn read(script: &Script, stem: Option<&str>, options: &mut Options<'_>) -> Settings {
+    match options.text(&[NAME]).cloned().or_else(|| Some(Word::new(stem?, &(0..0)))) {
+        Some(name) => options.set("name", &Word::new(topology_name(&name.text), &name.span)),
+        None => _ = options.problems.general("the pipeline has no name").help(format!("add SET '{NAME}' = 'NAME';")),
+    }
+    options.copy_number(&["parallelism.default", "streaming_parallelism"], "parallelism");
+
+    // Checkpoints are always on, so that an edit which adds state does not change the guarantee.
+    options.set("checkpoints", nodes::table(&(0..0)));
+    if let Some(interval) = options.duration(&["execution.checkpointing.interval"]) {
+        options.set("checkpoints.interval", interval);
+    }
+
+    let is_utc = |zone: &str| ["UTC", "GMT", "Etc/UTC"].contains(&zone).then_some(());
+    options.parsed(&["table.local-time-zone", "timezone"], "times are in UTC; use AT TIME ZONE in the query", is_utc);
+    options.ignore(&TUNING);
+
+    // In Flink, a setting does not apply to earlier statements.
+    let first_insert = script.inserts.first().map_or(usize::MAX, |insert| insert.table.span.start);
+    for name in [TTL, IDLE_TIMEOUT, MODE] {
+        if let Some(late) = options.get(&[name]).filter(|setting| setting.key.span.start > first_insert) {
+            options.refuse(&late.key.span, format!("`{name}` applies to the whole file"), "set it before any INSERT");
+        }
+    }
+
+    Settings {
+        ttl: options.duration(&[TTL]).filter(|ttl| !ttl.is_zero()),
+        idle_timeout: options.duration(&[IDLE_TIMEOUT]),
+        is_batch: options.choice(&[MODE], &["streaming", "batch"]) == Some("batch"),
+    }
+}
+
+/// Replaces spaces and punctuation, which the name of a job or a file can have, with hyphens.
+fn topology_name(text: &str) -> String {
+    let words = text.split(|letter: char| !letter.is_alphanumeric() && !matches!(letter, '_' | '-'));
+    Vec::from_iter(words.filter(|word| !word.is_empty())).join("-")
+}

@@ -1,0 +1,187 @@
+//! The statements of a script.
+
+use std::fmt;
+use std::time::Duration;
+
+use squall::DataType;
+
+use crate::problem::Span;
+use crate::sql_file::text::Sql;
+
+#[derive(Default)]
+pub(crate) struct Script {
+    pub settings: Vec<Property>,
+    pub tables: Vec<Table>,
+    pub views: Vec<View>,
+    pub inserts: Vec<Insert>,
+    /// The names of the tables from which others take their columns or options.
+    pub templates: Vec<Word>,
+}
+
+impl Script {
+    pub fn table(&self, name: &str) -> Option<&Table> {
+        self.tables.iter().find(|table| table.name.is(name))
+    }
+
+    pub fn view(&self, name: &str) -> Option<&View> {
+        self.views.iter().find(|view| view.name.is(name))
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &Word> {
+        self.tables.iter().map(|table| &table.name).chain(self.views.iter().map(|view| &view.name))
+    }
+
+    pub fn queries(&self) -> impl Iterator<Item = &Sql> {
+        self.views.iter().map(|view| &view.query).chain(self.inserts.iter().map(|insert| &insert.query))
+    }
+}
+
+/// A name or a value without its quotes, and its place.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Word {
+    pub text: String,
+    pub span: Span,
+}
+
+impl Word {
+    pub fn new(text: impl Into<String>, span: &Span) -> Self {
+        Self { text: text.into(), span: span.clone() }
+    }
+
+    /// Compares without case.
+    pub fn is(&self, text: &str) -> bool {
+        self.text.eq_ignore_ascii_case(text)
+    }
+}
+
+/// An option in `WITH`, or a setting.
+#[derive(Clone)]
+pub(crate) struct Property {
+    pub key: Word,
+    pub value: Word,
+    /// `secret` or `env` if the value is the name of a stored secret or of a variable.
+    pub reference: Option<&'static str>,
+}
+
+impl Property {
+    /// Creates the option that a clause stands for.
+    pub fn implied(key: &str, value: Word) -> Self {
+        Self { key: Word::new(key, &value.span), value, reference: None }
+    }
+}
+
+/// The system for which a table was written. It decides the defaults.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    #[default]
+    Flink,
+    Arroyo,
+    RisingWave,
+}
+
+/// A table, source or sink.
+#[derive(Clone, Default)]
+pub(crate) struct Table {
+    pub name: Word,
+    pub dialect: Dialect,
+    /// Empty for a sink that takes the columns of its query.
+    pub columns: Vec<Column>,
+    pub key: Vec<Word>,
+    pub watermark: Option<Watermark>,
+    /// The clause `FORMAT a ENCODE b` is stored as the options `FORMAT` and `ENCODE`.
+    pub options: Vec<Property>,
+}
+
+impl Table {
+    pub fn column(&self, name: &str) -> Option<&Column> {
+        let exact = self.columns.iter().find(|column| column.name.text == name);
+        exact.or_else(|| self.columns.iter().find(|column| column.name.is(name)))
+    }
+
+    pub fn option(&self, key: &str) -> Option<&Property> {
+        self.options.iter().find(|option| option.key.text == key)
+    }
+
+    /// Returns the columns that records hold.
+    pub fn physical(&self) -> impl Iterator<Item = (&Column, Type)> {
+        self.columns.iter().filter_map(|column| match column.kind {
+            ColumnKind::Physical(declared) => Some((column, declared)),
+            _ => None,
+        })
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct Watermark {
+    pub column: Word,
+    pub delay: Duration,
+}
+
+#[derive(Clone)]
+pub(crate) struct Column {
+    pub name: Word,
+    pub kind: ColumnKind,
+    pub is_required: bool,
+}
+
+impl Column {
+    /// Returns the name of the source's field. Characters that a field cannot have are replaced by their numbers.
+    pub fn field(&self) -> String {
+        let escape = |letter: char| match letter {
+            'a'..='z' | 'A'..='Z' | '0'..='9' | '_' => letter.to_string(),
+            _ => format!("x{:x}-", u32::from(letter)),
+        };
+        self.name.text.chars().map(escape).collect()
+    }
+}
+
+#[derive(Clone)]
+pub(crate) enum ColumnKind {
+    Physical(Type),
+    Metadata {
+        declared: Type,
+        key: Word,
+        is_virtual: bool,
+    },
+    Computed(Sql),
+    /// `AS PROCTIME()`, or another function that returns the arrival time.
+    Arrival,
+}
+
+/// A declared type, with the details that generated and written values depend on.
+#[derive(Clone, Copy)]
+pub(crate) struct Type {
+    pub data_type: DataType,
+    /// The bits of an integer, the length of a string, or the fractional digits of a timestamp.
+    pub size: Option<u32>,
+    pub has_zone: bool,
+}
+
+impl From<DataType> for Type {
+    fn from(data_type: DataType) -> Self {
+        Self { data_type, size: None, has_zone: false }
+    }
+}
+
+/// Writes the type as a field or a cast names it.
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.data_type.item() {
+            Some(item) => write!(f, "{item}[]"),
+            None => self.data_type.fmt(f),
+        }
+    }
+}
+
+pub(crate) struct View {
+    pub name: Word,
+    pub query: Sql,
+    pub is_materialized: bool,
+}
+
+pub(crate) struct Insert {
+    pub table: Word,
+    /// Empty if the statement lists no columns.
+    pub columns: Vec<Word>,
+    pub query: Sql,
+}

@@ -1,0 +1,226 @@
+//! Parses the columns, types, key and watermark of a table.
+
+use std::time::Duration;
+
+use squall::DataType;
+use squall_sql::Environment;
+
+use super::ast::{Column, ColumnKind, Table, Type, Watermark, Word};
+use super::cursor::{Cursor, starts_with};
+use crate::sql_file::text::Sql;
+
+/// The deepest nesting of `ARRAY`, `MAP` and `ROW`.
+const MAX_DEPTH: usize = 32;
+/// The expressions that return a row's arrival time.
+const CLOCKS: [&str; 5] = ["proctime()", "now()", "localtimestamp", "current_timestamp", "current_row_timestamp()"];
+
+impl Cursor<'_> {
+    /// Reads one item of a table's list of columns.
+    pub(super) fn element(&mut self, table: &mut Table) -> Option<()> {
+        if self.accept("CONSTRAINT") {
+            self.name()?;
+        }
+
+        if self.accept("PRIMARY KEY") {
+            let key = self.list(Self::name)?;
+            self.set_key(table, key)
+        } else if self.accept("WATERMARK FOR") {
+            self.watermark(table)
+        } else {
+            self.column(table)
+        }
+    }
+
+    fn set_key(&mut self, table: &mut Table, key: Vec<Word>) -> Option<()> {
+        if let Some(first) = table.key.first() {
+            return self.refuse(&first.span, "the table has two primary keys", "write one PRIMARY KEY (a, b)");
+        }
+        self.accept("NOT ENFORCED");
+        table.key = key;
+        Some(())
+    }
+
+    fn watermark(&mut self, table: &mut Table) -> Option<()> {
+        let column = self.name()?;
+        if table.watermark.is_some() {
+            return self.refuse(&column.span, "the table has two watermarks", "remove one");
+        }
+
+        let mut delay = Duration::ZERO;
+        if self.accept("AS") {
+            let has_parentheses = self.accept("(");
+            let base = self.name()?;
+            if !base.is(&column.text) || !["-", ",", ")"].iter().any(|next| self.sees(next)) {
+                let help = format!("write {} - INTERVAL '5' SECOND", column.text);
+                return self.refuse(&base.span, "a watermark must be its column minus a constant interval", &help);
+            }
+            if self.accept("-") {
+                let sql = self.sql(|rest| [",", "-", "+"].iter().any(|end| starts_with(rest, end)))?;
+                let parsed = squall_sql::parse_expr(&sql.text);
+                let interval = parsed.and_then(|expr| squall_sql::interval(&expr, &Environment::default()));
+                delay = interval.map_err(|error| sql.report(&error, self.problems)).ok()?;
+            }
+            if has_parentheses {
+                self.expect(")")?;
+            }
+        }
+
+        table.watermark = Some(Watermark { column, delay });
+        Some(())
+    }
+
+    fn column(&mut self, table: &mut Table) -> Option<()> {
+        let name = self.name()?;
+        let kind = if self.accept("AS") { self.computed(None)? } else { ColumnKind::Physical(self.data_type(0)?) };
+        let mut column = Column { name, kind, is_required: false };
+
+        loop {
+            if self.accept("NOT NULL") {
+                column.is_required = true;
+            } else if self.accept("PRIMARY KEY") {
+                self.set_key(table, vec![column.name.clone()])?;
+            } else if self.accept("COMMENT") {
+                self.string()?;
+            } else if self.sees("DEFAULT") {
+                return self.refuse(&self.span(), "DEFAULT is not supported", "use coalesce in the query");
+            } else if let ColumnKind::Physical(declared) = column.kind
+                && self.accept("METADATA")
+            {
+                let key = if self.accept("FROM") { self.string()? } else { column.name.clone() };
+                column.kind = ColumnKind::Metadata { declared, key, is_virtual: self.accept("VIRTUAL") };
+            } else if let ColumnKind::Physical(declared) = column.kind
+                && self.accept_any(&["AS", "GENERATED ALWAYS AS"])
+            {
+                column.kind = self.computed(Some(declared))?;
+            } else if !self.accept_any(&["NULL", "STORED"]) {
+                table.columns.push(column);
+                return Some(());
+            }
+        }
+    }
+
+    fn computed(&mut self, declared: Option<Type>) -> Option<ColumnKind> {
+        // `comment` and `stored` can also be the names of columns.
+        let available = self.rest.len();
+        let expression = self.sql(|rest| match rest {
+            [word, next, ..] if word.is("COMMENT") => next.text.starts_with('\''),
+            [word, ..] if word.is("STORED") => declared.is_some() && rest.len() < available,
+            _ => starts_with(rest, ","),
+        })?;
+
+        if CLOCKS.contains(&expression.text.to_ascii_lowercase().replace(' ', "").as_str()) {
+            return Some(ColumnKind::Arrival);
+        }
+        let Some(declared) = declared else { return Some(ColumnKind::Computed(expression)) };
+
+        let mut cast = Sql::new("CAST(", &expression.span);
+        cast.append(&expression).push(&format!(" AS {declared})"));
+        Some(ColumnKind::Computed(cast))
+    }
+
+    /// Reads the rest of RisingWave's `INCLUDE part [AS name]`.
+    pub(super) fn included(&mut self) -> Option<Column> {
+        let key = self.name()?;
+        let part = key.text.to_ascii_lowercase();
+        let name = if self.accept("AS") { self.name()? } else { Word::new(format!("_rw_kafka_{part}"), &key.span) };
+
+        let data_type = match part.as_str() {
+            "key" => DataType::Bytes,
+            "timestamp" => DataType::Timestamp,
+            _ => DataType::Text,
+        };
+        let kind = ColumnKind::Metadata { declared: data_type.into(), key, is_virtual: true };
+        Some(Column { name, kind, is_required: false })
+    }
+
+    fn data_type(&mut self, depth: usize) -> Option<Type> {
+        if depth > MAX_DEPTH {
+            let message = format!("the type is nested more than {MAX_DEPTH} levels deep");
+            return self.refuse(&self.span(), message, "declare the column as JSON");
+        }
+
+        let list_of = |item: Type| Type::from(DataType::list_of(item.data_type).unwrap_or(DataType::Json));
+        let mut declared = if self.accept("ARRAY <") {
+            let item = self.data_type(depth + 1)?;
+            self.accept_any(&["NOT NULL", "NULL"]);
+            self.expect(">")?;
+            list_of(item)
+        } else if self.accept_any(&["ROW", "STRUCT"]) {
+            self.members(true, depth)?
+        } else if self.accept_any(&["MAP", "MULTISET"]) {
+            self.members(false, depth)?
+        } else {
+            self.scalar_type()?
+        };
+
+        while self.accept_any(&["[ ]", "ARRAY"]) {
+            declared = list_of(declared);
+        }
+        Some(declared)
+    }
+
+    /// Reads the members of a record or a map, which is held as JSON.
+    fn members(&mut self, have_names: bool, depth: usize) -> Option<Type> {
+        let close = if self.accept("(") { ")" } else { self.expect("<").map(|()| ">")? };
+        loop {
+            if have_names {
+                self.name()?;
+            }
+            self.data_type(depth + 1)?;
+            self.accept_any(&["NOT NULL", "NULL"]);
+            self.skip_comment_clause()?;
+
+            if !self.accept(",") {
+                return self.expect(close).map(|()| DataType::Json.into());
+            }
+        }
+    }
+
+    fn scalar_type(&mut self) -> Option<Type> {
+        let name = self.name()?;
+        self.accept_any(&["PRECISION", "VARYING", "UNSIGNED"]);
+        let arguments = if self.sees("(") { self.list(Self::number)? } else { Vec::new() };
+        let first = arguments.first().copied();
+
+        self.accept("WITHOUT TIME ZONE");
+        let has_zone = self.accept_any(&["WITH TIME ZONE", "WITH LOCAL TIME ZONE"])
+            || name.is("timestamp_ltz")
+            || name.is("timestamptz");
+
+        let (data_type, size) = match name.text.to_ascii_lowercase().as_str() {
+            "boolean" | "bool" => (DataType::Bool, None),
+            "tinyint" => (DataType::Int, Some(8)),
+            "smallint" | "int2" => (DataType::Int, Some(16)),
+            "int" | "integer" | "int4" => (DataType::Int, Some(32)),
+            "bigint" | "int8" => (DataType::Int, Some(64)),
+            "float" | "real" | "double" | "float4" | "float8" => (DataType::Float, None),
+            "string" | "text" | "varchar" | "char" | "character" => (DataType::Text, first),
+            "time" | "uuid" => (DataType::Text, None),
+            "bytes" | "bytea" | "binary" | "varbinary" => (DataType::Bytes, first),
+            "date" => (DataType::Date, None),
+            "timestamp" | "timestamp_ltz" | "timestamptz" | "datetime" => (DataType::Timestamp, first),
+            "json" | "jsonb" | "variant" => (DataType::Json, None),
+            "decimal" | "dec" | "numeric" => match decimal(&arguments) {
+                Some(data_type) => (data_type, None),
+                None => {
+                    return self.refuse(&name.span, "invalid decimal type", "use 1 to 38 digits, and no more places");
+                }
+            },
+            _ => {
+                let help =
+                    "use BOOLEAN, BIGINT, DOUBLE, DECIMAL, STRING, BYTES, DATE, TIMESTAMP, JSON, ARRAY, MAP or ROW";
+                return self.refuse(&name.span, format!("unknown type `{}`", name.text), help);
+            }
+        };
+        Some(Type { data_type, size, has_zone })
+    }
+}
+
+fn decimal(arguments: &[u32]) -> Option<DataType> {
+    match *arguments {
+        [] => Some(DataType::Numeric),
+        [precision] => DataType::decimal(precision.try_into().ok()?, 0),
+        [precision, scale] => DataType::decimal(precision.try_into().ok()?, scale.try_into().ok()?),
+        _ => None,
+    }
+}

@@ -1,0 +1,287 @@
+//! Assembles the document of a script.
+//!
+//! A sink depends on the columns of its query, and on whether they update. The sources and queries are therefore
+//! checked first, and the sinks are added afterwards.
+
+use std::collections::BTreeMap;
+
+use squall_sql::{Query, StreamSchema};
+
+use super::connectors::shape::{KEY_COLUMN, SourceKind, Updates, Writing};
+use super::options::Options;
+use super::queries::{Bolt, Graph};
+use super::settings::{self, Settings};
+use super::sources::{self, Source, Usage, calls_clock};
+use super::syntax::ast::{Column, ColumnKind, Script, Table, Word};
+use super::syntax::lexer::tokens;
+use super::text::{Sql, identifier};
+use super::{connectors, inserts, nodes};
+use crate::document::Node;
+use crate::model::{Component, Kind};
+use crate::problem::Problems;
+
+/// The most SQL in a document. Computed columns and some views are copied into each query that reads them.
+const MAX_SQL_BYTES: usize = 1 << 20;
+
+pub(super) struct Translator<'a> {
+    script: &'a Script,
+    graph: &'a Graph<'a>,
+    settings: Settings,
+    /// The script's settings. Their section is the document's root, and they collect all problems and warnings.
+    pub root: Options<'a>,
+    sources: BTreeMap<&'a str, Source>,
+}
+
+impl<'a> Translator<'a> {
+    pub fn new(script: &'a Script, graph: &'a Graph<'a>, stem: Option<&str>, problems: Problems) -> Self {
+        let mut root = Options::new(&script.settings, &(0..0));
+        root.problems = problems;
+
+        let settings = settings::read(script, stem, &mut root);
+        Self { script, graph, settings, root, sources: BTreeMap::new() }
+    }
+
+    fn add(&mut self, section: &str, name: &str, node: Node) {
+        if self.root.section.get(section).is_some_and(|known| known.get(name).is_some()) {
+            let message = format!("two statements need the name `{name}`");
+            self.root.refuse(&node.span, message, "remove one, or move its query to a view with another name");
+        }
+        nodes::set(&mut self.root.section, &[section, name], node);
+    }
+
+    fn add_bolt(&mut self, name: &Word, sql: &Sql) {
+        let mut node = nodes::table(&name.span);
+        nodes::set(&mut node, &["sql"], sql.to_node());
+        self.add("bolt", &name.text, node);
+    }
+
+    fn set_bolt_key(&mut self, name: &Word, key: &str, value: impl nodes::IntoNode) {
+        nodes::set(&mut self.root.section, &["bolt", &name.text, key], value);
+    }
+
+    /// Adds the section that a table's options were translated to.
+    fn add_table(&mut self, section: &str, name: &str, table: &Table, mut options: Options<'_>) {
+        // A table that is only read may still have the options of a sink, and the other way around.
+        let mut other = Options::new(&table.options, &table.name.span);
+        if section == "sink" {
+            sources::translate(table, Usage::default(), self.settings, &mut other);
+        } else {
+            connectors::sink(table, &mut other);
+        }
+        options.known.append(&mut other.known);
+        options.finish("option");
+
+        self.root.problems.append(options.problems);
+        self.root.warnings.extend(options.warnings.iter().map(|warning| format!("`{name}` {warning}")));
+        self.add(section, name, options.section);
+    }
+
+    pub fn add_sources(&mut self) {
+        for table in &self.script.tables {
+            let name = table.name.text.as_str();
+            let Some(usage) = self.graph.read.get(name) else { continue };
+
+            let mut options = Options::new(&table.options, &table.name.span);
+            let Some(source) = sources::translate(table, *usage, self.settings, &mut options) else {
+                self.root.problems.append(options.problems);
+                continue;
+            };
+            self.add_table(if source.kind == SourceKind::Lookup { "table" } else { "spout" }, name, table, options);
+
+            if let Some((columns, time)) = source.columns.as_ref().zip(source.computed_time.clone()) {
+                let timed = Word::new(timed_name(name), &table.name.span);
+                self.add_bolt(&timed, &columns.query(false));
+                self.set_bolt_key(&timed, "event_time", time);
+            }
+            self.sources.insert(name, source);
+        }
+    }
+
+    pub fn add_queries(&mut self) {
+        let mut bytes = 0;
+        for bolt in &self.graph.bolts {
+            let sql = self.query(bolt);
+            bytes += sql.text.len();
+            if bytes > MAX_SQL_BYTES {
+                let message =
+                    format!("with their views and computed columns, the queries exceed {} MiB", MAX_SQL_BYTES >> 20);
+                return self.root.refuse(&bolt.name.span, message, "split the file into several pipelines");
+            }
+            self.add_bolt(&bolt.name, &sql);
+        }
+    }
+
+    /// Returns a bolt's query after a `WITH` that defines its computed columns and inlined views.
+    ///
+    /// Each definition hides the source with the same name, so the user's text needs no change.
+    fn query(&self, bolt: &Bolt<'_>) -> Sql {
+        let reads_clock = calls_clock(&bolt.query.text) || bolt.inlined.iter().any(|it| calls_clock(&it.query.text));
+
+        let mut definitions = Vec::new();
+        for (name, source) in self.sources.iter().filter(|(name, _)| bolt.tables.contains(**name)) {
+            if source.computed_time.is_some() {
+                definitions.push((*name, select_all(&Word::new(timed_name(name), &bolt.query.span))));
+            } else if let Some(columns) = &source.columns {
+                definitions.push((*name, columns.query(reads_clock && source.kind == SourceKind::Appending)));
+            }
+        }
+        definitions.extend(bolt.inlined.iter().map(|view| (view.name.text.as_str(), view.query.clone())));
+
+        let mut sql = Sql::new("", &bolt.query.span);
+        for (index, (name, definition)) in definitions.iter().enumerate() {
+            sql.push(if index == 0 { "WITH " } else { ", " }).push(&identifier(name));
+            sql.push(" AS (").append(definition).push(")\n");
+        }
+
+        if !definitions.is_empty() && tokens(&bolt.query.text).next().is_some_and(|first| first.is("WITH")) {
+            sql.push("(").append(bolt.query).push(")");
+        } else {
+            sql.append(bolt.query);
+        }
+        sql
+    }
+
+    /// Adds the sinks and live views. `checked` has the valid sources and queries.
+    pub fn add_results(&mut self, checked: &[Component]) {
+        for bolt in &self.graph.bolts {
+            let Some((query, _)) = planned(checked, bolt) else { continue };
+            if let Some(ttl) = self.settings.ttl.filter(|_| query.lowered().can_expire()) {
+                self.set_bolt_key(&bolt.name, "ttl", ttl);
+            }
+            if bolt.is_named_by_text && query.is_stateful() {
+                let message = "this query keeps state, but another INSERT has the same table and input";
+                self.root.refuse(&bolt.name.span, message, "move the query to a view, whose name identifies the state");
+            }
+        }
+
+        for name in self.script.names() {
+            let is_written = self.script.inserts.iter().any(|insert| insert.table.is(&name.text));
+            match self.script.table(&name.text) {
+                Some(table) if is_written => self.add_sink(table, checked),
+                Some(_) if self.script.templates.iter().any(|template| template.is(&name.text)) => {}
+                _ if self.graph.read.contains_key(name.text.as_str()) => {}
+                _ if self.script.view(&name.text).is_some_and(|view| view.is_materialized) => self.add_live_view(name),
+                _ => {
+                    self.root.warnings.push(format!("no result reads or writes `{}`, so it is not checked", name.text))
+                }
+            }
+        }
+    }
+
+    fn add_live_view(&mut self, name: &Word) {
+        let mut view = nodes::table(&name.span);
+        nodes::set(&mut view, &["type"], "table");
+        nodes::set(&mut view, &["input"], name);
+        nodes::set(&mut view, &["title"], name);
+        self.add("view", &format!("{}-view", name.text), view);
+    }
+
+    fn add_sink(&mut self, table: &Table, checked: &[Component]) {
+        let name = table.name.text.as_str();
+        let bolts = self.graph.bolts.iter().filter(|bolt| bolt.insert.is_some_and(|insert| insert.table.is(name)));
+        let results = Vec::from_iter(bolts.filter_map(|bolt| Some((bolt, planned(checked, bolt)?))));
+
+        let mut table = table.clone();
+        if table.columns.is_empty() {
+            let Some((_, (query, _))) = results.first() else { return };
+            table.columns = columns_of(query.output(), &table.name);
+        }
+
+        let mut options = Options::new(&table.options, &table.name.span);
+        let Some(writing) = connectors::sink(&table, &mut options) else {
+            return self.root.problems.append(options.problems);
+        };
+        if !writing.has_metadata && writing.columns.len() > table.physical().count() {
+            options.refuse(&table.name.span, "only a Kafka table has metadata", "remove the METADATA columns");
+        }
+        if writing.json_key.is_some() {
+            options.set("key", vec![KEY_COLUMN]);
+        } else if !writing.key.is_empty() {
+            options.set("key", writing.key.clone());
+        }
+
+        let mut inputs = Vec::new();
+        for (bolt, (query, is_bounded)) in results {
+            if query.output().is_updating() {
+                self.deliver_updates(bolt, writing.updates, is_bounded, &mut options);
+            }
+            inputs.push(self.convert(bolt, query.output(), &writing, &mut options));
+        }
+        inputs.sort_by(|left, right| left.text.cmp(&right.text));
+        options.set("input", Vec::from_iter(&inputs));
+
+        let suffix = if self.graph.read.contains_key(name) { "-sink" } else { "" };
+        self.add_table("sink", &format!("{name}{suffix}"), &table, options);
+    }
+
+    fn deliver_updates(&self, bolt: &Bolt<'_>, updates: Updates, is_bounded: bool, options: &mut Options<'_>) {
+        match updates {
+            Updates::Upserted | Updates::Logged => {}
+            Updates::Printed if !(self.settings.is_batch && is_bounded) => options.set("format", "debezium-json"),
+            _ if is_bounded => options.set("emit", "final"),
+            _ => {
+                let help =
+                    "use jdbc or upsert-kafka with a PRIMARY KEY, use the format debezium-json, or group by a window";
+                options.refuse(&bolt.name.span, "the query updates its rows, but this table only appends", help);
+            }
+        }
+    }
+
+    /// Fits a bolt's result to its sink, and returns the name of the stream that the sink reads.
+    fn convert(
+        &mut self,
+        bolt: &Bolt<'_>,
+        result: &StreamSchema,
+        writing: &Writing,
+        options: &mut Options<'_>,
+    ) -> Word {
+        let Some(conversion) = bolt.insert.and_then(|insert| inserts::convert(insert, result, writing, options)) else {
+            return bolt.name.clone();
+        };
+
+        // Only the outermost query can sort a stream.
+        if has_outer_order(&bolt.query.text) {
+            let name = Word::new(format!("{}-rows", bolt.name.text), &bolt.name.span);
+            self.add_bolt(&name, &conversion.around(&select_all(&bolt.name)));
+            return name;
+        }
+
+        self.set_bolt_key(&bolt.name, "sql", conversion.around(&self.query(bolt)).to_node());
+        bolt.name.clone()
+    }
+}
+
+/// Returns the name of the bolt that computes a table's event time.
+fn timed_name(table: &str) -> String {
+    format!("{table}-timed")
+}
+
+fn select_all(stream: &Word) -> Sql {
+    Sql::new(format!("SELECT * FROM {}", identifier(&stream.text)), &stream.span)
+}
+
+/// Returns the plan of a valid bolt, and whether its input ends.
+fn planned<'c>(checked: &'c [Component], bolt: &Bolt<'_>) -> Option<(&'c Query, bool)> {
+    checked.iter().find_map(|component| match &component.kind {
+        Kind::Query { query, .. } if component.id == bolt.name.text => Some((&**query, component.is_bounded)),
+        _ => None,
+    })
+}
+
+/// Returns the columns of a table that declares none.
+fn columns_of(result: &StreamSchema, table: &Word) -> Vec<Column> {
+    let column = |index: usize| Column {
+        name: Word::new(result.columns[index].name.as_str(), &table.span),
+        kind: ColumnKind::Physical(result.columns[index].data_type.into()),
+        is_required: false,
+    };
+    inserts::selected(result).into_iter().map(column).collect()
+}
+
+fn has_outer_order(query: &str) -> bool {
+    let mut depth = 0;
+    tokens(query).any(|token| {
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+        depth == 0 && token.is("ORDER")
+    })
+}

@@ -1,0 +1,139 @@
+//! Errors point into the script.
+
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use proptest::test_runner::RngSeed;
+
+use super::{JDBC, compile, parse, topic};
+
+/// Asserts that a script has one problem, which starts at the mark `§`.
+#[track_caller]
+fn assert_refused(marked: &str, cause: &str) {
+    let invalid = parse(&marked.replace('§', "")).err().unwrap_or_else(|| panic!("accepted: {marked}"));
+    let [problem] = invalid.problems() else { panic!("{invalid}") };
+    assert!(problem.message.contains(cause), "{invalid}");
+    assert_eq!(problem.range().map(|range| range.start), marked.find('§'), "{invalid}");
+}
+
+#[test]
+fn options_are_refused_by_name() {
+    for (options, cause) in [
+        ("§'scan.startup.mod' = 'latest-offset'", "unknown option `scan.startup.mod`"),
+        ("§'csv.field-delimiter' = ';'", "unknown option `csv.field-delimiter`"),
+        ("'scan.startup.mode' = §'specific-offsets'", "unsupported value `specific-offsets`"),
+        ("§'scan.startup.timestamp-millis' = '5'", "not supported"),
+        ("'json.fail-on-missing-field' = §'true'", "fail-on-missing-field"),
+        ("§'topic' = 'other'", "appears twice"),
+        ("'properties.group.id' = §'${GROUP}'", "not substituted"),
+        ("'properties.no.such' = §'1'", "no.such"),
+        ("'squall.rat' = §'1'", "unknown key `rat`"),
+    ] {
+        assert_refused(&(topic("", options) + "SELECT * FROM s"), cause);
+    }
+}
+
+#[test]
+fn columns_are_checked() {
+    for (columns, cause) in [
+        ("x §STRNG", "unknown type"),
+        ("x §DECIMAL(39, 2)", "invalid decimal"),
+        ("x INT §y INT", "expected `,` or `)`"),
+        ("§k INT", "appears twice"),
+        ("x AS n + §nope", "nope"),
+        ("x INT METADATA FROM §'leader-epoch'", "unsupported metadata"),
+        ("WATERMARK FOR §t AS t", "unknown column `t`"),
+        ("WATERMARK FOR §n AS n", "has type int"),
+        ("WATERMARK FOR ts AS §SOURCE_WATERMARK()", "constant interval"),
+    ] {
+        assert_refused(&(topic(columns, "") + "SELECT * FROM s"), cause);
+    }
+}
+
+#[test]
+fn statements_are_checked() {
+    let tables = topic("m AS n + 1", "") + &format!("CREATE TABLE o (k STRING, n INT) WITH ({JDBC});\r\n");
+    for (statements, cause) in [
+        ("INSERT INTO o SELECT 'é' /* é */, -- x\r\n §nope FROM s", "nope"),
+        ("INSERT INTO o SELECT k, n FROM §ss", "unknown table or view"),
+        ("INSERT INTO §oo SELECT k, n FROM s", "unknown table"),
+        ("INSERT INTO §o SELECT * FROM s", "has 4 columns, but `o` takes 2"),
+        ("INSERT INTO §o SELECT n, k FROM s", "column 1 of the query has type int"),
+        ("INSERT INTO §o SELECT k, count(*) FROM s GROUP BY k", "only appends"),
+        ("INSERT INTO o SELECT k, n FROM s; INSERT INTO §o SELECT DISTINCT k, n FROM s", "keeps state"),
+        ("INSERT INTO o SELECT k, n FROM s §INSERT INTO o SELECT k, m FROM s", "expected `;`"),
+        ("§INSERT OVERWRITE o SELECT k, n FROM s", "not supported"),
+        ("SELECT * FROM s §/*+ OPTIONS('topic' = 'x') */", "hint OPTIONS"),
+        ("SET 'table.local-time-zone' = §'Asia/Tokyo'; SELECT * FROM s", "unsupported value"),
+        ("SET §'table.exec.emit.early-fire.enabled' = 'true'; SELECT * FROM s", "unknown setting"),
+        ("SELECT * FROM s; SET §'table.exec.state.ttl' = '1h'", "whole file"),
+        ("CREATE VIEW v AS SELECT * FROM §v; SELECT * FROM v", "before it is defined"),
+        ("SELECT §'open FROM s", "not closed"),
+        ("", "no result"),
+    ] {
+        assert_refused(&format!("{tables}{statements}"), cause);
+    }
+}
+
+#[test]
+fn sizes_are_limited() {
+    let wide = topic(&format!("x AS '{}'", "x".repeat(100_000)), "");
+    let readers = (0..20).map(|n| format!("CREATE MATERIALIZED VIEW v{n} AS SELECT k FROM s;"));
+
+    for (script, cause) in [
+        ("SET a = b;".repeat(513), "512 statements"),
+        (topic(&"x INT,".repeat(2_000), ""), "1024 items"),
+        (topic(&format!("x {}", "ARRAY<".repeat(20_000)), ""), "32 levels"),
+        (format!("SELECT {}", "(".repeat(100_000)), "more than"),
+        (wide + &readers.collect::<String>(), "1 MiB"),
+    ] {
+        assert!(parse(&script).err().unwrap().to_string().contains(cause), "{cause}");
+    }
+}
+
+const PIECES: [&str; 20] = [
+    "",
+    " ",
+    "'",
+    "\"",
+    "`",
+    "(",
+    ")",
+    ",",
+    ";",
+    "--",
+    "/*",
+    "$$",
+    "E'\\",
+    "é",
+    " AS ",
+    " ROW<",
+    "9999999999",
+    "password=",
+    "://a:",
+    "\r",
+];
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 1_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_damaged_script_deploys_or_has_errors_inside_its_text(
+        edits in prop::collection::vec((any::<Index>(), 0..8_usize, select(&PIECES[..])), 1..4),
+    ) {
+        let mut text = include_str!("../../../../../examples/revenue.sql").to_owned();
+        for (place, removed, piece) in edits {
+            let start = text.floor_char_boundary(place.index(text.len()));
+            text.replace_range(start..text.ceil_char_boundary(start + removed), piece);
+        }
+
+        match parse(&text) {
+            Ok(_) => prop_assert!(compile(&text).literals.ranges.is_sorted_by(|left, right| left.end <= right.start)),
+            Err(invalid) => {
+                prop_assert!(invalid.to_string().starts_with("error["));
+                for range in invalid.problems().iter().filter_map(squall_pipeline::Problem::range) {
+                    prop_assert!(text.get(range).is_some());
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Pipelines that are written as SQL scripts.
+
+mod errors;
+mod results;
+mod secrets;
+mod translation;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use squall_pipeline::{Compiled, InvalidFile, Pipeline, Submitted};
+
+const KAFKA: &str = "'connector' = 'kafka', 'topic' = 't', 'properties.bootstrap.servers' = '127.0.0.1:1'";
+const JDBC: &str = "'connector' = 'jdbc', 'url' = 'jdbc:postgresql://127.0.0.1:1/db', 'table-name' = 'Totals'";
+
+/// Returns the definition of a Kafka table `s`, with further columns and options.
+fn topic(columns: &str, options: &str) -> String {
+    format!(
+        "CREATE TABLE s (k STRING, n INT, ts TIMESTAMP(3), {columns}) WITH ({KAFKA}, 'format' = 'json', {options});\n"
+    )
+}
+
+fn parse(text: &str) -> Result<Pipeline, InvalidFile> {
+    Pipeline::parse("jobs/my job.sql", text.as_bytes(), &[])
+}
+
+fn valid(text: &str) -> Pipeline {
+    parse(text).unwrap_or_else(|invalid| panic!("{invalid}"))
+}
+
+/// Compiles text as a master does.
+fn submit(text: &str) -> Result<Compiled, InvalidFile> {
+    Submitted { text, params: &[], files: &BTreeSet::new(), base_folder: Some(Path::new("/data")) }.compile(
+        &[],
+        true,
+        1,
+    )
+}
+
+/// Compiles a file as `apply` does.
+fn compile(text: &str) -> Compiled {
+    submit(&valid(text).text_to_submit(text)).unwrap_or_else(|invalid| panic!("{invalid}"))
+}

@@ -1,0 +1,60 @@
+//! Passwords appear neither in stored text nor in errors.
+
+use squall_pipeline::Attachment;
+
+use super::{JDBC, compile, parse, submit, topic};
+
+fn script() -> String {
+    let login = r#"'properties.security.protocol' = 'SASL_SSL', 'properties.sasl.mechanism' = 'PLAIN',
+        'properties.sasl.jaas.config' = 'a.PlainLoginModule required
+            username="me" password="hunter\"1";'"#;
+    format!(
+        "{}
+         -- 'password' = 'hunter2'
+         CREATE TABLE o (k STRING) WITH ({JDBC}, 'username' = 'a&b', 'password' =
+           'hunter''3$${{');
+         CREATE TABLE p WITH ('url' = 'jdbc:postgresql://127.0.0.1:1/db?password=hunter4') LIKE o;
+         CREATE TABLE unused (k STRING) WITH ('avro-confluent.basic-auth.user-info' = 'me:hunter5',
+           'uri' = 'db://me:hunter6@127.0.0.1:1');
+         INSERT INTO o SELECT k /* password = hunter7 */ FROM s WHERE token = 'shown';
+         INSERT INTO p SELECT k FROM s;",
+        topic("token STRING", login)
+    )
+}
+
+#[test]
+fn secrets_move_to_the_attachment() {
+    let mut text = script();
+    let compiled = compile(&text);
+    compiled.literals.ranges.iter().rev().for_each(|range| text.replace_range(range.clone(), "?"));
+    assert!(!text.contains("hunter") && text.contains(JDBC) && text.contains("token = 'shown'"), "{text}");
+    assert!(!compiled.deployment.description.to_string().contains("hunter"));
+
+    let [(_, Attachment::Secret(bytes))] = &compiled.deployment.attachments[..] else { panic!("no secrets") };
+    let secrets = String::from_utf8_lossy(bytes);
+    for value in [r#"hunter\"1"#, "hunter'3${", "postgresql://127.0.0.1:1/db?user=a%26b"] {
+        assert!(secrets.contains(&format!("\"{value}\"")), "{value} in {secrets}");
+    }
+}
+
+#[test]
+fn no_missing_quote_or_symbol_reveals_a_secret() {
+    let script = script();
+    for (at, _) in script.match_indices(['\'', ',', '(', ')', ';']) {
+        let damaged = format!("{}{}", &script[..at], &script[at + 1..]);
+        let shown = parse(&damaged).err().map(|invalid| invalid.to_string()).unwrap_or_default();
+        assert!(!shown.contains("hunter"), "{shown}");
+    }
+
+    let shown = parse("CREATE SECRET s WITH (backend = 'meta') AS 'hunter';").err().unwrap().to_string();
+    assert!(shown.contains("squall secrets set") && !shown.contains("hunter"), "{shown}");
+}
+
+#[test]
+fn a_master_reads_only_submitted_files() {
+    let schema = tempfile::NamedTempFile::new().unwrap();
+    let table = topic("", &format!("'squall.schema_file' = '{}'", schema.path().display())).replace("json", "avro");
+
+    let invalid = submit(&format!("SET 'pipeline.name' = 'a'; {table} SELECT * FROM s")).err().unwrap();
+    assert!(matches!(invalid.problems(), [only] if only.message.contains("outside the submitted")), "{invalid}");
+}
