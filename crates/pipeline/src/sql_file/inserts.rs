@@ -48,28 +48,21 @@ pub(super) fn convert(
 
     let mut items = Vec::from_iter(writing.label.iter().map(|label| (LABEL_COLUMN, literal(label))));
     for (output, position) in writing.columns.iter().zip(&positions) {
-        let to = output.declared;
-        let value = match *position {
-            None => format!("CAST(NULL AS {to})"),
-            Some(index) => {
-                let from = result.columns[index].data_type;
-                let Some(value) = cast(position_name(index), from, to.data_type) else {
-                    let message = format!(
-                        "column {} of the query has type {from}, but `{}` has type {to}",
-                        index + 1,
-                        output.name
-                    );
-                    options.refuse(
-                        &insert.table.span,
-                        message,
-                        "columns are matched by position; reorder them, or add a CAST",
-                    );
-                    return None;
-                };
-                value
-            }
+        let Output { name, declared, .. } = output;
+        let Some(index) = *position else {
+            items.push((name, format!("CAST(NULL AS {declared})")));
+            continue;
         };
-        items.push((&output.name, format_time(value, output)));
+
+        let from = result.columns[index].data_type;
+        let Some(value) = cast(position_name(index), from, declared.data_type) else {
+            let message =
+                format!("column {} of the query has type {from}, but `{name}` has type {declared}", index + 1);
+            let help = "columns are matched by position; reorder them, or add a CAST";
+            options.refuse(&insert.table.span, message, help);
+            return None;
+        };
+        items.push((name, format_time(value, output)));
     }
 
     let mut key = Vec::from_iter(writing.key.iter().filter_map(|name| items.iter().find(|it| it.0 == name).cloned()));
@@ -86,10 +79,9 @@ pub(super) fn convert(
     if writing.updates == Updates::Upserted && result.is_updating() && !is_unique(&is_unchanged) {
         select = format!("DISTINCT ON ({}) ", Vec::from_iter(key.iter().map(|(_, value)| value.as_str())).join(", "));
 
-        let outputs = || writing.columns.iter().zip(&positions);
-        if !is_unique(&|index| {
-            outputs().any(|(it, position)| *position == Some(index) && writing.key.contains(&it.name))
-        }) {
+        let declared = writing.columns.iter().zip(&positions).filter(|(column, _)| writing.key.contains(&column.name));
+        let declared = Vec::from_iter(declared.filter_map(|(_, position)| *position));
+        if !is_unique(&|index| declared.contains(&index)) {
             let warning =
                 "keeps only one of the rows that share a key, and its query may return several; group by the key";
             options.warnings.push(warning.to_owned());

@@ -3,8 +3,9 @@
 //! A sink depends on the columns of its query, and on whether they update. The sources and queries are therefore
 //! checked first, and the sinks are added afterwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use squall_sql::physical::Operator;
 use squall_sql::{Query, StreamSchema};
 
 use super::connectors::shape::{KEY_COLUMN, SourceKind, Updates, Writing};
@@ -30,6 +31,8 @@ pub(super) struct Translator<'a> {
     /// The script's settings. Their section is the document's root, and they collect all problems and warnings.
     pub root: Options<'a>,
     sources: BTreeMap<&'a str, Source>,
+    /// The bolts whose sink replaces rows, but gets no deletions.
+    only_replaced: BTreeSet<String>,
 }
 
 impl<'a> Translator<'a> {
@@ -38,7 +41,7 @@ impl<'a> Translator<'a> {
         root.problems = problems;
 
         let settings = settings::read(script, stem, &mut root);
-        Self { script, graph, settings, root, sources: BTreeMap::new() }
+        Self { script, graph, settings, root, sources: BTreeMap::new(), only_replaced: BTreeSet::new() }
     }
 
     fn add(&mut self, section: &str, name: &str, node: Node) {
@@ -143,17 +146,6 @@ impl<'a> Translator<'a> {
 
     /// Adds the sinks and live views. `checked` has the valid sources and queries.
     pub fn add_results(&mut self, checked: &[Component]) {
-        for bolt in &self.graph.bolts {
-            let Some((query, _)) = planned(checked, bolt) else { continue };
-            if let Some(ttl) = self.settings.ttl.filter(|_| query.lowered().can_expire()) {
-                self.set_bolt_key(&bolt.name, "ttl", ttl);
-            }
-            if bolt.is_named_by_text && query.is_stateful() {
-                let message = "this query keeps state, but another INSERT has the same table and input";
-                self.root.refuse(&bolt.name.span, message, "move the query to a view, whose name identifies the state");
-            }
-        }
-
         for name in self.script.names() {
             let is_written = self.script.inserts.iter().any(|insert| insert.table.is(&name.text));
             match self.script.table(&name.text) {
@@ -162,9 +154,41 @@ impl<'a> Translator<'a> {
                 _ if self.graph.read.contains_key(name.text.as_str()) => {}
                 _ if self.script.view(&name.text).is_some_and(|view| view.is_materialized) => self.add_live_view(name),
                 _ => {
-                    self.root.warnings.push(format!("no result reads or writes `{}`, so it is not checked", name.text))
+                    self.root.warnings.push(format!("no result reads or writes `{}`, so it is not checked", name.text));
                 }
             }
+        }
+
+        for bolt in &self.graph.bolts {
+            let Some((query, _)) = planned(checked, bolt) else { continue };
+            self.set_ttl(&bolt.name, query);
+
+            if bolt.is_named_by_text && query.is_stateful() {
+                let message = "this query keeps state, but another INSERT has the same table and input";
+                self.root.refuse(&bolt.name.span, message, "move the query to a view, whose name identifies the state");
+            }
+        }
+    }
+
+    /// Applies Flink's TTL, unless expiry would delete results. Flink leaves those in the target.
+    fn set_ttl(&mut self, bolt: &Word, query: &Query) {
+        let plan = query.lowered();
+        let Some(ttl) = self.settings.ttl.filter(|_| plan.can_expire()) else { return };
+
+        let mut expiring = plan.nodes.iter().enumerate().filter(|(index, _)| plan.expires(*index));
+        let keeps_results = !query.output().is_updating()
+            || self.only_replaced.contains(&bolt.text)
+            || expiring.all(|(_, node)| matches!(node.operator, Operator::Pair(_)));
+
+        let own = format!("squall.bolt.{}.ttl", bolt.text);
+        if keeps_results {
+            self.set_bolt_key(bolt, "ttl", ttl);
+        } else if !self.script.settings.iter().any(|setting| setting.key.text == own) {
+            self.root.warnings.push(format!(
+                "the state of `{}` does not expire, because that would delete its results; to delete them, SET '{own}' = '{}'",
+                bolt.text,
+                squall_types::duration::format(ttl)
+            ));
         }
     }
 
@@ -236,6 +260,9 @@ impl<'a> Translator<'a> {
         options: &mut Options<'_>,
     ) -> Word {
         let Some(conversion) = bolt.insert.and_then(|insert| inserts::convert(insert, result, writing, options)) else {
+            if writing.updates == Updates::Upserted && options.section.get("emit").is_none() && !result.removes_rows() {
+                self.only_replaced.insert(bolt.name.text.clone());
+            }
             return bolt.name.clone();
         };
 

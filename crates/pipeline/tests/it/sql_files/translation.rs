@@ -49,13 +49,28 @@ fn settings_apply_where_they_have_an_effect() {
     let table = topic("WATERMARK FOR ts AS ts", "'squall.rate' = '5', 'squall.tag' = '7'");
     let queries = format!(
         "CREATE VIEW v AS SELECT k FROM s; CREATE TABLE o (k STRING PRIMARY KEY, rowCount INT) WITH ({JDBC});
-         INSERT INTO o SELECT k, count(*) FROM v GROUP BY k"
+         INSERT INTO o SELECT k, count(*) AS rowCount FROM v GROUP BY k"
     );
 
     let script = format!("{settings}{table}{queries}");
     assert_document(&script, &["name = Daily-totals", "parallelism = 3", "ttl = 7200s", "interval = 500ms"]);
     assert_document(&script, &["idle_after = 60s", "memory = 64MiB", "rate = 5", "tag = 7"]);
     assert_document(&script, &["table = totals", "rowcount", "key = [k]", "!DISTINCT"]);
+}
+
+#[test]
+fn a_ttl_never_deletes_rows_of_a_target() {
+    let script = |query: &str| {
+        let target = format!("CREATE TABLE o (k STRING PRIMARY KEY, n DOUBLE) WITH ({JDBC});");
+        format!("SET 'table.exec.state.ttl' = '1h'; {}{target} INSERT INTO o {query};", topic("", ""))
+    };
+    assert_document(&script("SELECT DISTINCT k, n FROM s"), &["ttl = 3600s"]);
+    assert_document(&script("SELECT a.k, b.n FROM s a LEFT JOIN s b ON a.n = b.n"), &["ttl = 3600s"]);
+
+    let grouped = script("SELECT k, count(*) FROM s GROUP BY k");
+    assert_document(&grouped, &["!ttl"]);
+    assert!(valid(&grouped).outline().warnings[0].contains("SET 'squall.bolt.o-query.ttl'"));
+    assert_document(&(grouped + "SET 'squall.bolt.o-query.ttl' = '2h'"), &["ttl = 2h"]);
 }
 
 #[test]
