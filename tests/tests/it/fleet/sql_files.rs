@@ -91,7 +91,7 @@ async fn a_script_is_applied_stored_and_edited() {
 
     order(1, "100.10", "00:00:01");
     order(2, "5", "00:00:02");
-    assert!(apply(&script).contains("1 created"));
+    assert!(apply(&script).contains("\"create\""));
     await_text("Oslo|100.10\nRome|5.00", revenue);
     await_text(r#"{"id":1}={"city":"Oslo"} {"id":2}={"city":"Rome"}"#, || latest(&kafka, "cities"));
 
@@ -104,9 +104,9 @@ async fn a_script_is_applied_stored_and_edited() {
     assert_eq!(plan.unwrap().into_inner().action(), Action::None);
 
     // A new filter would drop the first order if the topic were read again.
-    let edited = script.replace("price < 500", "cents < 5000").replace("pt AS", "cents AS price * 100, pt AS");
+    let edited = script.replace("price < 500", "cents < 5000").replace(" pt AS", " cents AS price * 100, pt AS");
     let diff = apply(&edited);
-    assert!(diff.contains("+FROM orders AS o") && diff.contains("1 updated"), "{diff}");
+    assert!(diff.contains("+FROM orders AS o") && diff.contains("from-now-on"), "{diff}");
 
     order(1, "60", "00:00:03");
     order(1, "0.20", "00:01:30");
@@ -114,4 +114,8 @@ async fn a_script_is_applied_stored_and_edited() {
     await_text("Oslo|100.30\nRome|5.00", revenue);
     await_text("NULL=2020-01-01 00:00:00,2", || latest(&kafka, "minutes"));
     await_text(r#"{"id":1}={"city":"Oslo"} {"id":2}=NULL"#, || latest(&kafka, "cities"));
+
+    cluster.json(&["kill", "shop"]).unwrap();
+    cluster.json(&["submit", concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/revenue.sql")]).unwrap();
+    assert!(!cluster.running("revenue").await.is_empty());
 }

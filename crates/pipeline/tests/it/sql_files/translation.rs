@@ -55,7 +55,7 @@ fn settings_apply_where_they_have_an_effect() {
     let script = format!("{settings}{table}{queries}");
     assert_document(&script, &["name = Daily-totals", "parallelism = 3", "ttl = 7200s", "interval = 500ms"]);
     assert_document(&script, &["idle_after = 60s", "memory = 64MiB", "rate = 5", "tag = 7"]);
-    assert_document(&script, &["table = totals", "rowcount", "key = [k]", "!DISTINCT"]);
+    assert_document(&script, &["table = totals", "key = [k]", "!FROM ("]);
 }
 
 #[test]
