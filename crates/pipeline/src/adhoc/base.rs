@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::check::read_document;
 use crate::document::write::{inline, key, multiline};
-use crate::document::{self, Entry, Item, Node};
+use crate::document::{Entry, Item, Node};
 use crate::model::{Component, Kind, Pipeline, owner};
 use crate::problem::{InvalidFile, Problems};
 use crate::source_text::UNLIMITED;
@@ -37,7 +38,8 @@ impl Base {
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
         let pipeline = Pipeline::parse(file, contents, params)?;
         let text = String::from_utf8_lossy(contents);
-        let root = document::parse(text.trim_start_matches('\u{feff}'), &mut Problems::default());
+        let text = text.trim_start_matches('\u{feff}');
+        let root = read_document(file, text, &pipeline.readable, &mut Problems::default()).map(|(root, _)| root);
         Ok(Self { pipeline, params: params.to_vec(), root: root.expect("the text has just been parsed") })
     }
 

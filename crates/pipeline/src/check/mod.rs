@@ -233,12 +233,15 @@ fn name_rule() -> String {
 
 impl<'a> Checker<'a> {
     fn new(text: &'a str, readable: &'a Readable, problems: Problems) -> Self {
+        let mut catalog = Catalog::default();
+        catalog.env.set_revision(Revision::LATEST);
+
         Self {
             text,
             readable,
             registry: Registry::new(),
             reader: Reader { problems, ..Reader::default() },
-            catalog: Catalog::default(),
+            catalog,
             need_arrival: BTreeSet::new(),
             bolts: BTreeSet::new(),
             unbounded: BTreeSet::new(),

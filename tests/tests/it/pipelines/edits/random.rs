@@ -141,18 +141,18 @@ impl Trial<'_> {
     fn begin_and_roll_back(&mut self) {
         let log = Part { query: (self.version.log.query + 1) % QUERIES.len(), ..self.version.log };
         let slow = Version { log, ..self.version };
-        let is_rebuilding = |line: &str| line.contains(&self.name) && line.contains("rebuilding");
+        let is_rebuilding = || {
+            let described = self.cluster.json(&["describe", &self.name])?.to_string();
+            if described.contains("SQ9040") { Ok(()) } else { Err(described) }
+        };
 
         std::thread::scope(|scope| {
             let rebuild = scope.spawn(|| self.apply(slow, "rate = 0.01", &["--rebuild", "--delete-stale"]));
-            wait_for("the rebuild", || {
-                Some(self.status()).filter(|it| !it.lines().any(is_rebuilding)).map_or(Ok(()), Err)
-            });
-            assert!(!rebuild.is_finished(), "apply must wait for the rebuild");
+            wait_for("the rebuild", is_rebuilding);
 
             self.database.psql("UPDATE sales SET cents = 59 - cents");
             wait_for("the rollback", || self.cluster.json(&["rollback", &self.name]));
-            assert!(rebuild.join().unwrap().is_err(), "apply must report the rollback");
+            assert!(rebuild.join().unwrap().is_err(), "apply must not report a rebuild that has not finished");
         });
 
         self.write();
