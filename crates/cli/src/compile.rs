@@ -47,6 +47,7 @@ fn compile(request: &Request) -> Result<Compiled, InvalidFile> {
         files: &request.files,
         base_folder,
         sql_revision: request.sql_revision,
+        reset: &request.reset,
     };
     let workers: Vec<_> = request.workers.iter().map(|it| worker(&it.address, it.cpu_percent, &it.tags)).collect();
     let output = submitted.compile(&workers, request.may_compact, request.salt)?;

@@ -47,8 +47,8 @@ pub struct Pipeline {
     /// The remarks on each component's queries and expressions.
     pub(crate) notes: BTreeMap<String, Notes>,
     pub(crate) original: Original,
-    /// The warnings from the translation of a SQL file.
-    pub(crate) script_warnings: Vec<String>,
+    /// The warnings about the whole file, such as those from the translation of a script.
+    pub(crate) file_warnings: Vec<String>,
 }
 
 /// The arguments from which a pipeline was parsed.

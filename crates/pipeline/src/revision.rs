@@ -2,8 +2,9 @@
 
 use squall_sql::{Notes, Revision};
 
+use crate::files::Readable;
 use crate::model::{Component, Original, Pipeline};
-use crate::problem::InvalidFile;
+use crate::problem::{InvalidFile, Problems};
 
 /// The most expressions that a message lists for one component.
 const LISTED: usize = 3;
@@ -11,25 +12,54 @@ const LISTED: usize = 3;
 const MAX_BYTES: usize = 100;
 
 impl Pipeline {
-    /// Returns the pipeline as it continues from state of the given revision. That is 0 if the state records none.
+    /// Parses a file in the latest revision in which it is valid.
+    pub(crate) fn parse_latest(
+        file: &str,
+        contents: &[u8],
+        params: &[(String, String)],
+        readable: Readable,
+    ) -> Result<Self, InvalidFile> {
+        Self::parse_within(file, contents, params, readable.clone(), Revision::LATEST).or_else(|error| {
+            // A result can have another type in the latest revision, and a released file must stay valid.
+            let Ok(mut pipeline) = Self::parse_within(file, contents, params, readable, Revision::First) else {
+                return Err(error);
+            };
+
+            let warning = "the pipeline's types fit only `sql_revision = 1`, which it therefore uses; set 2 to see why";
+            pipeline.file_warnings.push(warning.to_owned());
+            Ok(pipeline)
+        })
+    }
+
+    /// Returns the pipeline as it continues from state of the given revision, which is 0 if the state records none. The
+    /// components in `reset` start empty.
     ///
     /// # Errors
-    /// Fails if a query is not valid in that revision.
-    pub fn continuing(self, revision: u32) -> Result<Self, InvalidFile> {
+    /// Fails if the file asks for another revision, or is not valid in this one.
+    pub fn continuing(self, revision: u32, reset: &[String]) -> Result<Self, InvalidFile> {
+        let is_reset = |it: &Component| self.upstream(it).chain([it]).any(|before| reset.contains(&before.id));
+        let keeps_state = self.components.iter().any(|it| it.is_stateful() && !is_reset(it));
+
         let revision = Revision::of_number(revision);
-        if revision == self.revision || !self.follows_state() {
+        if revision == self.revision || !keeps_state || !self.depends_on_revision() {
             return Ok(self);
+        }
+
+        if self.top.sql_revision.is_some() {
+            let mut problems = Problems::default();
+            let message = format!("the pipeline's state has revision {} of SQL", revision.number());
+            let help = "pass --rebuild, or --reset with all sources; or remove this key";
+            problems.at(&self.root.span_of(["sql_revision"]), message).help(help);
+            return Err(problems.into_error(&self.quotable));
         }
 
         let Original { file, contents, params } = &self.original;
         Self::parse_within(file, contents, params, self.readable, revision)
     }
 
-    /// Returns `true` if [`continuing`](Self::continuing) can change the pipeline.
+    /// Returns `true` if [`continuing`](Self::continuing) can have an effect.
     pub fn follows_state(&self) -> bool {
-        self.top.sql_revision.is_none()
-            && self.depends_on_revision()
-            && self.components.iter().any(Component::is_stateful)
+        self.depends_on_revision() && self.components.iter().any(Component::is_stateful)
     }
 
     fn revised_parts(&self, component: &Component) -> Vec<String> {
@@ -45,9 +75,9 @@ impl Pipeline {
         self.revision > Revision::First && !self.revised_parts(component).is_empty()
     }
 
-    /// Returns the latest revision that gives the same results.
+    /// Returns the revision that the file sets, or else the latest that gives the same results.
     pub(crate) fn effective_revision(&self) -> Revision {
-        if self.depends_on_revision() { self.revision } else { Revision::LATEST }
+        if self.top.sql_revision.is_some() || self.depends_on_revision() { self.revision } else { Revision::LATEST }
     }
 
     /// Describes the results that a rebuild would correct, unless the file has chosen its revision.
@@ -59,8 +89,8 @@ impl Pipeline {
 
             (!listed.is_empty()).then(|| {
                 format!(
-                    "`{}` keeps the SQL rules of release 0.3 for its state, which may affect {}; --rebuild corrects that, \
-                     and sql_revision = 1 accepts it",
+                    "`{}` keeps the SQL rules of release 0.3 for its state, which may affect {}; --rebuild, or --reset \
+                     of all sources, corrects that, and sql_revision = 1 accepts it",
                     component.id,
                     listed.join("; ")
                 )

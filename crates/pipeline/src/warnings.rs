@@ -9,7 +9,7 @@ use crate::plan::Retractions;
 /// Returns the warnings that `squall check` and `squall run` print.
 pub(crate) fn of(pipeline: &Pipeline, retractions: &Retractions) -> Vec<String> {
     let mut warnings = templates::warnings(&pipeline.root);
-    warnings.extend_from_slice(&pipeline.script_warnings);
+    warnings.extend_from_slice(&pipeline.file_warnings);
 
     for component in &pipeline.components {
         warnings.extend(ignored_order(component));

@@ -140,7 +140,15 @@ impl TopologyArgs {
                 return wrong("--description and arguments after -- do not apply to a pipeline");
             }
             Some(file) => {
-                pipeline::prepare(file, &self.params, self.runtime.as_deref(), self.continues(), session).await?
+                pipeline::prepare(
+                    file,
+                    &self.params,
+                    self.runtime.as_deref(),
+                    self.continues(),
+                    &self.edit.reset,
+                    session,
+                )
+                .await?
             }
             None if self.runtime.is_some() || !self.params.is_empty() => {
                 return wrong("--param and --runtime apply only to a pipeline");

@@ -499,10 +499,10 @@ fn exact_numbers_orders_and_subqueries() {
     oracle.chain(
         &[
             "SELECT id, n AS the_count, jsonb_build_object('userName', k, 'at', at, 'size', jsonb_build_object('x', x)) AS doc FROM a",
-            "SELECT upper(doc.username), sum(q1.doc.size.x::float), sum(the.count) AS n FROM q1 \
+            "SELECT concat(doc.username, upper(doc.username || doc.username)), sum(coalesce(q1.doc.size.x, 0)::float), sum(the.count) AS n FROM q1 \
              WHERE doc.size.x > 20.5 AND doc.username IN ('k1', 'k2') AND doc.at > DATE '1970-01-01' GROUP BY 1",
         ],
-        "SELECT upper(k), sum(x), sum(n) FROM a WHERE x > 20.5 AND k IN ('k1', 'k2') AND at > '1970-01-01' GROUP BY 1",
+        "SELECT concat(k, upper(k || k)), sum(x), sum(n) FROM a WHERE x > 20.5 AND k IN ('k1', 'k2') AND at > '1970-01-01' GROUP BY 1",
     );
     oracle
         .chain(&["SELECT DISTINCT time_bucket('1 week', at) FROM a"], "SELECT DISTINCT date_trunc('week', at) FROM a");

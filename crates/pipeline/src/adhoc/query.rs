@@ -110,6 +110,8 @@ pub struct AdHocQuery {
     /// Whether a [`Form::Table`] is read while recorded input is still being read.
     shows_progress: bool,
     drift: Drift,
+    /// The planner's warnings.
+    warnings: Vec<String>,
 }
 
 impl AdHocQuery {
@@ -130,6 +132,7 @@ impl AdHocQuery {
             used,
             shows_progress: true,
             drift: Drift::default(),
+            warnings: Vec::new(),
         };
 
         // The first plan tells which fields matter. If it fails, the rest of the input may still make the query valid.
@@ -187,6 +190,7 @@ impl AdHocQuery {
 
         (self.order, self.sort_columns, self.schema) = Default::default();
         let mut pipeline = self.check(&self.edits(true, true), false)?;
+        self.warnings = pipeline.notes.values().flat_map(squall_sql::Notes::warnings).collect();
         self.schema = pipeline.streams[&self.ids[0]].clone();
         self.resolve_order()?;
         if !self.sort_columns.is_empty() {
@@ -300,9 +304,9 @@ impl AdHocQuery {
         self.sources.base.is_some()
     }
 
-    /// Returns the guesses about the inputs. After [`build`](Self::build), those about unused fields are left out.
+    /// Returns warnings, and guesses about the inputs. After [`build`](Self::build), those about unused fields are left out.
     pub fn notes(&self) -> impl Iterator<Item = &str> {
-        self.sources.inputs.iter().flat_map(|input| &input.notes).map(String::as_str)
+        self.sources.inputs.iter().flat_map(|input| &input.notes).chain(&self.warnings).map(String::as_str)
     }
 
     /// Returns the ways in which the records that pipes have delivered so far differ from their samples.

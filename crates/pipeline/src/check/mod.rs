@@ -78,7 +78,7 @@ impl Pipeline {
     /// # Errors
     /// Returns every problem found.
     pub fn parse(file: &str, contents: &[u8], params: &[(String, String)]) -> Result<Self, InvalidFile> {
-        Self::parse_within(file, contents, params, Readable::Any, Revision::LATEST)
+        Self::parse_latest(file, contents, params, Readable::Any)
     }
 
     /// Like [`parse`](Self::parse), but reads only the `readable` files. `revision` applies unless the file sets one.
@@ -101,7 +101,7 @@ impl Pipeline {
         }
 
         let document = read_document(file, text, &readable, &mut problems);
-        let Some((mut root, script_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
+        let Some((mut root, file_warnings)) = document.filter(|(root, _)| has_valid_size(root, &mut problems)) else {
             return Err(problems.into_error(&quotable));
         };
         let params = Params::new(&root, params, &mut problems);
@@ -158,7 +158,7 @@ impl Pipeline {
                     revision,
                     notes,
                     original,
-                    script_warnings,
+                    file_warnings,
                 };
                 pipeline.validate_topology()?;
                 Ok(pipeline)

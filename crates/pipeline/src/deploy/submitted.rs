@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use squall_formats::{IMPORTS_SUFFIX, pack_imports};
-use squall_sql::Revision;
 use squall_types::topology::Topology;
 use squall_types::topology::settings::AUTOSCALE;
 
@@ -29,6 +28,8 @@ pub struct Submitted<'a> {
     pub base_folder: Option<&'a Path>,
     /// The revision of the state from which the pipeline [continues](Pipeline::continuing), if there is any.
     pub sql_revision: Option<u32>,
+    /// The components that start empty all the same.
+    pub reset: &'a [String],
 }
 
 /// A compiled pipeline, with the facts that a master keeps about it.
@@ -56,9 +57,11 @@ impl Submitted<'_> {
     /// Fails like [`Pipeline::deploy`], or if a file is missing, or a relative path has no base folder.
     pub fn compile(&self, workers: &[Worker], may_compact: bool, salt: u64) -> Result<Compiled, InvalidFile> {
         let readable = Readable::Submitted(self.files.clone());
-        let pipeline =
-            Pipeline::parse_within("the text", self.text.as_bytes(), self.params, readable, Revision::LATEST)?;
-        let pipeline = &pipeline.continuing(self.sql_revision.unwrap_or(Revision::LATEST.number()))?;
+        let pipeline = Pipeline::parse_latest("the text", self.text.as_bytes(), self.params, readable)?;
+        let pipeline = &match self.sql_revision {
+            Some(revision) => pipeline.continuing(revision, self.reset)?,
+            None => pipeline,
+        };
 
         let base = self.base_folder.unwrap_or(Path::new(""));
         let mut writer = Writer::new(pipeline, Path::new(""), base);

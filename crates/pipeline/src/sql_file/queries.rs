@@ -94,7 +94,8 @@ impl<'a> Graph<'a> {
             match script.view(input.name) {
                 // The planner follows arrival times and versions only within one query.
                 Some(view) if is_main && !view.is_materialized && (reads_clock || input.is_temporal) => {
-                    if !bolt.inlined.iter().any(|known| known.name.is(input.name)) {
+                    let is_known = bolt.inlined.iter().any(|known| known.name.is(input.name));
+                    if !is_known {
                         bolt.inlined.push(view);
                         pending.extend(&inputs[&view.query.span.start]);
                     }

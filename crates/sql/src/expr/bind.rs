@@ -143,7 +143,10 @@ impl<'a> Binder<'a> {
             return logic::compare_rows(self.bind_rows([left, right], first.len())?, comparison, span);
         }
 
-        let operands = [self.bind_traced(left)?, self.bind_traced(right)?];
+        let mut operands = [self.bind_traced(left)?, self.bind_traced(right)?];
+        if Comparison::of(op).is_some() {
+            as_uuids(&[left, right], operands.iter_mut().map(|it| &mut it.0))?;
+        }
         if let Some(result) = self.with_json_null(op, &operands, span) {
             return result;
         }
@@ -151,7 +154,13 @@ impl<'a> Binder<'a> {
         let [left, right] = operands;
         let symbol = op.to_string();
         let is_scalar = Comparison::of(op).is_some() || ["+", "-", "*", "/", "%", "||", "~"].contains(&&*symbol);
-        let types = if is_scalar { [right.0.ty, left.0.ty] } else { [Type::Json; 2] };
+        let types = match (&left.1, &right.1) {
+            _ if !is_scalar => [Type::Json; 2],
+            (Origin::Member, Origin::Member) if Comparison::of(op).is_none() => {
+                [if matches!(&*symbol, "||" | "~") { Type::Text } else { Type::Numeric }; 2]
+            }
+            _ => [right.0.ty, left.0.ty],
+        };
         let left = members::adapt(left, types[0])?;
         let right = members::adapt(right, types[1])?;
 
@@ -242,6 +251,7 @@ impl<'a> Binder<'a> {
     ) -> Result<Vec<Operand>, SqlError> {
         let tested = self.bind_traced(expr)?;
         let mut operands = self.bind_all(others)?;
+        as_uuids(&[expr], operands.iter_mut())?;
 
         operands.insert(0, members::adapt(tested, operands.first().map_or(Type::Json, |first| first.ty))?);
         Ok(operands)
@@ -319,6 +329,16 @@ impl<'a> Binder<'a> {
             _ => self.special_form(expr, span),
         }
     }
+}
+
+/// Gives quoted literals the standard form of a UUID if they are compared with a cast to one.
+fn as_uuids<'a>(compared: &[&Ast], operands: impl Iterator<Item = &'a mut Operand>) -> Result<(), SqlError> {
+    if compared.iter().any(|it| matches!(it, Ast::Cast { data_type: ast::DataType::Uuid, .. })) {
+        for literal in operands.filter(|operand| operand.ty == Type::Unknown) {
+            *literal = cast::cast(literal.clone(), &ast::DataType::Uuid, false)?;
+        }
+    }
+    Ok(())
 }
 
 fn operator(binder: &Binder<'_>, left: Operand, op: &BinaryOperator, right: Operand, span: Span) -> Bound {

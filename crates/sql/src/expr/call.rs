@@ -91,6 +91,9 @@ impl Binder<'_> {
                 [unit].into_iter().chain(self.bind_all(rest.iter().copied())?).collect()
             }
             _ if registered.is_none() && !VARIADIC.contains(&&*name) => return self.built_in(&name, &written, span),
+            ("coalesce" | "ifnull" | "concat" | "concat_ws" | "format", _) if registered.is_none() => {
+                self.variadic_arguments(&written, matches!(&*name, "coalesce" | "ifnull"), span)?
+            }
             _ => self.bind_all(written)?,
         };
         match (registered, name.as_str()) {
@@ -113,6 +116,18 @@ impl Binder<'_> {
             (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
             (None, _) => functions::call(&name, args, span),
         }
+    }
+
+    /// Binds the arguments of `coalesce`, or of a function that makes text of them.
+    fn variadic_arguments(&mut self, written: &[&Ast], coalesces: bool, span: Span) -> Result<Vec<Operand>, SqlError> {
+        let traced = written.iter().map(|arg| self.bind_traced(arg)).collect::<Result<Vec<_>, _>>()?;
+        let mut ty = Type::Text;
+
+        if coalesces {
+            ty = traced.iter().find(|it| !matches!(it.1, Origin::Member)).map_or(Type::Json, |it| it.0.ty);
+            self.next_origin = json_null::coalesced(&traced, span);
+        }
+        traced.into_iter().map(|arg| members::adapt(arg, ty)).collect()
     }
 
     /// Compiles a call of a function in the table of built-in functions.

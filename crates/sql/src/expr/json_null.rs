@@ -40,6 +40,23 @@ fn boxed_form((operand, origin): &Traced) -> Option<Operand> {
     }
 }
 
+/// Returns the boxed forms of JSON operands, if one of them can be JSON's `null`.
+fn boxed_forms(operands: &[Traced]) -> Option<Vec<Operand>> {
+    operands.iter().find_map(boxed_form)?;
+
+    let plain = |it: &Traced| Some(it.0.clone().coerce(Type::Json).ok()?.map(Type::Json, |it| Ok(boxed(it))));
+    operands.iter().map(|it| boxed_form(it).or_else(|| plain(it))).collect()
+}
+
+/// Returns the origin of `coalesce(doc, 'null')`.
+pub(super) fn coalesced(operands: &[Traced], span: Span) -> Origin {
+    let [doc, default] = operands else { return Origin::Other };
+    let is_guard = doc.0.ty == Type::Json && !matches!(doc.1, Origin::Member) && is_literal(default);
+
+    let boxed = boxed_forms(operands).filter(|_| is_guard).and_then(|all| super::logic::coalesce(all, span).ok());
+    boxed.map_or(Origin::Other, Origin::Boxed)
+}
+
 /// Returns `true` for the literal `'null'`.
 pub(super) fn is_literal(operand: &Traced) -> bool {
     boxed_form(operand).is_some_and(|it| it.node.as_constant() == Some(&boxed(&Value::Null)))
@@ -53,10 +70,7 @@ impl Binder<'_> {
 
     /// Returns the boxed forms of the JSON operands of `operator`, if one of them can be JSON's `null`.
     pub(super) fn boxed(&self, operator: &str, operands: &[Traced], span: Span) -> Option<Vec<Operand>> {
-        operands.iter().find_map(boxed_form)?;
-
-        let plain = |it: &Traced| Some(it.0.clone().coerce(Type::Json).ok()?.map(Type::Json, |it| Ok(boxed(it))));
-        let all = operands.iter().map(|it| boxed_form(it).or_else(|| plain(it))).collect::<Option<_>>()?;
+        let all = boxed_forms(operands)?;
         self.env.rules().corrects(span, &format_args!("JSON's null in {operator}")).then_some(all)
     }
 

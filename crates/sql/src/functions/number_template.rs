@@ -71,7 +71,7 @@ impl Template {
             match letter.to_ascii_uppercase() {
                 'F' if precedes('M') => it.is_trimmed = true,
                 'M' if has_begun && !has_ended && it.sign == Sign::Minus && precedes('I') => {
-                    it.sign = Sign::TrailingMinus
+                    it.sign = Sign::TrailingMinus;
                 }
                 'S' if !has_ended && it.sign == Sign::Minus && !precedes('G') => {
                     it.sign = if has_begun { Sign::Trailing } else { Sign::Leading };

@@ -250,6 +250,12 @@ impl Relation {
             .collect();
         if names.is_empty() {
             let known: BTreeSet<_> = visible().map(|field| field.qualifier.as_str()).collect();
+            if let Some(flat) = nearest(
+                &text.replace('.', "_"),
+                visible().map(|it| it.column.name.as_str()).filter(|it| it.contains('_')),
+            ) {
+                return unknown.help(format!("did you mean {flat:?}?"));
+            }
             return unknown.help(format!("FROM defines {}", Vec::from_iter(known).join(", ")));
         }
         if WINDOW_COLUMNS.iter().any(|column| refers_to(last, column)) {

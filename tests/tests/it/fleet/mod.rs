@@ -5,6 +5,7 @@ mod backups;
 mod compile;
 mod killed;
 mod nodes;
+mod revisions;
 mod secrets;
 mod site;
 mod sql_files;

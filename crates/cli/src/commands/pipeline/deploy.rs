@@ -82,6 +82,7 @@ pub async fn prepare(
     params: &[(String, String)],
     runtime: Option<&Path>,
     state: Continues,
+    reset: &[String],
     session: &mut Session,
 ) -> Result<Prepared, CliError> {
     let system = |what| move |source| CliError::System { what, source };
@@ -89,7 +90,7 @@ pub async fn prepare(
     if pipeline.follows_state()
         && let Some(revision) = revision_of(state, pipeline.name(), session).await?
     {
-        pipeline = pipeline.continuing(revision)?;
+        pipeline = pipeline.continuing(revision, reset)?;
     }
 
     let call = |link| async move { ClusterClient::new(link).workers(v1::WorkersRequest {}).await };

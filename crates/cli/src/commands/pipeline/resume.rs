@@ -15,8 +15,13 @@ use crate::error::CliError;
 const PLAN_KEY: &str = "plan";
 
 /// Returns the pipeline in the revision of SQL that has written its state.
-pub(super) fn keep_revision(pipeline: Pipeline, folder: Option<&Path>, from: &FromArgs) -> Result<Pipeline, CliError> {
-    if !pipeline.follows_state() {
+pub(super) fn keep_revision(
+    pipeline: Pipeline,
+    folder: Option<&Path>,
+    from: &FromArgs,
+    args: &EditArgs,
+) -> Result<Pipeline, CliError> {
+    if !pipeline.follows_state() || args.rebuild().is_some() {
         return Ok(pipeline);
     }
 
@@ -27,7 +32,7 @@ pub(super) fn keep_revision(pipeline: Pipeline, folder: Option<&Path>, from: &Fr
         None if from.path().is_some() => from.plan(),
         None => return Ok(pipeline),
     };
-    Ok(pipeline.continuing(plan.unwrap_or_default().sql_revision)?)
+    Ok(pipeline.continuing(plan.unwrap_or_default().sql_revision, &args.reset)?)
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, CliError> {

@@ -95,9 +95,7 @@ pub(super) fn run_once(
     if resumes {
         let prepared = pipeline.prepare_resume(args.state.as_deref());
         prepared.map_err(|error| PipelineError::Run(StartError::of_topology(error.to_string(), None).into()))?;
-    }
-    if resumes && args.edit.rebuild().is_none() {
-        pipeline = super::resume::keep_revision(pipeline, args.state.as_deref(), &args.from)?;
+        pipeline = super::resume::keep_revision(pipeline, args.state.as_deref(), &args.from, &args.edit)?;
     }
     let (outline, options) = (pipeline.outline(), runtime_options(args.cores));
     let mut topology = pipeline.local(options.cores, resumes)?;

@@ -122,7 +122,7 @@ fn start(table: &Table, is_upsert: bool, options: &mut Options<'_>) {
         ("timestamp", Some(time)) => options.set("start_at", time.to_string()),
         ("timestamp", None) => _ = options.require(&times),
         (_, Some(_)) => {
-            times.iter().for_each(|name| options.unsupported(name, "set 'scan.startup.mode' = 'timestamp'"))
+            times.iter().for_each(|name| options.unsupported(name, "set 'scan.startup.mode' = 'timestamp'"));
         }
         ("group-offsets" | "group", None) => options.set("start", reset.unwrap_or("earliest")),
         (_, None) => options.set("start", mode.trim_end_matches("-offset")),

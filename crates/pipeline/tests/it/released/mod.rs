@@ -30,7 +30,7 @@ fn releases() -> Vec<PathBuf> {
 }
 
 fn load(path: impl AsRef<Path>, params: &[(&str, &str)]) -> Pipeline {
-    valid(&fs::read_to_string(path).unwrap(), params).continuing(0).unwrap()
+    valid(&fs::read_to_string(path).unwrap(), params).continuing(0, &[]).unwrap()
 }
 
 fn runner<'a>(pipeline: &Pipeline, resumes: bool) -> Runner<'a> {

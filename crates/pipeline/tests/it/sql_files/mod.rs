@@ -30,11 +30,11 @@ fn valid(text: &str) -> Pipeline {
 
 /// Compiles text as a master does.
 fn submit(text: &str) -> Result<Compiled, InvalidFile> {
-    Submitted { text, params: &[], files: &BTreeSet::new(), base_folder: Some(Path::new("/data")) }.compile(
-        &[],
-        true,
-        1,
-    )
+    let base_folder = Some(Path::new("/data"));
+    let submitted =
+        Submitted { text, params: &[], files: &BTreeSet::new(), base_folder, sql_revision: None, reset: &[] };
+
+    submitted.compile(&[], true, 1)
 }
 
 /// Compiles a file as `apply` does.

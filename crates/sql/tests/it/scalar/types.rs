@@ -41,7 +41,9 @@ const SAME: &str = r#"1234567890123456::numeric(20,0) ; round(1234567890123456, 
     jsonb_set('{"id":1,"email":"a"}', '{email}', 'null') ; jsonb_set('{"a":1}', '{a}', NULL) IS NULL ; '[1]'::jsonb || 'null'
     regexp_replace('Müller-7', '[^[:alnum:]]', '', 'g') ; 'É' ~ '^[[:upper:]]$' ; 'é' SIMILAR TO '[[:lower:]]'
     substring('1 жук!' FROM '[[:alpha:]]+') ; regexp_replace('«a», $b', '[[:punct:][:space:]]', '', 'g')
-    'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid ; '{a0ee-bc99-9c0b4ef8-bb6d6bb9-bd380a11}'::uuid ; 'a0eebc99'::uuid"#;
+    'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid ; '{a0ee-bc99-9c0b4ef8-bb6d6bb9-bd380a11}'::uuid ; 'a0eebc99'::uuid
+    'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid = 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'
+    jsonb_set('{"a": 1}', '{a}', coalesce(to_jsonb(NULL::text), 'null'))"#;
 
 fn text(sql: &str) -> Option<String> {
     eval(&format!("({sql})::text")).ok().map(|value| value.to_string())

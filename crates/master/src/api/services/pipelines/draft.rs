@@ -171,6 +171,7 @@ impl Draft {
             let revision = |it: &Topology| PLAN.get(&it.config).unwrap_or_default().sql_revision;
             let old = revision(existing.topology.shape().checked().topology());
             input.request.sql_revision = (request.rebuild.is_none() && old != revision(&topology)).then_some(old);
+            input.request.reset.clone_from(&request.reset);
 
             if compiler != own.package {
                 input::copy_blob(core, compiler, &workspace.program(), 0o700)
