@@ -8,16 +8,17 @@ case " $* " in
     *) exec "$@" ;;
 esac
 
+# A trap can run right after the program starts, before any assignment, so the traps read `$!`.
 told=
 tell() {
     told=$1
     # A terminal already sends Ctrl-C to the program; forwarding it would force a shutdown.
-    if [ "$1" != INT ] || [ ! -t 0 ]; then kill -s "$1" "$program"; fi
+    if [ "$1" != INT ] || [ ! -t 0 ]; then kill -s "$1" "$!"; fi
 }
 trap 'tell TERM' TERM
 trap 'tell INT' INT
 # SIGHUP reloads the daemon's TLS files and does not stop it.
-trap 'kill -s HUP "$program" 2>/dev/null' HUP
+trap 'kill -s HUP "$!" 2>/dev/null' HUP
 
 # A background process would otherwise lose stdin.
 exec 3<&0
@@ -34,4 +35,5 @@ while :; do
     if [ -n "$told" ] || [ "$code" -le 128 ]; then exit "$code"; fi
     echo "keep: $1 was killed by signal $((code - 128)); restarting it" >&2
     sleep 1
+    if [ -n "$told" ]; then exit "$code"; fi
 done
