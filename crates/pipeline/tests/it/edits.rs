@@ -400,7 +400,8 @@ fn the_stored_form_of_a_plan_is_fixed() {
         r#""is_stateful":true,"state_versions":{"":1472244666}},"#,
         r#"{"name":"out","role":"sink","kind":"postgres","target":"totals","database":"shop","logic":"2dd62aca543ee190","#,
         r#""inputs":["totals"],"output":"appends","state_versions":{".changes":0},"sink":{"writes":"upserts","#,
-        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false}}]}"#,
+        r#""key":[0],"is_net":true,"reconciles":"totals by shop","follows_snapshots":true,"has_windows":false}}],"#,
+        r#""sql_revision":2}"#,
     );
     assert_eq!(json, expected);
 }
