@@ -5,12 +5,13 @@ use std::io::Write as _;
 use std::path::Path;
 
 use squall_control::Origin;
-use squall_control::edit::{PLAN, Plan};
+use squall_control::edit::Plan;
 use squall_pipeline::{Attachment, Guarantee};
 use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::codes;
+use squall_types::topology::settings::PIPELINE;
 use tempfile::NamedTempFile;
 
 use super::load;
@@ -66,9 +67,9 @@ async fn revision_of(state: Continues, name: &str, session: &mut Session) -> Res
         Continues::Update => match session.client.ask(call).await {
             Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => return Ok(None),
             topology => {
-                // Other parts of the plan may be redacted.
+                // Masters leave the plan out of a description.
                 let description = serde_json::from_str::<serde_json::Value>(&topology?.description).unwrap_or_default();
-                let revision = description["config"][PLAN.key()]["sql_revision"].as_u64();
+                let revision = description["config"][PIPELINE.key()]["sql_revision"].as_u64();
                 return Ok(Some(revision.and_then(|it| u32::try_from(it).ok()).unwrap_or(0)));
             }
         },
