@@ -235,7 +235,7 @@ impl Session {
     }
 
     /// Like [`prepare`](Self::prepare), which reads files to their ends. Once `is_stopped` returns `true`, the fields are
-    /// inferred from the records read so far, and a note says so.
+    /// inferred from the records read so far, and a note reports the partial scan.
     ///
     /// # Errors
     /// Fails as `prepare` does. If the query reads views, the places refer to the text that includes them.

@@ -12,7 +12,9 @@ impl Tokens {
     /// Returns `None` if a quote or a comment is not closed.
     pub fn new(text: &str) -> Option<Self> {
         let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location().ok()?;
-        let (mut letters, mut at, mut offset) = (text.chars(), Location::new(1, 1), 0);
+        let mut letters = text.chars();
+        let mut at = Location::new(1, 1);
+        let mut offset = 0;
         let mut advance = |to: Location| {
             while at < to
                 && let Some(letter) = letters.next()

@@ -1,7 +1,7 @@
 //! Tells JSON's `null` from SQL's NULL inside an expression.
 //!
 //! Both are the same value. An expression that can tell them apart also has a *boxed* form: an array around its value, or
-//! NULL if there is none. The operators for which the difference matters use that form.
+//! NULL if there is none. Operators that distinguish JSON null from SQL NULL use that form.
 
 use sqlparser::ast::Expr as Ast;
 use sqlparser::tokenizer::Span;

@@ -195,7 +195,8 @@ impl Planner<'_> {
         let (span, width) = (self.with_keyword("VALUES", values.span()), values.rows.first()?.content.len());
         let mut columns: Vec<_> =
             (1..=width).map(|number| Column::new(format!("column{number}"), DataType::Text)).collect();
-        let (mut outputs, mut rows) = (vec![Output { untyped: true, sums: 0, span }; width], Vec::new());
+        let mut outputs = vec![Output { untyped: true, sums: 0, span }; width];
+        let mut rows = Vec::new();
         // For each column that has a value: whether all of them are dates and times without a zone.
         let mut local: Vec<Option<bool>> = vec![None; width];
         for row in values.rows.iter().map(|row| &row.content) {
