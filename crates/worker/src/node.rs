@@ -117,7 +117,7 @@ impl Node {
     /// Fails if the worker cannot bind its addresses or use its data directory.
     pub async fn start(config: WorkerConfig, secured: Secured) -> Result<Self, WorkerError> {
         let user = slot_user(&config)?;
-        let store = Arc::new(Store::open(&config.data_dir, user.is_some())?);
+        let store = Arc::new(Store::open(&config.data_dir, user)?);
         let (limits, limits_error) = limits(&config);
         let listening = Machine.bind(config.listen).await;
         let (address, incoming) =

@@ -10,6 +10,7 @@ use squall_daemon::Sha256;
 
 use crate::core::PersistedState;
 use crate::error::WorkerError;
+use crate::user::SlotUser;
 
 /// The header of the state file. A new format must change the number.
 const MAGIC: &str = "squall-worker 1";
@@ -27,18 +28,19 @@ pub(crate) struct Store {
 impl Store {
     /// Creates the directory if needed, and locks it.
     ///
-    /// Set `shared` if slots run as another user. That user can then reach the slot directories and packages, but
-    /// nothing else.
-    pub(crate) fn open(folder: &Path, shared: bool) -> Result<Self, WorkerError> {
+    /// Set `user` if slots run as another user. Its group can then reach the slot directories and packages, which may
+    /// hold secrets, but nothing else.
+    pub(crate) fn open(folder: &Path, user: Option<SlotUser>) -> Result<Self, WorkerError> {
         let disk = |source| WorkerError::Disk { path: folder.to_owned(), source: std::sync::Arc::new(source) };
         let existed = folder.is_dir();
         std::fs::create_dir_all(folder.join("slots")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("packages")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("keys")).map_err(disk)?;
         std::fs::create_dir_all(folder.join("cells")).map_err(disk)?;
-        let mode = if shared { 0o711 } else { 0o700 };
+        let mode = if user.is_some() { 0o711 } else { 0o700 };
         for part in [folder.join("slots"), folder.join("packages")] {
-            set_mode(&part, mode).map_err(disk)?;
+            user.map_or(Ok(()), |user| std::os::unix::fs::chown(&part, None, Some(user.gid))).map_err(disk)?;
+            set_mode(&part, mode & 0o770).map_err(disk)?;
         }
         // Never remove permissions from an existing directory, because it may be shared, like `/tmp`.
         let before = std::fs::metadata(folder).map_err(disk)?.permissions().mode();
@@ -179,7 +181,7 @@ mod tests {
     #[test]
     fn state_starts_empty_and_round_trips() {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(dir.path(), false).unwrap();
+        let store = Store::open(dir.path(), None).unwrap();
         assert_eq!(store.read().unwrap(), PersistedState::default());
         store.write(&sample_state()).unwrap();
         assert_eq!(store.read().unwrap(), sample_state());
@@ -213,17 +215,17 @@ mod tests {
     #[test]
     fn the_data_directory_is_locked_exclusively() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Store::open(dir.path(), false).unwrap();
-        let error = Store::open(dir.path(), false).unwrap_err();
+        let first = Store::open(dir.path(), None).unwrap();
+        let error = Store::open(dir.path(), None).unwrap_err();
         assert_eq!(error.code().to_string(), "SQ8002");
         drop(first);
-        assert!(Store::open(dir.path(), false).is_ok());
+        assert!(Store::open(dir.path(), None).is_ok());
     }
 
     #[test]
     fn a_path_too_long_for_sockets_is_rejected_on_open() {
         let dir = tempfile::tempdir().unwrap();
-        let error = Store::open(&dir.path().join("x".repeat(90)), false).unwrap_err();
+        let error = Store::open(&dir.path().join("x".repeat(90)), None).unwrap_err();
         assert!(matches!(error, WorkerError::PathTooLong(_)), "{error:?}");
     }
 }

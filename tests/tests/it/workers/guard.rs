@@ -258,7 +258,7 @@ async fn slots_run_as_another_user_who_sees_nothing_of_the_worker() {
     assert_eq!(of("Groups:"), "");
     // The worker's persisted state contains secrets, and its keys are private.
     let data = &cluster.member("worker-1").data_dir;
-    for (path, mode) in [("memory", 0o600), ("keys", 0o700), ("slots/0", 0o700), ("packages", 0o711)] {
+    for (path, mode) in [("memory", 0o600), ("keys", 0o700), ("slots/0", 0o700), ("packages", 0o710)] {
         use std::os::unix::fs::PermissionsExt as _;
         let found = std::fs::metadata(data.join(path)).expect("it is there").permissions().mode() & 0o777;
         assert_eq!(found, mode, "{path}");
