@@ -41,6 +41,8 @@ pub struct Advice {
     pub(super) predicted: f64,
     /// The parallelism after one step towards a lower recommendation.
     pub(super) next_smaller: u32,
+    /// The parallelism that the demand needs, up to the current one.
+    pub(super) needed: u32,
 }
 
 /// The reason that more executors alone cannot meet the demand.
@@ -233,17 +235,19 @@ impl Advisor<'_> {
             measured: utilization,
             predicted: utilization,
             next_smaller: unit.executors,
+            needed: unit.executors,
         }
     }
 
     fn advise(&self, unit: &Unit, load: &Load, (measured, factors): (&[f64], &[f64]), has_backlog: bool) -> Advice {
         let work: Vec<_> = measured.iter().zip(factors).map(|(work, factor)| work * factor).collect();
         let (executors, utilization) = (unit.executors, unit.utilization(&work, unit.executors));
+        let needed = unit.size(&work, executors);
         let (recommended, limit) = if utilization > HIGH {
             self.grow(unit, load, &work)
         } else if utilization < LOW && !has_backlog {
             let least = self.policy.ranges.get(&self.topology.component(unit.root()).id).map_or(1, |it| it.min());
-            (unit.size(&work, executors).max(least).min(executors), None)
+            (needed.max(least).min(executors), None)
         } else {
             (executors, None)
         };
@@ -268,6 +272,7 @@ impl Advisor<'_> {
                 false => unit.utilization(&work, recommended),
             },
             next_smaller: next_smaller.unwrap_or(executors),
+            needed,
         }
     }
 

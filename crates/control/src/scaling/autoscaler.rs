@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use squall_types::cluster::{AssignmentVersion, TopologyName};
+use squall_types::cluster::{AssignmentVersion, TopologyName, UnixMillis};
 
 use super::advice::{Advice, Advisor, Analysis};
 use super::capacity::Cores;
@@ -56,6 +56,10 @@ struct Window {
     chains: Chains,
     samples: VecDeque<(Duration, Sample)>,
     underused: Underused,
+    /// The cluster time of the first advice.
+    first_advice: Option<UnixMillis>,
+    /// The time at which the first backlog ended.
+    caught_up: Option<Duration>,
     /// Whether the result of the previous scaling step has been checked against its expected gain.
     is_evaluated: bool,
 }
@@ -167,6 +171,8 @@ impl Window {
             chains: Chains::of(topology.shape().checked()),
             samples: VecDeque::new(),
             underused: Underused::default(),
+            first_advice: None,
+            caught_up: None,
             is_evaluated: false,
         });
         // Right after a change, queues refill and restored state is read back, which is not load.
@@ -202,6 +208,11 @@ impl Window {
         let advisor = Advisor { topology: checked, chains: &self.chains, policy, cores, room, backed_off: &backed_off };
         let (whole, imbalance) = (advisor.analyze(load), cores.imbalance(topology, load));
         self.underused.observe(cx.now, policy, &whole);
+        let first_advice = *self.first_advice.get_or_insert(cx.cluster_time);
+        // Only the first backlog belongs to the step that began this window.
+        if self.caught_up.is_none_or(|since| cx.now - since < 2 * policy.window) {
+            self.caught_up = (!whole.has_backlog).then(|| self.caught_up.unwrap_or(cx.now));
+        }
         if !policy.is_active() {
             return (whole, imbalance, None);
         }
@@ -222,9 +233,14 @@ impl Window {
             let (earlier, (at, latest)) = (&self.samples[count - 2].1, &self.samples[count - 1]);
             *at == cx.now && !advisor.analyze(&Load::between(checked, earlier, latest)).has_backlog
         };
+        // The first window after a backlog still includes its rows. A later fall in load waits for `shrink_after`.
+        let give_back = || {
+            self.caught_up.filter(|since| (policy.window..2 * policy.window).contains(&(cx.now - *since)))?;
+            decide::give_back(checked, policy, record, first_advice, &whole)
+        };
         let shrink = || {
             let undo = decide::undo(checked, policy, record, &whole);
-            undo.or_else(|| self.underused.shrink(cx.now, checked, policy)).filter(is_caught_up)
+            undo.or_else(give_back).or_else(|| self.underused.shrink(cx.now, checked, policy)).filter(is_caught_up)
         };
         let decision = hold
             .or_else(|| decide::spread(record, cores.digest(), imbalance.as_deref()?))

@@ -96,6 +96,48 @@ pub(super) fn undo(topology: &Checked, policy: &Policy, record: &Scaling, analys
     decision(DecisionKind::Undo, changes(topology, policy, sizes), reason)
 }
 
+/// Removes the executors that the latest steps added only for a backlog. `began` is the start of the measurements.
+pub(super) fn give_back(
+    topology: &Checked,
+    policy: &Policy,
+    record: &Scaling,
+    began: UnixMillis,
+    analysis: &Analysis,
+) -> Option<Decision> {
+    // After an election or a restart, a low load says nothing about an old step.
+    record.decisions().last().filter(|last| began.since(last.at) < policy.window * TRIAL_WINDOWS)?;
+
+    let mut before = BTreeMap::new();
+    let mut grew_at = began;
+    for step in record.decisions().iter().rev().take_while(|it| it.revision > record.configured()) {
+        match step.decision.kind {
+            DecisionKind::Grow(_) => {
+                before.extend(step.decision.changes.iter().map(|(id, change)| (id, change.from)));
+                grew_at = step.at;
+            }
+            DecisionKind::Spread { .. } => {}
+            // The input comes in bursts, so the executors would soon be needed again.
+            DecisionKind::Shrink if grew_at.since(step.at) < policy.shrink_after => return None,
+            DecisionKind::Shrink | DecisionKind::Undo | DecisionKind::Clamp | DecisionKind::Hold { .. } => break,
+        }
+    }
+
+    let mut surplus = Vec::new();
+    for advice in analysis.advice.iter().filter(|it| it.utilization < BUSY) {
+        let Some(from) = before.get(&advice.components[0]) else { continue };
+        let size = advice.needed.max(*from);
+
+        // A smaller change is not worth a rebalance, and may only be noise.
+        if advice.executors.saturating_sub(size) >= advice.executors.div_ceil(4).max(2) {
+            surplus.push((advice, size));
+        }
+    }
+
+    let reason = format!("the backlog has ended; {:.1} executors are busy", surplus.first()?.0.work);
+    let sizes = surplus.iter().flat_map(|(advice, size)| advice.components.iter().map(move |id| (id, *size)));
+    decision(DecisionKind::Shrink, changes(topology, policy, sizes), &reason)
+}
+
 /// Grows the units that were overloaded in each part of the window, so that a spike changes nothing.
 pub(super) fn grow(topology: &Deployed, policy: &Policy, whole: &Analysis, parts: &[Analysis]) -> Option<Decision> {
     let mut growing = Vec::new();

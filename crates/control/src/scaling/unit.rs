@@ -9,6 +9,8 @@ use super::{Policy, TARGET};
 
 /// No more executors are added if the load is already within this factor of the lowest achievable load.
 const CLOSE_ENOUGH: f64 = 1.1;
+/// A load up to this is accepted if the target would take half as many executors again.
+const ACCEPTABLE: f64 = 0.85;
 
 /// The edges along which components share a lane whenever their parallelism is equal.
 #[derive(Clone, Debug)]
@@ -120,6 +122,10 @@ impl Unit {
         // The margin keeps rounding errors from adding an executor.
         let goal = (self.utilization(work, most) * slack).max(TARGET) * 1.01;
         let least = ((self.work(work) / goal) as u32).clamp(1, most);
-        (least..most).find(|executors| self.utilization(work, *executors) <= goal).unwrap_or(most)
+        let size = (least..most).find(|executors| self.utilization(work, *executors) <= goal).unwrap_or(most);
+
+        // Tasks cannot be divided. With 12 of them, 7 to 11 executors are no better than 6.
+        let mut much_smaller = 1..=(size * 2 / 3).min(size.saturating_sub(2));
+        much_smaller.find(|executors| self.utilization(work, *executors) <= ACCEPTABLE).unwrap_or(size)
     }
 }

@@ -53,6 +53,35 @@ fn a_keyed_bolt_gets_a_parallelism_at_which_its_busiest_executor_keeps_up() {
     assert!(world.advice("work").utilization < TARGET);
 }
 
+fn with_twelve_keyed_tasks() -> World {
+    steady(Model::default(), |it| {
+        key_by_field(it);
+        it["components"][WORK]["tasks"] = json!(12);
+        set_range(it, WORK, "1..12");
+    })
+}
+
+#[test]
+fn a_load_just_above_the_target_does_not_double_a_keyed_bolt() {
+    let mut world = with_twelve_keyed_tasks();
+    world.run(300, 420.0);
+    assert_eq!((world.kinds(), world.executors(WORK), world.lag), (vec!["grow"], 6, 0.0), "{:?}", world.made);
+}
+
+#[test]
+fn executors_for_a_backlog_are_given_back_unless_backlogs_recur() {
+    let mut world = with_twelve_keyed_tasks();
+    world.lag = 40_000.0;
+    world.run(180, 400.0);
+    assert_eq!((world.kinds(), world.executors(WORK), world.lag), (vec!["grow", "shrink"], 6, 0.0), "{:?}", world.made);
+
+    for _ in 0..3 {
+        world.lag = 40_000.0;
+        world.run(300, 400.0);
+    }
+    assert_eq!(world.kinds(), ["grow", "shrink", "grow"]);
+}
+
 #[test]
 fn a_lag_in_bytes_is_not_mistaken_for_rows() {
     let world = assert_follows_a_step(steady(Model { row_bytes: Some(500.0), ..Model::default() }, |_| {}));
