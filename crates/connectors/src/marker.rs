@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use squall::{Column, CommitId, DataType, SinkError, Value};
@@ -53,7 +54,7 @@ impl Marker {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct StagedRows {
     columns: Vec<String>,
-    values: Vec<Value>,
+    values: Arc<Vec<Value>>,
 }
 
 /// Rows that were staged with other columns than the sink's input has now.
@@ -68,7 +69,7 @@ pub(crate) struct EarlierRows<'a> {
 
 impl StagedRows {
     pub(crate) fn new(input: &[Column], values: Vec<Value>) -> Self {
-        Self { columns: input.iter().map(|column| column.name.clone()).collect(), values }
+        Self { columns: input.iter().map(|column| column.name.clone()).collect(), values: Arc::new(values) }
     }
 
     #[cfg(feature = "postgres")]
@@ -111,6 +112,12 @@ impl StagedRows {
             values.extend(places.iter().map(|place| place.map_or(Value::Null, |place| row[place].clone())));
         }
         Cow::Owned(values)
+    }
+
+    /// Like [`values`](Self::values), for another thread.
+    #[cfg(feature = "kafka")]
+    pub(crate) fn shared_values(&self, input: &[Column]) -> Arc<Vec<Value>> {
+        if self.has_columns(input) { self.values.clone() } else { Arc::new(self.values(input).into_owned()) }
     }
 
     /// Like [`values`](Self::values), but appends the staged columns that `input` lacks and that hold a value. Returns

@@ -368,6 +368,11 @@ impl Sink for PostgresSink {
         stale
     }
 
+    fn staged_payload(_: &StagedRows) -> Option<&[u8]> {
+        // Any value that can be encoded can be decoded, so the runtime need not check that.
+        Some(&[])
+    }
+
     fn stages_in_parts(&self) -> bool {
         true
     }

@@ -1,6 +1,5 @@
 //! Sends a task's batches, and waits for the brokers to acknowledge every message.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,10 +79,10 @@ impl KafkaSink {
     ) -> Result<Part, SinkError> {
         // An update may have removed a column since the rows were staged.
         let widened = staged.with_removed(&self.layout.input).and_then(|(columns, values)| {
-            Some((Arc::new(self.layout.widened(&self.options, &columns)?), Cow::Owned(values)))
+            Some((Arc::new(self.layout.widened(&self.options, &columns)?), Arc::new(values)))
         });
-        let (layout, values) = widened.unwrap_or_else(|| (self.layout.clone(), staged.values(&self.layout.input)));
-        let values = Arc::<[Value]>::from(values);
+        let (layout, values) =
+            widened.unwrap_or_else(|| (self.layout.clone(), staged.shared_values(&self.layout.input)));
         let refused = loop {
             match self.try_transact(marker.clone(), layout.clone(), values.clone(), part).await {
                 Ok(refused) => break refused,
@@ -108,7 +107,7 @@ impl KafkaSink {
         &mut self,
         marker: Marker,
         layout: Arc<Layout>,
-        values: Arc<[Value]>,
+        values: Arc<Vec<Value>>,
         part: Part,
     ) -> Result<Refused, CommitError> {
         // The transactor is put back only after a success, so a retry ends the transaction and reads the marker again.
@@ -325,6 +324,11 @@ impl Sink for KafkaSink {
             self.producer = Some((producer, watchdog));
         }
         Ok(())
+    }
+
+    fn staged_payload(_: &StagedRows) -> Option<&[u8]> {
+        // Any value that can be encoded can be decoded, so the runtime need not check that.
+        Some(&[])
     }
 
     fn stages_in_parts(&self) -> bool {
