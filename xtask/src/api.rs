@@ -34,7 +34,7 @@ const MOVED: [(&str, &str); 2] =
     [("squall_runtime::host", "squall_host"), ("squall_runtime::transport::grpc", "squall_host::grpc")];
 
 /// The changes since the latest release to items that no library for users re-exports, as the checker describes them.
-const INTERNAL_CHANGES: [&str; 14] = [
+const INTERNAL_CHANGES: [&str; 15] = [
     "type TaskInfo is no longer UnwindSafe",
     "type TaskInfo is no longer RefUnwindSafe",
     "field TaskInfo.sleeper in",
@@ -44,6 +44,7 @@ const INTERNAL_CHANGES: [&str; 14] = [
     "field TaskEntry.has_rejected in",
     "field TaskEntry.emitted_until in",
     "variant Report:Outage in crates/component/src/checkpoint/message.rs",
+    "variant Report:Output in crates/component/src/checkpoint/message.rs",
     "variant Command:Outage in crates/component/src/checkpoint/message.rs",
     "field SplitEntry.history in",
     "variant Event:Changed in crates/engine/src/checkpoint/coordinator.rs",

@@ -56,6 +56,7 @@ pub use s3::S3Store;
 pub use secret::{Secret, SecretError};
 pub use sink::{
     BackgroundCommit, Batching, CommitId, DEFER_SETTING, Rejects, Rows, Sink, SinkError, StagedOutputs, StagedParts,
+    StagingArea, StagingFuture,
 };
 pub use source::{
     CHANGE, Change, Discovery, EventTime, LEAD_SETTING, OnLate, RecordBatch, RejectedRecord, Rewind, Source,

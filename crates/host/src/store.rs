@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -42,7 +43,7 @@ impl Relay {
 
     /// Returns the store that components use.
     pub(super) fn store(&self) -> Arc<dyn Store> {
-        Arc::new(WorkerStore(self.calls.0.clone()))
+        Arc::new(WorkerStore { calls: self.calls.0.clone(), early_interval_ms: AtomicU32::new(0) })
     }
 
     /// Waits for the next call, or returns `None` at once if too many are in flight. Cancel safe.
@@ -88,13 +89,17 @@ impl Relay {
     }
 }
 
-struct WorkerStore(mpsc::Sender<Call>);
+struct WorkerStore {
+    calls: mpsc::Sender<Call>,
+    /// The value in the masters' latest response.
+    early_interval_ms: AtomicU32,
+}
 
 impl WorkerStore {
     /// Returns the worker's response, or `None` if the worker is not connected or does not answer.
     async fn send(&self, request: CellRequest) -> Option<Outcome> {
         let (reply, outcome) = oneshot::channel();
-        self.0.send(Call { request, reply }).await.ok()?;
+        self.calls.send(Call { request, reply }).await.ok()?;
         tokio::time::timeout(TIMEOUT, outcome).await.ok()?.ok()
     }
 
@@ -109,7 +114,10 @@ impl WorkerStore {
     async fn call_file(&self, kind: Kind) -> Result<FileResult, StoreError> {
         let file = Some(FileOperation { kind: Some(kind) });
         match self.send(CellRequest { file, ..CellRequest::default() }).await {
-            Some(Outcome::File(result)) => Ok(result),
+            Some(Outcome::File(result)) => {
+                self.early_interval_ms.store(result.early_interval_ms, Ordering::Relaxed);
+                Ok(result)
+            }
             other => Err(failure(other)),
         }
     }
@@ -131,6 +139,11 @@ fn failure(outcome: Option<Outcome>) -> StoreError {
 }
 
 impl Store for WorkerStore {
+    fn early_interval(&self) -> Option<Duration> {
+        let millis = self.early_interval_ms.load(Ordering::Relaxed);
+        (millis > 0).then(|| Duration::from_millis(millis.into()))
+    }
+
     fn state_folder(&self) -> Option<std::path::PathBuf> {
         std::env::var_os(squall_proto::slot::VARIABLE)
             .map(|slot| std::path::Path::new(&slot).join(squall_proto::slot::STATE))

@@ -72,6 +72,8 @@ pub(crate) struct Core {
     pub prober: Prober,
     pub blobs: BlobStore,
     pub checkpoint_files: checkpoint_files::Disk,
+    /// The recent use of the checkpoint store. Only the leader records any.
+    pub store_load: std::sync::Mutex<checkpoint_files::Load>,
     /// The time for which the last checkpoint of a killed topology is kept.
     pub keep_killed: std::time::Duration,
     /// Denied calls that the leader has not recorded yet.

@@ -92,7 +92,7 @@ impl DeployKeys {
 pub(crate) struct CheckpointKeys {
     /// With `false`, the topology uses acks, and a crash loses its state.
     pub enabled: Option<bool>,
-    /// The time between checkpoints, which is also the delay of exactly-once output. Defaults to `"1s"`.
+    /// The time between checkpoints, for which exactly-once output waits. Defaults to 1 s, or less if that is cheap.
     pub interval: Option<Period>,
     /// Keeps a cluster's checkpoints in an S3 bucket instead of on the masters.
     pub s3: Option<S3Store>,

@@ -1369,6 +1369,9 @@ pub struct FileResult {
     /// The files that were listed.
     #[prost(string, repeated, tag = "2")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The shortest time between the topology's early checkpoints. 0 allows none.
+    #[prost(uint32, tag = "3")]
+    pub early_interval_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessRequest {

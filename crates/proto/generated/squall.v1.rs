@@ -1019,6 +1019,9 @@ pub struct Topology {
     /// True while an active pipeline has not reported the end of its latest rebuild.
     #[prost(bool, tag = "33")]
     pub rebuilding: bool,
+    /// The revision of SQL that a pipeline's state needs. 0 if none is recorded.
+    #[prost(uint32, tag = "34")]
+    pub sql_revision: u32,
 }
 /// The effect of a crash on a sink's output.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4887,6 +4890,9 @@ pub struct StatusResponse {
     /// The number of workers that the current load needs. 0 without a leader.
     #[prost(uint32, tag = "41")]
     pub workers_wanted: u32,
+    /// Advice that does not affect health.
+    #[prost(string, repeated, tag = "42")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WorkersRequest {}

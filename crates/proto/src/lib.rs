@@ -33,3 +33,6 @@ pub const SLOT_DESCRIPTORS: &[u8] = include_bytes!("../generated/slots.bin");
 
 /// The largest message that clients of the public API accept from a master: the limit of the protobuf encoding.
 pub const MAX_RESPONSE_BYTES: usize = (1 << 31) - 1;
+
+/// The largest HTTP/2 frame on the path of checkpoint files. Each frame costs system calls, and delays the next ping.
+pub const FRAME_BYTES: u32 = 128 << 10;

@@ -42,7 +42,7 @@ pub use squall_component::{
 };
 pub use squall_component::{AsyncBoltDeclarer, BoltDeclarer, SpoutDeclarer, Subscription, TopologyBuilder};
 #[doc(hidden)]
-pub use squall_component::{BackgroundCommit, Work, key_of_each_group};
+pub use squall_component::{BackgroundCommit, StagingArea, StagingFuture, Work, key_of_each_group};
 pub use squall_component::{
     Batching, CommitId, Discovery, EventTime, LATE, RecordBatch, RejectedRecord, Rejects, Rewind, Rows, Sink,
     SinkError, Source, SourceCollector, SourceEvent, SourceSettings, Split, SplitHandle, store,

@@ -48,6 +48,9 @@ impl View for Status {
         for line in it.scaling.iter().flat_map(|it| Scaling::from(it).lines()) {
             text += &format!("{}    {line}\n", if line.starts_with(' ') { "       " } else { "scaling" });
         }
+        for note in &it.notes {
+            text += &format!("note       {note}\n");
+        }
         if wide {
             text += &format!(
                 "revision   {}, term {}, epoch {}, feature level {}\n",
@@ -62,6 +65,7 @@ impl View for Status {
         let mut status = json!(model::Status::from(&self.0));
         status["workers_wanted"] = self.0.workers_wanted.into();
         status["scaling"] = json!(self.0.scaling.iter().map(Scaling::from).collect::<Vec<_>>());
+        status["notes"] = json!(self.0.notes);
         status
     }
 }

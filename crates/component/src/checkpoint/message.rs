@@ -136,4 +136,6 @@ pub enum Report {
     },
     /// The slot's outage has changed.
     Outage(Outage),
+    /// A sink has output that waits for the next checkpoint.
+    Output,
 }

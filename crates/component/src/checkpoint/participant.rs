@@ -80,6 +80,8 @@ pub enum LaneReport {
     Request,
     /// A task has something new to save or commit.
     Changed,
+    /// A sink has output that waits for the next checkpoint.
+    Output,
     /// A bolt needs a checkpoint that begins at this time.
     RequestAt(Instant),
     /// The state store is waiting for room on the local disk, for the given reason. `None` means that it has room

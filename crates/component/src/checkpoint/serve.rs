@@ -240,6 +240,7 @@ impl Server {
             LaneReport::Finished => self.finished_lanes += 1,
             LaneReport::Request => return Some(Report::Request),
             LaneReport::Changed => return Some(Report::Changed),
+            LaneReport::Output => return Some(Report::Output),
             LaneReport::RequestAt(at) => _ = self.requests.insert(at),
             LaneReport::FullDisk(cause) => self.full_disk = cause,
             LaneReport::Failed => {

@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::future::{Future, ready};
+use std::sync::Arc;
 use std::time::Duration;
 
 use squall_engine::state::StateValue;
 use squall_types::{Schema, Value};
 
-use super::{CompleteResult, StagedOutputs, StagedParts};
+use super::{CompleteResult, StagedOutputs, StagedParts, StagingArea};
 use crate::api::{BoltContext, Failure, Result};
 
 /// A connector that writes rows to an external system.
@@ -93,6 +94,14 @@ pub trait Sink: Send + 'static {
     #[doc(hidden)]
     fn staged_payload(staged: &Self::Staged) -> Option<&[u8]> {
         let _ = staged;
+        None
+    }
+
+    /// Returns the place at the destination that can hold a large [payload](Self::staged_payload) until its commit.
+    ///
+    /// Such a payload is deleted afterwards, so `verify` and `finish_abandoned` get zeros of the same length instead.
+    #[doc(hidden)]
+    fn staging_area(&self) -> Option<Arc<dyn StagingArea>> {
         None
     }
 

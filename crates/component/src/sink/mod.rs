@@ -11,6 +11,7 @@ mod outputs;
 mod parts;
 mod rebuild;
 mod reconcile;
+mod staging;
 mod transactional;
 mod writer;
 
@@ -19,5 +20,6 @@ pub use complete::{CompleteResult, ResultKeys};
 pub use deferred::{DEFER_SETTING, WRITE_AFTER_CHECKPOINT};
 pub use outputs::StagedOutputs;
 pub use parts::StagedParts;
+pub use staging::{StagingArea, StagingFuture};
 pub use transactional::SinkCheckpoints;
 pub use writer::{Chunk, DynSink, Link, Progress, Rejected, SinkFactory, Writer};

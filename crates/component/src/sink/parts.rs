@@ -14,7 +14,7 @@ use bytes::Bytes;
 use squall_engine::state::{StateValue, decode_value, encode_around, encode_value};
 use squall_types::KeyGroup;
 
-use super::{Sink, SinkError};
+use super::{Sink, SinkError, StagingArea, staging};
 use crate::checkpoint::format::{Part, Section, SectionReader, SectionWriter};
 use crate::checkpoint::{STATE_FAILED, retry};
 use crate::health::HealthReporter;
@@ -56,13 +56,8 @@ impl PartWriter {
         Self { section, store, health }
     }
 
-    /// Adds a part, and waits for its upload, so that a slow store causes back-pressure.
-    pub async fn push<S: Sink>(&mut self, part: S::Staged) -> Result<(), String> {
-        self.push_encoded(encode::<S>(&Arc::new(part))?).await
-    }
-
-    /// Like [`push`](Self::push), for the pieces of an encoded part.
-    pub async fn push_encoded(&mut self, pieces: Vec<Bytes>) -> Result<(), String> {
+    /// Adds an encoded part, and waits for its upload, so that a slow store causes back-pressure.
+    pub async fn push(&mut self, pieces: Vec<Bytes>) -> Result<(), String> {
         self.section.push_shared(GROUP, pieces);
         for file in self.section.take_parts() {
             let mut has_failed = false;
@@ -93,11 +88,20 @@ pub struct StagedParts<T> {
     /// The number of parts that have been read.
     read: usize,
     current: Option<T>,
+    /// The place of payloads that are not in the store.
+    pub(super) area: Option<Arc<dyn StagingArea>>,
 }
 
 impl<T: StateValue> StagedParts<T> {
     pub(super) fn new(store: Arc<dyn Store>, section: Section) -> Self {
-        Self { reader: SectionReader::new(Arc::clone(&store), &section), store, section, read: 0, current: None }
+        Self {
+            reader: SectionReader::new(Arc::clone(&store), &section),
+            store,
+            section,
+            read: 0,
+            current: None,
+            area: None,
+        }
     }
 
     /// Returns a part, or `None` after the last one. Parts are numbered from 0, and reading them in order is fastest.
@@ -120,6 +124,7 @@ impl<T: StateValue> StagedParts<T> {
 
             self.read += 1;
             if self.read > index {
+                let bytes = staging::resolve(self.area.as_ref(), &bytes).await.map_err(SinkError::retry)?;
                 let part = decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
                 self.current = Some(part);
             }

@@ -148,7 +148,7 @@ impl Reconciler {
 
         self.bytes = 0;
         let encoded = encode_value(&std::mem::take(&mut self.keys)).map_err(|error| error.to_string())?;
-        parts.push_encoded(vec![encoded.into()]).await
+        parts.push(vec![encoded.into()]).await
     }
 
     /// Returns the task's entry for a checkpoint, unless it has nothing to save.

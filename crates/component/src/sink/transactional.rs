@@ -3,14 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use futures_util::future::OptionFuture;
 use squall_engine::state::decode_value;
+use squall_types::topology::settings::{EARLY_COMMIT, STAGE_AT_DESTINATION};
 use squall_types::{KeyGroup, Schema};
 use tokio::time::{Instant, sleep_until};
 use tracing::Instrument as _;
 
 use super::parts::{self, PartWriter};
 use super::reconcile::REPORT_EVERY;
+use super::staging::{self, Stager};
 use super::writer::{Driver, Message, Open, Stopped, cleared, retry_call};
 use super::{BackgroundCommit, Chunk, CommitId, CompleteResult, Rejects, Sink, SinkError, StagedParts, findings};
 use crate::checkpoint::format::{Section, SectionKind, SectionReader, SectionWriter};
@@ -54,21 +57,30 @@ impl SinkCheckpoints {
         SectionWriter::new(self.participant.generation().id(checkpoint), self.info.task, SectionKind::Staged)
     }
 
+    fn stager(&self, sink: &impl Sink) -> Stager {
+        let area = sink.staging_area().filter(|_| STAGE_AT_DESTINATION.get(&self.info.config) == Some(true));
+        Stager::new(area, self.participant.generation(), self.info.stored_name(), self.info.index)
+    }
+
     /// Hands staged output to the uploader, after any earlier parts. Returns its place in the checkpoint.
     async fn save<S: Sink>(
         &self,
         checkpoint: u64,
         staged: S::Staged,
         earlier: Option<PartWriter>,
+        stager: &mut Stager,
     ) -> Result<(Section, Output<S::Staged>), Stopped> {
+        let staged = Arc::new(staged);
+        let record = stager.stage(checkpoint, parts::encode::<S>(&staged).map_err(unsaved)?).await;
+
         let ((section, files), whole) = match earlier {
             Some(mut parts) => {
-                parts.push::<S>(staged).await.map_err(unsaved)?;
+                parts.push(record).await.map_err(unsaved)?;
                 (parts.finish(), None)
             }
             None => {
-                let (mut writer, staged) = (self.section_writer(checkpoint), Arc::new(staged));
-                writer.push_shared(KeyGroup::NONE, parts::encode::<S>(&staged).map_err(unsaved)?);
+                let mut writer = self.section_writer(checkpoint);
+                writer.push_shared(KeyGroup::NONE, record);
                 (writer.finish(), Some(staged))
             }
         };
@@ -120,7 +132,9 @@ impl Driver {
             }
 
             // An update may have given the name to another type of sink.
-            let Some(staged) = record.and_then(|(_, bytes)| decode_value::<S::Staged>(&bytes).ok()) else { continue };
+            let Some(staged) = record.and_then(|(_, bytes)| staging::decode_committed::<S::Staged>(&bytes)) else {
+                continue;
+            };
             let id = CommitId::new(&abandoned.id.lineage.to_string(), &entry.component, index, abandoned.id.number);
             retry_call!(self, sink.finish_abandoned(id.clone(), &staged));
         }
@@ -155,7 +169,7 @@ impl Driver {
             if !repeats {
                 // Skip output that cannot be decoded. After a clean stop, an update may have given the name to another
                 // type of sink.
-                if let Ok(committed) = decode_value::<S::Staged>(&bytes) {
+                if let Some(committed) = staging::decode_committed::<S::Staged>(&bytes) {
                     retry_call!(self, sink.verify(&committed));
                 }
                 continue;
@@ -163,6 +177,8 @@ impl Driver {
             let staged = match group == parts::GROUP {
                 true => Output::Parts(entry.staged.clone()),
                 false => {
+                    let area = sink.staging_area();
+                    let bytes = retry_call!(self, staging::resolve(area.as_ref(), &bytes).map_err(SinkError::retry));
                     let decoded =
                         decode_value(&bytes).map_err(|error| unreadable(format!("{STATE_FAILED}: {error}")))?;
                     Output::Whole(Arc::new(decoded))
@@ -199,7 +215,16 @@ impl Driver {
         // The time at which the sink needs a commit without new rows.
         let mut due_at = None;
         let mut report_at = Instant::now() + REPORT_EVERY;
+        let mut stager = checkpoints.stager(sink);
+        let commits_early = EARLY_COMMIT.get(&info.config) == Some(true);
+        let mut may_report = commits_early;
         loop {
+            // Rows that precede an announced barrier need no further checkpoint.
+            if may_report && open.rows > 0 && participant.progress().barrier <= arrived {
+                may_report = false;
+                participant.report(LaneReport::Output);
+            }
+
             let awaited = waiting.as_ref().map_or(u64::MAX, |(checkpoint, ..)| *checkpoint);
             let has_stale_keys = self.reconciler.as_ref().is_some_and(|it| it.has_stale_keys());
             let message = tokio::select! {
@@ -239,14 +264,19 @@ impl Driver {
                         let create = || {
                             PartWriter::new(checkpoints.section_writer(announced), participant.store().clone(), health)
                         };
-                        parts.get_or_insert_with(create).push::<S>(staged).await.map_err(unsaved)?;
+                        let record = parts::encode::<S>(&Arc::new(staged)).map_err(unsaved)?;
+                        let record = stager.stage(announced, record).await;
+                        parts.get_or_insert_with(create).push(record).await.map_err(unsaved)?;
                         late_bytes = 0;
                     }
                 }
                 Some(Some(Message::Barrier(checkpoint))) => {
                     self.end_result(sink, checkpoint, &mut open).await?;
                     let staged = retry_call!(self, sink.stage());
-                    let (section, staged) = checkpoints.save::<S>(checkpoint, staged, parts.take()).await?;
+                    let (section, staged) =
+                        checkpoints.save::<S>(checkpoint, staged, parts.take(), &mut stager).await?;
+                    // The coordinator cannot see the cost of output at the destination.
+                    may_report = commits_early && !stager.has_files(checkpoint);
                     (self.link.progress().staged, arrived, late_bytes) = (Some(section), checkpoint, 0);
                     self.link.lane.notify();
                     waiting = Some((checkpoint, staged, std::mem::take(&mut open)));
@@ -258,10 +288,12 @@ impl Driver {
                     let span = commit_span(&id, false);
                     let result = retry_call!(self, self.complete_result(checkpoint));
 
-                    // Only a further checkpoint can commit the rejected rows, even if this one was the last.
-                    if self.commit(sink, checkpoints, id, (&staged, rows), result, &mut open).instrument(span).await?
-                        && participant.progress().last
-                    {
+                    stager.clean_up(checkpoint).await;
+                    let commit = self.commit(sink, checkpoints, id, (&staged, rows), result, &mut open);
+                    let has_rejected = commit.instrument(span).await?;
+
+                    // Only a further checkpoint can commit rejected rows and release staged files.
+                    if participant.progress().last && (has_rejected || stager.has_files(checkpoint)) {
                         participant.report(LaneReport::Request);
                     }
                     due_at = sink.commit_due_in().and_then(|delay| Instant::now().checked_add(delay));
@@ -352,6 +384,7 @@ impl Driver {
             }
             Output::Parts(section) => {
                 let mut parts = StagedParts::new(checkpoints.participant.store().clone(), section.clone());
+                parts.area = sink.staging_area();
                 retry_call!(self, sink.commit_parts(id.clone(), &mut parts, cleared(&mut rejects)));
             }
         }

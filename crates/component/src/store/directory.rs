@@ -236,6 +236,10 @@ impl Store for DirectoryStore {
         })
     }
 
+    fn early_interval(&self) -> Option<std::time::Duration> {
+        Some(std::time::Duration::ZERO)
+    }
+
     fn is_local(&self) -> bool {
         true
     }

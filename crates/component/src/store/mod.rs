@@ -62,6 +62,11 @@ pub trait Store: Send + Sync + 'static {
         None
     }
 
+    /// Returns the shortest time between checkpoints that are taken early for waiting output. The default allows none.
+    fn early_interval(&self) -> Option<std::time::Duration> {
+        None
+    }
+
     /// Returns `true` if the files stay on this machine.
     #[doc(hidden)]
     fn is_local(&self) -> bool {

@@ -24,6 +24,7 @@ mod segments;
 mod single;
 mod sink;
 mod source;
+pub(crate) mod staging;
 mod tail;
 
 pub use sample::{sample, sample_fields, survey};

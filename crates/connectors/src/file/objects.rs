@@ -4,10 +4,11 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use squall::{Column, HealthReporter, SourceSettings, SpoutDeclarer, TopologyBuilder};
+use squall::{Column, HealthReporter, SourceSettings, SpoutDeclarer, StagingArea, TopologyBuilder};
 use squall_formats::{Format, Pushdown};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -132,6 +133,10 @@ impl Target for LocalFolder {
 
     fn at(&self, location: &str) -> Self {
         Self(location.into())
+    }
+
+    fn staging_area(&self) -> Arc<dyn StagingArea> {
+        super::staging::below(&self.0)
     }
 
     async fn put(&self, name: &str, content: Bytes) -> Result<(), Fault> {

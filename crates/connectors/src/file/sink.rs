@@ -4,13 +4,14 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use squall::{
     BackgroundCommit, BoltContext, BoltDeclarer, Column, CommitId, Logger, OnError, Rejects, Rows, Sink, SinkError,
-    StagedParts, TopologyBuilder,
+    StagedParts, StagingArea, TopologyBuilder,
 };
 use squall_formats::{EncodeOptions, Encoder, Format, Size};
 
@@ -356,6 +357,11 @@ impl Sink for FileSink {
 
     fn staged_payload(patch: &Option<Patch>) -> Option<&[u8]> {
         Some(patch.as_ref().map_or(&[], Patch::bytes))
+    }
+
+    fn staging_area(&self) -> Option<Arc<dyn StagingArea>> {
+        let path = &self.options.path;
+        Some(super::staging::below(if self.options.is_folder() { path } else { super::identity::parent(path) }))
     }
 
     async fn commit_parts(

@@ -13,12 +13,13 @@ mod sink;
 mod source;
 
 use std::fs::File;
+use std::sync::Arc;
 
 use bytes::Bytes;
 pub use layout::{Partition, Period};
 pub(crate) use sink::SinkSettings;
 pub(crate) use source::{SourceFactory, check_decoding};
-use squall::HealthReporter;
+use squall::{HealthReporter, StagingArea};
 
 use crate::outage::Fault;
 
@@ -83,6 +84,9 @@ pub(crate) trait Target: Clone + Send + Sync + 'static {
 
     /// Returns a target with the same settings at another location.
     fn at(&self, location: &str) -> Self;
+
+    /// Returns the place for large output that waits for its commit.
+    fn staging_area(&self) -> Arc<dyn StagingArea>;
 
     /// Creates or replaces an object, atomically and durably.
     fn put(&self, name: &str, content: Bytes) -> impl Future<Output = Result<(), Fault>> + Send;

@@ -7,13 +7,14 @@
 //! If a checkpoint's output is staged in parts, each part ends a segment, and the checkpoint alone keeps it durable.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use squall::{
     Batching, BoltContext, BoltDeclarer, Column, CommitId, HealthReporter, OnError, Rejects, Rows, Sink, SinkError,
-    StagedParts, TopologyBuilder,
+    StagedParts, StagingArea, TopologyBuilder,
 };
 use squall_formats::{EncodeOptions, Size};
 
@@ -330,6 +331,10 @@ impl<T: Target> Sink for ObjectSink<T> {
 
     fn staged_payload(batch: &Option<Batch>) -> Option<&[u8]> {
         batch.as_ref()?.rows.values().map(|rows| rows.as_slice()).max_by_key(|rows| rows.len())
+    }
+
+    fn staging_area(&self) -> Option<Arc<dyn StagingArea>> {
+        Some(self.output.target.staging_area())
     }
 
     async fn commit_parts(

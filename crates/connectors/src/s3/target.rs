@@ -1,15 +1,18 @@
 //! Writes objects below a prefix.
 
-use std::sync::PoisonError;
+use std::io;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use futures_util::future::join_all;
 use object_store::multipart::MultipartStore as _;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore as _, ObjectStoreExt as _};
-use squall::{HealthReporter, S3Client};
+use squall::{HealthReporter, S3Client, StagingArea, StagingFuture};
 
 use super::client::{Connection, path};
+use crate::file::staging;
 use crate::object::Target;
 use crate::outage::Fault;
 
@@ -71,6 +74,10 @@ impl Target for Connection {
         other
     }
 
+    fn staging_area(&self) -> Arc<dyn StagingArea> {
+        Arc::new(StagingPrefix(self.at(&format!("{}{}", self.url, staging::FOLDER))))
+    }
+
     async fn put(&self, name: &str, content: Bytes) -> Result<(), Fault> {
         let (client, path) = (self.client()?, self.object(name)?);
         if content.len() <= PART_BYTES {
@@ -99,5 +106,33 @@ impl Target for Connection {
     async fn delete(&self, name: &str) -> Result<(), Fault> {
         let (client, path) = (self.client()?, self.object(name)?);
         self.request(&client, async { unless_missing(client.bucket.delete(&path).await) }).await
+    }
+}
+
+struct StagingPrefix(Connection);
+
+fn io_error(fault: Fault) -> io::Error {
+    io::Error::other(fault.message)
+}
+
+impl StagingArea for StagingPrefix {
+    fn location(&self) -> String {
+        self.0.location()
+    }
+
+    fn put<'a>(&'a self, name: &'a str, content: Bytes) -> StagingFuture<'a, ()> {
+        Box::pin(self.0.put(name, content).map_err(io_error))
+    }
+
+    fn get<'a>(&'a self, location: &'a str, name: &'a str) -> StagingFuture<'a, Bytes> {
+        Box::pin(async move { self.0.at(location).get(name).await.map_err(io_error) })
+    }
+
+    fn names(&self) -> StagingFuture<'_, Vec<String>> {
+        Box::pin(self.0.names("").map_err(io_error))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> StagingFuture<'a, ()> {
+        Box::pin(self.0.delete(name).map_err(io_error))
     }
 }

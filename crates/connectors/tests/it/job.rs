@@ -34,6 +34,8 @@ pub struct Spec {
     /// Whether positions are saved across runs.
     pub durable: bool,
     pub checkpoints: bool,
+    /// Whether large output is staged at its destination. Only a full sink or the end then causes a checkpoint.
+    pub stages: bool,
     /// Whether a bolt before the sink fails every row until [`Job::open_gate`].
     pub gated: bool,
     /// Whether the sink gets the changes of a source that follows a table, instead of only its upserts.
@@ -127,6 +129,22 @@ impl Job {
         self.wait_until("a commit", |job| job.rows().len() >= 2);
         self.kill();
         self.spec.rate = None;
+    }
+
+    /// Creates a job with 34 large rows, and kills it while its latest checkpoint refers to output at the destination.
+    pub fn killed_after_staging(sink: Value) -> Self {
+        let mut job = Self::writing(json!({ "id": "int", "text": "text" }), sink);
+        (0..34).for_each(|id| job.feed(&format!("{{\"id\":{id},\"text\":\"{}\"}}\n", "x".repeat(1 << 20))));
+        job.spec.stages = true;
+        job.spec.durable = true;
+        job.spec.source["follow"] = true.into();
+
+        job.start();
+        job.wait_until("a commit", |job| job.metric("sink.written") > Some(0));
+        job.kill();
+
+        job.spec.source["follow"] = false.into();
+        job
     }
 
     /// Drains the job, and asserts that it succeeded.
@@ -319,6 +337,10 @@ fn build(spec: &Spec) -> TopologyBuilder {
     let mut topology = TopologyBuilder::new("job");
     if spec.checkpoints {
         topology.checkpoints(squall::Checkpoints::new(Duration::from_millis(50)));
+    }
+    if spec.stages {
+        topology.checkpoints(squall::Checkpoints::new(Duration::from_secs(3_600)));
+        topology.set(&squall_types::topology::settings::STAGE_AT_DESTINATION, true);
     }
     let mut settings = SourceSettings::default();
     settings.rate = spec.rate;

@@ -11,6 +11,12 @@ const PAUSE_FACTOR: u64 = 20;
 /// The number of periodic checkpoints that follow a change. The first saves the change. The second records in the store
 /// that the output of the first is committed, which a savepoint requires.
 const CHECKPOINTS_PER_CHANGE: u8 = 2;
+/// The shortest time between the starts of a checkpoint and an early one.
+const MIN_EARLY_NS: u64 = 100_000_000;
+/// Each byte of a checkpoint delays an early one by this time. Beyond 2 MB/s, the normal interval therefore returns.
+const EARLY_NS_PER_BYTE: u64 = 500;
+/// Early checkpoints are at least this many durations apart, so that the store and the sinks have idle time.
+const EARLY_DURATION_FACTOR: u64 = 2;
 
 /// A report from a participant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +103,10 @@ pub struct Coordinator {
     pause_ns: u64,
     previous_pause_ns: u64,
     requested: bool,
+    /// Whether output waits for the next checkpoint.
+    has_output: bool,
+    /// The interval while output waits, if the next checkpoint may be early.
+    early_ns: Option<u64>,
     stopping: bool,
     /// The reason for which the generation ends. Set once its last barrier has been sent.
     ending: Option<Ended>,
@@ -118,6 +128,8 @@ impl Coordinator {
             pause_ns: 0,
             previous_pause_ns: 0,
             requested: false,
+            has_output: false,
+            early_ns: None,
             stopping: false,
             ending: None,
         }
@@ -156,6 +168,18 @@ impl Coordinator {
         }
     }
 
+    /// Records that output waits for the next checkpoint.
+    pub fn output_waits(&mut self) {
+        self.has_output = true;
+    }
+
+    /// Lets waiting output bring the next checkpoint forward, as far as the cost of the current one allows. `least_ns` is
+    /// the store's shortest interval.
+    pub fn allow_early(&mut self, least_ns: u64, bytes: u64, pause_ns: u64) {
+        let by_cost = bytes.saturating_mul(EARLY_NS_PER_BYTE).max(pause_ns.saturating_mul(PAUSE_FACTOR));
+        self.early_ns = Some(by_cost.max(least_ns).max(MIN_EARLY_NS));
+    }
+
     /// Makes the next checkpoint the last one, and begins it as soon as possible.
     pub fn stop(&mut self) {
         self.stopping = true;
@@ -188,6 +212,9 @@ impl Coordinator {
                     Some(Action::Close(ended))
                 }
                 None => {
+                    let by_duration = now_ns.saturating_sub(self.began_ns).saturating_mul(EARLY_DURATION_FACTOR);
+                    self.early_ns = self.early_ns.map(|early_ns| early_ns.max(by_duration));
+
                     self.phase = Phase::Running;
                     self.begin_if_due(now_ns)
                 }
@@ -203,7 +230,8 @@ impl Coordinator {
     /// Returns the start time of the next periodic checkpoint, or `None` while one is in progress.
     pub fn deadline_ns(&self) -> Option<u64> {
         let idle_ns = if self.is_idle() { self.idle_interval_ns } else { 0 };
-        let interval_ns = self.effective_interval_ns().max(idle_ns);
+        let early_ns = self.early_ns.filter(|_| self.has_output).unwrap_or(u64::MAX);
+        let interval_ns = self.effective_interval_ns().max(idle_ns).min(early_ns);
         (self.phase == Phase::Running).then(|| self.began_ns.saturating_add(interval_ns))
     }
 
@@ -235,6 +263,8 @@ impl Coordinator {
         }
         self.ending = last.then_some(if finished { Ended::Finished } else { Ended::Stopped });
         self.previous_pause_ns = self.pause_ns;
+        self.has_output = false;
+        self.early_ns = None;
         self.until_idle = self.until_idle.saturating_sub(1);
         (self.checkpoint, self.began_ns, self.pause_ns, self.requested) = (self.checkpoint + 1, now_ns, 0, false);
         self.await_all(Phase::Saving);

@@ -139,3 +139,35 @@ fn an_idle_coordinator_delays_no_change_request_or_end() {
     coordinator.stop();
     assert_eq!(coordinator.poll(5_000), barrier(7, true));
 }
+
+#[test]
+fn waiting_output_brings_a_cheap_checkpoint_forward() {
+    const MS: u64 = 1_000_000;
+
+    // The store's interval, the bytes, the pause and the duration.
+    for (cost, expected) in [
+        ([25, 1_000, 1, 20], 100),
+        ([250, 1_000, 1, 20], 250),
+        ([25, 800_000, 1, 20], 400),
+        ([25, 1_000, 15, 20], 300),
+        ([25, 1_000, 1, 90], 180),
+        ([25, 9_000_000, 1, 20], 1_000),
+    ] {
+        let [least, bytes, pause, duration] = cost;
+        let mut coordinator = Coordinator::new(2, 0, 1_000 * MS);
+        all(&mut coordinator, Event::Ready);
+        assert_eq!(coordinator.poll(0), Some(Action::Start));
+        coordinator.output_waits();
+        assert_eq!(coordinator.deadline_ns(), Some(1_000 * MS), "the store has allowed nothing");
+
+        coordinator.report(0, Event::Request);
+        assert_eq!(coordinator.poll(0), barrier(1, false));
+        coordinator.allow_early(least * MS, bytes, pause * MS);
+        complete(&mut coordinator, 1, 0);
+        assert_eq!(coordinator.poll(duration * MS), None);
+        assert_eq!(coordinator.deadline_ns(), Some(1_000 * MS), "no output waits");
+
+        coordinator.output_waits();
+        assert_eq!(coordinator.deadline_ns(), Some(expected * MS), "{cost:?}");
+    }
+}

@@ -8,6 +8,7 @@ pub(crate) mod components;
 pub(crate) mod dropped;
 mod isolated;
 pub(crate) mod issues;
+pub(crate) mod outdated;
 pub(crate) mod progress;
 mod restored;
 pub(crate) mod shortfall;

@@ -124,6 +124,7 @@ impl Lifecycle {
             workers: self.workers.clone(),
             blobs: self.blobs.clone(),
             checkpoint_files: checkpoint_files::Disk::new(&self.data_dir, self.checkpoint_bytes),
+            store_load: std::sync::Mutex::default(),
             denials: self.middleware.denials(),
             certificates: CertificateHealth::new(self.certificate.clone()),
             shortfalls: Shortfalls::default(),

@@ -44,6 +44,7 @@ impl GrpcServer {
         let serving = Grpc::builder()
             .layer(MiddlewareLayer(middleware))
             .max_concurrent_streams(streams)
+            .max_frame_size(squall_proto::FRAME_BYTES)
             .http2_keepalive_interval(Some(KEEPALIVE))
             .http2_keepalive_timeout(Some(KEEPALIVE))
             .add_service(health)

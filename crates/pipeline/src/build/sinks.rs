@@ -3,6 +3,7 @@
 use squall::{DEFER_SETTING, TopologyBuilder};
 use squall_connectors::registry::{DeclaredSink, OptionError};
 use squall_operators::Pinned;
+use squall_types::topology::settings::{EARLY_COMMIT, STAGE_AT_DESTINATION};
 
 use super::{Builder, Target};
 use crate::connectors::AnySink;
@@ -10,6 +11,24 @@ use crate::model::{Component, Kind, Pipeline};
 use crate::plan::{Plan, Reading, Run};
 
 impl Pipeline {
+    /// Returns `true` if waiting output may bring a checkpoint forward.
+    fn commits_early(&self) -> bool {
+        // Each checkpoint costs such a sink a request or a file, and its rows appear no sooner.
+        let rolls_files = |it: &Component| {
+            let is_folder = it.local_path().is_some_and(|(path, _)| path.to_string_lossy().ends_with('/'));
+            matches!(it.kind, Kind::Sink { .. }) && (it.type_name == "s3" || is_folder)
+        };
+
+        let has_interval = self.checkpoints.as_ref().is_some_and(|keys| keys.interval.is_some());
+        self.has_checkpoints() && !has_interval && !self.components.iter().any(rolls_files)
+    }
+
+    /// Returns `true` if a sink's output would pass through the masters, although all workers reach its destination.
+    fn stages_at_destination(&self, sink: &Component) -> bool {
+        let uses_masters = self.has_checkpoints() && self.checkpoints.as_ref().is_none_or(|keys| keys.s3.is_none());
+        uses_masters && (sink.type_name == "s3" || sink.local_path().is_some_and(|(_, shared)| shared))
+    }
+
     /// Turns on checkpoints for a local run that does not resume, if its sinks must commit together.
     ///
     /// This asks the sinks' servers and blocks, so do not call it from an async task.
@@ -54,6 +73,12 @@ impl Builder<'_> {
         if self.plan.reading(component).is_some() {
             // After a rollback, nothing would remove a row that was written before its checkpoint.
             sink = sink.config(DEFER_SETTING, true);
+        }
+        if matches!(self.target, Target::Cluster | Target::Resumable) && self.pipeline.commits_early() {
+            sink = sink.set(&EARLY_COMMIT, true);
+        }
+        if matches!(self.target, Target::Cluster) && self.pipeline.stages_at_destination(component) {
+            sink = sink.set(&STAGE_AT_DESTINATION, true);
         }
 
         for (from, stream) in &inputs {

@@ -329,6 +329,10 @@ impl Coordinator {
                 self.outages.insert(participant, outage);
                 return Ok(());
             }
+            Report::Output => {
+                self.protocol.output_waits();
+                return Ok(());
+            }
             Report::Passed => return Ok(()),
             Report::Ready => Event::Ready,
             Report::Committed(checkpoint) => Event::Committed(checkpoint),
@@ -422,6 +426,9 @@ impl Coordinator {
         stats.extended = extended;
         tracing::debug!(checkpoint = number, bytes = stats.bytes, duration = ?stats.duration, pause = ?stats.pause, "committed a checkpoint");
         self.protocol.published();
+        if let Some(least) = self.claim.early_interval() {
+            self.protocol.allow_early(nanos(least), manifest.new_bytes(), self.pause_ns);
+        }
 
         // A deletion also detects lost runs, so it is not postponed if there are any, or if no checkpoint follows soon.
         let is_small = stats.bytes <= SMALL_BYTES && manifest.run_files().is_empty();

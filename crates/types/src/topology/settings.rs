@@ -20,6 +20,8 @@ pub const AUTOSCALE_SHRINK_AFTER: Setting<Duration> = Setting::duration("squall.
 pub const BARRIERS: Setting<bool> = Setting::new(BARRIERS_SETTING);
 /// The typed form of [`EARLIER_STATE_SETTING`].
 pub const EARLIER_STATE: Setting<BTreeMap<u32, String>> = Setting::new(EARLIER_STATE_SETTING);
+/// Whether the waiting output of a transactional sink brings the next checkpoint forward.
+pub const EARLY_COMMIT: Setting<bool> = Setting::new("squall.early_commit");
 /// The guarantee of each sink of a pipeline, by the sink's name.
 pub const GUARANTEES: Setting<BTreeMap<String, SinkGuarantee>> = Setting::new(GUARANTEES_SETTING);
 /// The types and columns of a pipeline's components, in the form that the dashboard sends to browsers.
@@ -34,6 +36,8 @@ pub const ROLLBACK_ON_FAILURES: Setting<bool> = Setting::new("squall.rollback_on
 pub const SAME_KEY: Setting<String> = Setting::new(SAME_KEY_SETTING);
 /// A state version that differs from the bolt's own only because one of its inputs was renamed.
 pub const SAME_STATE: Setting<u32> = Setting::new("squall.same_state");
+/// Whether a sink keeps large staged output at its destination, which every worker can reach.
+pub const STAGE_AT_DESTINATION: Setting<bool> = Setting::new("squall.stage_at_destination");
 /// The meaning of a bolt's keyed state.
 pub const STATE_LAYOUT: Setting<StateLayout> = Setting::new(super::STATE_LAYOUT_SETTING);
 /// A component's [stored name](super::Component::stored_name), if that is not its ID.

@@ -55,7 +55,8 @@ async fn handshake(socket: UnixStream) -> Option<Attached> {
         let socket = socket.get().and_then(|it| it.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take());
         async move { socket.map(TokioIo::new).ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe)) }
     });
-    let channel = Endpoint::from_static("http://slot").connect_with_connector(connector).await.ok()?;
+    let endpoint = Endpoint::from_static("http://slot").max_frame_size(squall_proto::FRAME_BYTES);
+    let channel = endpoint.connect_with_connector(connector).await.ok()?;
     let (down, downward) = mpsc::channel(SEND_QUEUE_CAPACITY);
     let hello = DaemonHello { level: slot::LEVEL };
     down.try_send(ToSlot { kind: Some(to_slot::Kind::Hello(hello)) }).ok()?;

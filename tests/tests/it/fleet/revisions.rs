@@ -39,8 +39,11 @@ fn updates_keep_the_revision_until_a_rebuild() {
     await_total(111);
     assert!(warns(&["plan", "submit", "--update"], &text));
     assert!(warns(&["apply"], &text));
+    let notes = || cluster.json(&["status"]).unwrap()["notes"].to_string();
+    assert!(notes().contains("t: `totals` keeps the SQL rules"), "{}", notes());
 
     assert!(!warns(&["apply", "--rebuild"], &text));
     await_total(110);
+    assert_eq!(notes(), "[]");
     assert!(!warns(&["plan", "submit", "--update"], &text));
 }

@@ -11,7 +11,6 @@ use squall_proto::v1;
 use squall_proto::v1::cluster_client::ClusterClient;
 use squall_proto::v1::topologies_client::TopologiesClient;
 use squall_types::codes;
-use squall_types::topology::settings::PIPELINE;
 use tempfile::NamedTempFile;
 
 use super::load;
@@ -66,12 +65,7 @@ async fn revision_of(state: Continues, name: &str, session: &mut Session) -> Res
         Continues::Savepoint(plan) => plan,
         Continues::Update => match session.client.ask(call).await {
             Err(CliError::Refused(failure)) if failure.code == codes::UNKNOWN_TOPOLOGY => return Ok(None),
-            topology => {
-                // Masters leave the plan out of a description.
-                let description = serde_json::from_str::<serde_json::Value>(&topology?.description).unwrap_or_default();
-                let revision = description["config"][PIPELINE.key()]["sql_revision"].as_u64();
-                return Ok(Some(revision.and_then(|it| u32::try_from(it).ok()).unwrap_or(0)));
-            }
+            topology => return Ok(Some(topology?.sql_revision)),
         },
     };
     Ok(Some(plan.unwrap_or_default().sql_revision))

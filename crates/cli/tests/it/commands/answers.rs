@@ -108,6 +108,7 @@ pub fn status(cluster_state: ClusterState) -> v1::StatusResponse {
         now_ms: 0,
         release: "0.1.0".to_owned(),
         scaling: Vec::new(),
+        notes: Vec::new(),
         workers_wanted: if cluster_state == ClusterState::Stale { 0 } else { 1 },
     }
 }
@@ -241,6 +242,7 @@ pub fn topology(cluster_state: ClusterState) -> v1::Topology {
         log_level: String::new(),
         opening: Vec::new(),
         rebuilding: false,
+        sql_revision: 0,
         summary: Some(v1::TopologySummary { submitted_at_ms: THEN, state: state.into(), ..summary(cluster_state) }),
         description: DESCRIPTION.to_owned(),
         package: PACKAGE.to_owned(),

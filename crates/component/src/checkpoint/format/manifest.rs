@@ -199,6 +199,13 @@ impl Manifest {
         self.tasks.iter().map(TaskEntry::bytes).fold(0, u64::saturating_add)
     }
 
+    /// Returns the part of [`bytes`](Self::bytes) that no earlier checkpoint has written.
+    pub fn new_bytes(&self) -> u64 {
+        let parts = self.tasks.iter().flat_map(|task| task.runs.sections()).flat_map(|section| &section.parts);
+        let shared = parts.filter(|part| CheckpointId::of_file(&part.name) != Some(self.id));
+        self.bytes().saturating_sub(shared.map(|part| u64::from(part.bytes)).sum())
+    }
+
     /// Returns all entries, sorted by component and index.
     pub fn tasks(&self) -> &[TaskEntry] {
         &self.tasks

@@ -56,7 +56,7 @@ pub struct Section {
 pub(super) struct PartRef {
     pub name: String,
     /// The part's size before compression. `checksum` is the xxh3-64 hash of the same bytes.
-    bytes: u32,
+    pub bytes: u32,
     checksum: u64,
 }
 

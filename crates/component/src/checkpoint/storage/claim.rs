@@ -251,6 +251,11 @@ impl Claim {
         self.shared.newest_lost()
     }
 
+    /// Returns the store's [`early_interval`](Store::early_interval).
+    pub fn early_interval(&self) -> Option<std::time::Duration> {
+        self.store.early_interval()
+    }
+
     /// Returns a warning if the latest checkpoint is close to the store's size limit.
     pub fn size_warning(&self) -> Option<Issue> {
         let (bytes, limit) = (self.latest()?.bytes, self.store.checkpoint_size_limit()?);

@@ -5,4 +5,5 @@ mod loss;
 mod many;
 mod sink;
 mod source;
+mod staging;
 mod support;

@@ -34,6 +34,7 @@ fn on_seaweedfs() {
         sink::objects_roll_by_size_and_names_never_repeat,
         sink::a_file_is_hidden_until_it_rolls_and_survives_a_kill,
         sink::a_large_object_is_uploaded_in_parts_and_read_back,
+        sink::a_recovery_commits_the_output_that_is_staged_in_the_bucket,
         sink::a_wrong_setup_is_fatal,
         source::a_url_names_an_object_a_prefix_or_a_pattern,
         source::a_rerun_reads_only_new_and_replaced_objects,

@@ -112,3 +112,12 @@ pub fn a_wrong_setup_is_fatal(server: &S3) {
         assert!(!job.log().contains(S3::SECRET_ACCESS_KEY));
     }
 }
+
+pub fn a_recovery_commits_the_output_that_is_staged_in_the_bucket(server: &S3) {
+    let mut job = Job::killed_after_staging(options(server, "staging/", json!({})));
+    assert_eq!((server.keys("staging/.squall/staged").len(), visible(server, "staging").len()), (1, 0));
+
+    job.run().unwrap();
+    assert_eq!(query(server, "staging", "SELECT count(*), count(DISTINCT id) FROM '*.jsonl'"), "34|34");
+    assert_eq!(server.keys("staging/.squall/staged"), [""; 0]);
+}

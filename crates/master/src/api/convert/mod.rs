@@ -210,6 +210,7 @@ pub(crate) fn topology(topology: &Deployed, reported: &SlotReports, redaction: R
         log_level: String::new(),
         opening: Vec::new(),
         rebuilding: false,
+        sql_revision: settings::sql_revision(topology),
     }
 }
 

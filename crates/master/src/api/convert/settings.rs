@@ -23,6 +23,12 @@ pub(super) fn overrides(version: &Version, redaction: Redaction) -> HashMap<Stri
     version.config.iter().map(|(name, value)| (name.clone(), redaction.setting(name, value))).collect()
 }
 
+/// Returns the revision of SQL that a pipeline's state needs, or 0 if none is recorded.
+pub(super) fn sql_revision(topology: &Deployed) -> u32 {
+    let plan = topology.shape().checked().topology().config.get(PLAN.key());
+    plan.and_then(|plan| plan["sql_revision"].as_u64()?.try_into().ok()).unwrap_or(0)
+}
+
 /// Returns the guarantees that a topology's description states for its sinks.
 pub(crate) fn guarantees(topology: &Deployed) -> Vec<v1::SinkGuarantee> {
     let stated = GUARANTEES.get(&topology.shape().checked().topology().config).unwrap_or_default();

@@ -85,12 +85,15 @@ impl Cluster for ClusterService {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         let context = read::context(&request)?;
         let (stale, sees_rows) = (context.stale, context.sees_rows());
+        let sees_text = context.caller.require_role(self.0.settings_role).is_ok();
         let status = |known: &ClusterSnapshot<'_>| v1::StatusResponse {
             scaling: known.view.map(|view| scaling::notable(known.state, view, sees_rows)).unwrap_or_default(),
             workers_wanted: known.view.map_or(0, |view| view.workers_wanted(known.state)),
+            notes: crate::health::outdated::notes(known.state, sees_text),
             ..known.status()
         };
         let mut status = self.with_snapshot(stale, status).await?;
+        status.notes.extend(squall_types::lock(&self.0.store_load).advice(tokio::time::Instant::now()));
         if stale {
             // Include certificate issues, because they may be the reason that there is no leader.
             status.concerns.extend(crate::health::certificates::own(&self.0));

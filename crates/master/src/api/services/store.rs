@@ -7,7 +7,8 @@ use squall_control::{CellScope, Command, SwapCell};
 use squall_proto::internal::store_server::Store;
 use squall_proto::internal::{AccessFileRequest, AccessRequest, CellOperation, CellResult, CellSwap, FileResult};
 use squall_types::cluster::Revision;
-use squall_types::codes;
+use squall_types::{codes, lock};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use super::{link, read};
@@ -50,6 +51,7 @@ impl Store for StoreService {
         // A worker may access a topology's files if it may access its cells.
         self.get(&scope, "")?;
         let mut result = checkpoint_files::access(&self.0, &scope.topology, operation).await?;
+        result.early_interval_ms = lock(&self.0.store_load).early_interval_ms(Instant::now(), &scope.topology);
 
         // A new topology deletes all files that it lists and does not own.
         let state = self.0.read();

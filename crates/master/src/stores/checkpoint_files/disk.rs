@@ -34,7 +34,7 @@ const MIN_FILE_BYTES: u64 = 64 << 10;
 /// The number of empty files that are accepted beyond the quota.
 const SPARE_FILES: u64 = 16;
 /// Limits writes, so that they leave disk bandwidth for the Raft log.
-const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
+pub(super) const BYTES_PER_SECOND: f64 = (128 << 20) as f64;
 /// The number of intact files that one step of a scrub reads.
 const SCRUB_FILES: usize = 4;
 
@@ -89,8 +89,8 @@ impl Disk {
         let topology = topology.clone();
         self.blocking(move |folder| match operation {
             Kind::Put(PutFile { name, data }) => folder.put(&topology, name, &data).map(|()| FileResult::default()),
-            Kind::Get(name) => Ok(FileResult { data: folder.get(&topology, &name)?, names: Vec::new() }),
-            Kind::List(_) => Ok(FileResult { data: None, names: folder.list(&topology)? }),
+            Kind::Get(name) => Ok(FileResult { data: folder.get(&topology, &name)?, ..FileResult::default() }),
+            Kind::List(_) => Ok(FileResult { names: folder.list(&topology)?, ..FileResult::default() }),
             Kind::Delete(files) => folder.delete(&topology, &files.names).map(|()| FileResult::default()),
         })
         .await

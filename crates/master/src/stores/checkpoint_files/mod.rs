@@ -6,12 +6,14 @@
 
 mod disk;
 mod journal;
+mod load;
 mod maintenance;
 mod replicas;
 mod retention;
 mod service;
 
 pub(crate) use disk::Disk;
+pub(crate) use load::Load;
 pub(crate) use maintenance::maintain;
 pub(crate) use replicas::access;
 pub(crate) use retention::is_of_killed;

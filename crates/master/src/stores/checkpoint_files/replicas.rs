@@ -10,8 +10,8 @@ use squall_proto::internal::file_operation::Kind;
 use squall_proto::internal::file_replicas_client::FileReplicasClient;
 use squall_proto::internal::{FileOperation, FileResult, ReplicaRequest};
 use squall_types::cluster::{RaftId, TopologyName};
-use squall_types::codes;
-use tokio::time::timeout;
+use squall_types::{codes, lock};
+use tokio::time::{Instant, timeout};
 
 use super::disk;
 use crate::api::fault::{Answer, Fault};
@@ -65,6 +65,8 @@ impl Replica {
 /// Performs an operation on the masters' store as a whole.
 pub(crate) async fn access(core: &Core, topology: &TopologyName, operation: Kind) -> Answer<FileResult> {
     disk::validate(&operation)?;
+    lock(&core.store_load).record(Instant::now(), topology, &operation);
+
     match operation {
         Kind::Get(name) => get(core, topology, &name).await,
         Kind::Put(_) | Kind::List(_) | Kind::Delete(_) => on_majority(core, topology, &operation).await,
@@ -128,7 +130,7 @@ async fn on_majority(core: &Core, topology: &TopologyName, operation: &Kind) -> 
         // A file that a late master keeps shows up in a later listing, and is deleted then.
         let _ = timeout(GRACE, rest).await;
     }
-    Ok(FileResult { data: None, names: names.into_iter().collect() })
+    Ok(FileResult { names: names.into_iter().collect(), ..FileResult::default() })
 }
 
 fn unavailable(cause: &str) -> Fault {
