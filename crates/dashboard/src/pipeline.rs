@@ -11,7 +11,7 @@ use squall_proto::v1;
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct PipelineRequest {
-    /// The pipeline file, in TOML. At most 256 KiB.
+    /// A pipeline, in TOML or SQL. At most 256 KiB.
     text: String,
     /// Values that override those in `[params]`.
     params: BTreeMap<String, String>,

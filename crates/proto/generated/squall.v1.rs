@@ -2757,7 +2757,7 @@ pub mod topologies_server {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PipelineRequest {
-    /// The pipeline file, in TOML. At most 256 KiB.
+    /// A pipeline, in TOML or SQL. At most 256 KiB.
     #[prost(string, tag = "1")]
     pub text: ::prost::alloc::string::String,
     /// Values that override those in `\[params\]`.

@@ -550,7 +550,7 @@ export interface PipelineRequest {
   reset?: string[];
   /** With `rebuild`: replays Kafka topics from this Unix time, instead of from where the pipeline started. */
   since_ms?: number | null;
-  /** The pipeline file, in TOML. At most 256 KiB. */
+  /** A pipeline, in TOML or SQL. At most 256 KiB. */
   text?: string;
   /** Moves an existing pipeline to the leader's release. */
   upgrade?: boolean;
