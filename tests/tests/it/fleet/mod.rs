@@ -9,3 +9,4 @@ mod revisions;
 mod secrets;
 mod site;
 mod sql_files;
+mod tutorial;

@@ -53,6 +53,14 @@ pub fn run(command: &mut Command, input: &str) -> Ran {
 }
 
 impl Site {
+    /// Reserves a folder and addresses, and starts no node.
+    pub fn empty() -> Self {
+        // Slots run as another user, who writes the output files.
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
+        Self { binary: binary::squall(), nodes: BTreeMap::new(), dir, network: Port::reserve() }
+    }
+
     /// Starts a cluster whose nodes `n1`, `n2` and so on each run a master, with the commands that `init` prints.
     pub fn start(masters: u8) -> Self {
         Self::start_with(masters, "")
@@ -60,11 +68,7 @@ impl Site {
 
     /// Like `start`, with further flags for `init`.
     pub fn start_with(masters: u8, flags: &str) -> Self {
-        // Slots run as another user, who writes the output files.
-        let dir = tempfile::tempdir().unwrap();
-        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o777)).unwrap();
-        let mut site = Self { binary: binary::squall(), nodes: BTreeMap::new(), dir, network: Port::reserve() };
-
+        let mut site = Self::empty();
         site.start_node(1, format!("init --masters {masters} --workers 1 {flags}").trim());
         site.await_log(1, "as a worker");
         let printed = site.log(1);
