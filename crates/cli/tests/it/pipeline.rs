@@ -154,6 +154,15 @@ fn every_example_passes_its_tests() {
 }
 
 #[test]
+fn the_query_in_the_readme_runs_in_a_clone() {
+    let readme = std::fs::read_to_string(repository("README.md")).unwrap();
+    let query = readme.lines().find_map(|line| line.strip_prefix("squall sql ")).unwrap().trim_matches('"');
+
+    let output = Command::new(SQUALL).args(["sql", "-o", "csv", query]).current_dir(repository("")).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("card,4,2.5"), "{output:?}");
+}
+
+#[test]
 fn backtest_prints_the_episodes_of_recorded_data() {
     let readings = [80, 101, 102, 103, 90].iter().enumerate();
     let rows: String = readings.map(|(minute, temp)| format!("kiln,{temp},2026-01-31 08:0{minute}:00\n")).collect();
