@@ -10,3 +10,4 @@ mod secrets;
 mod site;
 mod sql_files;
 mod staging;
+mod tutorial;
