@@ -172,11 +172,17 @@ impl Advisor<'_> {
         let mut is_busy = vec![false; work.len()];
         units.iter().for_each(|it| is_busy[it.root()] = !is_sink(it) && it.utilization(&work, it.executors) >= BUSY);
         let queue_growth = demand::queue_growth(topology, load, &is_busy);
-        // Sources that fill queues are not held back, so their rate is the demand.
+        // Sources whose queues fill or empty are not held back, so their rate is the demand.
         let is_saturated = busy >= SATURATED && queue_growth.iter().all(|growth| *growth == 0.0);
         // If no executor is busy, something else holds the sources back, such as a rate limit.
         let of_source = |index: usize| {
-            if busy >= BUSY { demand::of_source(&load.components[index], is_saturated) } else { 1.0 }
+            let source = &load.components[index];
+            if let Some(factor) =
+                demand::draining(topology, load, index).filter(|_| is_saturated && !demand::has_backlog(source))
+            {
+                return factor;
+            }
+            if busy >= BUSY { demand::of_source(source, is_saturated) } else { 1.0 }
         };
         let advise = |unit: &Unit, factors: &[f64]| match is_sink(unit) {
             true => self.advise_sink(unit, load, has_backlog, busy),

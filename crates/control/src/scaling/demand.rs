@@ -50,6 +50,18 @@ pub(super) fn queue_growth(topology: &Checked, load: &Load, is_busy: &[bool]) ->
     (0..is_busy.len()).map(growth).collect()
 }
 
+/// Returns the rows that a source sends for each row that its receivers take, if that shows that its queues are emptying.
+pub(super) fn draining(topology: &Checked, load: &Load, source: usize) -> Option<f64> {
+    let mut received = 0.0;
+    for (index, component) in load.components.iter().enumerate() {
+        let own = component.inputs.iter().enumerate().filter(|it| topology.source(index, it.0).component == source);
+        received += own.map(|(_, rows)| rows).sum::<f64>();
+    }
+
+    let sent = load.components[source].sent;
+    (sent > 0.0 && received > sent * 1.1).then(|| sent / received)
+}
+
 /// Returns the factor by which each component's rate must rise, given the factors of the sources. A bolt's factor is
 /// the average over its input rows, raised by the growth of its queues.
 pub(super) fn propagate(

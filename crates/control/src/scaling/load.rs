@@ -107,7 +107,11 @@ impl ComponentLoad {
 
     /// Returns the input that a source reads per second, in the unit of its lag.
     pub fn read_rate(&self) -> f64 {
-        self.arrived_bytes.map_or(self.rows, |arrived| (arrived - self.lag_growth).max(0.0))
+        let Some(arrived) = self.arrived_bytes else { return self.rows };
+
+        // The lag falls only once for each batch. Less than a byte for each row is noise, and would inflate the demand.
+        let bytes = arrived - self.lag_growth;
+        if bytes < self.rows { 0.0 } else { bytes }
     }
 }
 
