@@ -12,6 +12,7 @@ mod change;
 mod erased;
 mod intake;
 mod marks;
+mod pieces;
 mod positions;
 mod rate;
 mod rebuild;

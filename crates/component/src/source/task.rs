@@ -15,6 +15,7 @@ use super::align::Aligner;
 use super::api::{Reports, SourceEvent, SplitGauges};
 use super::erased::{DynSource, Position};
 use super::intake::{Cursor, Intake, Times};
+use super::pieces::Pieces;
 use super::rate::Permit;
 use super::replay::Limits;
 use super::rewind::Barrier;
@@ -90,6 +91,7 @@ pub(super) struct Task {
     unacked_bytes: usize,
     permit: Permit,
     throttle: Throttle,
+    pieces: Pieces,
     /// Whether the source has answered a poll since the last update.
     pub polled: bool,
     /// The end of the backoff after an error from the source.
@@ -161,6 +163,7 @@ impl Task {
             unacked_bytes: 0,
             permit: Permit::default(),
             throttle: Throttle::new(context.counter("throttled_us")),
+            pieces: Pieces::default(),
             polled: false,
             retry_ns: None,
             retries: RestartPolicy::default(),
@@ -343,9 +346,13 @@ impl Task {
                 if !self.tracked {
                     self.window.ack(root);
                 }
-            } else if self.window.has_unsent() || !self.may_read() {
+            } else if self.window.has_unsent() {
                 break;
             } else {
+                self.pieces.sent(now_ns);
+                if !self.may_read() {
+                    break;
+                }
                 match self.read(now_ns) {
                     Ok(false) => continue,
                     Ok(true) => {}
@@ -375,7 +382,10 @@ impl Task {
         let (remaining, split) = (cursor.remaining(), end.split.0);
         let mut max_records = remaining;
         if self.barrier.is_some() && remaining > 0 {
-            max_records = remaining.min(self.throttle.admit(Pressure::of(&self.shared.backlogs()), now_ns)?);
+            let admitted = self.throttle.admit(Pressure::of(&self.shared.backlogs()), now_ns)?;
+            // Other sources cannot resume inside a batch.
+            let piece = if self.settings.rewind == super::Rewind::Replayable { self.pieces.limit() } else { remaining };
+            max_records = remaining.min(admitted).min(piece);
         }
         if let Some(rate) = self.settings.rate.filter(|_| remaining > 0 && !self.draining) {
             if self.permit.records == 0 {
@@ -394,6 +404,7 @@ impl Task {
         let mut sorted = self.intake.sort(&self.splits.ids[split], cursor, max_records, &mut times);
         if remaining > 0 {
             let records = remaining - cursor.remaining();
+            self.pieces.read(records, now_ns);
             self.splits.histories[split].iter_mut().for_each(|history| history.records += records as u64);
             self.tracker.read(split, times.clock, (records, times.behind));
             let size = (records, cursor.bytes() * records / (cursor.consumed() + cursor.remaining()));
