@@ -18,6 +18,7 @@ from pathlib import Path
 from harness.options import base_parser, parse, positive_int
 from harness.process import wait_for
 from harness.report import print_table, spread
+from harness.usage import cpu_seconds, proc_value
 
 PIPELINE = """name = "NAME"
 spout.rows = { type = "file", path = "in/rows.jsonl", follow = true, shared = true, fields = { key = "int" } }
@@ -27,16 +28,6 @@ sink.out = { type = "file", input = "counts", path = "out/NAME.jsonl", shared = 
 ROW = '{"key":1}\n'
 NODES = 3
 NEW_PIPELINES = 5
-
-
-def proc_value(process: Path, file: str, label: str) -> int:
-    lines = (process / file).read_text().splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith(label))
-
-
-def cpu_seconds(process: Path) -> float:
-    fields = (process / "stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 @dataclass

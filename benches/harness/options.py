@@ -43,6 +43,10 @@ class Options(argparse.Namespace):
         """Returns the engines to run. The two Squall binaries are adjacent, so that their runs form a pair."""
         return [*dict.fromkeys(self.peers), *([BASELINE] if self.baseline else []), SQUALL]
 
+    def binary(self, engine: str) -> Path:
+        """Returns the Squall binary of an engine."""
+        return self.baseline if engine == BASELINE and self.baseline else self.squall
+
 
 def executable(text: str) -> Path:
     if path := shutil.which(text):
@@ -82,6 +86,13 @@ def new_parser(name: str, description: str | None, events: int) -> argparse.Argu
     add("--seed", metavar="N", type=positive_int, default=1, help="seed of the input (default: %(default)s)")
     add("--timeout", metavar="S", type=positive_int, default=600, help="limit for one run (default: %(default)s)")
     return parser
+
+
+def add_pairing(parser: argparse.ArgumentParser) -> None:
+    """Adds the options for comparing the clusters of two Squall binaries."""
+    add = parser.add_argument
+    add("--baseline", metavar="BIN", type=executable, help="compare with a cluster of this binary, in paired rounds")
+    add("--rounds", metavar="N", type=positive_int, default=3, help="timed rounds (default: %(default)s)")
 
 
 def add_saving(parser: argparse.ArgumentParser) -> None:

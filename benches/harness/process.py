@@ -113,3 +113,40 @@ def start(command: Command, folder: Path, timeout: float, piped: bool = False) -
         watchdog.cancel()
         process.kill()
         process.child.wait()
+
+
+def run(command: Command, folder: Path, timeout: float) -> Cost:
+    """Runs `command` to its end, as `start` does."""
+    with start(command, folder, timeout) as running:
+        return running.wait()
+
+
+@dataclass(frozen=True)
+class Server:
+    """A child that runs until it is stopped. Use `serve` to create one."""
+
+    child: subprocess.Popen[bytes]
+    log: Path
+
+    def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Waits for a condition. Raises `RunError` if the server exits first."""
+        wait_for(lambda: self.child.poll() is not None or condition())
+        if self.child.returncode is not None:
+            raise RunError(f"a server exited; its log is {self.log}", self.child.returncode)
+
+
+@contextmanager
+def serve(command: Command, log: Path) -> Iterator[Server]:
+    """Runs a server in the folder of `log`, which receives its output, until the block ends."""
+    with log.open("wb") as file:
+        child = subprocess.Popen(
+            command, cwd=log.parent, stdin=subprocess.DEVNULL, stdout=file, stderr=file, process_group=0
+        )
+    try:
+        yield Server(child, log)
+    finally:
+        child.terminate()
+        with suppress(subprocess.TimeoutExpired):
+            child.wait(timeout=30)
+        child.kill()
+        child.wait()

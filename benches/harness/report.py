@@ -28,9 +28,8 @@ class Result:
         return [measure(cost) for cost in self.full]
 
     def net(self, measure: Measure) -> list[float]:
-        """Returns the seconds of each round without start-up, or nothing if that is over two thirds of a run."""
-        startup, gross = median(map(measure, self.startup)), self.gross(measure)
-        return [seconds - startup for seconds in gross] if min(gross) >= 1.5 * startup else []
+        """Returns the seconds of each round without start-up."""
+        return without_startup(self.gross(measure), [measure(cost) for cost in self.startup])
 
 
 # Results by job and engine.
@@ -45,6 +44,12 @@ class Comparison:
     rates: list[float]
     baseline: str
     baseline_rates: list[float]
+
+
+def without_startup(gross: Sequence[float], startups: Sequence[float]) -> list[float]:
+    """Subtracts the median start-up from each run. Returns nothing if it is over two thirds of a run."""
+    startup = median(startups)
+    return [seconds - startup for seconds in gross] if min(gross) >= 1.5 * startup else []
 
 
 def figure(value: float) -> str:

@@ -28,6 +28,11 @@ class JobError(Exception):
         self.status = status
 
 
+def alternate(runs: list[tuple[str, str]], number: int) -> list[tuple[str, str]]:
+    """Returns the order of runs in a round. Every second round is reversed, so that no engine always runs first."""
+    return runs if number % 2 else runs[::-1]
+
+
 @dataclass
 class Suite(ABC):
     """A set of jobs with their input and expected output. `data` is a folder from `dataset`, or a partitioned copy."""
@@ -58,6 +63,13 @@ class Suite(ABC):
         """Returns whether a job has a version for an engine other than Squall."""
         return True
 
+    def check(self, job: str, data: Path, output: Path) -> None:
+        """Raises `JobError` unless `output` is correct."""
+        command = self.check_command(job, data, output)
+        done = subprocess.run(command, cwd=output.parent, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise JobError("wrong", f"{' '.join(done.stderr.split())[-300:]} (see {output.parent})")
+
     def run(self) -> None:
         """Runs all rounds and prints the results. Exits with 1 if any job is refused, fails or is wrong."""
         options = self.options
@@ -67,8 +79,7 @@ class Suite(ABC):
             if engine not in SQUALL_ENGINES and not self.peer_supports(engine, job):
                 result.status = "not run"
         for number in range(1, max(options.rounds, 1) + 1):
-            # Reverse every second round, so that no engine always runs first.
-            for job, engine in results if number % 2 else reversed(results):
+            for job, engine in alternate(list(results), number):
                 if results[job, engine].status == "correct":
                     self._run_round(number, job, engine, results[job, engine])
         if options.rounds:
@@ -104,7 +115,7 @@ class Suite(ABC):
         if engine not in SQUALL_ENGINES:
             return self.peer_command(engine, job, data, output)
         options = self.options
-        binary = options.baseline if engine == BASELINE and options.baseline else options.squall
+        binary = options.binary(engine)
         candidates = (folder / f"{job}.toml" for folder in (options.topologies, self.topologies) if folder)
         topology = next(path for path in candidates if path.exists())
         state = ["--state", "state"] if self._uses_state(engine) else []
@@ -120,8 +131,7 @@ class Suite(ABC):
         folder = cache.run_folder(f"{engine}-{job}")
         output = folder / "output.jsonl"
         try:
-            with process.start(self._command(engine, job, source, output), folder, self.options.timeout) as running:
-                cost = running.wait()
+            cost = process.run(self._command(engine, job, source, output), folder, self.options.timeout)
         except RunError as error:
             log = (folder / "log").read_text(errors="replace")
             messages = re.findall(r"^(?:error|Caused by|org\.apache).*", log, re.MULTILINE)
@@ -129,9 +139,6 @@ class Suite(ABC):
                 shutil.rmtree(folder)
                 raise JobError("refused", "; ".join(messages)) from None
             raise JobError("failed", f"{': '.join([str(error), *messages[-1:]])[:300]} (see {folder})") from None
-        check_command = self.check_command(job, data, output)
-        check = subprocess.run(check_command, cwd=folder, capture_output=True, text=True, check=False)
-        if check.returncode:
-            raise JobError("wrong", f"{' '.join(check.stderr.split())[-300:]} (see {folder})")
+        self.check(job, data, output)
         shutil.rmtree(folder)
         return cost

@@ -35,6 +35,8 @@ enum Suite {
     Rebuild(Arguments),
     /// Check and time the Nexmark queries.
     Nexmark(Arguments),
+    /// Compare the CPU time of Nexmark queries on a cluster with that in one process.
+    Cluster(Arguments),
     /// Compare the results of the TPC-H and TPC-DS queries with DuckDB's.
     Tpc(Arguments),
     /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
@@ -74,6 +76,7 @@ impl Options {
             Some(Suite::Growth(it)) => ("growth", &it.args),
             Some(Suite::Rebuild(it)) => ("rebuild", &it.args),
             Some(Suite::Nexmark(it)) => ("nexmark", &it.args),
+            Some(Suite::Cluster(it)) => ("nexmark.cluster", &it.args),
             Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),
             Some(Suite::Operators(it)) => ("operator_speed", &it.args),
