@@ -3,7 +3,7 @@ import java.nio.file.Path;
 import org.apache.flink.configuration.Configuration;
 import org.apache.flink.table.api.TableEnvironment;
 
-/** Runs a SQL script on an embedded Flink cluster. Usage: {@code RunScript SCRIPT [KEY=VALUE]...} */
+/** Runs a SQL script on an embedded or remote Flink cluster. Usage: {@code RunScript SCRIPT [KEY=VALUE]...} */
 public final class RunScript {
     private RunScript() {}
 

@@ -8,7 +8,10 @@ from pathlib import Path
 from harness.cache import BYTEWAX, Cache
 
 SCIKIT_LEARN = ["numpy==2.4.6", "scikit-learn==1.9.1"]
+KAFKA = ["confluent-kafka==2.16.2"]
 PACKAGES = {
+    "commit_latency": KAFKA,
+    "nexmark.kafka": KAFKA,
     "operator_speed": [*SCIKIT_LEARN, "onnxruntime==1.32.0", "river==0.27.0", "skl2onnx==1.20.0"],
     "python_speed": [*SCIKIT_LEARN, *BYTEWAX],
     # Later packages download the generators instead of including them.

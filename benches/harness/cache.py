@@ -13,6 +13,7 @@ from harness.process import prepare
 
 BYTEWAX = ["bytewax==0.21.1", "orjson==3.13.0"]
 DUCKDB = "duckdb==2.0.1"
+COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
 
 
 def preload(path: Path) -> None:
@@ -53,6 +54,12 @@ class Cache:
             prepare([folder / "bin/python", "-m", "pip", "install", *options, *packages], folder)
 
         return self.entry("python", [sys.version, *packages], build) / "bin/python"
+
+    def fetch_jars(self, pom: Path, folder: Path, *arguments: str) -> None:
+        """Downloads the dependencies of `pom` into `lib` in `folder`. The arguments are passed to Maven."""
+        shutil.copy(pom, folder / "pom.xml")
+        maven = ["mvn", "--batch-mode", "--quiet", f"-Dmaven.repo.local={self.root / 'maven'}", *arguments]
+        prepare([*maven, COPY_DEPENDENCIES, "-DoutputDirectory=lib"], folder)
 
     def partitioned(self, data: Path, names: Sequence[str], parts: int) -> Path:
         """Returns a copy of the named files of `data`, in which each is a folder of `parts` files.

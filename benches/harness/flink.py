@@ -1,6 +1,5 @@
 """Installs Flink and runs SQL scripts on it."""
 
-import shutil
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -10,7 +9,6 @@ from harness.process import Command, prepare
 
 POM = Path(__file__).with_name("pom.xml")
 RUNNER = Path(__file__).with_name("RunScript.java")
-COPY_DEPENDENCIES = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies"
 
 # `flink` has one reader. `flink-split` has one for each core, and its input is partitioned beforehand.
 SPLIT = "flink-split"
@@ -36,28 +34,33 @@ def install(cache: Cache) -> Path:
     """Returns a folder with the compiled runner, and with Flink's jars in `lib`."""
 
     def build(folder: Path) -> None:
-        shutil.copy(POM, folder)
-        repository = f"-Dmaven.repo.local={cache.root / 'maven'}"
-        prepare(["mvn", "--batch-mode", "--quiet", repository, COPY_DEPENDENCIES, "-DoutputDirectory=lib"], folder)
+        cache.fetch_jars(POM, folder)
         prepare(["javac", "-Xlint:all", "-Werror", "-proc:none", "-cp", "lib/*", "-d", ".", RUNNER], folder)
 
     return cache.entry("flink", [POM, RUNNER], build)
 
 
+def with_clause(connector: Mapping[str, str], encoding: str) -> str:
+    """Returns the `WITH` clause of a table with these connector options and this format."""
+    options = {**connector, "format": encoding, f"{encoding}.timestamp-format.standard": "ISO-8601"}
+    pairs = ("'{}' = '{}'".format(key, value.replace("'", "''")) for key, value in options.items())
+    return f"WITH ({', '.join(pairs)})"
+
+
 def file_table(path: Path, encoding: str = "json") -> str:
     """Returns the `WITH` clause of a table that is stored at `path`."""
-    uri = f"file://{path}".replace("'", "''")
-    return (
-        f"WITH ('connector' = 'filesystem', 'path' = '{uri}', 'format' = '{encoding}', "
-        f"'{encoding}.timestamp-format.standard' = 'ISO-8601')"
-    )
+    return with_clause({"connector": "filesystem", "path": f"file://{path}"}, encoding)
+
+
+def java(options: Options) -> Command:
+    """Returns the command of a JVM with Flink on its class path, up to the main class."""
+    classes = install(options.cache)
+    jvm = [f"-Xms{options.heap}", f"-Xmx{options.heap}", "-XX:+UseParallelGC", "-Djava.io.tmpdir=."]
+    return ["java", *jvm, "-cp", f"{classes}:{classes}/lib/*"]
 
 
 def command(options: Options, engine: str, folder: Path, script: str, settings: Mapping[str, str]) -> Command:
     """Writes `script` to `folder`, and returns the command that runs it there with these additional settings."""
     (folder / "job.sql").write_text(script.strip() + "\n")
-    classes = install(options.cache)
-    jvm = [f"-Xms{options.heap}", f"-Xmx{options.heap}", "-XX:+UseParallelGC", "-Djava.io.tmpdir=."]
-    merged = {**SETTINGS, **settings, "parallelism.default": str(options.cores if engine == SPLIT else 1)}
-    pairs = [f"{key}={value}" for key, value in merged.items()]
-    return ["java", *jvm, "-cp", f"{classes}:{classes}/lib/*", "RunScript", "job.sql", *pairs]
+    merged = {**SETTINGS, "parallelism.default": str(options.cores if engine == SPLIT else 1), **settings}
+    return [*java(options), "RunScript", "job.sql", *(f"{key}={value}" for key, value in merged.items())]

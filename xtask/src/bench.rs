@@ -37,6 +37,10 @@ enum Suite {
     Nexmark(Arguments),
     /// Compare the CPU time of Nexmark queries on a cluster with that in one process.
     Cluster(Arguments),
+    /// Run Nexmark queries from Kafka to Kafka on a cluster, and compare with a Flink cluster.
+    Kafka(Arguments),
+    /// Measure the latency of exactly-once output from Kafka to Kafka on a cluster.
+    Latency(Arguments),
     /// Compare the results of the TPC-H and TPC-DS queries with DuckDB's.
     Tpc(Arguments),
     /// Apply a hundred pipelines to three nodes, and measure their cost while idle.
@@ -77,6 +81,8 @@ impl Options {
             Some(Suite::Rebuild(it)) => ("rebuild", &it.args),
             Some(Suite::Nexmark(it)) => ("nexmark", &it.args),
             Some(Suite::Cluster(it)) => ("nexmark.cluster", &it.args),
+            Some(Suite::Kafka(it)) => ("nexmark.kafka", &it.args),
+            Some(Suite::Latency(it)) => ("commit_latency", &it.args),
             Some(Suite::Tpc(it)) => ("tpc", &it.args),
             Some(Suite::Fleet(it)) => ("fleet", &it.args),
             Some(Suite::Operators(it)) => ("operator_speed", &it.args),
