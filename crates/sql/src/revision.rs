@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use sqlparser::tokenizer::Span;
@@ -72,11 +73,30 @@ pub(crate) struct Rules {
     pub notes: Option<Notes>,
     /// Whether these are the rules of one pass of [`choose`](Self::choose).
     is_pass: bool,
+    /// The places at which the first pass has computed on decimals.
+    first_decimals: Arc<BTreeSet<Span>>,
+    /// Whether this pass has bound an expression that stores JSON's `null` in a column.
+    stores_json_null: Arc<AtomicBool>,
 }
 
 impl Rules {
     pub fn is_revised(&self) -> bool {
         self.revision > Revision::First
+    }
+
+    /// Returns `true` if the first revision has used floats for a computation on decimals. It must keep their range.
+    pub fn was_float(&self, span: Span) -> bool {
+        self.is_revised() && !self.first_decimals.contains(&span)
+    }
+
+    /// Returns `true` if the JSON columns of the query can hold the [marker](crate::functions::json::mark) for `null`.
+    pub fn stores_json_null(&self) -> bool {
+        self.stores_json_null.load(Ordering::Relaxed)
+    }
+
+    /// Records that a column can hold that marker. A column is always bound before its readers.
+    pub fn store_json_null(&self) {
+        self.stores_json_null.store(true, Ordering::Relaxed);
     }
 
     /// Notes a place where the revision can matter.
@@ -105,26 +125,37 @@ impl Rules {
         self.is_pass || !self.is_revised() && self.notes.is_none()
     }
 
-    /// Runs both passes, and returns the result that applies. `keep_types` gives a revised result the earlier column types.
+    /// Runs both passes, and returns the result that applies.
+    ///
+    /// `align` gives the revised result and the earlier one, in that order, the same column types.
     pub fn choose<T, E>(
         &self,
         mut compile: impl FnMut(Self) -> Result<T, E>,
-        keep_types: impl FnOnce(T, &T) -> T,
+        align: impl FnOnce(&mut T, &mut T),
     ) -> Result<T, E> {
-        let mut pass = |revision| {
+        let mut pass = |revision, first_decimals| {
             let notes = Notes::default();
-            let result = compile(Self { revision, notes: Some(notes.clone()), is_pass: true });
+            let result = compile(Self {
+                revision,
+                notes: Some(notes.clone()),
+                is_pass: true,
+                first_decimals,
+                ..Self::default()
+            });
             let collected = std::mem::take(&mut *lock(&notes.0));
             (result, collected)
         };
-        let (old, before) = pass(Revision::First);
-        let (new, after) = pass(Revision::LATEST);
+        let (mut old, before) = pass(Revision::First, Arc::default());
+        let (mut new, after) = pass(Revision::LATEST, Arc::new(before.places.iter().map(|place| place.0).collect()));
+        if let (Ok(new), Ok(old)) = (&mut new, &mut old) {
+            align(new, old);
+        }
 
         let corrections = &after.places - &before.places;
-        let (result, warnings) = match (old, new) {
-            (old, _) if corrections.is_empty() || !self.is_revised() => (old, before.warnings),
-            (Ok(old), Ok(new)) => (Ok(keep_types(new, &old)), after.warnings),
-            (Err(_), new) => (new, after.warnings),
+        let warnings = if self.is_revised() && new.is_ok() { after.warnings } else { before.warnings };
+        let result = match (old, new) {
+            (old, _) if corrections.is_empty() || !self.is_revised() => old,
+            (_, new @ Ok(_)) | (Err(_), new) => new,
             // A query that earlier releases accept must stay valid.
             (old, Err(_)) => {
                 self.warn("its types fit only `sql_revision = 1`, which it therefore uses; add casts".to_owned());

@@ -37,7 +37,7 @@ pub(super) enum State {
     Distinct(ValueSet),
     Cardinality(Cardinality),
     Digest(Digest),
-    /// `sum` is null after an overflow.
+    /// After an overflow, `sum` is a list that holds an [`estimate`], or null in the state of earlier releases.
     DecimalSum {
         sum: Value,
         count: i64,
@@ -71,14 +71,27 @@ impl State {
     }
 }
 
-/// Adds two values of decimal columns. Returns null if either is null, or on overflow.
+/// Adds two values of decimal columns. After an overflow, the result is not a number, and has only an [`estimate`].
 #[inline]
 pub(super) fn add_decimals(a: &Value, b: &Value) -> Value {
-    if decimal::is_beyond(a) || decimal::is_beyond(b) {
-        return a.as_f64().zip(b.as_f64()).map_or(Value::Null, |(a, b)| decimal::from_float(a + b));
-    }
-    let sum = Decimal::from_value(a).zip(Decimal::from_value(b)).and_then(|(a, b)| decimal::add(a, b).ok());
-    sum.map_or(Value::Null, Value::from)
+    let sum = if decimal::is_beyond(a) || decimal::is_beyond(b) {
+        let convert = |sum| if decimal::is_too_small(sum) { Value::Float(sum) } else { decimal::from_float(sum) };
+        a.as_f64().zip(b.as_f64()).map(|(a, b)| convert(a + b))
+    } else {
+        Decimal::from_value(a).zip(Decimal::from_value(b)).and_then(|(a, b)| decimal::add(a, b).ok()).map(Value::from)
+    };
+
+    sum.unwrap_or_else(|| estimate(a).zip(estimate(b)).map_or(Value::Null, |(a, b)| overflowed(a + b)))
+}
+
+/// Returns the stored form of a sum that has exceeded 38 digits.
+pub(super) fn overflowed(estimate: f64) -> Value {
+    Value::List([Value::Float(estimate)].into())
+}
+
+/// Returns a sum of decimals as a float, even if it has overflowed.
+pub(super) fn estimate(sum: &Value) -> Option<f64> {
+    sum.as_list().and_then(<[Value]>::first).unwrap_or(sum).as_f64()
 }
 
 impl Accumulator {

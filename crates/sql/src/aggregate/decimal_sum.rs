@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use squall_types::{Decimal, FromValue as _, Value};
 
 use super::Accumulator;
-use super::accumulator::{State, add_decimals};
+use super::accumulator::{State, add_decimals, overflowed};
 use crate::functions::decimal;
 
 /// Digits are split at this power of ten, so that neither half's sum can overflow.
@@ -28,7 +28,7 @@ impl DecimalSum {
         let mut resumed = Self::default();
         resumed.add(sum, 1);
 
-        (!sum.is_null()).then_some(Self { count: *count, ..resumed })
+        sum.as_f64().map(|_| Self { count: *count, ..resumed })
     }
 
     /// Adds a term `copies` times. That number may be negative. Nulls are ignored.
@@ -52,6 +52,13 @@ impl DecimalSum {
         self.count += copies;
     }
 
+    fn estimate(&self) -> f64 {
+        let part = |&(scale, high, low): &(u8, i128, i128)| {
+            (high as f64 * SPLIT as f64 + low as f64) / 10_f64.powi(scale.into())
+        };
+        self.parts.iter().map(part).sum()
+    }
+
     /// Returns the state of a `sum` or an `avg` over the terms.
     pub fn accumulator(&self) -> Accumulator {
         let short = self.parts.iter().try_fold(Decimal::from(0), |sum, (scale, high, low)| {
@@ -64,7 +71,9 @@ impl DecimalSum {
         };
         let floats = self.floats.iter().filter(|(_, copies)| *copies > 0);
         let floats = floats.map(|(bits, copies)| Value::Float(f64::from_bits(*bits) * *copies as f64));
-        let sum = floats.fold(short.or_else(long).map_or(Value::Null, Value::from), |a, b| add_decimals(&a, &b));
+        let sum = floats.fold(short.or_else(long).map_or_else(|| overflowed(self.estimate()), Value::from), |a, b| {
+            add_decimals(&a, &b)
+        });
         Accumulator(State::DecimalSum { sum, count: self.count })
     }
 }

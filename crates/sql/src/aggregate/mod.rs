@@ -14,13 +14,13 @@ mod removal;
 use squall_types::{DataType, Decimal, FromValue as _, Value};
 
 pub use accumulator::Accumulator;
-use accumulator::{BitOperator, State, add_decimals};
+use accumulator::{BitOperator, State, add_decimals, estimate};
 use collections::{Cardinality, Digest, Items, ValueSet};
 pub use decimal_sum::DecimalSum;
 pub(crate) use ordered::{Collect, Order};
 
-use crate::functions::decimal;
 use crate::functions::param::MAX_ITEMS;
+use crate::functions::{decimal, unbounded};
 
 /// An aggregate function, resolved for its argument's type.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,6 +44,9 @@ pub(crate) enum Function {
     ApproxQuantile(f64),
     SumDecimal,
     AvgDecimal,
+    /// A sum of decimals that [continues in floats](unbounded) outside their range.
+    SumUnbounded,
+    AvgUnbounded,
     Bits(BitOperator),
     Pick {
         order: Order,
@@ -157,7 +160,7 @@ impl Function {
             Self::Variance { .. } | Self::Stddev { .. } => State::Moments { count: 0, mean: 0.0, squares: 0.0 },
             Self::ApproxDistinct => State::Cardinality(Cardinality::new()),
             Self::ApproxQuantile(_) => State::Digest(Digest::default()),
-            Self::SumDecimal | Self::AvgDecimal => State::exact_sum(0.0, 0),
+            Self::SumDecimal | Self::AvgDecimal | Self::SumUnbounded | Self::AvgUnbounded => State::exact_sum(0.0, 0),
             Self::Bits(operator) => State::Bits(operator, None),
             Self::Pick { order, is_last } => State::Pick { order, is_last, best: Value::Null },
             Self::Collect(..) => State::Items(Items::default()),
@@ -179,13 +182,26 @@ impl Function {
                 _,
                 State::IntSum { count: 0, .. } | State::FloatSum { count: 0, .. } | State::DecimalSum { count: 0, .. },
             ) => None,
-            (Self::SumDecimal | Self::AvgDecimal, State::FloatSum { sum, count }) => {
+            (
+                Self::SumDecimal | Self::AvgDecimal | Self::SumUnbounded | Self::AvgUnbounded,
+                State::FloatSum { sum, count },
+            ) => {
                 return self.finish(&State::exact_sum(*sum, *count));
             }
             // A later revision has written this state.
             (Self::SumFloat | Self::AvgFloat, State::DecimalSum { sum, count }) => {
                 let sum = sum.as_f64().ok_or(AggregateError::DecimalOverflow)?;
                 return self.finish(&State::FloatSum { sum, count: *count });
+            }
+            (Self::SumUnbounded | Self::AvgUnbounded, State::DecimalSum { sum, count }) => {
+                let sum = match sum {
+                    Value::Null | Value::List(_) => {
+                        unbounded::from_float(estimate(sum).ok_or(AggregateError::DecimalOverflow)?)
+                    }
+                    exact => exact.clone(),
+                };
+                let result = if self == Self::SumUnbounded { Ok(sum) } else { unbounded::mean(&sum, *count) };
+                return result.map_err(|_| AggregateError::DecimalOverflow);
             }
             (_, State::DecimalSum { sum, count }) => {
                 let divisor = Decimal::from(if self == Self::AvgDecimal { *count } else { 1 });
@@ -280,8 +296,8 @@ impl Aggregate {
     /// Converts the state that an earlier release has kept for this aggregate. Call it before an update.
     #[inline]
     pub fn upgrade(&self, accumulator: &mut Accumulator) {
-        if let (Function::SumDecimal | Function::AvgDecimal, &State::FloatSum { sum, count }) =
-            (self.function, &accumulator.0)
+        if let State::FloatSum { sum, count } = accumulator.0
+            && self.sums_decimals()
         {
             accumulator.0 = State::exact_sum(sum, count);
         }
@@ -297,7 +313,9 @@ impl Aggregate {
             (Function::SumInt, State::IntSum { sum, .. }, Value::Int(term)) => {
                 i64::try_from(sum + i128::from(*term)).map(drop).map_err(|_| AggregateError::Overflow)
             }
-            (_, State::DecimalSum { sum, .. }, _) if !value.is_null() && add_decimals(sum, value).is_null() => {
+            (Function::SumDecimal | Function::AvgDecimal, State::DecimalSum { sum, .. }, _)
+                if !value.is_null() && add_decimals(sum, value).as_f64().is_none() =>
+            {
                 Err(AggregateError::DecimalOverflow)
             }
             (_, State::Items(items), _) if !value.is_null() && items.len() >= MAX_ITEMS => {
@@ -329,7 +347,11 @@ impl Aggregate {
 
     /// Returns `true` for a `sum` without `DISTINCT`.
     pub fn is_sum(&self) -> bool {
-        !self.distinct && matches!(self.function, Function::SumInt | Function::SumFloat | Function::SumDecimal)
+        !self.distinct
+            && matches!(
+                self.function,
+                Function::SumInt | Function::SumFloat | Function::SumDecimal | Function::SumUnbounded
+            )
     }
 
     /// Returns `true` for `count(DISTINCT ...)`.

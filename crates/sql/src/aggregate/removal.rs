@@ -30,7 +30,10 @@ impl Aggregate {
 
     /// Returns `true` for `sum` and `avg` of decimals. Their accumulator cannot recover from an overflow.
     pub fn sums_decimals(&self) -> bool {
-        matches!(self.function, Function::SumDecimal | Function::AvgDecimal)
+        matches!(
+            self.function,
+            Function::SumDecimal | Function::AvgDecimal | Function::SumUnbounded | Function::AvgUnbounded
+        )
     }
 
     /// Returns `true` for `sum` and `avg` of floats. Subtracting from a rounded sum would leave an error behind.

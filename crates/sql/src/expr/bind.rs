@@ -6,21 +6,25 @@ use sqlparser::ast::{self, BinaryOperator, CastKind, Expr as Ast, Ident, InTarge
 use sqlparser::tokenizer::Span;
 use squall_types::{DataType, Value};
 
+use super::corrections::as_stored;
+use super::json_null::{Traced, untraced};
 use super::logic::{self, Comparison};
 use super::node::{Bound, Node, Operand, unsupported};
 use super::types::Type;
-use super::{Environment, Scope, cast, json_null, literal, members};
+use super::{Environment, Scope, cast, json_null, literal, members, scalar_subquery};
 use crate::{SqlError, functions};
 
-/// The way in which a JSON operand was obtained.
+/// The way in which an operand was obtained.
 #[derive(Clone, Default)]
 pub(super) enum Origin {
     #[default]
     Other,
     /// By a dotted name. Its type then follows from its context.
     Member,
-    /// By an operator or a cast that also has this [boxed form](json_null).
-    Boxed(Operand),
+    /// By an expression that also has this [marked form](json_null).
+    Marked(Operand),
+    /// From this float column, which [is exact](Scope::is_exact).
+    Float(Operand),
 }
 
 pub(super) struct Binder<'a> {
@@ -57,8 +61,13 @@ impl<'a> Binder<'a> {
     pub fn bind(&mut self, expr: &Ast) -> Bound {
         let span = expr.span();
         if let Some(column) = self.scope.intercept(expr)? {
-            let operand = self.read(column, span);
-            self.origin = Origin::Other;
+            let rows = if let Ast::Subquery(_) = expr {
+                self.scope.intercept(&scalar_subquery::row_count(expr))?
+            } else {
+                None
+            };
+            let operand = self.read(column, rows.map(|(index, _)| index), span);
+            self.origin = std::mem::take(&mut self.next_origin);
             return Ok(match operand.ty {
                 Type::Timestamp if is_local(expr) => Operand { ty: Type::Local, ..operand },
                 // Averages and percentiles of intervals are floats.
@@ -114,13 +123,25 @@ impl<'a> Binder<'a> {
 
     pub fn column(&mut self, name: &[Ident], span: Span) -> Bound {
         let column = self.scope.column(name)?;
-        Ok(self.read(column, span))
+        Ok(self.read(column, None, span))
     }
 
-    fn read(&mut self, (index, data_type): (usize, DataType), span: Span) -> Operand {
+    /// Reads a column. For the value of a subquery, `rows` is the column with its number of rows.
+    fn read(&mut self, (index, data_type): (usize, DataType), rows: Option<usize>, span: Span) -> Operand {
         self.columns.insert(index);
         let is_local = self.is_zoned && data_type == DataType::Timestamp && self.scope.is_local(index);
-        Operand { node: Node::Column(index), ty: if is_local { Type::Local } else { data_type.into() }, span }
+        let mut column =
+            Operand { node: Node::Column(index), ty: if is_local { Type::Local } else { data_type.into() }, span };
+        if let Some(rows) = rows {
+            self.columns.insert(rows);
+            column = scalar_subquery::checked(column, Node::Column(rows));
+        }
+
+        match data_type {
+            DataType::Json if self.env.rules().stores_json_null() => self.unmarked(column),
+            DataType::Float if self.scope.is_exact(index) => self.exact_column(column),
+            _ => column,
+        }
     }
 
     fn unary(&mut self, op: &UnaryOperator, expr: &Ast, span: Span) -> Bound {
@@ -143,16 +164,19 @@ impl<'a> Binder<'a> {
             return logic::compare_rows(self.bind_rows([left, right], first.len())?, comparison, span);
         }
 
+        let symbol = op.to_string();
         let mut operands = [self.bind_traced(left)?, self.bind_traced(right)?];
         if Comparison::of(op).is_some() {
             as_uuids(&[left, right], operands.iter_mut().map(|it| &mut it.0))?;
+            self.prepare_comparison(&mut operands, span);
+        } else if matches!(&*symbol, "||" | "@>" | "<@") {
+            self.mark_all(&symbol, &mut operands, span);
+        } else if symbol == "?" {
+            self.mark_all(&symbol, &mut operands[..1], span);
         }
-        if let Some(result) = self.with_json_null(op, &operands, span) {
-            return result;
-        }
+        self.check_operator(op, [(left, operands[0].0.ty), (right, operands[1].0.ty)]);
 
         let [left, right] = operands;
-        let symbol = op.to_string();
         let is_scalar = Comparison::of(op).is_some() || ["+", "-", "*", "/", "%", "||", "~"].contains(&&*symbol);
         let types = match (&left.1, &right.1) {
             _ if !is_scalar => [Type::Json; 2],
@@ -170,33 +194,25 @@ impl<'a> Binder<'a> {
         operator(self, left, op, right, span)
     }
 
-    /// Compiles an operator on JSON values, if JSON's `null` can change its result.
-    fn with_json_null(&self, op: &BinaryOperator, operands: &[json_null::Traced], span: Span) -> Option<Bound> {
-        operands.iter().find(|(operand, origin)| operand.ty == Type::Json && !matches!(origin, Origin::Member))?;
-        let symbol = op.to_string();
-
-        if matches!(symbol.as_str(), "||" | "@>" | "<@") {
-            return Some(functions::call(&format!("BOXED {symbol}"), self.boxed(&symbol, operands, span)?, span));
-        }
-
-        let comparison = Comparison::of(op).filter(|_| operands.iter().any(json_null::is_literal))?;
+    /// Gives operands the form in which they are compared.
+    fn prepare_comparison(&self, operands: &mut [Traced], span: Span) {
         self.check_null_comparison(operands);
-        Some(logic::compare(self.boxed(&symbol, operands, span)?, comparison, span))
+        self.mark_all("a comparison", operands, span);
+        operands.iter_mut().for_each(|operand| *operand = as_stored(operand.clone()));
     }
 
     fn is_null(&mut self, expr: &Ast) -> Bound {
-        let traced = self.bind_traced(expr)?;
-        let operand = traced.0.clone();
-
-        let boxed = (operand.ty == Type::Json).then(|| self.boxed("IS NULL", &[traced], operand.span)?.pop());
-        Ok(logic::is_null(boxed.flatten().unwrap_or(operand)))
+        let traced = as_stored(self.bind_traced(expr)?);
+        Ok(logic::is_null(self.marked("IS NULL", traced, expr.span()).0))
     }
 
     fn case(&mut self, subject: Option<&Ast>, arms: &[ast::CaseWhen], otherwise: Option<&Ast>, span: Span) -> Bound {
-        let subject = subject.map(|subject| self.bind(subject)).transpose()?;
-        let conditions = self.bind_all(arms.iter().map(|arm| &arm.condition))?;
-        let results = self.bind_all(arms.iter().map(|arm| &arm.result).chain(otherwise))?;
-        logic::case(subject, conditions, results, span)
+        let mut tests = self.trace_all(subject.into_iter().chain(arms.iter().map(|arm| &arm.condition)))?;
+        self.prepare_comparison(&mut tests, span);
+        let subject = subject.map(|_| tests.remove(0).0);
+
+        let results = self.trace_all(arms.iter().map(|arm| &arm.result).chain(otherwise))?;
+        self.choice("CASE", results, span, |results| logic::case(subject, untraced(tests), untraced(results), span))
     }
 
     fn predicate(&mut self, expr: &Ast, span: Span) -> Bound {
@@ -249,8 +265,12 @@ impl<'a> Binder<'a> {
         expr: &Ast,
         others: impl IntoIterator<Item = &'e Ast>,
     ) -> Result<Vec<Operand>, SqlError> {
-        let tested = self.bind_traced(expr)?;
-        let mut operands = self.bind_all(others)?;
+        let mut all = vec![self.bind_traced(expr)?];
+        all.extend(self.trace_all(others)?);
+        self.prepare_comparison(&mut all, expr.span());
+
+        let tested = all.remove(0);
+        let mut operands = untraced(all);
         as_uuids(&[expr], operands.iter_mut())?;
 
         operands.insert(0, members::adapt(tested, operands.first().map_or(Type::Json, |first| first.ty))?);
@@ -266,12 +286,17 @@ impl<'a> Binder<'a> {
         let mut columns = vec![Vec::new(); width];
         for row in rows {
             let values = match row {
-                Ast::Tuple(values) if values.len() == width => self.bind_all(values)?,
+                Ast::Tuple(values) if values.len() == width => self.trace_all(values)?,
                 _ => return Err(SqlError::new(format!("expected a row of {width} values"), row.span())),
             };
             columns.iter_mut().zip(values).for_each(|(column, value)| column.push(value));
         }
-        Ok(columns)
+
+        for column in &mut columns {
+            let span = Span::union_iter(column.iter().map(|it| it.0.span));
+            self.prepare_comparison(column, span);
+        }
+        Ok(columns.into_iter().map(untraced).collect())
     }
 
     fn not_distinct(&mut self, a: &Ast, b: &Ast, span: Span) -> Bound {
@@ -305,18 +330,20 @@ impl<'a> Binder<'a> {
                 let lenient = *kind == CastKind::TryCast;
 
                 // A literal would lose digits as a float.
-                let traced = match literal::digits(inner).filter(|_| cast::is_decimal(data_type)) {
+                let mut traced = match literal::digits(inner).filter(|_| cast::is_decimal(data_type)) {
                     Some(digits) => (Operand::constant(digits, Type::Unknown, inner.span()), Origin::Other),
                     None => self.bind_traced(inner)?,
                 };
 
                 let to = cast::type_of(data_type).unwrap_or(Type::Json);
-                if (traced.0.ty, data_type) == (Type::Json, &ast::DataType::Text)
-                    && let Some(boxed) = self.boxed("a cast to text", std::slice::from_ref(&traced), span)
-                {
-                    return functions::call("BOXED TEXT", boxed, span);
+                if to == Type::Text {
+                    self.check_text(inner, traced.0.ty);
                 }
-                if to == Type::Json && !lenient {
+                if *data_type == ast::DataType::Text {
+                    traced = self.marked("a cast to text", traced, span);
+                } else if to == Type::Json && matches!(traced.1, Origin::Marked(_)) {
+                    self.next_origin = traced.1.clone();
+                } else if to == Type::Json && !lenient {
                     self.next_origin = json_null::parsed(&traced.0);
                 }
 
@@ -379,7 +406,7 @@ fn is_local(expr: &Ast) -> bool {
             match name.to_string().to_lowercase().as_str() {
                 "make_timestamp" | "to_date" => true,
                 "to_timestamp" => false,
-                "date_bin" => list.args.get(1).is_some_and(local),
+                "date_bin" | "time_bucket" => list.args.get(1).is_some_and(local),
                 "date_trunc" if list.args.len() == 3 => false,
                 "timezone" => !list.args.iter().any(local),
                 _ => list.args.iter().any(local),

@@ -7,16 +7,17 @@ use sqlparser::ast::{
 use sqlparser::tokenizer::Span;
 
 use super::bind::{Binder, Origin};
+use super::json_null::untraced;
 use super::node::{Bound, Operand, unsupported};
 use super::types::Type;
-use super::{json_null, logic, members};
+use super::{coerce, json_null, logic, members};
 use crate::shadowing::called_name;
 use crate::{SqlError, functions};
 
 /// The function by which the planner makes an int a decimal. It leaves other types as they are.
 pub(crate) const EXACT: &str = "EXACT";
-/// The function by which the planner checks the number of rows of a subquery.
-pub(crate) const ONLY: &str = "ONLY";
+/// The function that returns bytes which sort as a JSON value does. Its name must be written in double quotes.
+pub const JSON_SORT_KEY: &str = "JSON_SORT_KEY";
 
 /// Functions that accept NULL or any number of arguments, and so are not in the table of built-in functions.
 const VARIADIC: [&str; 14] = [
@@ -68,10 +69,10 @@ impl Binder<'_> {
             let column = self.column(std::slice::from_ref(ident), span);
             return column.map_err(|error| if CLOCKS.contains(&&*name) { self.unknown(&name, ident) } else { error });
         }
-        if matches!(&*name, EXACT | ONLY)
+        if matches!(&*name, EXACT | JSON_SORT_KEY)
             && let [argument] = arguments(function, &name, span)?[..]
         {
-            return inserted(&name, self.bind(argument)?);
+            return self.inserted(&name, argument, span);
         }
 
         let registered = self.env.functions.get(&name);
@@ -91,43 +92,65 @@ impl Binder<'_> {
                 [unit].into_iter().chain(self.bind_all(rest.iter().copied())?).collect()
             }
             _ if registered.is_none() && !VARIADIC.contains(&&*name) => return self.built_in(&name, &written, span),
-            ("coalesce" | "ifnull" | "concat" | "concat_ws" | "format", _) if registered.is_none() => {
-                self.variadic_arguments(&written, matches!(&*name, "coalesce" | "ifnull"), span)?
+            ("coalesce" | "ifnull" | "if" | "nullif", _) if registered.is_none() => {
+                return self.conditional(&name, &written, span);
+            }
+            ("concat" | "concat_ws" | "format", _) if registered.is_none() => {
+                written.iter().map(|arg| self.text_argument(&name, arg)).collect::<Result<_, _>>()?
             }
             _ => self.bind_all(written)?,
         };
         match (registered, name.as_str()) {
             (Some(function), _) => function.call(args, span),
-            (None, "nullif") => logic::nullif(args, span),
             (None, "json_array") => functions::json_array(args, span),
             (None, "json_build_array" | "jsonb_build_array") => functions::build_json(args, false, span),
             (None, "json_build_object" | "jsonb_build_object") => functions::build_json(args, true, span),
-            (None, "if") => match <[_; 3]>::try_from(args) {
-                Ok([condition, then, otherwise]) => logic::case(None, vec![condition], vec![then, otherwise], span),
-                Err(_) => Err(SqlError::new("`if` needs a condition and two results", span)),
-            },
-            (None, "ifnull") if args.len() != 2 => Err(SqlError::new("`ifnull` needs two arguments", span)),
             (None, _) if args.is_empty() && VARIADIC.contains(&&*name) => {
                 Err(SqlError::new(format!("`{name}` needs at least one argument"), span))
             }
             (None, "format") => functions::format(args, span),
-            (None, "coalesce" | "ifnull") => logic::coalesce(args, span),
             (None, "greatest" | "least") => logic::extreme(args, name == "greatest", span),
             (None, "concat" | "concat_ws") => functions::concat(args, name == "concat_ws", span),
             (None, _) => functions::call(&name, args, span),
         }
     }
 
-    /// Binds the arguments of `coalesce`, or of a function that makes text of them.
-    fn variadic_arguments(&mut self, written: &[&Ast], coalesces: bool, span: Span) -> Result<Vec<Operand>, SqlError> {
-        let traced = written.iter().map(|arg| self.bind_traced(arg)).collect::<Result<Vec<_>, _>>()?;
-        let mut ty = Type::Text;
-
-        if coalesces {
-            ty = traced.iter().find(|it| !matches!(it.1, Origin::Member)).map_or(Type::Json, |it| it.0.ty);
-            self.next_origin = json_null::coalesced(&traced, span);
+    /// Compiles a call that a rewrite of the query has inserted.
+    fn inserted(&mut self, name: &str, argument: &Ast, span: Span) -> Bound {
+        let traced = self.bind_traced(argument)?;
+        if name == EXACT {
+            return if traced.0.ty == Type::Int { traced.0.coerce(Type::Numeric) } else { Ok(traced.0) };
         }
-        traced.into_iter().map(|arg| members::adapt(arg, ty)).collect()
+
+        let doc = self.marked("ORDER BY", traced, span).0.coerce(Type::Json)?;
+        Ok(doc.map(Type::Bytes, |doc| coerce::convert(doc.clone(), Type::Json, Type::Bytes)))
+    }
+
+    /// Compiles a short form of `CASE`.
+    fn conditional(&mut self, name: &str, written: &[&Ast], span: Span) -> Bound {
+        let mut args = self.trace_all(written.iter().copied())?;
+
+        match (name, args.len()) {
+            ("nullif", _) => self.choice(name, args, span, |args| logic::nullif(untraced(args), span)),
+            ("if", 3) => {
+                let condition = vec![args.remove(0).0];
+                self.choice(name, args, span, |results| logic::case(None, condition, untraced(results), span))
+            }
+            ("coalesce", 1..) | ("ifnull", 2) => self.choice(name, args, span, |args| {
+                let ty = args.iter().find(|it| !matches!(it.1, Origin::Member)).map_or(Type::Json, |it| it.0.ty);
+                logic::coalesce(args.into_iter().map(|arg| members::adapt(arg, ty)).collect::<Result<_, _>>()?, span)
+            }),
+            ("if", _) => Err(SqlError::new("`if` needs a condition and two results", span)),
+            ("ifnull", _) => Err(SqlError::new("`ifnull` needs two arguments", span)),
+            _ => Err(SqlError::new(format!("`{name}` needs at least one argument"), span)),
+        }
+    }
+
+    /// Binds an argument that the function `name` converts to text.
+    fn text_argument(&mut self, name: &str, argument: &Ast) -> Bound {
+        let traced = self.bind_traced(argument)?;
+        self.check_text(argument, traced.0.ty);
+        members::adapt(self.marked(name, traced, argument.span()), Type::Text)
     }
 
     /// Compiles a call of a function in the table of built-in functions.
@@ -138,16 +161,19 @@ impl Binder<'_> {
 
         let traced = traced?;
         let mut args = Vec::from_iter(traced.iter().map(|it| it.0.clone()));
-        let boxed = match (name, args.len()) {
-            ("jsonb_set", 3 | 4) => Some(("BOXED SET", 2..3)),
-            ("json_typeof" | "jsonb_typeof", 1) => Some(("BOXED TYPE", 0..1)),
-            _ => None,
-        };
-        if let Some((function, range)) = boxed
-            && let Some(boxed) = self.boxed(name, &traced[range.clone()], span)
-        {
-            args.splice(range, boxed);
-            return functions::call(function, args, span);
+        match (name, traced.as_slice()) {
+            ("jsonb_set", [_, _, new, ..]) => {
+                args[2] = self.marked_argument(name, new, span).unwrap_or_else(|| new.0.clone())
+            }
+            ("json_typeof" | "jsonb_typeof", [doc]) => {
+                self.check_type_name(doc);
+                args[0] = self.marked_argument(name, doc, span).unwrap_or_else(|| doc.0.clone());
+            }
+            ("to_json" | "to_jsonb" | "json_strip_nulls" | "jsonb_strip_nulls", [(_, Origin::Marked(doc))]) => {
+                self.next_origin = json_null::passed_through(name, doc)?;
+            }
+            ("date_part", [field, value]) => self.check_field(&field.0, written[1], value.0.ty),
+            _ => {}
         }
 
         // A member of a JSON value takes the first type that the function accepts.
@@ -219,7 +245,9 @@ impl Binder<'_> {
             }
             Ast::Extract { field, expr, .. } => {
                 let field = Operand::constant(field.to_string().trim_matches(['\'', '"']), Type::Text, span);
-                return functions::call("date_part", vec![field, self.bind(expr)?], span);
+                let value = self.bind(expr)?;
+                self.check_field(&field, expr, value.ty);
+                return functions::call("date_part", vec![field, value], span);
             }
             Ast::Array(array) if array.named => return functions::array(self.bind_all(&array.elem)?, span),
             Ast::CompoundFieldAccess { root, access_chain } => return self.subscripts(root, access_chain, span),
@@ -265,20 +293,6 @@ impl Binder<'_> {
         }
         Ok(operand)
     }
-}
-
-/// Compiles a call that the planner has inserted.
-fn inserted(name: &str, operand: Operand) -> Bound {
-    if name == EXACT {
-        return if operand.ty == Type::Int { operand.coerce(Type::Numeric) } else { Ok(operand) };
-    }
-
-    Ok(operand.map(Type::Bool, |rows| match rows.as_i64() {
-        Some(2..) => Err(crate::EvalError::new(
-            "a subquery that is used as a value has several rows; add an aggregate or LIMIT 1",
-        )),
-        _ => Ok(true.into()),
-    }))
 }
 
 /// Returns the arguments of a plain call, and refuses every other part of the call syntax.

@@ -207,6 +207,9 @@ fn restrict(value: Value, modifier: Modifier) -> Eval<Value> {
         (Modifier::Unsigned, Value::Int(number @ ..0)) => Err(EvalError::new(format!("{number} is negative"))),
         (Modifier::None, _) => Ok(value),
         (Modifier::Numeric { .. }, Value::Float(number)) if number.is_nan() => Ok(value),
+        (Modifier::Numeric { .. }, Value::Float(number)) if decimal::is_too_small(*number) => {
+            restrict(decimal::from_float(*number), modifier)
+        }
         (Modifier::Numeric { .. }, _) if decimal::is_beyond(&value) => Err(decimal::overflow()),
         (_, Value::List(_)) => list::map(&value, |item| restrict(item.clone(), modifier)),
         (Modifier::Numeric { precision, scale }, _) => {
@@ -258,6 +261,10 @@ pub(super) fn exact_to_decimal(value: &Value) -> Eval<Value> {
 }
 
 fn decimal_to_int(value: &Value) -> Eval<Value> {
+    if matches!(value, Value::Float(number) if decimal::is_too_small(*number)) {
+        return Ok(Value::Int(0));
+    }
+
     let whole = decimal::round(param::Exact::read(&(), value)?, 0)?;
     i64::try_from(whole.digits()).map(Value::Int).map_err(|_| math::int_overflow())
 }

@@ -4,11 +4,13 @@ use sqlparser::ast::{self, Expr as Ast};
 use sqlparser::tokenizer::Span;
 use squall_types::{Decimal, FromValue as _, Value};
 
-use super::bind::Binder;
+use super::bind::{Binder, Origin};
+use super::json_null::Traced;
 use super::node::{Bound, Node, Operand};
 use super::types::Type;
 use super::{cast, literal};
-use crate::functions::{self, calendar, regexp};
+use crate::functions::param::{Float, Param as _};
+use crate::functions::{self, calendar, regexp, unbounded};
 
 /// A constant with an exponent stays a float beyond this many digits on either side of the point. Products of such
 /// numbers would not fit a decimal.
@@ -20,6 +22,16 @@ fn exact_constant(expr: &Ast, float: &Value) -> Option<Decimal> {
         Some(digits) if !digits.contains(['e', 'E']) => digits.parse().ok(),
         None if !matches!(expr, Ast::Value(_)) => None,
         _ => Decimal::from_value(float).filter(|it| it.whole_digits().max(it.scale()) <= MAX_SCALED_DIGITS),
+    }
+}
+
+/// Returns an operand in the form in which it is compared or selected.
+///
+/// A stream has rounded a long quotient to a float, which equals the same quotient in this query only as a float.
+pub(super) fn as_stored(traced: Traced) -> Traced {
+    match traced {
+        (_, Origin::Float(column)) => (column, Origin::Other),
+        other => other,
     }
 }
 
@@ -51,6 +63,16 @@ impl Binder<'_> {
         Operand::constant(number, Type::decimal(number.whole_digits(), number.scale()), operand.span)
     }
 
+    /// Reads a float column that an earlier query has computed exactly as a decimal again.
+    pub(super) fn exact_column(&mut self, column: Operand) -> Operand {
+        if !self.env.rules().is_revised() || self.is_epoch {
+            return column;
+        }
+
+        self.next_origin = Origin::Float(column.clone());
+        column.map(Type::Numeric, |float| Float::read(&(), float).map(unbounded::from_float))
+    }
+
     /// Compiles the cast `expr`. A date or a local time ignores the zone in its text.
     pub(super) fn cast(&self, expr: &Ast, mut operand: Operand, to: &ast::DataType, lenient: bool) -> Bound {
         if cast::is_local(to) {
@@ -58,7 +80,11 @@ impl Binder<'_> {
         }
 
         let from = operand.ty;
+        let is_constant = operand.is_constant();
         let result = cast::cast(operand, to, lenient)?;
+        if is_constant {
+            self.check_constant(&result);
+        }
         if from.item().unwrap_or(from).is_decimal() && result.ty != Type::Float {
             self.env.rules().note(result.span, expr);
         }
@@ -70,13 +96,23 @@ impl Binder<'_> {
         let takes_pattern = name.starts_with("regexp_") || matches!(name, "~" | "~*" | "SIMILAR TO" | "substring");
         if let Some(pattern) = args.get_mut(1).filter(|_| takes_pattern) {
             let description = format!("the pattern of {name}");
-            *pattern = self.correct_text(pattern.clone(), &description, |it| regexp::with_unicode_classes(it).into());
+            *pattern = self.correct_text(pattern.clone(), &description, |it| regexp::translate(it).into());
         }
 
         if name == "to_char" && args.first().is_some_and(|number| number.ty.is_decimal()) {
             self.env.rules().note(span, &"the rounding of to_char");
+            if self.env.rules().was_float(span) {
+                args[0] = args[0].clone().map(Type::Numeric, cast::exact_to_decimal);
+            }
         }
-        functions::call(name, args, span)
+
+        let is_constant = args.iter().all(Operand::is_constant);
+        let unbounded = self.env.rules().was_float(span).then(|| unbounded::call(name, &args, span)).flatten();
+        let result = unbounded.map_or_else(|| functions::call(name, args, span), Ok)?;
+        if is_constant {
+            self.check_constant(&result);
+        }
+        Ok(result)
     }
 
     /// Applies `correct` to an operand that is text, unless it is a constant that would stay the same.

@@ -1,16 +1,16 @@
-//! Tells JSON's `null` from SQL's NULL inside an expression.
+//! Tells JSON's `null` from SQL's NULL inside a query.
 //!
-//! Both are the same value. An expression that can tell them apart also has a *boxed* form: an array around its value, or
-//! NULL if there is none. Operators that distinguish JSON null from SQL NULL use that form.
+//! Both are normally the same value. An expression that can tell them apart also has a *marked* form, which gives a
+//! [marker](mark) for JSON's `null`. Only the operators and columns that ask for that form see the marker.
 
 use sqlparser::ast::Expr as Ast;
 use sqlparser::tokenizer::Span;
 use squall_types::Value;
 
 use super::bind::{Binder, Origin};
-use super::node::Operand;
+use super::node::{Bound, Node, Operand};
 use super::types::Type;
-use crate::functions::json::boxed;
+use crate::functions::json::{mark, unmark};
 use crate::{SqlError, functions};
 
 /// An operand, and the way in which it was obtained.
@@ -23,43 +23,33 @@ pub(super) fn parsed(text: &Operand) -> Origin {
         return Origin::Other;
     }
 
-    let parse = |text: &Value| functions::json::parse(text.as_str().unwrap_or_default()).map(|it| boxed(&it));
-    Origin::Boxed(text.clone().map(Type::Json, parse))
+    let parse = |text: &Value| functions::json::parse(text.as_str().unwrap_or_default()).map(|it| mark(&it));
+    Origin::Marked(text.clone().map(Type::Json, parse))
 }
 
 /// Returns the origin of `doc -> key`, `doc #> key` or `doc[key]`.
 pub(super) fn extracted(operator: &str, doc: &Operand, key: &Operand) -> Origin {
-    let call = functions::call(&format!("BOXED {operator}"), vec![doc.clone(), key.clone()], doc.span);
-    call.map_or(Origin::Other, Origin::Boxed)
+    let call = functions::call(&format!("MARKED {operator}"), vec![doc.clone(), key.clone()], doc.span);
+    call.map_or(Origin::Other, Origin::Marked)
 }
 
-fn boxed_form((operand, origin): &Traced) -> Option<Operand> {
+/// Returns the origin of a call on one `marked` document, if the function returns JSON's `null` unchanged.
+pub(super) fn passed_through(function: &str, marked: &Operand) -> Result<Origin, SqlError> {
+    let call = functions::call(function, vec![Operand { node: Node::Column(0), ..*marked }], marked.span)?.node;
+    Ok(Origin::Marked(marked.clone().map(Type::Json, move |doc| Ok(mark(&call.eval(std::slice::from_ref(doc))?)))))
+}
+
+/// Returns the marked form of an operand that is JSON, or that will be converted to it.
+pub(super) fn marked_form((operand, origin): &Traced) -> Option<Operand> {
     match if operand.ty == Type::Unknown { parsed(operand) } else { origin.clone() } {
-        Origin::Boxed(boxed) => Some(boxed),
-        Origin::Member | Origin::Other => None,
+        Origin::Marked(marked) => Some(marked),
+        _ => None,
     }
 }
 
-/// Returns the boxed forms of JSON operands, if one of them can be JSON's `null`.
-fn boxed_forms(operands: &[Traced]) -> Option<Vec<Operand>> {
-    operands.iter().find_map(boxed_form)?;
-
-    let plain = |it: &Traced| Some(it.0.clone().coerce(Type::Json).ok()?.map(Type::Json, |it| Ok(boxed(it))));
-    operands.iter().map(|it| boxed_form(it).or_else(|| plain(it))).collect()
-}
-
-/// Returns the origin of `coalesce(doc, 'null')`.
-pub(super) fn coalesced(operands: &[Traced], span: Span) -> Origin {
-    let [doc, default] = operands else { return Origin::Other };
-    let is_guard = doc.0.ty == Type::Json && !matches!(doc.1, Origin::Member) && is_literal(default);
-
-    let boxed = boxed_forms(operands).filter(|_| is_guard).and_then(|all| super::logic::coalesce(all, span).ok());
-    boxed.map_or(Origin::Other, Origin::Boxed)
-}
-
 /// Returns `true` for the literal `'null'`.
-pub(super) fn is_literal(operand: &Traced) -> bool {
-    boxed_form(operand).is_some_and(|it| it.node.as_constant() == Some(&boxed(&Value::Null)))
+fn is_literal(operand: &Traced) -> bool {
+    marked_form(operand).is_some_and(|it| it.node.as_constant() == Some(&mark(&Value::Null)))
 }
 
 impl Binder<'_> {
@@ -68,18 +58,72 @@ impl Binder<'_> {
         Ok((operand, std::mem::take(&mut self.origin)))
     }
 
-    /// Returns the boxed forms of the JSON operands of `operator`, if one of them can be JSON's `null`.
-    pub(super) fn boxed(&self, operator: &str, operands: &[Traced], span: Span) -> Option<Vec<Operand>> {
-        let all = boxed_forms(operands)?;
-        self.env.rules().corrects(span, &format_args!("JSON's null in {operator}")).then_some(all)
+    pub(super) fn trace_all<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Ast>) -> Result<Vec<Traced>, SqlError> {
+        exprs.into_iter().map(|expr| self.bind_traced(expr)).collect()
     }
 
-    /// Warns if `'null'` is compared with a value that can never equal it.
+    /// Returns the marked form of a JSON argument of `operator`, if it has one and the revision uses it.
+    pub(super) fn marked_argument(&self, operator: &str, argument: &Traced, span: Span) -> Option<Operand> {
+        marked_form(argument).filter(|_| self.env.rules().corrects(span, &format_args!("JSON's null in {operator}")))
+    }
+
+    /// Marks operands that get a common type, if that type is JSON. Returns `true` if one has changed.
+    pub(super) fn mark_all(&self, operator: &str, operands: &mut [Traced], span: Span) -> bool {
+        if !operands.iter().any(|(operand, origin)| operand.ty == Type::Json && !matches!(origin, Origin::Member)) {
+            return false;
+        }
+
+        let mut has_changed = false;
+        for operand in operands {
+            if let Some(marked) = self.marked_argument(operator, operand, span) {
+                operand.0 = marked;
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
+    /// Returns an operand, in its marked form if it is JSON.
+    pub(super) fn marked(&self, operator: &str, mut traced: Traced, span: Span) -> Traced {
+        self.mark_all(operator, std::slice::from_mut(&mut traced), span);
+        traced
+    }
+
+    /// Returns the plain form of a marked result, and keeps the marked form as its origin.
+    pub(super) fn unmarked(&mut self, marked: Operand) -> Operand {
+        self.next_origin = Origin::Marked(marked.clone());
+        marked.map(Type::Json, |value| Ok(unmark(value).clone()))
+    }
+
+    /// Compiles an `operator` that returns one of its operands, such as `coalesce`.
+    pub(super) fn choice(
+        &mut self,
+        operator: &str,
+        mut operands: Vec<Traced>,
+        span: Span,
+        build: impl FnOnce(Vec<Traced>) -> Bound,
+    ) -> Bound {
+        let is_marked = self.mark_all(operator, &mut operands, span);
+        let result = build(operands)?;
+        Ok(if is_marked { self.unmarked(result) } else { result })
+    }
+
+    /// Warns if `'null'` is compared with a column that can never equal it.
     pub(super) fn check_null_comparison(&self, operands: &[Traced]) {
-        if operands.iter().any(|it| boxed_form(it).is_none()) {
+        if operands.iter().any(is_literal) && operands.iter().any(is_unmarked_column) {
             self.env
                 .rules()
                 .warn("a JSON column holds null as NULL, so it never equals 'null'; use IS NULL".to_owned());
         }
     }
+}
+
+/// Returns `true` for a JSON column that holds `null` as NULL.
+pub(super) fn is_unmarked_column((operand, _): &Traced) -> bool {
+    operand.ty == Type::Json && matches!(operand.node, Node::Column(_))
+}
+
+/// Drops the origins of operands.
+pub(super) fn untraced(operands: Vec<Traced>) -> Vec<Operand> {
+    operands.into_iter().map(|(operand, _)| operand).collect()
 }

@@ -5,12 +5,14 @@ pub(crate) mod call;
 pub(crate) mod cast;
 pub(crate) mod coerce;
 mod corrections;
+mod differences;
 mod json_null;
 mod literal;
 pub(crate) mod logic;
 mod members;
 pub(crate) mod node;
 pub(crate) mod order;
+pub(crate) mod scalar_subquery;
 mod tree;
 pub(crate) mod types;
 
@@ -43,6 +45,11 @@ pub trait Scope {
     /// Fails if the subexpression is not allowed in this scope.
     fn intercept(&mut self, _expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
         Ok(None)
+    }
+
+    /// Returns `true` if an earlier query has computed a float column as a decimal. Arithmetic on it is then exact.
+    fn is_exact(&self, _column: usize) -> bool {
+        false
     }
 
     /// Returns `true` if a timestamp column holds a date and time without a zone. `AT TIME ZONE` converts such a value
@@ -81,6 +88,8 @@ impl Environment {
 #[derive(Clone)]
 pub struct Expr {
     node: Node,
+    /// Whether `node` is the [marked form](json_null) of the tree.
+    is_marked: bool,
     data_type: DataType,
     columns: BTreeSet<usize>,
     /// `None` for a column that has no name in the query.
@@ -90,7 +99,7 @@ pub struct Expr {
 impl Expr {
     /// Creates an expression that reads one column.
     pub fn column(index: usize, data_type: DataType) -> Self {
-        Self { node: Node::Column(index), data_type, columns: BTreeSet::from([index]), tree: None }
+        Self { node: Node::Column(index), is_marked: false, data_type, columns: BTreeSet::from([index]), tree: None }
     }
 
     /// Returns the type of the result.

@@ -32,7 +32,7 @@ pub fn json_key(doc: &Value) -> Vec<u8> {
 
     // PostgreSQL puts an empty array before everything else.
     if doc.as_list().is_none_or(|items| !items.is_empty()) {
-        write_key(doc, &mut key);
+        write_key(crate::functions::json::unmark(doc), &mut key);
     }
     key
 }

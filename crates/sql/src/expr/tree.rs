@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use sqlparser::ast::{self, Ident};
+use sqlparser::ast::{self, Ident, Spanned};
 use squall_types::DataType;
 
 use super::bind::Binder;
+use super::corrections::as_stored;
+use super::node::Node;
 use super::types::{Type, stays_float};
-use super::{Environment, Expr, Scope};
+use super::{Environment, Expr, Scope, json_null};
 use crate::SqlError;
 
 /// A column that a name or a whole subexpression stands for.
@@ -22,6 +24,7 @@ struct Reference {
     column: usize,
     data_type: DataType,
     is_local: bool,
+    is_exact: bool,
 }
 
 pub(super) struct Tree {
@@ -32,6 +35,8 @@ pub(super) struct Tree {
     target: Option<DataType>,
     /// The user-defined functions that the expression calls.
     calls: BTreeSet<String>,
+    /// The [marked form](json_null), if the result can be JSON's `null`.
+    marked: Option<Node>,
 }
 
 /// Records the answers of a scope.
@@ -45,7 +50,13 @@ struct Recorder<'a> {
 impl Recorder<'_> {
     fn record(&mut self, syntax: ast::Expr, (column, data_type): (usize, DataType)) {
         if self.references.iter().all(|known| known.syntax != syntax) {
-            self.references.push(Reference { syntax, column, data_type, is_local: self.scope.is_local(column) });
+            self.references.push(Reference {
+                syntax,
+                column,
+                data_type,
+                is_local: self.scope.is_local(column),
+                is_exact: self.scope.is_exact(column),
+            });
         }
     }
 }
@@ -66,6 +77,10 @@ impl Scope for Recorder<'_> {
         Ok(self.scope.intercept(expr)?.inspect(|found| self.record(expr.clone(), *found)))
     }
 
+    fn is_exact(&self, column: usize) -> bool {
+        self.scope.is_exact(column)
+    }
+
     fn is_local(&self, column: usize) -> bool {
         self.scope.is_local(column)
     }
@@ -82,6 +97,10 @@ impl Scope for Replay<'_> {
 
     fn intercept(&mut self, expr: &ast::Expr) -> Result<Option<(usize, DataType)>, SqlError> {
         Ok(self.0.iter().find(|known| known.syntax == *expr).map(|known| (known.column, known.data_type)))
+    }
+
+    fn is_exact(&self, column: usize) -> bool {
+        self.0.iter().any(|known| known.column == column && known.is_exact)
     }
 
     fn is_local(&self, column: usize) -> bool {
@@ -107,8 +126,11 @@ pub(super) fn compile_revised(
     };
     env.rules().choose(pass, |new, old| {
         let tree = new.tree.as_ref().filter(|_| stays_float(old.data_type, new.data_type));
-        tree.and_then(|it| compile(syntax, &mut Replay(&it.references), &it.env, Some(old.data_type)).ok())
-            .unwrap_or(new)
+        if let Some(Ok(float)) =
+            tree.map(|it| compile(syntax, &mut Replay(&it.references), &it.env, Some(old.data_type)))
+        {
+            *new = float;
+        }
     })
 }
 
@@ -121,7 +143,10 @@ fn compile(
 ) -> Result<Expr, SqlError> {
     let mut recorder = Recorder { scope, name: None, references: Vec::new() };
     let mut binder = Binder::new(&mut recorder, env);
-    let mut operand = binder.bind(syntax)?;
+    let traced = binder.bind_traced(syntax)?;
+    let marked = json_null::marked_form(&traced).map(|it| it.node);
+
+    let mut operand = if target.is_some_and(DataType::is_decimal) { traced.0 } else { as_stored(traced).0 };
     if let Some(target) = target {
         operand = operand.coerce(target.into())?;
     }
@@ -134,11 +159,44 @@ fn compile(
         SqlError::new(format!("an {} cannot be stored in a column", operand.ty), operand.span).help(help)
     })?;
     let (columns, calls) = (binder.columns, binder.calls);
-    let tree = Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target, calls };
-    Ok(Expr { node: operand.node, data_type, columns, tree: Some(Arc::new(tree)) })
+    let marked = marked.filter(|_| data_type == DataType::Json);
+    let tree =
+        Tree { syntax: syntax.clone(), references: recorder.references, env: env.clone(), target, calls, marked };
+    Ok(Expr { node: operand.node, is_marked: false, data_type, columns, tree: Some(Arc::new(tree)) })
 }
 
 impl Expr {
+    /// Returns `true` if the expression can tell JSON's `null` from NULL.
+    pub(crate) fn can_be_json_null(&self) -> bool {
+        self.marked().is_some()
+    }
+
+    /// Keeps JSON's `null` in the result, if the revision does. Only a column inside the query may hold that result.
+    pub(crate) fn with_json_null(self) -> Self {
+        let Some(tree) = self.tree.as_ref().filter(|tree| tree.marked.is_some()) else { return self };
+        let rules = tree.env.rules();
+        if !rules.corrects(tree.syntax.span(), &format_args!("JSON's null in {}", tree.syntax)) {
+            return self;
+        }
+
+        rules.store_json_null();
+        self.into_marked()
+    }
+
+    /// Like [`with_json_null`](Self::with_json_null), but only for a plain column, which rules then recognise as one.
+    pub(crate) fn or_column(self) -> Self {
+        if matches!(self.marked(), Some(Node::Column(_))) { self.into_marked() } else { self }
+    }
+
+    fn marked(&self) -> Option<&Node> {
+        self.tree.as_ref()?.marked.as_ref()
+    }
+
+    fn into_marked(self) -> Self {
+        let Some(node) = self.marked().cloned() else { return self };
+        Self { node, is_marked: true, ..self }
+    }
+
     /// Returns the same expression for a row in which each column has moved to `position(column)`.
     pub(crate) fn remap(&self, position: &dyn Fn(usize) -> usize) -> Self {
         match (&self.tree, self.as_column()) {
@@ -148,8 +206,9 @@ impl Expr {
             (Some(tree), _) => {
                 let mut references = tree.references.clone();
                 references.iter_mut().for_each(|reference| reference.column = position(reference.column));
-                compile(&tree.syntax, &mut Replay(&references), &tree.env, tree.target)
-                    .expect("the tree has been compiled with the same types")
+                let moved = compile(&tree.syntax, &mut Replay(&references), &tree.env, tree.target)
+                    .expect("the tree has been compiled with the same types");
+                if self.is_marked || self.as_column().is_some() { moved.into_marked() } else { moved }
             }
         }
     }

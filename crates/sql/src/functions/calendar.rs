@@ -24,7 +24,7 @@ const CYCLE: i64 = 146_097 * DAY;
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Microsecond,
     Millisecond,
     Second,

@@ -16,11 +16,15 @@ use crate::{EvalError, SqlError};
 const MAX_DIGITS: i64 = Decimal::MAX_DIGITS as i64;
 /// The longest text, and the largest exponent, that a cast rounds instead of refusing.
 const MAX_PARSED_DIGITS: usize = 1_000;
+/// The precision of the steps of a power. An exponent of 32 bits can make the last 10 digits wrong.
+const POWER_DIGITS: u64 = 60;
+/// Below this magnitude, a decimal has fewer significant digits than a float.
+pub(super) const TINY: f64 = 1e-22;
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("+", Numeric, |a: Exact, b: Exact| add(a, b)),
     builtin!("-", Numeric, |a: Exact, b: Exact| add(a, -b)),
-    builtin!("*", Numeric, |a: Exact, b: Exact| a.checked_mul(b).map_or_else(|| fit(&(big(a) * big(b))), Ok)),
+    builtin!("*", Numeric, |a: Exact, b: Exact| multiply(a, b)),
     builtin!("/", Numeric, |a: Exact, b: Exact| divide(a, b)),
     builtin!("%", Numeric, |a: Exact, b: Exact| remainder(a, b)),
     builtin!("+", Numeric, |a: Exact| a),
@@ -41,7 +45,13 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
 /// Returns `true` for a float that no decimal can stand for.
 #[inline]
 pub(crate) fn is_beyond(value: &Value) -> bool {
-    matches!(value, Value::Float(number) if number.is_nan() || number.abs() >= 1e38)
+    matches!(value, Value::Float(number) if number.is_nan() || number.abs() >= 1e38 || is_too_small(*number))
+}
+
+/// Returns `true` for a float that has digits beyond the 38th place.
+#[inline]
+pub(crate) fn is_too_small(number: f64) -> bool {
+    number.abs() < TINY && Decimal::from_f64(number).is_none()
 }
 
 /// Compiles a call to one of [`FUNCTIONS`]. If an argument [is beyond](is_beyond) decimals, it calls the float overload.
@@ -98,6 +108,29 @@ fn fit(number: &BigDecimal) -> Eval<Decimal> {
 #[inline]
 pub(crate) fn add(a: Decimal, b: Decimal) -> Eval<Decimal> {
     a.checked_add(b).map_or_else(|| fit(&(big(a) + big(b))), Ok)
+}
+
+#[inline]
+pub(super) fn multiply(a: Decimal, b: Decimal) -> Eval<Decimal> {
+    a.checked_mul(b).map_or_else(|| fit(&(big(a) * big(b))), Ok)
+}
+
+/// Raises a number other than zero to a whole power. The caller checks that the result is near the range of decimals.
+pub(super) fn power(base: Decimal, exponent: i32) -> Eval<Decimal> {
+    let count = exponent.unsigned_abs();
+    let short = base.digits().checked_pow(count).zip(count.checked_mul(base.scale().into()));
+    if let Some(result) = short.filter(|_| exponent >= 0).and_then(|(digits, scale)| Decimal::new(digits, scale)) {
+        return Ok(result);
+    }
+
+    let mut result = BigDecimal::from(1);
+    for bit in (0..u32::BITS - count.leading_zeros()).rev() {
+        result = result.square().with_prec(POWER_DIGITS);
+        if (count >> bit) & 1 == 1 {
+            result *= big(base);
+        }
+    }
+    fit(&if exponent < 0 { BigDecimal::from(1) / result } else { result })
 }
 
 /// Adds numbers of any length, each given as its digits and its scale, and rounds only the result.

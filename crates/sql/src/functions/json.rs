@@ -1,4 +1,4 @@
-//! JSON operators and functions. They follow PostgreSQL's `jsonb`, except that a column holds JSON's `null` as NULL.
+//! JSON operators and functions. They follow PostgreSQL's `jsonb`, except that a stream holds JSON's `null` as NULL.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -9,10 +9,13 @@ use jiter::{Jiter, Peek};
 use squall_types::{MAX_DEPTH, MAX_JSON_MEMORY, Str, Value, json_fits};
 
 use super::Builtin;
-use super::param::{Boxed, Compile, Compiled, Int, IntoValue, Json, List, Text, check_size, collect_list};
+use super::param::{Compile, Compiled, Int, IntoValue, Json, List, Text, check_size, collect_list};
 use crate::EvalError;
 use crate::error::excerpt;
 use crate::expr::node::Eval;
+
+/// Stands for JSON's `null` inside a query, including its state. These bytes are not valid UTF-8.
+const NULL_MARKER: &[u8] = b"\xFFnull\x00\x9C\x1E\xF7";
 
 pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("->", Json, |doc: Json, key: Text| field(doc, key)),
@@ -24,13 +27,11 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("#>", Json, |doc: Json, path: List| follow(doc, path)),
     builtin!("#>>", Text, |doc: Json, path: List| follow(doc, path).map(unquoted)),
     builtin!(".", Json, |doc: Json, key: Text| member(doc, key)),
-    builtin!("BOXED ->", Json, |doc: Json, key: Text| field(doc, key).map(boxed)),
-    builtin!("BOXED ->", Json, |doc: Json, index: Int| element(doc, index).map(boxed)),
-    builtin!("BOXED []", Json, |doc: Json, key: Text| step(doc, key).map(boxed)),
-    builtin!("BOXED []", Json, |doc: Json, index: Int| element(doc, index).map(boxed)),
-    builtin!("BOXED #>", Json, |doc: Json, path: List| follow(doc, path).map(boxed)),
-    builtin!("BOXED TEXT", Text, |doc: Boxed| format(doc)),
-    builtin!("BOXED TYPE", Text, |doc: Boxed| type_name(doc)),
+    builtin!("MARKED ->", Json, |doc: Json, key: Text| field(doc, key).map(mark)),
+    builtin!("MARKED ->", Json, |doc: Json, index: Int| element(doc, index).map(mark)),
+    builtin!("MARKED []", Json, |doc: Json, key: Text| step(doc, key).map(mark)),
+    builtin!("MARKED []", Json, |doc: Json, index: Int| element(doc, index).map(mark)),
+    builtin!("MARKED #>", Json, |doc: Json, path: List| follow(doc, path).map(mark)),
     builtin!("json_keys", List, |doc: Json| keys(doc)),
     builtin!("?", Bool, |doc: Json, key: Text| has_key(doc, key)),
     builtin!("extract_json", List, |doc: Json, path: Compiled<Path>| path.select(doc)),
@@ -89,9 +90,15 @@ fn member<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
     field(doc, key).or_else(|| Some(doc.as_map()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1))
 }
 
-/// Returns an array around a value, in which JSON's `null` differs from a missing value.
-pub(crate) fn boxed(value: &Value) -> Value {
-    Value::List([value.clone()].into())
+/// Replaces JSON's `null` with a marker that differs from NULL. The marker is never part of a document or of a result.
+pub(crate) fn mark(value: &Value) -> Value {
+    if value.is_null() { Value::Bytes(NULL_MARKER.into()) } else { value.clone() }
+}
+
+/// Reverses [`mark`].
+#[inline]
+pub(crate) fn unmark(value: &Value) -> &Value {
+    if value.as_bytes() == Some(NULL_MARKER) { &Value::Null } else { value }
 }
 
 /// Indexes an array from 0, or from its end if `index` is negative.
@@ -219,7 +226,7 @@ fn convert(parser: &mut Jiter<'_>, peek: Peek, depth: usize, is_too_deep: &mut b
 /// Formats a value as `jsonb` does: with spaces after separators, and shorter keys first.
 pub(crate) fn format(doc: &Value) -> Eval<CompactString> {
     let mut text = CompactString::default();
-    write(doc, &mut text);
+    write(unmark(doc), &mut text);
     check_size(text.len())?;
     Ok(text)
 }

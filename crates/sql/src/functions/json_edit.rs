@@ -6,7 +6,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::Span;
 use squall_types::{Decimal, FromValue as _, MAX_DEPTH, Str, Value};
 
-use super::param::{Bool, Boxed, Int, IntoValue, Json, List, Text, check_size, collect_list};
+use super::param::{Bool, Int, IntoValue, Json, List, Text, check_size, collect_list};
 use super::{Builtin, json};
 use crate::expr::cast;
 use crate::expr::node::{Eval, Node, Operand, combine};
@@ -28,11 +28,6 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
     builtin!("<@", Bool, |a: Json, b: Json| contains(b, a)),
     builtin!("jsonb_set", Json, |doc: Json, path: List, new: Json| set(doc, path, new, true)),
     builtin!("jsonb_set", Json, |doc: Json, path: List, new: Json, create: Bool| set(doc, path, new, create)),
-    builtin!("BOXED SET", Json, |doc: Json, path: List, new: Boxed| set(doc, path, new, true)),
-    builtin!("BOXED SET", Json, |doc: Json, path: List, new: Boxed, create: Bool| set(doc, path, new, create)),
-    builtin!("BOXED ||", Json, |a: Boxed, b: Boxed| merge(a, b)),
-    builtin!("BOXED @>", Bool, |a: Boxed, b: Boxed| contains(a, b)),
-    builtin!("BOXED <@", Bool, |a: Boxed, b: Boxed| contains(b, a)),
     builtin!("jsonb_strip_nulls", Json, |doc: Json| strip_nulls(doc)),
     builtin!("json_strip_nulls", Json, |doc: Json| strip_nulls(doc)),
 ];
@@ -40,7 +35,8 @@ pub(super) const FUNCTIONS: &[Builtin] = &[
 /// Converts a value of any type to JSON.
 pub(crate) fn to_json(value: &Value, ty: Type) -> Eval<Value> {
     match (ty, value) {
-        (Type::Json, _) | (_, Value::Null | Value::Bool(_) | Value::Str(_)) => Ok(value.clone()),
+        (Type::Json, _) => Ok(json::unmark(value).clone()),
+        (_, Value::Null | Value::Bool(_) | Value::Str(_)) => Ok(value.clone()),
         (Type::Numeric | Type::Decimal(..), _) if !super::decimal::is_beyond(value) => Ok(canonical(value)),
         (Type::Int | Type::Days, _) => Ok(value.clone()),
         (_, Value::Float(number)) if number.is_finite() => Ok(value.clone()),
@@ -52,7 +48,7 @@ pub(crate) fn to_json(value: &Value, ty: Type) -> Eval<Value> {
     }
 }
 
-/// Returns the same value for all JSON values that `=` calls equal, such as `1` and `1.0`.
+/// Returns the same value for all JSON values that `=` calls equal, such as `1` and `1.0`. JSON's `null` becomes NULL.
 pub(crate) fn canonical(doc: &Value) -> Value {
     match doc {
         Value::Float(_) | Value::Bytes(_) => match Decimal::from_value(doc) {
@@ -61,7 +57,7 @@ pub(crate) fn canonical(doc: &Value) -> Value {
                 None if Decimal::from_f64(number.to_f64()) == Some(number) => Value::Float(number.to_f64()),
                 None => number.to_wide(),
             },
-            None => doc.clone(),
+            None => json::unmark(doc).clone(),
         },
         Value::List(items) => Value::List(items.iter().map(canonical).collect()),
         Value::Map(entries) => object(entries.iter().map(|(key, item)| (key.clone(), canonical(item))).collect()),

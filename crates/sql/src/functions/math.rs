@@ -104,20 +104,20 @@ fn int_remainder(a: i64, b: i64) -> Eval<i64> {
 }
 
 #[inline]
-fn no_overflow(result: f64, a: f64, b: f64) -> Eval<f64> {
+pub(super) fn no_overflow(result: f64, a: f64, b: f64) -> Eval<f64> {
     if result.is_infinite() && a.is_finite() && b.is_finite() { Err(float_range()) } else { Ok(result) }
 }
 
 /// Fails if a product, quotient or power of `a` and `b` overflowed, or underflowed to zero.
 #[inline]
-fn in_range(result: f64, a: f64, b: f64) -> Eval<f64> {
+pub(super) fn in_range(result: f64, a: f64, b: f64) -> Eval<f64> {
     if result == 0.0 && a != 0.0 && b != 0.0 && a.is_finite() && b.is_finite() {
         return Err(float_range());
     }
     no_overflow(result, a, b)
 }
 
-fn divide(a: f64, b: f64) -> Eval<f64> {
+pub(super) fn divide(a: f64, b: f64) -> Eval<f64> {
     if b == 0.0 && !a.is_nan() { Err(division_by_zero()) } else { in_range(a / b, a, b) }
 }
 
@@ -125,7 +125,7 @@ fn remainder(a: f64, b: f64) -> Eval<f64> {
     if b == 0.0 && !a.is_nan() { Err(division_by_zero()) } else { Ok(a % b) }
 }
 
-fn power(a: f64, b: f64) -> Eval<f64> {
+pub(super) fn power(a: f64, b: f64) -> Eval<f64> {
     if !b.is_nan() && (a == 0.0 && b < 0.0 || a < 0.0 && b.floor() != b) {
         return Err(EvalError::new(format!("power({a:?}, {b:?}) is undefined")));
     }

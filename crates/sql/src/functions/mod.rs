@@ -27,6 +27,7 @@ macro_rules! builtin {
 }
 
 mod batch;
+mod bucket;
 pub(crate) mod bytes;
 pub(crate) mod calendar;
 mod concat;
@@ -46,6 +47,7 @@ mod registry;
 mod template;
 mod text;
 mod time;
+pub(crate) mod unbounded;
 mod url;
 
 use sqlparser::tokenizer::Span;
@@ -83,6 +85,7 @@ fn builtins() -> impl Iterator<Item = &'static Builtin> {
         regexp::FUNCTIONS,
         time::OPERATORS,
         time::FUNCTIONS,
+        bucket::FUNCTIONS,
         json::FUNCTIONS,
         list::FUNCTIONS,
         json_edit::FUNCTIONS,

@@ -59,8 +59,7 @@ params! {
     Local: Local => Timestamp, Value::as_timestamp;
     Micros: Interval => i64, Value::as_i64;
     Calendar: Calendar => super::interval::Interval, super::interval::Interval::from_value;
-    Json: Json => &'a Value, Some;
-    Boxed: Json => &'a Value, |boxed: &'a Value| boxed.as_list()?.first();
+    Json: Json => &'a Value, |doc: &'a Value| Some(super::json::unmark(doc));
     List: List => &'a [Value], Value::as_list;
 }
 

@@ -92,7 +92,9 @@ impl<const IGNORE_CASE: bool> Compile for Pattern<IGNORE_CASE> {
 }
 
 /// Extends classes such as `[:alpha:]`, which the `regex` crate limits to ASCII, to all scripts.
-pub(crate) fn with_unicode_classes(pattern: &str) -> String {
+///
+/// It also translates PostgreSQL's word boundaries.
+pub(crate) fn translate(pattern: &str) -> String {
     const CLASSES: [(&str, &str); 9] = [
         ("[:alnum:]", r"[\p{Alphabetic}\d]"),
         ("[:alpha:]", r"\p{Alphabetic}"),
@@ -104,12 +106,14 @@ pub(crate) fn with_unicode_classes(pattern: &str) -> String {
         ("[:upper:]", r"\p{Uppercase}"),
         ("[:word:]", r"\w"),
     ];
+    const BOUNDARIES: [(&str, &str); 4] = [(r"\y", r"\b"), (r"\Y", r"\B"), (r"\m", r"\b{start}"), (r"\M", r"\b{end}")];
 
     let mut result = String::new();
     let mut rest = pattern;
     let mut brackets = 0_usize;
     while let Some(first) = rest.chars().next() {
-        if let Some((name, class)) = CLASSES.iter().find(|(name, _)| brackets > 0 && rest.starts_with(name)) {
+        let known = if brackets > 0 { &CLASSES[..] } else { &BOUNDARIES };
+        if let Some((name, class)) = known.iter().find(|(name, _)| rest.starts_with(name)) {
             result += class;
             rest = &rest[name.len()..];
             continue;

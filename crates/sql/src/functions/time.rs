@@ -86,7 +86,7 @@ pub(super) fn from_epoch(seconds: f64) -> Eval<Timestamp> {
     checked(whole.and_then(|whole| whole.checked_add((seconds.fract() * 1e6).round_ties_even() as i64)))
 }
 
-fn bin(stride: i64, at: Timestamp, origin: i64) -> Eval<Timestamp> {
+pub(super) fn bin(stride: i64, at: Timestamp, origin: i64) -> Eval<Timestamp> {
     if stride <= 0 {
         return Err(EvalError::new("the stride of date_bin must be positive"));
     }

@@ -172,7 +172,16 @@ impl Binder<'_> {
     }
 
     fn value(&mut self, expr: &ast::Expr) -> Result<(Item, DataType), SqlError> {
-        let bound = crate::bind(expr, self.scope, self.env)?;
+        let mut bound = crate::bind(expr, self.scope, self.env)?;
+        if matches!(self.name, "sum" | "avg")
+            && bound.as_column().is_some_and(|it| self.scope.is_exact(it))
+            && self.env.rules().is_revised()
+        {
+            bound = crate::bind_as(expr, self.scope, self.env, DataType::Numeric)?;
+        } else if self.name == "count" && !self.distinct {
+            bound = bound.with_json_null();
+        }
+
         let (data_type, item) = (bound.data_type(), Item::from(bound));
         Ok((if self.distinct && data_type == DataType::Json { Item::Json(Box::new(item)) } else { item }, data_type))
     }
@@ -204,12 +213,16 @@ impl Binder<'_> {
     fn simple(&mut self, expr: &ast::Expr, quantile: f64) -> Result<Resolved, SqlError> {
         let (item, found) = self.value(expr)?;
         let held = if found == DataType::Interval { DataType::Int } else { found };
-        let (function, data_type) = Function::resolve(self.name, held, quantile).ok_or_else(|| self.refuse(found))?;
+        let (mut function, data_type) =
+            Function::resolve(self.name, held, quantile).ok_or_else(|| self.refuse(found))?;
         if (found, self.name) == (DataType::Int, "avg") && self.env.rules().is_revised() {
             return Ok((Function::AvgExact, Item::Number(held, Box::new(item)), DataType::Numeric));
         }
         if matches!(function, Function::SumDecimal | Function::AvgDecimal) {
             self.env.rules().note(self.span, &format_args!("{}({expr})", self.name));
+            if self.env.rules().was_float(self.span) {
+                function = if self.name == "sum" { Function::SumUnbounded } else { Function::AvgUnbounded };
+            }
         }
 
         let data_type = match (found, self.name) {

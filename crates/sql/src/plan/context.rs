@@ -6,6 +6,7 @@ use squall_types::DataType;
 use super::group::Groups;
 use super::nodes::Plan;
 use super::relation::{Relation, is_over};
+use crate::expr::scalar_subquery::is_row_count;
 use crate::{Scope, SqlError};
 
 /// The position of the first derived value. The real positions are known only after all aggregates have been bound.
@@ -24,6 +25,8 @@ pub(super) struct Derived {
     pub data_type: DataType,
     /// Whether a timestamp is a date and time without a zone.
     is_local: bool,
+    /// See [`Scope::is_exact`].
+    pub is_exact: bool,
     /// The column that holds the value, once it has been added to the plan.
     pub column: usize,
 }
@@ -69,13 +72,13 @@ impl<'a> Context<'a> {
 
     /// Returns the position of an expression in `derived`.
     pub fn find(&self, expr: &ast::Expr) -> Option<usize> {
-        let text = (is_over(expr) || is_subquery(expr)).then(|| self.text(expr))?;
+        let text = (is_over(expr) || is_subquery(expr) || is_row_count(expr)).then(|| self.text(expr))?;
         self.derived.iter().position(|known| known.text == text)
     }
 
     /// Makes an expression stand for a derived value, and returns its position in `derived`.
     pub fn derive(&mut self, expr: &ast::Expr, data_type: DataType, is_local: bool) -> usize {
-        self.derived.push(Derived { text: self.text(expr), data_type, is_local, column: 0 });
+        self.derived.push(Derived { text: self.text(expr), data_type, is_local, is_exact: false, column: 0 });
         self.derived.len() - 1
     }
 
@@ -98,6 +101,14 @@ impl Scope for Context<'_> {
         match self.find(expr) {
             Some(derived) => Ok(Some((DERIVED + derived, self.derived[derived].data_type))),
             None => self.base().intercept(expr),
+        }
+    }
+
+    fn is_exact(&self, column: usize) -> bool {
+        match (column.checked_sub(DERIVED), &self.base) {
+            (Some(derived), _) => self.derived[derived].is_exact,
+            (None, Base::Rows(relation)) => relation.is_exact(column),
+            (None, Base::Groups(groups)) => groups.is_exact(column),
         }
     }
 

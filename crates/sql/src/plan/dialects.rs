@@ -63,8 +63,6 @@ const SCALARS: &[(&str, usize, &str)] = &[
     ("split_index", 3, "(string_to_array(c0, c1))[c2 + 1]"),
     ("startswith", 2, "starts_with(c0, c1)"),
     ("str_to_map", 1, "str_to_map(c0, ',', '=')"),
-    ("time_bucket", 2, "date_bin(c0, c1, '2000-01-03')"),
-    ("time_bucket", 3, "date_bin(c0, c1, c2)"),
     ("to_base64", 1, "encode(convert_to(c0, 'UTF8'), 'base64')"),
     ("to_date", 1, "c0::date"),
     ("to_timestamp_ltz", 1, "to_timestamp(c0 / 1000.0)"),

@@ -16,11 +16,9 @@ const WATERMARK_QUALIFIER: &str = "squall";
 
 impl Planner<'_> {
     /// Returns the `SELECT` without whole windows and calls of `current_watermark`.
-    pub(super) fn expand(&mut self, select: &ast::Select, rows: &mut Rows) -> Option<ast::Select> {
-        let mut select = select.clone();
+    pub(super) fn expand(&mut self, mut select: ast::Select, rows: &mut Rows) -> Option<ast::Select> {
         split_windows(&mut select, &rows.relation);
         if self.catalog.env.rules().is_revised() {
-            self.inherit_order(&mut select, rows);
             shares::make_exact(&mut select, &rows.relation, |query| self.sums_of(query));
         }
         if self.catalog.env.functions.get(WATERMARK).is_none() {

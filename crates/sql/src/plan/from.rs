@@ -67,7 +67,10 @@ impl Rows {
     pub fn of_branch(branch: &Branch, qualifier: &str) -> Self {
         let mut rows =
             Self { is_nested: true, order: branch.order.clone(), ..Self::new(branch.plan.clone(), qualifier) };
-        rows.relation.fields.iter_mut().zip(&branch.outputs).for_each(|(field, output)| field.sums = output.sums);
+        for (field, output) in rows.relation.fields.iter_mut().zip(&branch.outputs) {
+            field.sums = output.sums;
+            field.is_exact = output.is_exact;
+        }
         rows.relation.fields[branch.outputs.len()..]
             .iter_mut()
             .for_each(|field| field.visibility = Visibility::Shadowed);
@@ -325,6 +328,8 @@ impl Planner<'_> {
         let mut rows = Rows::new(Kind::Scan(stream.clone(), schema.clone()).plan(), stream);
         for (index, field) in rows.relation.fields.iter_mut().enumerate() {
             field.origin = Some((stream.clone(), index));
+            field.sums = schema.sums.get(index).copied().unwrap_or(0);
+            field.is_exact = schema.exact.contains(&index);
             if schema.arrival_time == Some(index) && field.column.name.starts_with("squall.") {
                 field.visibility = Visibility::Implicit;
             }

@@ -52,6 +52,12 @@ impl Groups<'_> {
         column.checked_sub(FLAGS).map_or(column, |flag| self.first_aggregate() + self.aggregates.len() + flag)
     }
 
+    /// Returns the key or the call at a position of the grouped row.
+    fn operand(&self, column: usize) -> Option<&Operand> {
+        let call = column.checked_sub(self.first_aggregate()).and_then(|call| self.aggregates.get(call));
+        self.keys.get(column).or(call.map(|(_, operand)| operand))
+    }
+
     /// Returns the position of a key, and adds it if it is new.
     fn add_key(&mut self, key: Operand) -> usize {
         self.keys.iter().position(|known| known.text == key.text).unwrap_or_else(|| {
@@ -165,10 +171,13 @@ impl Scope for Groups<'_> {
         Ok(Some((self.first_aggregate() + position, data_type)))
     }
 
+    fn is_exact(&self, column: usize) -> bool {
+        let operand = self.operand(column).filter(|it| it.data_type == DataType::Float);
+        operand.and_then(|it| it.item.as_column()).is_some_and(|column| self.input.is_exact(column))
+    }
+
     fn is_local(&self, column: usize) -> bool {
-        let call = column.checked_sub(self.first_aggregate()).and_then(|call| self.aggregates.get(call));
-        let operand = self.keys.get(column).or(call.map(|(_, operand)| operand));
-        operand.is_some_and(|operand| operand.item.is_local(&|column| self.input.is_local(column)))
+        self.operand(column).is_some_and(|operand| operand.item.is_local(&|column| self.input.is_local(column)))
     }
 }
 
@@ -296,7 +305,7 @@ fn bind_key(key: &ast::Expr, entries: &[Entry<'_>], groups: &mut Groups<'_>) -> 
     if as_name(unparenthesized(&key)).is_some_and(|name| groups.input.window_column(name).is_some()) {
         return Ok(None);
     }
-    let bound = crate::bind(&key, &mut groups.input, groups.env)?;
+    let bound = crate::bind(&key, &mut groups.input, groups.env)?.or_column();
     let (text, data_type) = (groups.input.canonical(&key), bound.data_type());
     Ok(Some(Operand { text, label: key.to_string(), item: bound.into(), data_type }))
 }

@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, FunctionArgumentClause, Ident, Spanned};
 use squall_types::{Column, DataType};
 
-use super::clauses::function_name;
+use super::clauses::{Tail, function_name};
 use super::from::Rows;
 use super::planner::{Order, Planner};
 use super::relation::{Field, Visibility};
@@ -14,6 +14,11 @@ const ORDERED: [&str; 5] = ["array_agg", "json_agg", "json_arrayagg", "jsonb_agg
 
 fn key_name(index: usize) -> String {
     format!("squall.order{index}")
+}
+
+/// Returns `true` for the first key of an inherited order.
+pub(super) fn is_key(key: &ast::OrderByExpr) -> bool {
+    matches!(&key.expr, ast::Expr::Identifier(name) if name.value == key_name(0))
 }
 
 /// Sets the order of a call that depends on one and has none. Returns `false` for any other call.
@@ -38,8 +43,17 @@ fn set_order(call: &mut ast::Function, keys: &[ast::OrderByExpr]) -> bool {
 
 impl Planner<'_> {
     /// Rewrites such calls, and adds the keys to the rows.
-    pub(super) fn inherit_order(&self, select: &mut ast::Select, rows: &mut Rows) {
-        let Some(Order { plan, keys }) = rows.order.take().filter(|it| !it.keys.is_empty()) else { return };
+    ///
+    /// If the `SELECT` only filters and projects its rows, this returns the keys for its `LIMIT` and for the next query.
+    pub(super) fn inherit_order(
+        &self,
+        select: &mut ast::Select,
+        rows: &mut Rows,
+        tail: &Tail<'_>,
+        is_aggregated: bool,
+    ) -> Option<Vec<ast::OrderByExpr>> {
+        let rules = self.catalog.env.rules();
+        let Order { plan, keys } = rows.order.take().filter(|it| !it.keys.is_empty() && rules.is_revised())?;
         let span = select.select_token.0.span;
 
         let written = Vec::from_iter(keys.iter().enumerate().map(|(index, (_, order))| ast::OrderByExpr {
@@ -56,12 +70,19 @@ impl Planner<'_> {
             if let ast::Expr::Function(call) = expr
                 && set_order(call, &written)
             {
-                self.catalog.env.rules().note(call.name.span(), &format_args!("the order of {}", call.name));
+                rules.note(call.name.span(), &format_args!("the order of {}", call.name));
                 is_used = true;
             }
         });
-        if !is_used {
-            return;
+
+        let keeps_order =
+            !is_aggregated && select.distinct.is_none() && select.qualify.is_none() && tail.order.is_empty();
+        let passes_on = keeps_order && (self.nesting > 0 || tail.limit.is_some());
+        if passes_on && tail.limit.is_some() {
+            rules.note(span, &"the order before LIMIT");
+        }
+        if !is_used && !passes_on {
+            return None;
         }
 
         let mut items: Vec<_> = (0..).map(Item::Column).zip(rows.plan.columns.iter().cloned()).collect();
@@ -74,5 +95,7 @@ impl Planner<'_> {
             rows.relation.fields.push(Field { visibility: Visibility::Implicit, ..Field::new("", column) });
         }
         rows.set_plan(nodes::Kind::Project(plan, items).plan());
+
+        passes_on.then_some(written)
     }
 }

@@ -11,6 +11,7 @@ mod context;
 mod corrections;
 mod desugar;
 mod dialects;
+mod differences;
 mod domain;
 mod entries;
 mod expand;
@@ -20,6 +21,7 @@ mod from;
 mod group;
 mod inherited_order;
 mod join;
+mod json_null;
 mod legacy;
 mod names;
 mod nodes;
@@ -41,6 +43,7 @@ mod subquery;
 mod supported;
 mod temporal;
 mod transform;
+mod values;
 mod walk;
 mod window;
 mod windowing;
@@ -85,6 +88,7 @@ pub fn inputs(sql: &str) -> Result<Vec<Mention>, SqlError> {
 pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     let mut query = clauses::parse_query(sql).map_err(|error| vec![error])?;
     crate::shadowing::qualify(&mut query, &catalog.env.functions);
+    differences::warn(&query, &catalog.env);
     dialects::rewrite(&mut query, &catalog.env.functions);
     proctime::resolve(&mut query, catalog).map_err(|error| vec![error])?;
 
@@ -99,7 +103,7 @@ pub fn plan(sql: &str, catalog: &Catalog) -> Result<Query, Vec<SqlError>> {
     };
 
     let rules = catalog.env.rules();
-    if rules.is_final() { pass(rules.clone()) } else { rules.choose(pass, Query::with_floats_of) }
+    if rules.is_final() { pass(rules.clone()) } else { rules.choose(pass, Query::align_floats) }
 }
 
 /// A planned query.
@@ -119,17 +123,20 @@ pub struct Query {
 }
 
 impl Query {
-    /// Converts the exact results that were floats in an `earlier` revision.
-    fn with_floats_of(mut self, earlier: &Self) -> Self {
+    /// Converts the exact results that were floats in an `earlier` revision, and lists them in both schemas.
+    fn align_floats(&mut self, earlier: &mut Self) {
         let items = self.plan.nodes.last_mut().into_iter().flat_map(|node| &mut node.transform.items);
 
-        for ((item, new), old) in items.zip(&mut self.output.columns).zip(&earlier.output.columns) {
+        for (index, ((item, new), old)) in items.zip(&mut self.output.columns).zip(&earlier.output.columns).enumerate()
+        {
             if stays_float(old.data_type, new.data_type) {
                 *item = item.clone().widened(new.data_type, old.data_type);
+                self.output.exact.extend(new.data_type.is_decimal().then_some(index));
                 new.data_type = old.data_type;
             }
         }
-        self
+
+        earlier.output.exact.clone_from(&self.output.exact);
     }
 
     /// Returns the schema of the results. Add it to a catalog to query them in turn.

@@ -148,7 +148,7 @@ fn function(
     let arguments = parts.arguments.iter().map(positional).collect::<Option<Vec<_>>>();
     let arguments = arguments.filter(|_| !parts.distinct && parts.filter.is_none());
     let rank = |ranking| Ok((OverCall::Rank(ranking), DataType::Int));
-    let typed = |bound: Expr| (bound.data_type(), Item::from(bound));
+    let typed = |bound: Expr| (bound.data_type(), Item::from(bound.with_json_null()));
     match (name, arguments.as_deref()) {
         ("row_number", Some([])) => rank(Ranking::Row),
         ("rank", Some([])) => rank(Ranking::Rank),
@@ -178,7 +178,7 @@ fn function(
             let (data_type, value) = typed(crate::bind(value, context, env)?);
             let rows = rest.first().map_or(Ok(1), |rows| constant(rows, MAX_FAN_OUT, env))? as i64;
             let default = rest.get(1).map(|default| crate::bind_as(default, context, env, data_type)).transpose()?;
-            let default = default.map_or(Item::Constant(Value::Null), Item::from);
+            let default = default.map_or(Item::Constant(Value::Null), |it| it.with_json_null().into());
             Ok((OverCall::Shift(if name == "lag" { -rows } else { rows }, value, default), data_type))
         }
         ("lag" | "lead", _) => Err(error(format!("expected {name}(value [, rows [, default]])"), span)),
@@ -202,7 +202,9 @@ impl Planner<'_> {
     /// Returns a value in the form in which it is sorted.
     pub(super) fn sort_key(&self, item: Item, data_type: DataType, span: Span) -> Item {
         if data_type == DataType::Json && self.catalog.env.rules().corrects(span, &"the order of JSON values") {
-            return Item::Converted(DataType::Json, DataType::Bytes, Box::new(item));
+            // The form for equality has lost JSON's `null`.
+            let value = if let Item::Json(value) = item { value } else { Box::new(item) };
+            return Item::Converted(DataType::Json, DataType::Bytes, value);
         }
         item
     }
@@ -230,8 +232,12 @@ impl Planner<'_> {
             let (frame, range, scale) = self.check(frame(spec, env, span))?;
             let (function, data_type) = self.check(function(call, &name, frame, context, env))?;
             let is_local = function.argument().is_some_and(|item| item.is_local(&|column| context.is_local(column)));
+            let is_exact = function.argument().and_then(Item::as_column).is_some_and(|it| context.is_exact(it));
+            let derived = context.derive(&syntax, data_type, is_local);
+            context.derived[derived].is_exact = is_exact && data_type == DataType::Float;
+
             found.push(Call {
-                derived: context.derive(&syntax, data_type, is_local),
+                derived,
                 function,
                 name,
                 spec: spec.clone(),
@@ -280,9 +286,9 @@ impl Planner<'_> {
             call.unit.has_exact_key = order.first().map(Expr::data_type).is_some_and(is_exact);
             let directions: Vec<_> = self.check(order_by.iter().map(sort_order).collect::<Result<_, _>>())?;
             text += &format!("{directions:?}");
-            let key = |key: Expr| as_key(key.clone().into(), key.data_type());
+            let key = |key: Expr| as_key(key.clone().or_column().into(), key.data_type());
             let partition = keys.into_iter().map(key).collect();
-            let sorted = |it: Expr| self.sort_key(key(it.clone()), it.data_type(), call.span);
+            let sorted = |it: Expr| self.sort_key(key(it.clone().with_json_null()), it.data_type(), call.span);
             let order = order.into_iter().map(sorted).zip(directions).collect();
             match groups.iter_mut().find(|group| group.text == text) {
                 Some(group) => group.calls.push(call),

@@ -15,5 +15,6 @@ pub use super::spans::Spans;
 pub use super::transform::{Item, Lookup, Step, Transform};
 pub use super::window::{FixedWindow, MAX_EVENT_TIME, MAX_FAN_OUT, Window};
 pub use crate::aggregate::{Accumulator, Aggregate, AggregateError, DecimalSum};
+pub use crate::expr::call::JSON_SORT_KEY;
 pub use crate::expr::order::json_key;
 pub use crate::functions::BatchCalls;

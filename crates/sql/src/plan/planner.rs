@@ -11,7 +11,7 @@ use super::nodes::{Kind, Lowered, Operator, PhysicalNode, Plan, lower, record_us
 use super::predicate::Predicate;
 use super::relation::Relation;
 use super::transform::{Item, user_functions};
-use super::{Catalog, Query, StreamSchema, explain, rules};
+use super::{Catalog, Query, StreamSchema, explain, json_null, rules};
 use crate::SqlError;
 
 /// The most physical nodes in a query. Each one is a bolt.
@@ -51,6 +51,8 @@ pub(super) struct Output {
     pub untyped: bool,
     /// See [`Field::sums`](super::relation::Field::sums).
     pub sums: u8,
+    /// See [`Scope::is_exact`](crate::Scope::is_exact).
+    pub is_exact: bool,
     pub span: Span,
 }
 
@@ -216,11 +218,16 @@ impl<'a> Planner<'a> {
             self.catalog.env.rules().warn(warning.to_owned());
         }
 
+        json_null::finish(&mut plan, &tree.columns, self.catalog.env.rules());
         rules::skip_shuffles(&mut plan);
         plan.nodes.iter_mut().for_each(|node| record_used_columns(node, &self.streams, self.catalog));
 
         Some(Query {
-            output: output_schema(&tree, names, &plan.nodes, lineage)?,
+            output: StreamSchema {
+                exact: (0..branch.outputs.len()).filter(|column| branch.outputs[*column].is_exact).collect(),
+                sums: branch.outputs.iter().map(|output| output.sums).collect(),
+                ..output_schema(&tree, names, &plan.nodes, lineage)?
+            },
             explanation: explain::explain(&tree, &plan),
             plan,
             stages: OnceLock::new(),

@@ -48,7 +48,8 @@ impl Predicate {
         };
         // Equal intervals are not a join key, because that would change the state of released queries.
         let can_be_key = |operand: &Expr| operand.data_type() != DataType::Interval;
-        let mut operand = |syntax| Some((crate::bind(syntax, scope, env).ok().filter(can_be_key)?, canonical(syntax)));
+        let mut operand =
+            |syntax| Some((crate::bind(syntax, scope, env).ok().filter(can_be_key)?.or_column(), canonical(syntax)));
         let equality = match comparisons.as_slice() {
             [(a, BinaryOperator::Eq, b)] => operand(a).zip(operand(b)).map(Into::into),
             _ => None,

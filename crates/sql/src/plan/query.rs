@@ -1,4 +1,4 @@
-//! Binds a whole query: `WITH`, set operations, `VALUES`, `ORDER BY` and `LIMIT`.
+//! Binds a whole query: `WITH`, set operations, `ORDER BY` and `LIMIT`.
 
 use sqlparser::ast::{self, SetOperator, SetQuantifier, Spanned};
 use sqlparser::tokenizer::Span;
@@ -10,7 +10,7 @@ use super::nodes::{self, GroupBy, Grouping, Kind, Operand, Plan};
 use super::physical::{Item, SortOrder, Step};
 use super::planner::{Branch, Order, Outer, Output, Planner, error};
 use super::predicate::template;
-use super::relation::{Relation, defined_name, refers_to};
+use super::relation::{defined_name, refers_to};
 use super::{calls, rules};
 use crate::SqlError;
 use crate::expr::types::common_type;
@@ -184,70 +184,16 @@ impl Planner<'_> {
         }
         let convert = |branch: &Branch| {
             let item = |(index, column): (usize, &Column)| {
-                (convert(Item::Column(index), branch.plan.columns[index].data_type, column.data_type), column.clone())
+                (Item::Column(index).widened(branch.plan.columns[index].data_type, column.data_type), column.clone())
             };
             Kind::Project(branch.plan.clone(), columns.iter().enumerate().map(item).collect()).plan()
         };
         is_valid.then(|| (branches.iter().map(convert).collect(), Branch::new(first.plan.clone(), outputs, first.span)))
     }
-
-    fn values(&mut self, values: &ast::Values) -> Option<Branch> {
-        let (span, width) = (self.with_keyword("VALUES", values.span()), values.rows.first()?.content.len());
-        let mut columns: Vec<_> =
-            (1..=width).map(|number| Column::new(format!("column{number}"), DataType::Text)).collect();
-        let mut outputs = vec![Output { untyped: true, sums: 0, span }; width];
-        let mut rows = Vec::new();
-        // For each column that has a value: whether all of them are dates and times without a zone.
-        let mut local: Vec<Option<bool>> = vec![None; width];
-        for row in values.rows.iter().map(|row| &row.content) {
-            if row.len() != width || width == 0 {
-                return self.fail(error("the rows of VALUES must have the same number of columns", span));
-            }
-            let mut cells = Vec::new();
-            for ((syntax, column), output) in row.iter().zip(&mut columns).zip(&mut outputs) {
-                let bound = self.check(crate::bind(syntax, &mut Relation::default(), &self.catalog.env))?;
-                let value = self.check(bound.eval(&[]).map_err(|cause| cause.at(syntax.span())))?;
-                let source = Output {
-                    untyped: value.is_null() && bound.data_type() == DataType::Text,
-                    sums: 0,
-                    span: syntax.span(),
-                };
-                self.check(widen(column, output, bound.data_type(), &source, "VALUES"))?;
-                if !value.is_null() {
-                    *local[cells.len()].get_or_insert(true) &= bound.is_local();
-                }
-                cells.push((value, bound.data_type()));
-            }
-            rows.push(cells);
-        }
-        let cell = |((value, from), column): ((Value, DataType), &Column)| {
-            convert(Item::Constant(value), from, column.data_type).eval(&[]).unwrap_or_default()
-        };
-        let rows = rows.into_iter().map(|row| row.into_iter().zip(&columns).map(cell).collect()).collect();
-        let plan = self.check(mark_local(Kind::Values(columns, rows).plan(), &local))?;
-        Some(Branch::new(plan, outputs, span))
-    }
-}
-
-/// Casts the columns for which `local` is `Some(true)` to a date and time without a zone.
-fn mark_local(plan: Plan, local: &[Option<bool>]) -> Result<Plan, SqlError> {
-    if !local.contains(&Some(true)) {
-        return Ok(plan);
-    }
-    let mut items: Vec<_> = (0..).map(Item::Column).zip(plan.columns.iter().cloned()).collect();
-    for column in (0..local.len()).filter(|column| local[*column] == Some(true)) {
-        items[column].0 = template("c0::timestamp", &[plan.typed(column)])?.into();
-    }
-    Ok(Kind::Project(plan, items).plan())
-}
-
-/// Converts a value to the type that [`widen`] has chosen.
-fn convert(item: Item, from: DataType, to: DataType) -> Item {
-    item.widened(from, to)
 }
 
 /// Widens a column so that it can also hold values of the type `found`.
-fn widen(
+pub(super) fn widen(
     column: &mut Column,
     output: &mut Output,
     found: DataType,
@@ -255,6 +201,10 @@ fn widen(
     context: &str,
 ) -> Result<(), SqlError> {
     output.sums = output.sums.max(source.sums);
+    let is_inexact = |data_type, it: &Output| data_type == DataType::Float && !it.is_exact;
+    output.is_exact =
+        (output.is_exact || source.is_exact) && !is_inexact(column.data_type, output) && !is_inexact(found, source);
+
     match (column.data_type, found) {
         _ if source.untyped => {}
         _ if output.untyped => (column.data_type, output.untyped) = (found, false),

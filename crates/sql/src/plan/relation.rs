@@ -38,12 +38,14 @@ pub(super) struct Field {
     pub origin: Option<(String, usize)>,
     /// The number of nested counts and sums that the value comes from.
     pub sums: u8,
+    /// See [`Scope::is_exact`].
+    pub is_exact: bool,
 }
 
 impl Field {
     pub fn new(qualifier: &str, column: Column) -> Self {
         let (time, visibility) = (Time::default(), Visibility::Listed);
-        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None, sums: 0 }
+        Self { qualifier: qualifier.to_owned(), column, time, visibility, origin: None, sums: 0, is_exact: false }
     }
 }
 
@@ -330,6 +332,10 @@ impl Scope for Relation {
                 .help("aggregates belong in SELECT, HAVING or QUALIFY, and cannot be nested")),
             None => Ok(None),
         }
+    }
+
+    fn is_exact(&self, column: usize) -> bool {
+        self.fields.get(column).is_some_and(|field| field.is_exact)
     }
 
     fn is_local(&self, column: usize) -> bool {

@@ -42,6 +42,10 @@ pub struct StreamSchema {
     pub(super) lineage: u32,
     /// The timestamp columns that have no time zone.
     pub(super) local: Vec<usize>,
+    /// The float columns whose values were computed as decimals.
+    pub(super) exact: Vec<usize>,
+    /// For each result of a query, its number of nested counts and sums.
+    pub(super) sums: Vec<u8>,
     /// For window results: the columns that identify the window, each with the microseconds from it to `window_time`.
     pub(super) window: Vec<(usize, i64)>,
 }

@@ -17,7 +17,8 @@ use super::predicate::{Predicate, conjuncts};
 use super::query::named_result;
 use super::relation::{as_aggregate, defined_name};
 use super::subquery::Subquery;
-use super::{domain, rules, shares, walk};
+use super::{domain, inherited_order, rules, shares, walk};
+use crate::Scope as _;
 
 /// A bound entry of the select list.
 struct Selected {
@@ -57,7 +58,10 @@ impl Planner<'_> {
             || select.projection.iter().any(has_aggregate)
             || select.qualify.is_some_and(has_aggregate);
         let mut rows = self.rows(&select, aggregated, plain.window.as_ref(), outer)?;
-        let expanded = self.expand(&plain.select, &mut rows)?;
+        let mut ordered = plain.select.clone();
+        let inherited = self.inherit_order(&mut ordered, &mut rows, tail, aggregated);
+        let tail = &Tail { order: inherited.as_deref().unwrap_or(tail.order), ..*tail };
+        let expanded = self.expand(ordered, &mut rows)?;
         let select = self.clauses(&expanded);
 
         let is_grouped = aggregated || select.distinct.is_some() || tail.limit.is_some();
@@ -201,7 +205,12 @@ impl Planner<'_> {
         pending: &mut Pending,
     ) -> Option<Ordering> {
         let on = if let Some(ast::Distinct::On(keys)) = select.distinct { keys.as_slice() } else { &[] };
-        let order = if tail.limit.is_some() || tail.sort.is_some() || !on.is_empty() { tail.order } else { &[] };
+        let is_inherited = tail.order.first().is_some_and(inherited_order::is_key);
+        let order = if tail.limit.is_some() || tail.sort.is_some() || !on.is_empty() || is_inherited {
+            tail.order
+        } else {
+            &[]
+        };
         let (columns, mut positions) = (Vec::from_iter(selected.iter().map(|it| it.column.clone())), Vec::new());
         for key in on.iter().chain(order.iter().map(|key| &key.expr)) {
             let text = context.relation().canonical(key);
@@ -215,6 +224,12 @@ impl Planner<'_> {
                 selected.push(self.bind_entry(selected.len() + 1, &Entry::Expr(key, None), context, pending)?);
             }
         }
+        for position in &positions[on.len()..] {
+            if let Item::Expr(key) = &mut selected[*position].item {
+                *key = key.clone().with_json_null();
+            }
+        }
+
         let directions: Vec<_> = self.check(order.iter().map(sort_order).collect::<Result<_, _>>())?;
         let order = positions.split_off(on.len()).into_iter().zip(directions).collect();
         Some(Ordering { distinct_on: positions, order })
@@ -235,22 +250,20 @@ impl Planner<'_> {
                     Base::Groups(groups) => self.check(groups.grouped(index, span))?,
                 });
                 let relation = context.relation();
-                let output = Output { untyped: false, sums: relation.fields[index].sums, span };
-                return Some(Selected {
-                    item,
-                    column: relation.fields[index].column.clone(),
-                    text: relation.describe(index),
-                    output,
-                });
+                let field = &relation.fields[index];
+                let output = Output { untyped: false, sums: field.sums, is_exact: field.is_exact, span };
+                return Some(Selected { item, column: field.column.clone(), text: relation.describe(index), output });
             }
         };
         self.derive(expr, context, pending)?;
         let bound = self.check(crate::bind(expr, context, &self.catalog.env))?;
+        let bound = if self.nesting > 0 { bound.with_json_null() } else { bound.or_column() };
         let name = alias.map(defined_name).or_else(|| default_name(expr, context.relation()));
         let column = Column::new(name.unwrap_or_else(|| format!("column{position}")), bound.data_type());
         let output = Output {
             untyped: matches!(unparenthesized(expr), ast::Expr::Value(value) if value.value == ast::Value::Null),
             sums: shares::sums(expr, context.relation()),
+            is_exact: bound.as_column().is_some_and(|column| context.is_exact(column)),
             span: alias.map_or_else(|| expr.span(), |alias| alias.span),
         };
         Some(Selected { item: bound.into(), column, text: context.relation().canonical(expr), output })

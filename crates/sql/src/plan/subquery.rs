@@ -13,7 +13,7 @@ use super::planner::{Branch, Outer, Planner, error};
 use super::predicate::{Predicate, template};
 use super::relation::{Relation, as_name};
 use super::{calls, domain, rules, walk};
-use crate::expr::call::ONLY;
+use crate::expr::scalar_subquery::row_count;
 use crate::{Expr, Scope, SqlError};
 
 /// A bound subquery in an expression.
@@ -52,6 +52,13 @@ impl Scope for Correlated<'_> {
         self.inner.intercept(expr)
     }
 
+    fn is_exact(&self, column: usize) -> bool {
+        match column.checked_sub(self.outer.fields.len()) {
+            Some(column) => self.inner.is_exact(column),
+            None => self.outer.is_exact(column),
+        }
+    }
+
     fn is_local(&self, column: usize) -> bool {
         match column.checked_sub(self.outer.fields.len()) {
             Some(column) => self.inner.is_local(column),
@@ -85,8 +92,8 @@ pub(super) fn left_join(left: Plan, branch: &Branch, predicates: Vec<Predicate>)
     Ok(Kind::Project(joined, items).plan())
 }
 
-/// Appends the value of a subquery that may have several rows, and returns its column. Several rows are an error.
-fn only_value(left: &Plan, right: &Plan, mut predicates: Vec<Predicate>) -> Result<(Plan, usize), SqlError> {
+/// Appends the number of a subquery's rows and one of its values, and returns the column of that value.
+fn counted_value(left: &Plan, right: &Plan, mut predicates: Vec<Predicate>) -> Result<(Plan, usize), SqlError> {
     let width = left.width();
     let mut right = right.clone();
     if !predicates.iter().all(|it| domain::is_key(it, width)) {
@@ -113,13 +120,23 @@ fn only_value(left: &Plan, right: &Plan, mut predicates: Vec<Predicate>) -> Resu
     let joined =
         rules::join(left.clone(), grouped, JoinKind::Left, predicates.iter().map(|it| it.remap(&position)).collect());
 
-    let column = joined.width();
-    let is_only = template(&format!("\"{ONLY}\"(c0)"), &[joined.typed(column - 2)])?;
-    let value = (Item::Filtered(is_only, Box::new(Item::Column(column - 1))), joined.columns[column - 1].clone());
-    Ok((nodes::append(joined, [value]), column))
+    let column = joined.width() - 1;
+    Ok((joined, column))
 }
 
 impl Subquery {
+    /// Returns `true` for a value whose subquery may have several rows.
+    fn needs_count(&self) -> bool {
+        let predicates = self.branch.correlation.clone();
+        let keys = rules::with_keys(self.outer_width, JoinKind::Left, Strategy::Regular, predicates).keys;
+        let columns = keys.iter().filter_map(|(_, key, _)| match key {
+            Item::Float(key) | Item::Json(key) | Item::Converted(_, _, key) => key.as_column(),
+            key => key.as_column(),
+        });
+
+        matches!(self.test, Test::Value) && !self.branch.plan.is_identified_by(&Vec::from_iter(columns))
+    }
+
     /// Appends the values that are tested to a plan, and returns the conditions for a match.
     fn matching(&self, plan: Plan) -> Result<(Plan, Vec<Predicate>), SqlError> {
         let Test::Any(values, condition) = &self.test else {
@@ -153,17 +170,8 @@ impl Subquery {
         let ((left, predicates), right) = (self.matching(plan)?, &self.branch.plan);
         let width = left.width();
         let (plan, result) = match &self.test {
-            Test::Value => {
-                let keys = rules::with_keys(width, JoinKind::Left, Strategy::Regular, predicates.clone()).keys;
-                let columns = keys.iter().filter_map(|(_, key, _)| match key {
-                    Item::Float(key) | Item::Json(key) | Item::Converted(_, _, key) => key.as_column(),
-                    key => key.as_column(),
-                });
-                if !right.is_identified_by(&columns.collect::<Vec<_>>()) {
-                    return only_value(&left, right, predicates);
-                }
-                return Ok((left_join(left, &self.branch, predicates)?, width));
-            }
+            Test::Value if self.needs_count() => return counted_value(&left, right, predicates),
+            Test::Value => return Ok((left_join(left, &self.branch, predicates)?, width)),
             Test::Exists => {
                 let plan = rules::join(left, right.clone(), JoinKind::Mark, predicates);
                 let result = template(if self.negated { "NOT c0" } else { "c0" }, &[plan.typed(width)])?;
@@ -262,7 +270,13 @@ impl Planner<'_> {
                 let is_value = matches!(subquery.test, Test::Value);
                 let data_type = if is_value { subquery.branch.plan.columns[0].data_type } else { DataType::Bool };
                 let is_local = is_value && subquery.branch.plan.times[0].local;
-                found.push((context.derive(&syntax, data_type, is_local), subquery));
+                if subquery.needs_count() {
+                    context.derive(&row_count(&syntax), DataType::Int, false);
+                }
+
+                let derived = context.derive(&syntax, data_type, is_local);
+                context.derived[derived].is_exact = is_value && subquery.branch.outputs[0].is_exact;
+                found.push((derived, subquery));
             }
         }
         Some(())
@@ -281,6 +295,10 @@ impl Planner<'_> {
             }
             let attached = subquery.attach(plan).map_err(|error| SqlError { span: Some(subquery.span), ..error });
             (plan, context.derived[derived].column) = self.check(attached)?;
+            if subquery.needs_count() {
+                // The count precedes the value, both here and in the plan.
+                context.derived[derived - 1].column = context.derived[derived].column - 1;
+            }
             plan = self.within_limit(plan, subquery.span)?;
         }
         Some(plan)

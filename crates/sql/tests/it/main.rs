@@ -1,4 +1,5 @@
 //! Integration tests of the SQL crate.
 
+mod differences;
 mod plans;
 mod scalar;

@@ -43,6 +43,8 @@ const SAME: &str = r#"1234567890123456::numeric(20,0) ; round(1234567890123456, 
     substring('1 жук!' FROM '[[:alpha:]]+') ; regexp_replace('«a», $b', '[[:punct:][:space:]]', '', 'g')
     'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid ; '{a0ee-bc99-9c0b4ef8-bb6d6bb9-bd380a11}'::uuid ; 'a0eebc99'::uuid
     'A0EEBC999C0B4EF8BB6D6BB9BD380A11'::uuid = 'A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11'
+    ceil(100 * power(1.1, 2)) ; round(1.005 ^ 360, 14) ; power(0.0, -1) ; power(-1.5, 0.5) ; round(power(6.25, 0.5))
+    0.07::numeric(15, 2) BETWEEN 0.06 - 0.01 AND 0.06 + 0.01 ; regexp_replace('ab b bc', '\yb\y|\ma|\Yc\M', '-', 'g')
     jsonb_set('{"a": 1}', '{a}', coalesce(to_jsonb(NULL::text), 'null'))"#;
 
 fn text(sql: &str) -> Option<String> {
@@ -72,6 +74,10 @@ const RULES: &str =
     to_char(«n», «f») ; to_char(«n» * 100, «f») ; to_char(«n»::float8, «f») ; («i», «i») «op» («i», «i»)
     («i», «i», «i») «op» («i», «i», «i») ; («i», «i») IS DISTINCT FROM («i», «i»)
     «j» ; «j» IS NULL ; jsonb_typeof(«j») ; «j» = 'null' ; «j» || «j» ; «j» @> «j» ; jsonb_set('{\"a\": 1}', '{a}', «j»)
+    coalesce(«j», «j», '1') ; CASE WHEN «i» = 1 THEN «j» ELSE 'null' END ; nullif(«j», «j») ; «j» <> «j» ; «j» ? 'a'
+    «j» IN («j», 'null') ; «j» IS DISTINCT FROM «j» ; CASE «j» WHEN 'null' THEN 1 END ; concat(«j», 'x') ; to_jsonb(«j»)
+    jsonb_strip_nulls(«j»::jsonb) ; jsonb_build_array(coalesce(«j», «j»)) ; («j», 1) = («j», 1)
+    round(power(«n» + 0.5, «i» + 1), 12) ; round((«n» + 0.5) ^ (-3), 12)
     «s»::date ; «s»::timestamp ; «s»::text::timestamp AT TIME ZONE «z» ; («s»::timestamptz AT TIME ZONE «z»)::date
     date_trunc('day', «s»::timestamptz, «z»)";
 
@@ -174,6 +180,11 @@ fn functions_and_limits_that_postgres_lacks() {
         ("from_unixtime(0, 'yyyyMMdd')", Some("19700101")),
         ("timestampdiff(MINUTE, from_unixtime(0), from_unixtime(-179))", Some("-2")),
         ("timestampdiff(MONTH, DATE '2024-01-31', DATE '2024-03-30')", Some("1")),
+        ("time_bucket('3 months', TIMESTAMPTZ '2024-06-30 23:59Z')", Some("2024-04-01 00:00:00+00")),
+        ("time_bucket(INTERVAL '5 months', DATE '1999-12-31')", Some("1999-08-01 00:00:00")),
+        ("time_bucket('1 year', DATE '2024-03-31', '2030-04-01')", Some("2023-04-01 00:00:00")),
+        ("time_bucket('1 year', DATE '2024-03-31', '2030-04-06')", None),
+        ("time_bucket('1 day', DATE '2024-03-31', '2030-04-06 06:00')", Some("2024-03-30 06:00:00")),
         ("timestampadd(DAY, 1, from_unixtime(0))", Some("1970-01-02 00:00:00+00")),
         ("convert_tz('2024-07-01 12:00:00', 'Europe/Paris', 'Asia/Tokyo')", Some("2024-07-01 19:00:00")),
         ("parse_url('https://me:pw@[::1]:8080/a?x=1#top', 'HOST')", Some("[::1]")),

@@ -1,0 +1,101 @@
+//! Warns of syntax that has another result than in PostgreSQL.
+//!
+//! This reads the query as it was written, because the functions of other systems are rewritten to the same calls.
+
+use std::ops::ControlFlow;
+
+use sqlparser::ast::{self, BinaryOperator as Op, Expr as Ast};
+
+use super::clauses::{self, function_name, positional, unparenthesized};
+use super::walk;
+use crate::Environment;
+
+const CLOCK: &str = "the current time is each row's arrival time, so a row is tested once and \
+                     does not leave the result later; use a window, or write proctime()";
+const BASE64: &str = "encode adds no line breaks to Base64, where PostgreSQL adds one after 76 characters; \
+                      replace(encode(...), chr(10), '') is the same in both";
+const BOUNDARY: &str =
+    r"\b and \B in a pattern test for a word boundary, but are characters in PostgreSQL; write \y or \Y";
+const ALTERNATIVES: &str = "a pattern takes the first alternative that matches, where PostgreSQL takes the \
+                            longest; put longer alternatives first";
+
+/// The functions of PostgreSQL whose result depends on the length of a match.
+const EXTRACTING: [&str; 5] =
+    ["regexp_count", "regexp_match", "regexp_replace", "regexp_split_to_array", "regexp_substr"];
+
+/// Adds the warnings about a query to the environment's notes.
+pub(super) fn warn(query: &ast::Query, env: &Environment) {
+    if !env.rules().is_revised() {
+        return;
+    }
+
+    let mut is_in_replace = false;
+    let _ = crate::visit::expressions(query, |expr| {
+        // The first argument of a call is visited directly after it.
+        if let Some(warning) = difference(expr, env).filter(|it| !(is_in_replace && *it == BASE64)) {
+            env.rules().warn(warning.to_owned());
+        }
+        is_in_replace = is_call(expr, &["replace", "translate"]);
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+fn difference(expr: &Ast, env: &Environment) -> Option<&'static str> {
+    match expr {
+        Ast::BinaryOp { op: Op::Lt | Op::LtEq | Op::Gt | Op::GtEq | Op::Eq, .. } | Ast::Between { .. } => {
+            let clocks =
+                walk::find(expr, |it| is_call(it, &["now", "current_date", "current_timestamp", "localtimestamp"]));
+            (!clocks.is_empty()).then_some(CLOCK)
+        }
+        Ast::BinaryOp {
+            op: Op::PGRegexMatch | Op::PGRegexIMatch | Op::PGRegexNotMatch | Op::PGRegexNotIMatch,
+            right,
+            ..
+        } => in_pattern(&text(right)?, false),
+        Ast::Substring { substring_from: Some(pattern), .. } => in_pattern(&text(pattern)?, true),
+        Ast::Function(function) => {
+            let name = function_name(function).filter(|name| env.functions.get(name).is_none())?;
+            let second = text(positional(clauses::call(function).ok()?.arguments.get(1)?)?)?;
+
+            match name.as_str() {
+                "encode" => second.eq_ignore_ascii_case("base64").then_some(BASE64),
+                "regexp_like" => in_pattern(&second, false),
+                name if EXTRACTING.contains(&name) => in_pattern(&second, true),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+fn is_call(expr: &Ast, names: &[&str]) -> bool {
+    matches!(expr, Ast::Function(call) if function_name(call).is_some_and(|name| names.contains(&&*name)))
+}
+
+fn text(expr: &Ast) -> Option<String> {
+    let Ast::Value(literal) = unparenthesized(expr) else { return None };
+    literal.value.clone().into_string()
+}
+
+/// Checks a pattern. With `extracts`, the length of its matches matters.
+fn in_pattern(pattern: &str, extracts: bool) -> Option<&'static str> {
+    let pattern = pattern.replace(r"\\", "\0").replace(r"\|", "\0").replace("(?:", "(");
+    if pattern.contains(r"\b") || pattern.contains(r"\B") {
+        return Some(BOUNDARY);
+    }
+
+    (extracts && pattern.split(['(', ')']).any(has_shadowed_alternative)).then_some(ALTERNATIVES)
+}
+
+/// Returns `true` if an alternative is the start of a later one, as in `\d+|\d+\.\d+`.
+fn has_shadowed_alternative(group: &str) -> bool {
+    let mut alternatives = Vec::from_iter(group.split('|').filter(|it| !it.is_empty()).zip(0_usize..));
+    alternatives.sort_unstable();
+    alternatives.dedup_by_key(|(text, _)| *text);
+
+    // In this order, the texts that start with another follow it directly.
+    alternatives.iter().enumerate().any(|(index, (short, position))| {
+        let mut longer = alternatives[index + 1..].iter().take_while(|(text, _)| text.starts_with(short));
+        longer.any(|(_, other)| other > position)
+    })
+}

@@ -1,0 +1,38 @@
+//! Handles the places in a plan where JSON's `null` becomes NULL: its results and its keys.
+//!
+//! A stream has only one null. If keys had two, a result could have two rows with one key, and a sink would drop one.
+
+use squall_types::{Column, DataType};
+
+use super::nodes::PhysicalPlan;
+use super::transform::Item;
+use crate::revision::Rules;
+
+/// Removes the markers from the `results`, and warns of keys that can be JSON's `null`.
+pub(super) fn finish(plan: &mut PhysicalPlan, results: &[Column], rules: &Rules) {
+    let mut items = plan.nodes.iter().flat_map(|node| &node.transform.items);
+    if rules.is_revised() && items.any(|item| merges_nulls(item, rules)) {
+        let warning = "JSON's null counts as NULL in a key of GROUP BY, DISTINCT, PARTITION BY or a join, unlike in \
+                       PostgreSQL; use `->>`, or cast the key to text to tell them apart";
+        rules.warn(warning.to_owned());
+    }
+
+    let Some(last) = plan.nodes.last_mut().filter(|_| rules.stores_json_null()) else { return };
+    for (item, column) in last.transform.items.iter_mut().zip(results) {
+        if column.data_type == DataType::Json {
+            *item = Item::Converted(DataType::Json, DataType::Json, Box::new(item.clone()));
+        }
+    }
+}
+
+fn merges_nulls(item: &Item, rules: &Rules) -> bool {
+    match item {
+        Item::Json(key) => match &**key {
+            Item::Expr(expr) => expr.can_be_json_null(),
+            _ => rules.stores_json_null(),
+        },
+        Item::Filtered(_, item) | Item::Converted(_, _, item) => merges_nulls(item, rules),
+        Item::Packed(items, _) => items.iter().any(|item| merges_nulls(item, rules)),
+        _ => false,
+    }
+}
