@@ -27,4 +27,5 @@ mod ttl;
 mod types;
 mod updates;
 mod upserts;
+mod values;
 mod wiring;

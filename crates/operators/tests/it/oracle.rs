@@ -86,7 +86,7 @@ LANGUAGE sql AS $$
   SELECT k, n, x, min(at) OVER w, max(at) OVER w + gap FROM numbered WINDOW w AS (PARTITION BY key, session)
 $$;";
 
-struct Oracle {
+pub struct Oracle {
     postgres: Postgres,
     a: Mock,
     b: Mock,
@@ -108,8 +108,13 @@ impl Oracle {
         Self { postgres, a, b, must_stream: true }
     }
 
+    /// Starts an oracle for queries that may emit all their results at once.
+    pub fn for_values(seed: u64) -> Self {
+        Self { must_stream: false, ..Self::start(seed) }
+    }
+
     /// Runs queries named `q1`, `q2` and so on, and compares the results of the last one with `batch`.
-    fn chain(&self, queries: &[&str], batch: &str) {
+    pub fn chain(&self, queries: &[&str], batch: &str) {
         let mut pipeline = Pipeline::new(2, 3);
         pipeline.options.changes = queries.len() > 1;
         (pipeline.options.parallelism, pipeline.options.tasks) = (Some(3), Some(5));
@@ -141,7 +146,7 @@ impl Oracle {
     }
 
     /// Checks a query that PostgreSQL can run as it is.
-    fn same(&self, sql: &str) {
+    pub fn same(&self, sql: &str) {
         self.chain(&[sql], sql);
     }
 }
@@ -465,7 +470,7 @@ fn subqueries_and_the_syntax_of_other_systems_match_postgres() {
 
 #[test]
 fn exact_numbers_orders_and_subqueries() {
-    let oracle = Oracle { must_stream: false, ..Oracle::start(7) };
+    let oracle = Oracle::for_values(7);
     let few = "WITH o AS (SELECT * FROM a WHERE id % 20 = 0), p AS (SELECT * FROM b WHERE id % 10 = 0)";
 
     for query in [

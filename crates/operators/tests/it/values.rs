@@ -1,0 +1,134 @@
+//! Values that pass through subqueries and bolts: JSON's `null`, exact numbers and orders.
+
+use squall::Value;
+use squall::testing::Mock;
+use squall_sql::Revision;
+
+use crate::common::{Pipeline, event, plan, rejected, result, run};
+use crate::oracle::Oracle;
+
+/// The key `v` of `doc` is `null`, missing, an array or a number.
+const DOCS: &str = r#"WITH d AS (SELECT id, CASE id % 4 WHEN 0 THEN '{"v": null}' WHEN 1 THEN '{}'
+    WHEN 2 THEN '{"v": [null]}' ELSE jsonb_build_object('v', id) END AS doc FROM a WHERE id < 12),
+    t AS (SELECT id, doc -> 'v' AS v FROM d)"#;
+
+fn numbers(values: &[i64]) -> Mock {
+    Mock::rows(values.iter().map(|n| event("k", *n, 0)))
+}
+
+/// Runs queries named `q0`, `q1` and so on over these values of `n`, and returns the last result.
+fn answer(revision: Revision, queries: &[&str], values: &[i64]) -> Vec<Value> {
+    let mut pipeline = Pipeline::new(1, 1);
+    pipeline.catalog.env.set_revision(revision);
+    pipeline.options.changes = queries.len() > 1;
+    for (index, sql) in queries.iter().enumerate() {
+        pipeline.catalog.env.start_notes();
+        pipeline = pipeline.query(&format!("q{index}"), sql);
+    }
+
+    let last = format!("q{}", queries.len() - 1);
+    let schema = pipeline.catalog.streams[&last].clone();
+    let done = pipeline.run(numbers(values), Mock::new());
+    assert_eq!(rejected(&done), [], "{queries:?}");
+
+    result(&done, &last, &schema).concat()
+}
+
+#[test]
+fn json_null_orders_and_constant_rows_match_postgres() {
+    let oracle = Oracle::for_values(9);
+
+    for query in [
+        "SELECT id FROM d ORDER BY doc -> 'v', id LIMIT 4",
+        "SELECT id, rank() OVER (ORDER BY doc -> 'v' DESC), lag(doc -> 'v') OVER (ORDER BY id) IS NULL FROM d",
+        "SELECT id, v IS NULL, jsonb_typeof(v), v = 'null', coalesce(v, '1')::text, v ->> 'a' FROM t",
+        "SELECT jsonb_set('{}', '{a}', v)::text, jsonb_build_array(v)::text FROM (SELECT * FROM t ORDER BY v LIMIT 9) s",
+        "SELECT count(v), jsonb_agg(v ORDER BY id)::text, to_jsonb(array_agg(v ORDER BY id))::text FROM t",
+        "SELECT d.id, v::text FROM d LEFT JOIN (SELECT * FROM t UNION ALL SELECT 20, 'null'::jsonb) u ON u.id = d.id * 4",
+        "SELECT id, (SELECT v FROM t WHERE t.id = d.id + 1) IS NULL FROM d",
+        "SELECT string_agg(s, ',') FROM (SELECT * FROM (SELECT id::text AS s FROM \
+         (SELECT id FROM d ORDER BY id % 5 DESC, id LIMIT 9) x WHERE id <> 3) y) z",
+        ", x AS (SELECT id FROM d ORDER BY -id LIMIT 9), y(m) AS (SELECT id + 1 FROM x) SELECT array_agg(m)::text FROM y",
+        "SELECT id FROM (SELECT id FROM d ORDER BY id DESC LIMIT 9) x LIMIT 2",
+        "SELECT id, CASE WHEN id < 2 THEN (SELECT id FROM t WHERE t.id < d.id) END, coalesce(id, (SELECT id FROM t)) FROM d",
+        "SELECT id, (p * 2)::float8, day::text, j::text, at AT TIME ZONE 'Asia/Tokyo' FROM d JOIN (VALUES \
+         ('1', 1.5, '2026-01-01T01:00+02', 'null', TIMESTAMP '2026-01-01'), \
+         (2, '2.125', DATE '2026-03-01', '1'::jsonb, '2026-01-01 10:00+02')) v(id, p, day, j, at) USING (id)",
+    ] {
+        oracle.same(&format!("{DOCS} {query}"));
+    }
+
+    let view = "SELECT id / 2 AS g, avg(id) AS m, max(id) * 10 * 1.1 AS p, count(*) AS c, sum(id) / 3.0 AS third \
+                FROM a WHERE id < 40 GROUP BY 1";
+    for query in [
+        "SELECT g, round(m), m::bigint, ceil(p / 1.1), round(coalesce(m, 0)) AS r FROM q2",
+        "SELECT round(min(m)), sum(m * 0.1) * 10 = sum(m), round(avg(m) + 1) AS r FROM (SELECT m FROM q2 UNION ALL SELECT m FROM q2) t",
+        "SELECT g, round(lag(m) OVER (ORDER BY g)), round((SELECT min(m) FROM q2)) AS r FROM q2",
+        "SELECT g, (c / sum(c) OVER ())::float8 FROM q2",
+        "SELECT g, round(m) FROM q2 WHERE third = m * c / 3.0",
+    ] {
+        oracle.chain(&[view, "SELECT * FROM q1", query], &format!("WITH q2 AS ({view}) {query}"));
+    }
+}
+
+#[test]
+fn results_and_keys_hold_json_null_as_null() {
+    let input = "(SELECT '[null]'::jsonb -> n AS v FROM a) t";
+    let check =
+        |sql: String, expected: &[Value]| assert_eq!(answer(Revision::LATEST, &[&sql], &[0, 1]), expected, "{sql}");
+
+    check(format!("SELECT * FROM {input}"), &[Value::Null, Value::Null]);
+    check(format!("SELECT *, count(*), count(v) FROM {input} GROUP BY v"), &[Value::Null, 2.into(), 1.into()]);
+    check(format!("SELECT e FROM {input}, UNNEST(v) AS u(e)"), &[]);
+    assert_eq!(plan(&format!("SELECT v, count(*) FROM {input} GROUP BY v")).output().update_key, Some(vec![0]));
+}
+
+#[test]
+fn the_first_revision_keeps_its_values() {
+    for (queries, first, second) in [
+        (&["SELECT avg(n) AS m FROM a", "SELECT round(m) FROM q0"][..], Value::Float(4.0), Value::Float(5.0)),
+        (&["SELECT max(ceil(n * 20 * power(1.1, 2))) FROM a"], 122.0.into(), 121.0.into()),
+        (&["SELECT count(v) FROM (SELECT '[null]'::jsonb -> (n - 4) AS v FROM a) t"], 0.into(), 1.into()),
+        (&["SELECT max(coalesce('[null]'::jsonb -> 0, '1')::text) FROM a"], "1".into(), "null".into()),
+    ] {
+        assert_eq!(answer(Revision::First, queries, &[4, 5]), [first], "{queries:?}");
+        assert_eq!(answer(Revision::Second, queries, &[4, 5]), [second], "{queries:?}");
+    }
+}
+
+#[test]
+fn results_that_are_floats_keep_the_range_of_floats() {
+    let input = [9_000_000_000_000_000_000, 8_000_000_000_000_000_000];
+    let sums = "sum(n * 1.0 * n), avg(n * 1.0 * n), sum(1.0 / n / n / n), avg(1.0 / n / n), avg(n) * avg(n) * avg(n)";
+
+    for sql in [
+        "SELECT n * 1.0 * n * n, 1.0 / n / n / n, -(1.0 / n / n) * n * n, n * 1.0 * n + n * 1.0 * n, power(n * 0.5, -9), \
+         power(1.5, 1000), (1.0 / n / n / n)::int, ceil(1.0 / n / n / n), (1.0 / n / n / n)::decimal(4, 2) FROM a",
+        &format!("SELECT {sums} FROM a"),
+        &format!("SELECT {sums} FROM TUMBLE(a, at, '1s') GROUP BY window_end"),
+    ] {
+        let expected = answer(Revision::First, &[sql], &input);
+        let actual = answer(Revision::Second, &[sql], &input);
+        assert!(!actual.is_empty() && actual.len() == expected.len(), "{sql}");
+
+        for (actual, expected) in actual.iter().zip(&expected) {
+            let expected = expected.as_f64().unwrap();
+            assert!(
+                (actual.as_f64().unwrap() - expected).abs() <= 1e-14 * expected.abs(),
+                "{sql}: {actual}, not {expected}"
+            );
+        }
+    }
+
+    let declared = run("SELECT n::decimal * n * n, n * 1.1 FROM a", numbers(&input));
+    assert_eq!(rejected(&declared).len(), 2);
+}
+
+#[test]
+fn a_subquery_with_several_rows_rejects_only_the_rows_that_read_it() {
+    let sql = "SELECT n, CASE WHEN n = 2 THEN (SELECT n FROM a) ELSE 0 END FROM a";
+    let done = run(sql, numbers(&[1, 2]));
+
+    assert_eq!(result(&done, "q", plan(sql).output()), [[Value::Int(1), Value::Int(0)]]);
+    assert!(rejected(&done).iter().any(|(_, reason)| reason.contains("has several rows")));
+}
