@@ -5,7 +5,7 @@ use std::io::Read;
 use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 
-use squall::{Code, Column, TopologyBuilder};
+use squall::{Code, Column, DataType, TopologyBuilder};
 use squall_connectors::stdio::StdinOptions;
 use squall_operators::Delivery;
 use squall_sql::StreamSchema;
@@ -101,10 +101,14 @@ pub struct AdHocQuery {
     /// The names of the query's bolt, sink and view.
     ids: [String; 3],
     schema: StreamSchema,
-    /// The keys of `ORDER BY`, as positions among the results and the `sort_columns`.
+    /// The keys of `ORDER BY`, as positions among the results, the `sort_columns` and the `json_keys`.
     order: Vec<(usize, SortOrder)>,
     /// The places of the keys that are not results.
     sort_columns: Vec<Span>,
+    /// See [`Edits::columns`].
+    column_names: Vec<String>,
+    /// See [`Edits::json_keys`].
+    json_keys: Vec<usize>,
     /// For each input, the columns that the query reads.
     used: Vec<BTreeSet<usize>>,
     /// Whether a [`Form::Table`] is read while recorded input is still being read.
@@ -129,6 +133,8 @@ impl AdHocQuery {
             schema,
             order,
             sort_columns,
+            column_names: Vec::new(),
+            json_keys: Vec::new(),
             used,
             shows_progress: true,
             drift: Drift::default(),
@@ -188,7 +194,7 @@ impl AdHocQuery {
             input.choose_event_time(&self.statement.windows, &self.statement.version_times);
         }
 
-        (self.order, self.sort_columns, self.schema) = Default::default();
+        (self.order, self.sort_columns, self.json_keys, self.schema) = Default::default();
         let mut pipeline = self.check(&self.edits(true, true), false)?;
         self.warnings = pipeline.notes.values().flat_map(squall_sql::Notes::warnings).collect();
         self.schema = pipeline.streams[&self.ids[0]].clone();
@@ -196,10 +202,21 @@ impl AdHocQuery {
         if !self.sort_columns.is_empty() {
             pipeline = self.check(&self.edits(true, true), false)?;
         }
+        self.add_json_keys(&pipeline.streams[&self.ids[0]].columns);
         if let Some(Kind::Query { query, .. }) = pipeline.component(&self.ids[0]).map(|bolt| &bolt.kind) {
             self.used = self.sources.inputs.iter().map(|input| query.used_columns(&input.id)).collect();
         }
         Ok(())
+    }
+
+    /// Replaces each key of the order that is JSON with a sort key, which follows all `columns`.
+    fn add_json_keys(&mut self, columns: &[Column]) {
+        self.column_names = columns.iter().map(|column| identifier(&column.name)).collect();
+
+        for (column, _) in self.order.iter_mut().filter(|(column, _)| columns[*column].data_type == DataType::Json) {
+            self.json_keys.push(*column);
+            *column = columns.len() + self.json_keys.len() - 1;
+        }
     }
 
     fn resolve_order(&mut self) -> Result<(), InvalidFile> {
@@ -231,7 +248,14 @@ impl AdHocQuery {
         let nothing = self.sources.inputs.iter().find(|input| matches!(input.origin, Origin::Nothing));
         let wrapper = nothing.map(|input| format!("WITH squall_unused AS (SELECT * FROM {}) ", identifier(&input.id)));
         let sort_columns = if sorts { &self.sort_columns[..] } else { &[] };
-        Edits { cut: self.statement.sort_clause.clone().or(limit), sort_columns, wrapper }
+        let json_keys = if sorts { &self.json_keys[..] } else { &[] };
+        Edits {
+            cut: self.statement.sort_clause.clone().or(limit),
+            sort_columns,
+            wrapper,
+            columns: &self.column_names,
+            json_keys,
+        }
     }
 
     /// Returns a pipeline file that runs `sql`. `sink` has the options of its sink.

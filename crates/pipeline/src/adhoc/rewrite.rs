@@ -1,5 +1,7 @@
 //! Writes the SQL that a bolt runs for an ad hoc query, and maps places in it back to the user's text.
 
+use squall_sql::physical::JSON_SORT_KEY;
+
 use super::statement::Statement;
 use crate::problem::Span;
 
@@ -12,6 +14,10 @@ pub(super) struct Edits<'a> {
     pub sort_columns: &'a [Span],
     /// Text before a `SELECT *` that reads the query as a subquery.
     pub wrapper: Option<String>,
+    /// The names of all columns as SQL, including the `sort_columns`.
+    pub columns: &'a [String],
+    /// The JSON columns whose sort keys are appended. Only the query can tell their `null` from NULL.
+    pub json_keys: &'a [usize],
 }
 
 /// A rewritten query.
@@ -29,6 +35,14 @@ impl Rewritten {
         if let Some(wrapper) = &edits.wrapper {
             out.sql = format!("{wrapper}SELECT * FROM (\n");
         }
+        if !edits.json_keys.is_empty() {
+            let key = |(index, column): (usize, &usize)| {
+                format!("\"{JSON_SORT_KEY}\"({}) AS squall_json_{index}", edits.columns[*column])
+            };
+            let keys = Vec::from_iter(edits.json_keys.iter().enumerate().map(key));
+            out.sql += &format!("SELECT *, {} FROM (\n", keys.join(", "));
+        }
+
         let end = edits.cut.as_ref().map_or(statement.end, |cut| statement.sql[..cut.start].trim_end().len());
         let select_end = statement.select_end.filter(|_| !edits.sort_columns.is_empty()).map_or(end, |at| at.min(end));
         out.copy(statement, names, 0..select_end);
@@ -38,6 +52,9 @@ impl Rewritten {
             out.sql += &format!(" AS squall_sort_{index} ");
         }
         out.copy(statement, names, select_end..end);
+        if !edits.json_keys.is_empty() {
+            out.sql += &format!("\n) AS unsorted({})", edits.columns.join(", "));
+        }
         if edits.wrapper.is_some() {
             out.sql += "\n) AS result";
         }

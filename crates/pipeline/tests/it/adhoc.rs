@@ -105,6 +105,10 @@ fn a_query_over_files_gives_the_batch_answer() {
         ("SELECT zone FROM '@trips.csv' LIMIT 2", "1, 2"),
         ("SELECT zone, count(*) FROM '@trips.csv' GROUP BY zone LIMIT 1", "1 2"),
         ("SELECT zone FROM '@trips.csv' LIMIT 0", ""),
+        ("SELECT DISTINCT '[0, 9, 10, 2.5]'::json -> zone FROM '@trips.csv' ORDER BY 1 DESC LIMIT 1", "10"),
+        ("SELECT zone FROM '@trips.csv' ORDER BY '[0, 7, null]'::json -> zone", "2, 2, 1, 1, 3"),
+        ("SELECT id, id, '[0, 7, null]'::json -> id AS \"A b\" FROM '@zones.jsonl' ORDER BY 3", "2 2 null, 1 1 7"),
+        ("SELECT n FROM (VALUES (1, '[1, 1]'::json), (2, '[2]'), (3, 'null')) t(n, j) ORDER BY j", "3, 2, 1"),
         (
             "SELECT count(*) FROM TUMBLE('@trips.csv', at, INTERVAL '1 hour') GROUP BY window_start ORDER BY window_start",
             "2, 2, 1",
