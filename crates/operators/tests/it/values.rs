@@ -42,15 +42,19 @@ fn json_null_orders_and_constant_rows_match_postgres() {
         "SELECT id FROM d ORDER BY doc -> 'v', id LIMIT 4",
         "SELECT id, rank() OVER (ORDER BY doc -> 'v' DESC), lag(doc -> 'v') OVER (ORDER BY id) IS NULL FROM d",
         "SELECT id, v IS NULL, jsonb_typeof(v), v = 'null', coalesce(v, '1')::text, v ->> 'a' FROM t",
-        "SELECT jsonb_set('{}', '{a}', v)::text, jsonb_build_array(v)::text FROM (SELECT * FROM t ORDER BY v LIMIT 9) s",
+        "SELECT jsonb_set('{}', '{a}', v)::text, jsonb_build_array(v)::text \
+         FROM (SELECT * FROM t ORDER BY v LIMIT 9) s",
         "SELECT count(v), jsonb_agg(v ORDER BY id)::text, to_jsonb(array_agg(v ORDER BY id))::text FROM t",
-        "SELECT d.id, v::text FROM d LEFT JOIN (SELECT * FROM t UNION ALL SELECT 20, 'null'::jsonb) u ON u.id = d.id * 4",
+        "SELECT d.id, v::text FROM d \
+         LEFT JOIN (SELECT * FROM t UNION ALL SELECT 20, 'null'::jsonb) u ON u.id = d.id * 4",
         "SELECT id, (SELECT v FROM t WHERE t.id = d.id + 1) IS NULL FROM d",
         "SELECT string_agg(s, ',') FROM (SELECT * FROM (SELECT id::text AS s FROM \
          (SELECT id FROM d ORDER BY id % 5 DESC, id LIMIT 9) x WHERE id <> 3) y) z",
-        ", x AS (SELECT id FROM d ORDER BY -id LIMIT 9), y(m) AS (SELECT id + 1 FROM x) SELECT array_agg(m)::text FROM y",
+        ", x AS (SELECT id FROM d ORDER BY -id LIMIT 9), y(m) AS (SELECT id + 1 FROM x) \
+         SELECT array_agg(m)::text FROM y",
         "SELECT id FROM (SELECT id FROM d ORDER BY id DESC LIMIT 9) x LIMIT 2",
-        "SELECT id, CASE WHEN id < 2 THEN (SELECT id FROM t WHERE t.id < d.id) END, coalesce(id, (SELECT id FROM t)) FROM d",
+        "SELECT id, CASE WHEN id < 2 THEN (SELECT id FROM t WHERE t.id < d.id) END, \
+         coalesce(id, (SELECT id FROM t)) FROM d",
         "SELECT id, (p * 2)::float8, day::text, j::text, at AT TIME ZONE 'Asia/Tokyo' FROM d JOIN (VALUES \
          ('1', 1.5, '2026-01-01T01:00+02', 'null', TIMESTAMP '2026-01-01'), \
          (2, '2.125', DATE '2026-03-01', '1'::jsonb, '2026-01-01 10:00+02')) v(id, p, day, j, at) USING (id)",
@@ -62,7 +66,8 @@ fn json_null_orders_and_constant_rows_match_postgres() {
                 FROM a WHERE id < 40 GROUP BY 1";
     for query in [
         "SELECT g, round(m), m::bigint, ceil(p / 1.1), round(coalesce(m, 0)) AS r FROM q2",
-        "SELECT round(min(m)), sum(m * 0.1) * 10 = sum(m), round(avg(m) + 1) AS r FROM (SELECT m FROM q2 UNION ALL SELECT m FROM q2) t",
+        "SELECT round(min(m)), sum(m * 0.1) * 10 = sum(m), round(avg(m) + 1) AS r \
+         FROM (SELECT m FROM q2 UNION ALL SELECT m FROM q2) t",
         "SELECT g, round(lag(m) OVER (ORDER BY g)), round((SELECT min(m) FROM q2)) AS r FROM q2",
         "SELECT g, (c / sum(c) OVER ())::float8 FROM q2",
         "SELECT g, round(m) FROM q2 WHERE third = m * c / 3.0",
@@ -102,7 +107,8 @@ fn results_that_are_floats_keep_the_range_of_floats() {
     let sums = "sum(n * 1.0 * n), avg(n * 1.0 * n), sum(1.0 / n / n / n), avg(1.0 / n / n), avg(n) * avg(n) * avg(n)";
 
     for sql in [
-        "SELECT n * 1.0 * n * n, 1.0 / n / n / n, -(1.0 / n / n) * n * n, n * 1.0 * n + n * 1.0 * n, power(n * 0.5, -9), \
+        "SELECT n * 1.0 * n * n, 1.0 / n / n / n, -(1.0 / n / n) * n * n, n * 1.0 * n + n * 1.0 * n, \
+         power(n * 0.5, -9), (1.0 / n / n / n)::decimal, \
          power(1.5, 1000), (1.0 / n / n / n)::int, ceil(1.0 / n / n / n), (1.0 / n / n / n)::decimal(4, 2) FROM a",
         &format!("SELECT {sums} FROM a"),
         &format!("SELECT {sums} FROM TUMBLE(a, at, '1s') GROUP BY window_end"),

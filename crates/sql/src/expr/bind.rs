@@ -338,8 +338,6 @@ impl<'a> Binder<'a> {
                 let to = cast::type_of(data_type).unwrap_or(Type::Json);
                 if to == Type::Text {
                     self.check_text(inner, traced.0.ty);
-                }
-                if *data_type == ast::DataType::Text {
                     traced = self.marked("a cast to text", traced, span);
                 } else if to == Type::Json && matches!(traced.1, Origin::Marked(_)) {
                     self.next_origin = traced.1.clone();

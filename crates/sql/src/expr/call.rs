@@ -163,10 +163,11 @@ impl Binder<'_> {
         let mut args = Vec::from_iter(traced.iter().map(|it| it.0.clone()));
         match (name, traced.as_slice()) {
             ("jsonb_set", [_, _, new, ..]) => {
-                args[2] = self.marked_argument(name, new, span).unwrap_or_else(|| new.0.clone())
+                self.check_json_column(name, new);
+                args[2] = self.marked_argument(name, new, span).unwrap_or_else(|| new.0.clone());
             }
             ("json_typeof" | "jsonb_typeof", [doc]) => {
-                self.check_type_name(doc);
+                self.check_json_column(name, doc);
                 args[0] = self.marked_argument(name, doc, span).unwrap_or_else(|| doc.0.clone());
             }
             ("to_json" | "to_jsonb" | "json_strip_nulls" | "jsonb_strip_nulls", [(_, Origin::Marked(doc))]) => {

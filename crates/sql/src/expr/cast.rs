@@ -207,9 +207,6 @@ fn restrict(value: Value, modifier: Modifier) -> Eval<Value> {
         (Modifier::Unsigned, Value::Int(number @ ..0)) => Err(EvalError::new(format!("{number} is negative"))),
         (Modifier::None, _) => Ok(value),
         (Modifier::Numeric { .. }, Value::Float(number)) if number.is_nan() => Ok(value),
-        (Modifier::Numeric { .. }, Value::Float(number)) if decimal::is_too_small(*number) => {
-            restrict(decimal::from_float(*number), modifier)
-        }
         (Modifier::Numeric { .. }, _) if decimal::is_beyond(&value) => Err(decimal::overflow()),
         (_, Value::List(_)) => list::map(&value, |item| restrict(item.clone(), modifier)),
         (Modifier::Numeric { precision, scale }, _) => {

@@ -80,6 +80,11 @@ impl Binder<'_> {
         }
 
         let from = operand.ty;
+        if from == Type::Numeric && cast::is_decimal(to) && self.env.rules().was_float(operand.span) {
+            // The operand can be a float that is too small for a decimal.
+            operand = operand.map(from, cast::exact_to_decimal);
+        }
+
         let is_constant = operand.is_constant();
         let result = cast::cast(operand, to, lenient)?;
         if is_constant {

@@ -84,10 +84,12 @@ impl Binder<'_> {
         }
     }
 
-    /// Checks the argument of `jsonb_typeof`.
-    pub(super) fn check_type_name(&self, doc: &Traced) {
+    /// Checks an argument for which `function` tells JSON's `null` from NULL.
+    pub(super) fn check_json_column(&self, function: &str, doc: &Traced) {
         if json_null::is_unmarked_column(doc) {
-            self.warn("a JSON column holds null as NULL, so its type is never 'null'; pass coalesce(column, 'null')");
+            self.warn(format_args!(
+                "a JSON column holds null as NULL, for which {function} gives NULL; pass coalesce(column, 'null')"
+            ));
         }
     }
 }

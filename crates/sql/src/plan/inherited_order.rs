@@ -44,7 +44,7 @@ fn set_order(call: &mut ast::Function, keys: &[ast::OrderByExpr]) -> bool {
 impl Planner<'_> {
     /// Rewrites such calls, and adds the keys to the rows.
     ///
-    /// If the `SELECT` only filters and projects its rows, this returns the keys for its `LIMIT` and for the next query.
+    /// If the `SELECT` only filters and projects, this returns the keys for its `LIMIT` and for the next query.
     pub(super) fn inherit_order(
         &self,
         select: &mut ast::Select,

@@ -34,7 +34,8 @@ fn a_difference_has_a_warning_and_its_remedy_has_none() {
         ("substring(s FROM '1(?:m|s|ms)')", "longest", "substring(s FROM '1(?:ms|m|s)'), s ~ 'm|ms'"),
         ("encode(s::bytea, 'base64')", "line breaks", "replace(encode(s::bytea, 'base64'), chr(10), ''), to_base64(s)"),
         ("doc = 'null'", "never equals", "doc -> 'a' = 'null'"),
-        ("jsonb_typeof(doc)", "never 'null'", "jsonb_typeof(coalesce(doc, 'null'))"),
+        ("jsonb_typeof(doc)", "gives NULL", "jsonb_typeof(coalesce(doc, 'null'))"),
+        ("jsonb_set('{}', '{a}', doc)", "gives NULL", "jsonb_set(doc, '{a}', coalesce(doc, 'null'))"),
         ("DISTINCT doc -> 'a'", "in a key", "DISTINCT doc, (doc -> 'a')::text"),
         ("count(DISTINCT doc -> 'a')", "in a key", "rank() OVER (ORDER BY doc -> 'a')"),
     ] {

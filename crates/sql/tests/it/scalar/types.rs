@@ -76,7 +76,7 @@ const RULES: &str =
     «j» ; «j» IS NULL ; jsonb_typeof(«j») ; «j» = 'null' ; «j» || «j» ; «j» @> «j» ; jsonb_set('{\"a\": 1}', '{a}', «j»)
     coalesce(«j», «j», '1') ; CASE WHEN «i» = 1 THEN «j» ELSE 'null' END ; nullif(«j», «j») ; «j» <> «j» ; «j» ? 'a'
     «j» IN («j», 'null') ; «j» IS DISTINCT FROM «j» ; CASE «j» WHEN 'null' THEN 1 END ; concat(«j», 'x') ; to_jsonb(«j»)
-    jsonb_strip_nulls(«j»::jsonb) ; jsonb_build_array(coalesce(«j», «j»)) ; («j», 1) = («j», 1)
+    jsonb_strip_nulls(«j»::jsonb) ; jsonb_build_array(coalesce(«j», «j»)) ; («j», 1) = («j», 1) ; «j»::varchar(3)
     round(power(«n» + 0.5, «i» + 1), 12) ; round((«n» + 0.5) ^ (-3), 12)
     «s»::date ; «s»::timestamp ; «s»::text::timestamp AT TIME ZONE «z» ; («s»::timestamptz AT TIME ZONE «z»)::date
     date_trunc('day', «s»::timestamptz, «z»)";
