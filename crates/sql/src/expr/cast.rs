@@ -258,6 +258,10 @@ pub(super) fn exact_to_decimal(value: &Value) -> Eval<Value> {
 }
 
 fn decimal_to_int(value: &Value) -> Eval<Value> {
+    if matches!(value, Value::Float(number) if decimal::is_too_small(*number)) {
+        return Ok(Value::Int(0));
+    }
+
     let whole = decimal::round(param::Exact::read(&(), value)?, 0)?;
     i64::try_from(whole.digits()).map(Value::Int).map_err(|_| math::int_overflow())
 }
