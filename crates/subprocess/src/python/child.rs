@@ -139,8 +139,11 @@ impl Launcher {
 
 fn greeting(spec: &Spec, script: &Path, source: &[u8]) -> Vec<u8> {
     let columns = |columns: &[Column]| {
-        let pair =
-            |it: &Column| Value::List([it.name.as_str().into(), it.data_type.to_string().as_str().into()].into());
+        let pair = |it: &Column| {
+            // Python exchanges nested values as JSON.
+            let data_type = if it.data_type.shape().is_some() { it.data_type.base() } else { it.data_type };
+            Value::List([it.name.as_str().into(), data_type.to_string().as_str().into()].into())
+        };
         Value::List(columns.iter().map(pair).collect())
     };
     let entries = [

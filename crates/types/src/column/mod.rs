@@ -1,9 +1,14 @@
 //! Typed columns, shared by SQL, formats and connectors.
 
+mod member;
+mod nested;
+mod parse;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::nested::{NestedType, Shape, TypeError};
 use crate::Decimal;
 
 /// The type of a column. Every column may also hold [`Value::Null`](crate::Value::Null).
@@ -44,6 +49,9 @@ pub enum DataType {
     /// A length of time, held as an int of microseconds. Only the planner uses it: a query emits it as a float of seconds.
     #[doc(hidden)]
     Interval,
+    /// A record, a map or a list, held as a [`Json`](Self::Json) value of a known [`Shape`]. Create it with
+    /// [`nested`](Self::nested), or parse text such as `record(id int, tags text[])`.
+    Nested(NestedType),
 }
 
 /// The type of the items of a [`DataType::List`]. [`DataType::item`] returns it as a `DataType`.
@@ -72,11 +80,11 @@ impl DataType {
             .then_some(Self::Decimal { precision, scale })
     }
 
-    /// Returns the type of a list of `item`, or `None` if `item` is a list.
+    /// Returns the type of a list of `item`, or `None` if `item` is a list or is nested.
     pub const fn list_of(item: Self) -> Option<Self> {
         Some(Self::List(ItemType(match item {
             Self::Text => return Some(Self::TextList),
-            Self::TextList | Self::List(_) | Self::Interval => return None,
+            Self::TextList | Self::List(_) | Self::Interval | Self::Nested(_) => return None,
             Self::Bool => Item::Bool,
             Self::Int => Item::Int,
             Self::Float => Item::Float,
@@ -110,14 +118,15 @@ impl DataType {
         matches!(self, Self::Numeric | Self::Decimal { .. })
     }
 
-    /// Returns the closest type that is neither a decimal nor a date: `Float` for a decimal, `Timestamp` for a date,
-    /// and otherwise the type itself. A column's values can also be read as that type.
+    /// Returns the closest type that has fewer rules: `Float` for a decimal, `Timestamp` for a date, `Json` for a
+    /// nested type, and otherwise the type itself. A column's values can also be read as that type.
     #[must_use]
     pub fn base(self) -> Self {
         match self {
             Self::Date => Self::Timestamp,
             Self::Numeric | Self::Decimal { .. } => Self::Float,
             Self::Interval => Self::Int,
+            Self::Nested(_) => Self::Json,
             other => other,
         }
     }
@@ -131,7 +140,7 @@ impl DataType {
             Self::Text => "text",
             Self::Bytes => "bytes",
             Self::Timestamp => "timestamp",
-            Self::Json => "json",
+            Self::Json | Self::Nested(_) => "json",
             Self::TextList => "text_list",
             Self::Date => "date",
             Self::Numeric | Self::Decimal { .. } => "decimal",
@@ -146,6 +155,7 @@ impl fmt::Display for DataType {
         match (self, self.item()) {
             (Self::Decimal { precision, scale }, _) => write!(f, "decimal({precision}, {scale})"),
             (Self::List(_), Some(item)) => write!(f, "{item}[]"),
+            (Self::Nested(nested), _) => nested.fmt(f),
             _ => f.write_str(self.name()),
         }
     }
