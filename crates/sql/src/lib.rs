@@ -13,6 +13,8 @@ mod visit;
 
 pub use error::{EvalError, SqlError};
 pub use expr::call::function_names;
+#[doc(hidden)]
+pub use expr::members::UNKNOWN_MEMBER;
 pub use expr::{Environment, Expr, Scope, bind, bind_as, interval};
 pub use functions::{Functions, hashtags};
 pub use parse::{parse, parse_expr};

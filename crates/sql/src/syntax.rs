@@ -2,6 +2,8 @@
 //!
 //! New tokens take the span of the text that they replace, so errors still point into the query.
 
+mod nested;
+
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
 use crate::SqlError;
@@ -62,6 +64,8 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
         tokens.asof_join(at);
         tokens.system_time(at);
         tokens.json_pairs(at);
+        tokens.nested_type(at);
+        tokens.map_constructor(at);
         tokens.other_words(at);
         at += 1;
     }
@@ -76,8 +80,6 @@ pub(crate) fn alternative(tokens: &[TokenWithSpan]) -> Option<&'static str> {
             Some("MATCH_RECOGNIZE is not supported; use a `pattern` bolt")
         } else if tokens.are(at, &["SESSION", "WITH", "GAP"]) {
             Some("a session cannot be a frame; group by SESSION(stream, time, gap)")
-        } else if tokens.is_any(at, &["MAP"]) && *tokens.token(at + 1) == Token::LBracket {
-            Some("maps are JSON objects; write jsonb_build_object(key, value, ...)")
         } else {
             None
         }

@@ -11,7 +11,7 @@ use super::json_null::{Traced, untraced};
 use super::logic::{self, Comparison};
 use super::node::{Bound, Node, Operand, unsupported};
 use super::types::Type;
-use super::{Environment, Scope, cast, json_null, literal, members, scalar_subquery};
+use super::{Environment, Scope, cast, json_null, literal, members, nested, reshape, scalar_subquery};
 use crate::{SqlError, functions};
 
 /// The way in which an operand was obtained.
@@ -21,6 +21,8 @@ pub(super) enum Origin {
     Other,
     /// By a dotted name. Its type then follows from its context.
     Member,
+    /// From a value of this [nested type](nested).
+    Nested(DataType),
     /// By an expression that also has this [marked form](json_null).
     Marked(Operand),
     /// From this float column, which [is exact](Scope::is_exact).
@@ -140,6 +142,10 @@ impl<'a> Binder<'a> {
         match data_type {
             DataType::Json if self.env.rules().stores_json_null() => self.unmarked(column),
             DataType::Float if self.scope.is_exact(index) => self.exact_column(column),
+            DataType::Nested(_) => {
+                self.next_origin = Origin::Nested(data_type);
+                column
+            }
             _ => column,
         }
     }
@@ -165,7 +171,14 @@ impl<'a> Binder<'a> {
         }
 
         let symbol = op.to_string();
-        let mut operands = [self.bind_traced(left)?, self.bind_traced(right)?];
+        let first = match self.bind_traced(left) {
+            Err(error) if *op == BinaryOperator::LongArrow => return self.flattened(left, right, error),
+            Ok((list, origin)) if ["->", "->>", "#>", "#>>", "?"].contains(&&*symbol) => {
+                (nested::as_array(list), origin)
+            }
+            first => first?,
+        };
+        let mut operands = [first, self.bind_traced(right)?];
         if Comparison::of(op).is_some() {
             as_uuids(&[left, right], operands.iter_mut().map(|it| &mut it.0))?;
             self.prepare_comparison(&mut operands, span);
@@ -179,6 +192,8 @@ impl<'a> Binder<'a> {
         let [left, right] = operands;
         let is_scalar = Comparison::of(op).is_some() || ["+", "-", "*", "/", "%", "||", "~"].contains(&&*symbol);
         let types = match (&left.1, &right.1) {
+            _ if symbol == "&&" => [Type::List; 2],
+            _ if left.0.ty.item().or(right.0.ty.item()).is_some() && matches!(&*symbol, "@>" | "<@") => [Type::List; 2],
             _ if !is_scalar => [Type::Json; 2],
             (Origin::Member, Origin::Member) if Comparison::of(op).is_none() => {
                 [if matches!(&*symbol, "||" | "~") { Type::Text } else { Type::Numeric }; 2]
@@ -316,7 +331,7 @@ impl<'a> Binder<'a> {
 
     fn quantified(&mut self, left: &Ast, op: &BinaryOperator, right: &Ast, any: bool, span: Span) -> Bound {
         let comparison = Comparison::of(op).ok_or_else(|| unsupported(&format!("`{op}` with ANY or ALL"), span))?;
-        logic::quantified(self.bind(left)?, comparison, self.bind(right)?, any, span)
+        logic::quantified(self.bind(left)?, comparison, nested::as_list(self.bind_traced(right)?), any, span)
     }
 
     fn conversion(&mut self, expr: &Ast, span: Span) -> Bound {
@@ -328,6 +343,9 @@ impl<'a> Binder<'a> {
                 format: None,
             } => {
                 let lenient = *kind == CastKind::TryCast;
+                if let Some(to) = reshape::quoted_type(data_type) {
+                    return self.reshape(inner, to, lenient);
+                }
 
                 // A literal would lose digits as a float.
                 let mut traced = match literal::digits(inner).filter(|_| cast::is_decimal(data_type)) {

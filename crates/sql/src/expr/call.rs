@@ -1,8 +1,8 @@
 //! Compiles function calls, including those with their own syntax, such as `substring(s FROM 2)`.
 
 use sqlparser::ast::{
-    self, AccessExpr, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments,
-    Ident, InTarget, Spanned, Subscript, TrimWhereField,
+    self, CeilFloorKind, DateTimeField, Expr as Ast, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, InTarget,
+    Spanned, TrimWhereField,
 };
 use sqlparser::tokenizer::Span;
 
@@ -10,7 +10,7 @@ use super::bind::{Binder, Origin};
 use super::json_null::untraced;
 use super::node::{Bound, Operand, unsupported};
 use super::types::Type;
-use super::{coerce, json_null, logic, members};
+use super::{coerce, json_null, logic, members, nested};
 use crate::shadowing::called_name;
 use crate::{SqlError, functions};
 
@@ -41,13 +41,12 @@ const CLOCKS: [&str; 7] =
     ["now", "current_timestamp", "current_date", "current_time", "localtime", "localtimestamp", "clock_timestamp"];
 
 /// Functions of other systems that are refused, and the advice for each.
-const ALTERNATIVES: [(&[&str], &str); 6] = [
+const ALTERNATIVES: [(&[&str], &str); 5] = [
     (
         &["random", "rand", "rand_integer", "uuid", "gen_random_uuid"],
         "a query must give the same result when rows are replayed; derive the value from a key, as in md5(id::text)",
     ),
     (&["collect"], "use array_agg, or count each value and use jsonb_object_agg"),
-    (&["row", "map", "struct", "named_struct"], "nested records are JSON; use jsonb_build_object(key, value, ...)"),
     (&["age", "datediff"], "subtract the two times, or use timestampdiff(unit, from, to)"),
     (&["make_interval"], "multiply an interval, as in n * INTERVAL '1 second'"),
     (&["current_watermark"], "call it in the select list or in WHERE of a query"),
@@ -55,7 +54,7 @@ const ALTERNATIVES: [(&[&str], &str); 6] = [
 
 /// Returns the names of the built-in scalar and aggregate functions. A name may appear more than once.
 pub fn function_names() -> impl Iterator<Item = &'static str> {
-    functions::names().chain(VARIADIC).chain(crate::aggregate::names())
+    functions::names().chain(VARIADIC).chain(nested::CONSTRUCTORS).chain(crate::aggregate::names())
 }
 
 impl Binder<'_> {
@@ -76,6 +75,9 @@ impl Binder<'_> {
         }
 
         let registered = self.env.functions.get(&name);
+        if registered.is_none() && nested::CONSTRUCTORS.contains(&&*name) {
+            return self.construct(&name, &arguments(function, &name, span)?, span);
+        }
         if registered.is_none() && !VARIADIC.contains(&&*name) && !functions::names().any(|known| known == name) {
             return Err(self.unknown(&name, ident));
         }
@@ -182,6 +184,7 @@ impl Binder<'_> {
             [Type::Text, Type::Numeric, Type::Timestamp]
                 .into_iter()
                 .find_map(|ty| self.call(name, adapted(ty)?, span).ok())
+                .or_else(|| self.call_on_lists(name, &traced, span))
                 .ok_or(error)
         })
     }
@@ -249,49 +252,11 @@ impl Binder<'_> {
                 self.check_field(&field, expr, value.ty);
                 return functions::call("date_part", vec![field, value], span);
             }
-            Ast::Array(array) if array.named => return functions::array(self.bind_all(&array.elem)?, span),
+            Ast::Array(array) if array.named => return self.array(&array.elem, span),
             Ast::CompoundFieldAccess { root, access_chain } => return self.subscripts(root, access_chain, span),
             _ => return Err(refuse(expr, span)),
         };
         self.built_in(name, &args, span)
-    }
-
-    /// Compiles `list[1]`, `list[1:2]` and `t.doc['key'][0]`.
-    fn subscripts(&mut self, root: &Ast, mut chain: &[AccessExpr], span: Span) -> Bound {
-        let mut operand = match (root, chain) {
-            (Ast::Identifier(table), [AccessExpr::Dot(Ast::Identifier(column)), rest @ ..]) => {
-                chain = rest;
-                self.bind(&Ast::CompoundIdentifier(vec![table.clone(), column.clone()]))?
-            }
-            _ => self.bind(root)?,
-        };
-        for access in chain {
-            self.next_origin = Origin::Other;
-            operand = match access {
-                AccessExpr::Dot(Ast::Identifier(key)) if operand.ty == Type::Json => self.member(operand, key, span)?,
-                AccessExpr::Subscript(Subscript::Index { index }) => {
-                    let index = self.bind(index)?;
-                    self.next_origin = json_null::extracted("[]", &operand, &index);
-                    functions::call("[]", vec![operand, index], span)?
-                }
-                AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
-                    let mut bound = |written: &Option<Ast>, default: i64| match written {
-                        Some(position) => self.bind(position),
-                        None => Ok(Operand::constant(default, Type::Int, span)),
-                    };
-                    functions::call(
-                        "SLICE",
-                        vec![operand, bound(lower_bound, 1)?, bound(upper_bound, i64::MAX)?],
-                        span,
-                    )?
-                }
-                _ => {
-                    let help = "use `list[1]`, `list[1:2]` or `doc->'field'`";
-                    return Err(unsupported("a stride or a field of a value", span).help(help));
-                }
-            };
-        }
-        Ok(operand)
     }
 }
 

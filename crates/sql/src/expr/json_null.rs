@@ -104,6 +104,7 @@ impl Binder<'_> {
         build: impl FnOnce(Vec<Traced>) -> Bound,
     ) -> Bound {
         let is_marked = self.mark_all(operator, &mut operands, span);
+        self.next_origin = super::nested::common_origin(&operands);
         let result = build(operands)?;
         Ok(if is_marked { self.unmarked(result) } else { result })
     }
@@ -119,8 +120,8 @@ impl Binder<'_> {
 }
 
 /// Returns `true` for a JSON column that holds `null` as NULL.
-pub(super) fn is_unmarked_column((operand, _): &Traced) -> bool {
-    operand.ty == Type::Json && matches!(operand.node, Node::Column(_))
+pub(super) fn is_unmarked_column((operand, origin): &Traced) -> bool {
+    operand.ty == Type::Json && origin.nested().is_none() && matches!(operand.node, Node::Column(_))
 }
 
 /// Drops the origins of operands.

@@ -144,6 +144,7 @@ fn compile(
     let mut recorder = Recorder { scope, name: None, references: Vec::new() };
     let mut binder = Binder::new(&mut recorder, env);
     let traced = binder.bind_traced(syntax)?;
+    let nested = traced.1.nested();
     let marked = json_null::marked_form(&traced).map(|it| it.node);
 
     let mut operand = if target.is_some_and(DataType::is_decimal) { traced.0 } else { as_stored(traced).0 };
@@ -151,7 +152,7 @@ fn compile(
         operand = operand.coerce(target.into())?;
     }
     let interval = (operand.ty == Type::Interval && env.functions.is_in_query).then_some(DataType::Interval);
-    let data_type = target.or(operand.ty.data_type()).or(interval).ok_or_else(|| {
+    let data_type = target.or(nested).or(operand.ty.data_type()).or(interval).ok_or_else(|| {
         let help = match operand.ty {
             Type::Calendar => "months have no fixed length; add it to a timestamp, or use days",
             _ => "convert it to seconds with extract(epoch FROM ...)",

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use squall_types::{DataType, Decimal, ItemType, Value};
+use squall_types::{Column, DataType, Decimal, ItemType, Shape, Value};
 
 /// A column type, or one of the types that exist only inside an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,7 +162,42 @@ impl fmt::Display for Type {
 
 /// Returns the type of a column that holds the values of both types, if no cast is needed.
 pub(crate) fn common_type(a: DataType, b: DataType) -> Option<DataType> {
-    if a == b { Some(a) } else { Type::from(a).common(b.into())?.data_type() }
+    match (a, b) {
+        _ if a == b => Some(a),
+        (DataType::Nested(_), DataType::Nested(_)) => Some(common_json(a, b)),
+        _ => Type::from(a).common(b.into())?.data_type(),
+    }
+}
+
+/// Returns a type that describes the members of both types. Members are JSON, so they need no conversion.
+pub(super) fn common_json(a: DataType, b: DataType) -> DataType {
+    let shape = match (a.shape(), b.shape()) {
+        (None, None) => return common_type(a, b).unwrap_or(DataType::Json),
+        (Some(Shape::List(a)), Some(Shape::List(b))) => Shape::List(common_json(*a, *b)),
+        (Some(Shape::Map(a)), Some(Shape::Map(b))) => Shape::Map(common_json(*a, *b)),
+        (Some(Shape::Record(first)), Some(Shape::Record(others))) => {
+            let mut members: Vec<Column> = first.clone();
+            for other in others {
+                match members.iter_mut().find(|member| member.name == other.name) {
+                    Some(member) => member.data_type = common_json(member.data_type, other.data_type),
+                    None => members.push(other.clone()),
+                }
+            }
+            Shape::Record(members)
+        }
+        _ => return DataType::Json,
+    };
+
+    DataType::nested(shape).unwrap_or(DataType::Json)
+}
+
+/// Returns the type of the values of a map, or the common type of the members of a record.
+pub(crate) fn value_type(object: DataType) -> Option<DataType> {
+    match object.shape()? {
+        Shape::Map(value) => Some(*value),
+        Shape::Record(members) => members.iter().map(|member| member.data_type).reduce(common_json),
+        Shape::List(_) => None,
+    }
 }
 
 /// Returns `true` for a result that was a float in the first revision, and is now computed exactly. Its column keeps its type.

@@ -87,7 +87,7 @@ fn field<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
 
 /// Like [`field`], but falls back to a key in another case, as an unquoted name of a column does.
 fn member<'a>(doc: &'a Value, key: &str) -> Option<&'a Value> {
-    field(doc, key).or_else(|| Some(doc.as_map()?.iter().find(|(name, _)| name.eq_ignore_ascii_case(key))?.1))
+    field(doc, key).or_else(|| Some(doc.as_map()?.iter().find(|(name, _)| squall_types::eq_ignore_case(name, key))?.1))
 }
 
 /// Replaces JSON's `null` with a marker that differs from NULL. The marker is never part of a document or of a result.
@@ -144,7 +144,7 @@ fn size(doc: &Value) -> Option<usize> {
     doc.as_list().map(<[Value]>::len).or_else(|| Some(doc.as_map()?.len()))
 }
 
-fn object(doc: &Value) -> Eval<&BTreeMap<Str, Value>> {
+pub(crate) fn object(doc: &Value) -> Eval<&BTreeMap<Str, Value>> {
     doc.as_map().ok_or_else(|| EvalError::new(format!("expected a JSON object, found {}", type_name(doc))))
 }
 

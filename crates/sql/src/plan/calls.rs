@@ -129,7 +129,10 @@ impl Binder<'_> {
             }
             ("array_agg", [value]) => {
                 let (value, item_type) = self.value(value)?;
-                let list = DataType::list_of(item_type).ok_or_else(|| self.refuse(item_type).help("use jsonb_agg"))?;
+                let nested = || item_type.shape().and_then(|_| DataType::any_list_of(item_type).ok());
+                let list = DataType::list_of(item_type)
+                    .or_else(nested)
+                    .ok_or_else(|| self.refuse(item_type).help("use jsonb_agg"))?;
                 self.collect(Collect::List, vec![value], 0, list)
             }
             ("json_agg" | "jsonb_agg" | "json_arrayagg", [value]) => {
@@ -183,7 +186,10 @@ impl Binder<'_> {
         }
 
         let (data_type, item) = (bound.data_type(), Item::from(bound));
-        Ok((if self.distinct && data_type == DataType::Json { Item::Json(Box::new(item)) } else { item }, data_type))
+        Ok((
+            if self.distinct && data_type.base() == DataType::Json { Item::Json(Box::new(item)) } else { item },
+            data_type,
+        ))
     }
 
     fn number(&mut self, expr: &ast::Expr) -> Result<Item, SqlError> {
@@ -197,7 +203,9 @@ impl Binder<'_> {
 
     fn sort_key(&mut self, expr: &ast::Expr) -> Result<Item, SqlError> {
         match self.value(expr)? {
-            (_, DataType::Json) => Err(error("JSON values have no order", expr.span()).help("cast the key")),
+            (_, DataType::Json | DataType::Nested(_)) => {
+                Err(error("JSON values have no order", expr.span()).help("cast the key"))
+            }
             (item, _) => Ok(item),
         }
     }

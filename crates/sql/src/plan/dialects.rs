@@ -267,6 +267,33 @@ impl Rewriter<'_> {
         Some(())
     }
 
+    /// Replaces a `ROW(a, b)` that is compared or tested with `(a, b)`, which has SQL's rules for NULL.
+    fn compared_rows(&self, expr: &mut ast::Expr) {
+        use ast::BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+
+        let operands: Vec<&mut ast::Expr> = match expr {
+            ast::Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right }
+            | ast::Expr::IsDistinctFrom(left, right)
+            | ast::Expr::IsNotDistinctFrom(left, right) => vec![&mut **left, &mut **right],
+            ast::Expr::In { expr, target: ast::InTarget::List(items), .. } => {
+                items.iter_mut().chain([&mut **expr]).collect()
+            }
+            ast::Expr::In { expr, .. } | ast::Expr::IsNull(expr) | ast::Expr::IsNotNull(expr) => vec![&mut **expr],
+            _ => return,
+        };
+
+        let values = |operand: &ast::Expr| {
+            let ast::Expr::Function(function) = operand else { return None };
+            self.name(function).filter(|name| name == "row")?;
+            clauses::call(function).ok()?.arguments.iter().map(|it| positional(it).cloned()).collect::<Option<Vec<_>>>()
+        };
+        for operand in operands {
+            if let Some(values) = values(operand).filter(|values| !values.is_empty()) {
+                *operand = ast::Expr::Tuple(values);
+            }
+        }
+    }
+
     /// Names each result after the function that was written.
     fn name_results(&self, body: &mut ast::SetExpr) {
         match body {
@@ -296,6 +323,8 @@ impl VisitorMut for Rewriter<'_> {
     }
 
     fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
+        crate::expr::members::normalize(expr);
+        self.compared_rows(expr);
         if let Some(equivalent) = self.scalar(expr) {
             *expr = equivalent;
         } else if let ast::Expr::Function(function) = expr {

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Span;
 
 use super::clauses::{Select, function_name, idents, positional, unparenthesized, unsupported};
 use super::planner::{Planner, error};
-use super::relation::{Relation, as_name, defined_name, refers_to};
+use super::relation::{Relation, as_name, defined_name, is_loose_match, refers_to};
 use super::walk;
 use crate::syntax::EXCLUDE;
 
@@ -28,10 +28,11 @@ impl<'q> Entry<'q> {
 /// Returns the selected expression if `expr` is its alias.
 pub(super) fn aliased<'q>(expr: &ast::Expr, entries: &[Entry<'q>]) -> Option<&'q ast::Expr> {
     let ast::Expr::Identifier(name) = unparenthesized(expr) else { return None };
-    entries.iter().find_map(|entry| match entry {
-        Entry::Expr(expr, Some(alias)) if refers_to(name, &defined_name(alias)) => Some(*expr),
+    let found = entries.iter().filter_map(|entry| match entry {
+        Entry::Expr(expr, Some(alias)) if refers_to(name, &defined_name(alias)) => Some((*expr, alias)),
         _ => None,
-    })
+    });
+    found.min_by_key(|(_, alias)| is_loose_match(name, &alias.value)).map(|(expr, _)| expr)
 }
 
 /// Replaces aliases of the select list with their expressions. An input column takes precedence over an alias.
@@ -51,10 +52,14 @@ pub(super) fn default_name(expr: &ast::Expr, input: &Relation) -> Option<String>
     match unparenthesized(expr) {
         ast::Expr::Cast { expr, .. } => default_name(expr, input),
         ast::Expr::Function(function) => crate::shadowing::called_name(function).map(|name| name.value.to_lowercase()),
+        ast::Expr::CompoundFieldAccess { access_chain, .. } => {
+            crate::expr::members::key_of(access_chain.last()?).as_ref().map(defined_name)
+        }
         other => {
             let name = as_name(other)?;
             let declared = input.matches(name).first().map(|index| input.fields[*index].column.name.clone());
-            declared.or_else(|| name.last().map(defined_name))
+            let member = || Some(input.member_path(name)?.1.last()?.name.clone());
+            declared.or_else(member).or_else(|| name.last().map(defined_name))
         }
     }
 }

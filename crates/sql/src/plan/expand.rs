@@ -15,8 +15,9 @@ use super::{shares, walk};
 const WATERMARK_QUALIFIER: &str = "squall";
 
 impl Planner<'_> {
-    /// Returns the `SELECT` without whole windows and calls of `current_watermark`.
+    /// Returns the `SELECT` without whole windows, `record.*` and calls of `current_watermark`.
     pub(super) fn expand(&mut self, mut select: ast::Select, rows: &mut Rows) -> Option<ast::Select> {
+        self.split_records(&mut select, &rows.relation);
         split_windows(&mut select, &rows.relation);
         if self.catalog.env.rules().is_revised() {
             shares::make_exact(&mut select, &rows.relation, |query| self.sums_of(query));
@@ -25,6 +26,33 @@ impl Planner<'_> {
             self.read_watermark(&mut select, rows)?;
         }
         Some(select)
+    }
+
+    /// Replaces `record.*` in the select list with the record's members.
+    fn split_records(&self, select: &mut ast::Select, relation: &Relation) {
+        let members = |item: &SelectItem| {
+            let SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(name), _) = item else {
+                return None;
+            };
+            let name = idents(name);
+            let mut scope = relation.clone();
+
+            // A qualifier takes precedence, unless it only has this record, as after `UNNEST(items) AS i`.
+            let columns = scope.wildcard(&name);
+            (columns.is_empty() || columns == scope.matches(&name)).then_some(())?;
+            let record =
+                crate::bind(&ast::Expr::CompoundIdentifier(name.clone()), &mut scope, &self.catalog.env).ok()?;
+
+            let member = |member: &Column| {
+                let key = Ident::with_quote_and_span('"', item.span(), &member.name);
+                SelectItem::UnnamedExpr(ast::Expr::CompoundIdentifier([&name[..], &[key]].concat()))
+            };
+            Some(Vec::from_iter(record.data_type().members()?.iter().map(member)))
+        };
+
+        for item in std::mem::take(&mut select.projection) {
+            select.projection.extend(members(&item).unwrap_or_else(|| vec![item]));
+        }
     }
 
     /// Returns the [sums](shares::sums) of a value that a subquery computes from a `WITH` query.

@@ -1,24 +1,19 @@
-//! Binds the items of a `FROM` clause: streams, tables, subqueries and `UNNEST`.
+//! Binds the items of a `FROM` clause: streams, tables and subqueries.
 
 use sqlparser::ast::{self, Spanned};
 use sqlparser::tokenizer::Span;
 use squall_types::{Column, DataType, Value, nearest};
 
-use super::clauses::{self, Select, function_name, idents, positional, unsupported};
+use super::clauses::{Select, idents, positional, unsupported};
 use super::context::is_subquery;
-use super::desugar::{UNNESTED, as_call};
-use super::dialects::{EACH, instantiate};
 use super::names::{Name, argument, signature};
 use super::nodes::{Kind, Plan, WINDOW_COLUMNS};
 use super::physical::Step;
 use super::planner::{Branch, Order, Outer, Planner, error};
-use super::predicate::template;
 use super::relation::{Field, Relation, Visibility, as_aggregate, as_name, defined_name, refers_to};
 use super::walk;
 use super::windowing::Windowing;
 use crate::syntax::AS_OF;
-
-const ONE_LIST: &str = "UNNEST takes one list and produces one column";
 
 /// The rows of a `FROM` clause. The relation has one field for each column of the plan.
 pub(super) struct Rows {
@@ -314,7 +309,8 @@ impl Planner<'_> {
     /// Resolves a name to a `WITH` query, a table or a stream.
     fn named(&mut self, name: &Name, place: Place) -> Option<Rows> {
         let catalog = self.catalog;
-        if let Some((own, branch)) = self.named_queries.iter().rfind(|(own, _)| name.refers_to(own)) {
+        let defined = || self.named_queries.iter().rev().filter(|(own, _)| name.refers_to(own));
+        if let Some((own, branch)) = defined().min_by_key(|(own, _)| !own.eq_ignore_ascii_case(&name.text)) {
             return Some(Rows::of_branch(branch.as_ref()?, own));
         }
         if let Some((table, columns)) = name.find_in(&catalog.tables).filter(|_| place == Place::Joined) {
@@ -347,91 +343,5 @@ impl Planner<'_> {
             Some(meant) => unknown.help(format!("did you mean {meant:?}?")),
             None => unknown.help(format!("the streams and tables are {}", Vec::from_iter(known()).join(", "))),
         })
-    }
-
-    /// Adds the elements of `UNNEST(list) AS t(x)`. With `outer`, a row without elements is kept.
-    pub(super) fn unnest(&mut self, rows: &mut Rows, factor: &ast::TableFactor, outer: bool) -> Option<()> {
-        let ast::TableFactor::UNNEST { alias, array_exprs, with_offset, with_offset_alias, with_ordinality } = factor
-        else {
-            return None;
-        };
-        let span = self.with_keyword("UNNEST", factor.span());
-        let (qualifier, columns) =
-            alias.as_ref().map_or(Some(("unnest".into(), Vec::new())), |it| self.alias(it, 2))?;
-        let offset = *with_offset || with_offset_alias.is_some();
-        self.refuse_present(span, &[(offset, "WITH OFFSET")]);
-        let [list] = array_exprs.as_slice() else { return self.fail(error(ONE_LIST, span)) };
-        if !*with_ordinality && (columns.len() == 2 || as_call(list, &EACH).is_some()) {
-            return self.unnest_entries(rows, list, (&qualifier, &columns), outer, span);
-        }
-        let (bound, element) = self.list(rows, list)?;
-        let element = Field::new(&qualifier, Column::new(columns.first().unwrap_or(&qualifier).as_str(), element));
-        if outer || *with_ordinality {
-            let column = Column::new(columns.get(1).map_or("ordinality", String::as_str), DataType::Int);
-            let visibility = if *with_ordinality { Visibility::Listed } else { Visibility::Shadowed };
-            let position = Field { visibility, ..Field::new(&qualifier, column) };
-            rows.extend(Step::UnnestNumbered { list: bound, outer }, vec![element, position]);
-        } else {
-            rows.extend(Step::Unnest(bound), vec![element]);
-        }
-        self.within_limit(rows.plan.clone(), list.span()).map(drop)
-    }
-
-    /// Adds the keys and values of `jsonb_each(object)` or `UNNEST(object) AS t(key, value)`.
-    fn unnest_entries(
-        &mut self,
-        rows: &mut Rows,
-        source: &ast::Expr,
-        (qualifier, names): (&str, &[String]),
-        outer: bool,
-        span: Span,
-    ) -> Option<()> {
-        let call = as_call(source, &EACH);
-        let object = call.and_then(|call| positional(clauses::call(call).ok()?.arguments.first()?)).unwrap_or(source);
-        let found = self.check(crate::bind(object, &mut rows.relation, &self.catalog.env))?.data_type();
-        if found != DataType::Json {
-            return self.fail(error(ONE_LIST, span).help(format!("keys and values need a JSON object, not {found}")));
-        }
-        let (list, _) = self.list(rows, &instantiate("jsonb_entries(c0)", &[object], span)?)?;
-        let hidden = |name: &str, data_type| Field {
-            visibility: Visibility::Shadowed,
-            ..Field::new(qualifier, Column::new(name, data_type))
-        };
-        let entry = (rows.plan.width(), DataType::Json);
-        let fields = vec![hidden("squall.entry", DataType::Json), hidden("squall.position", DataType::Int)];
-        rows.extend(Step::UnnestNumbered { list, outer }, fields);
-        let is_text = call.and_then(function_name).is_some_and(|name| name.ends_with("_text"));
-        let parts = [("key", "c0 ->> 0"), ("value", if is_text { "c0 ->> 1" } else { "c0 -> 1" })];
-        for (index, (name, definition)) in parts.into_iter().enumerate() {
-            let part = self.check(template(definition, &[entry]))?;
-            let column = Column::new(names.get(index).map_or(name, String::as_str), part.data_type());
-            // Unlike a projection, a step lets `WHERE` drop the rows that hold no object first.
-            rows.extend(Step::Compute(part.into()), vec![Field::new(qualifier, column)]);
-        }
-        self.within_limit(rows.plan.clone(), span).map(drop)
-    }
-
-    /// Adds the elements of an `UNNEST` in the select list. It is refused if the query `combines_rows`, because PostgreSQL
-    /// expands the list after that step.
-    pub(super) fn unnest_selected(&mut self, rows: &mut Rows, list: &ast::Expr, combines_rows: bool) -> Option<()> {
-        if combines_rows {
-            let refused = unsupported("UNNEST in the select list of a query with an aggregate or OVER", list.span());
-            return self.fail(refused.help("use CROSS JOIN UNNEST, or a subquery"));
-        }
-        let (bound, element) = self.list(rows, list)?;
-        let field = Field { visibility: Visibility::Implicit, ..Field::new("", Column::new(UNNESTED, element)) };
-        rows.extend(Step::Unnest(bound), vec![field]);
-        self.within_limit(rows.plan.clone(), list.span()).map(drop)
-    }
-
-    /// Binds the argument of `UNNEST`, and returns the type of its elements.
-    fn list(&mut self, rows: &mut Rows, list: &ast::Expr) -> Option<(crate::Expr, DataType)> {
-        let bound = self.check(crate::bind(list, &mut rows.relation, &self.catalog.env))?;
-        let element = match bound.data_type() {
-            DataType::Json => DataType::Json,
-            list @ (DataType::TextList | DataType::List(_)) => list.item()?,
-            other => return self.fail(error(format!("UNNEST needs a list or a JSON array, not {other}"), list.span())),
-        };
-        Some((bound, element))
     }
 }

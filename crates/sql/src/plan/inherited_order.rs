@@ -88,8 +88,10 @@ impl Planner<'_> {
         let mut items: Vec<_> = (0..).map(Item::Column).zip(rows.plan.columns.iter().cloned()).collect();
         for (index, (key, _)) in keys.into_iter().enumerate() {
             let data_type = plan.columns[key].data_type;
-            let column =
-                Column::new(key_name(index), if data_type == DataType::Json { DataType::Bytes } else { data_type });
+            let column = Column::new(
+                key_name(index),
+                if data_type.base() == DataType::Json { DataType::Bytes } else { data_type },
+            );
 
             items.push((self.sort_key(Item::Column(key), data_type, span), column.clone()));
             rows.relation.fields.push(Field { visibility: Visibility::Implicit, ..Field::new("", column) });

@@ -43,6 +43,7 @@ mod subquery;
 mod supported;
 mod temporal;
 mod transform;
+mod unnest;
 mod values;
 mod walk;
 mod window;

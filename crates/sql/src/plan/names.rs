@@ -24,7 +24,7 @@ impl Name {
 
     /// Returns `true` if this can refer to `name`. Without quotes, case does not matter.
     pub fn refers_to(&self, name: &str) -> bool {
-        self.text == name || (!self.is_quoted && self.text.eq_ignore_ascii_case(name))
+        self.text == name || (!self.is_quoted && squall_types::eq_ignore_case(&self.text, name))
     }
 
     /// Finds the entry that this refers to. An exact match takes precedence over other cases.

@@ -39,7 +39,7 @@ pub(super) struct Keys {
 
 /// Returns a value in the form in which it is compared as a key.
 pub(super) fn as_key(item: Item, data_type: DataType) -> Item {
-    if data_type == DataType::Json { Item::Json(Box::new(item)) } else { item }
+    if data_type.base() == DataType::Json { Item::Json(Box::new(item)) } else { item }
 }
 
 /// Replaces the aliases in `QUALIFY`, except inside its own calls with `OVER`. The alias of such a call takes precedence
@@ -201,7 +201,7 @@ fn function(
 impl Planner<'_> {
     /// Returns a value in the form in which it is sorted.
     pub(super) fn sort_key(&self, item: Item, data_type: DataType, span: Span) -> Item {
-        if data_type == DataType::Json && self.catalog.env.rules().corrects(span, &"the order of JSON values") {
+        if data_type.base() == DataType::Json && self.catalog.env.rules().corrects(span, &"the order of JSON values") {
             // The form for equality has lost JSON's `null`.
             let value = if let Item::Json(value) = item { value } else { Box::new(item) };
             return Item::Converted(DataType::Json, DataType::Bytes, value);

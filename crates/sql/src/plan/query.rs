@@ -10,7 +10,7 @@ use super::nodes::{self, GroupBy, Grouping, Kind, Operand, Plan};
 use super::physical::{Item, SortOrder, Step};
 use super::planner::{Branch, Order, Outer, Output, Planner, error};
 use super::predicate::template;
-use super::relation::{defined_name, refers_to};
+use super::relation::{defined_name, is_loose_match, refers_to};
 use super::{calls, rules};
 use crate::SqlError;
 use crate::expr::types::common_type;
@@ -18,7 +18,10 @@ use crate::expr::types::common_type;
 /// Returns the position of the result that an `ORDER BY` or `DISTINCT ON` key names, if it names one.
 pub(super) fn named_result(key: &ast::Expr, columns: &[Column]) -> Result<Option<usize>, SqlError> {
     match unparenthesized(key) {
-        ast::Expr::Identifier(name) => Ok(columns.iter().position(|column| refers_to(name, &column.name))),
+        ast::Expr::Identifier(name) => {
+            let found = (0..columns.len()).filter(|index| refers_to(name, &columns[*index].name));
+            Ok(found.min_by_key(|index| is_loose_match(name, &columns[*index].name)))
+        }
         ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) => {
             let position = digits.parse::<usize>().ok().filter(|position| (1..=columns.len()).contains(position));
             let missing = || error(format!("position {digits} is not in the select list"), *span);

@@ -5,11 +5,12 @@ use std::ops::ControlFlow;
 
 use sqlparser::ast::{self, Ident, Spanned};
 use sqlparser::tokenizer::Span;
-use squall_types::{Column, DataType, nearest};
+use squall_types::{Column, DataType, eq_ignore_case, nearest};
 
 use super::clauses::function_name;
 use super::nodes::{Time, WINDOW_COLUMNS};
 use super::planner::error;
+use crate::expr::members;
 use crate::shadowing::called_name;
 use crate::{Scope, SqlError, aggregate};
 
@@ -65,7 +66,13 @@ pub(super) struct Relation {
 
 /// Returns `true` if an identifier can refer to `name`. An unquoted identifier ignores case.
 pub(super) fn refers_to(ident: &Ident, name: &str) -> bool {
-    ident.value == name || (ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case(name))
+    ident.value == name || (ident.quote_style.is_none() && eq_ignore_case(&ident.value, name))
+}
+
+/// Returns `true` if an identifier refers to `name` only by ignoring the case of letters beyond ASCII. Any other match
+/// takes precedence, because released queries could not match in this way.
+pub(super) fn is_loose_match(ident: &Ident, name: &str) -> bool {
+    refers_to(ident, name) && !ident.value.eq_ignore_ascii_case(name)
 }
 
 /// Returns the name that an identifier defines. An unquoted identifier is folded to lower case.
@@ -147,9 +154,42 @@ impl Relation {
         WINDOW_COLUMNS.iter().position(|column| refers_to(last, column))
     }
 
-    /// Returns `true` if the name refers to a column.
+    /// Returns `true` if the name refers to a column, other than [loosely](is_loose_match).
     pub fn knows(&self, name: &[Ident]) -> bool {
-        self.window_column(name).is_some() || !self.matches(name).is_empty()
+        self.window_column(name).is_some() || self.matches(name).iter().any(|index| self.loose_parts(name, *index) == 0)
+    }
+
+    fn loose_parts(&self, name: &[Ident], index: usize) -> usize {
+        let Field { column, qualifier, .. } = &self.fields[index];
+        name.iter().rev().zip([&column.name, qualifier]).filter(|(part, own)| is_loose_match(part, own)).count()
+    }
+
+    /// Returns `true` if a name in this subquery refers to a column of the `outer` query, or to a member of one.
+    pub fn leaves_to(&self, outer: &Self, name: &[Ident]) -> bool {
+        let reaches = |it: &Self| !it.matches(name).is_empty() || it.parent(name).is_some();
+        !self.knows(name) && (outer.knows(name) || (!reaches(self) && reaches(outer)))
+    }
+
+    /// Returns the JSON or nested column with which a dotted name starts, and the rest of the name.
+    fn parent<'n>(&self, name: &'n [Ident]) -> Option<(usize, &'n [Ident])> {
+        (1..name.len()).rev().find_map(|end| match self.matches(&name[..end])[..] {
+            [index] if self.fields[index].column.data_type.base() == DataType::Json => Some((index, &name[end..])),
+            _ => None,
+        })
+    }
+
+    /// Returns the column with which the name of a record's member starts, and the members that it passes.
+    pub fn member_path(&self, name: &[Ident]) -> Option<(usize, Vec<&'static Column>)> {
+        let (index, keys) = self.parent(name)?;
+        let mut data_type = self.fields[index].column.data_type;
+
+        let mut path = Vec::new();
+        for key in keys {
+            let member = members::find(data_type.members()?, key).ok()?;
+            path.push(member);
+            data_type = member.data_type;
+        }
+        Some((index, path))
     }
 
     /// Returns the columns that a name can refer to. An exact match takes precedence over other cases.
@@ -162,6 +202,8 @@ impl Relation {
                 && is_qualified_by(qualifier, &field.qualifier)
         };
         let mut found: Vec<_> = (0..self.fields.len()).filter(|index| is_match(&self.fields[*index])).collect();
+        let fewest = found.iter().map(|index| self.loose_parts(name, *index)).min();
+        found.retain(|index| Some(self.loose_parts(name, *index)) == fewest);
         let is_exact = |index: &usize| self.fields[*index].column.name == last.value;
         if found.iter().any(is_exact) {
             found.retain(is_exact);
@@ -287,7 +329,12 @@ impl Relation {
                     let text = match (self.window_column(name), self.matches(name).as_slice()) {
                         (Some(column), _) => WINDOW_COLUMNS[column].to_owned(),
                         (None, [index]) => self.describe(*index),
-                        (None, _) => node.to_string(),
+                        (None, _) => match self.member_path(name) {
+                            Some((index, path)) => path.iter().fold(self.describe(index), |text, it| {
+                                format!("{text}.{}:{}", it.name, it.data_type.base())
+                            }),
+                            None => node.to_string(),
+                        },
                     };
                     *node = ast::Expr::Identifier(Ident::new(text));
                 }

@@ -42,7 +42,7 @@ struct Correlated<'a> {
 
 impl Scope for Correlated<'_> {
     fn column(&mut self, name: &[Ident]) -> Result<(usize, DataType), SqlError> {
-        if !self.inner.knows(name) && self.outer.knows(name) {
+        if self.inner.leaves_to(&self.outer, name) {
             return self.outer.column(name);
         }
         self.inner.column(name).map(|(column, data_type)| (self.outer.fields.len() + column, data_type))
@@ -317,8 +317,13 @@ impl Planner<'_> {
         };
 
         let (env, names) = (&self.catalog.env, rows.relation.clone());
-        let is_outer = |expr: &ast::Expr| {
-            as_name(expr).is_some_and(|name| !names.knows(name) && outer.is_some_and(|outer| outer.knows(name)))
+        let is_outer_name =
+            |expr: &ast::Expr| as_name(expr).zip(outer).is_some_and(|(name, outer)| names.leaves_to(outer, name));
+        let is_outer = |expr: &ast::Expr| match expr {
+            ast::Expr::CompoundFieldAccess { root, access_chain } => {
+                is_outer_name(&crate::expr::members::leading_name(root, access_chain).0)
+            }
+            _ => is_outer_name(expr),
         };
         let (mut plain, mut nested, mut correlated) = (Vec::new(), Vec::new(), Vec::new());
         let parts = rules::conjuncts_with_keys(clause, env);
