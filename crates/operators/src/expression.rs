@@ -34,7 +34,14 @@ impl Scope for Rows<'_> {
             _ => return Err(SqlError::new("a column name has at most two parts", name.first().map(|it| it.span))),
         };
         let exact = columns.iter().position(|column| column.name == name.value);
-        let Some(index) = exact.or_else(|| columns.iter().position(|column| is_named(name, &column.name))) else {
+        let in_any_script = || {
+            columns
+                .iter()
+                .position(|it| name.quote_style.is_none() && squall_types::eq_ignore_case(&it.name, &name.value))
+        };
+        let Some(index) =
+            exact.or_else(|| columns.iter().position(|column| is_named(name, &column.name))).or_else(in_any_script)
+        else {
             let names: Vec<_> = columns.iter().map(|column| column.name.as_str()).collect();
             let error = SqlError::new(format!("unknown column `{}`", name.value), name.span);
             return Err(error.help(format!("the columns are {}", names.join(", "))).suggest(&name.value, names));

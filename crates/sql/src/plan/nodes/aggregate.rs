@@ -190,7 +190,7 @@ impl GroupBy {
 
     fn key_items(&self) -> Vec<Item> {
         let item = |key: &Operand| match key.data_type {
-            DataType::Json => Item::Json(Box::new(key.item.clone())),
+            DataType::Json | DataType::Nested(_) => Item::Json(Box::new(key.item.clone())),
             _ => key.item.clone(),
         };
 
@@ -206,7 +206,7 @@ impl GroupBy {
     fn aggregation(&self) -> Aggregation {
         Aggregation {
             keys: self.key_width(),
-            json_keys: (0..self.keys.len()).filter(|key| self.keys[*key].data_type == DataType::Json).collect(),
+            json_keys: (0..self.keys.len()).filter(|key| self.keys[*key].data_type.base() == DataType::Json).collect(),
             aggregates: self.calls.iter().map(|(call, _)| *call).collect(),
         }
     }

@@ -29,9 +29,9 @@ pub(in crate::plan) fn as_key(predicate: &Predicate, width: usize, takes_json: b
     };
     let (left, right) = [(a, b), (b, a)].into_iter().find(|(a, b)| is_side(&a.0, true) && is_side(&b.0, false))?;
     let common =
-        common_type(left.0.data_type(), right.0.data_type()).filter(|it| takes_json || *it != DataType::Json)?;
+        common_type(left.0.data_type(), right.0.data_type()).filter(|it| takes_json || it.base() != DataType::Json)?;
     let [left_key, right_key] = [left.0.clone(), right.0.remap(&|column| column - width)].map(|key| match common {
-        DataType::Json => Item::Json(Box::new(key.into())),
+        DataType::Json | DataType::Nested(_) => Item::Json(Box::new(key.into())),
         // A Rust component can emit ints in a float column.
         DataType::Float => Item::Float(Box::new(key.into())),
         _ => Item::from(key.clone()).widened(key.data_type(), common),
