@@ -77,7 +77,7 @@ impl Format {
 
         // Flink separates the members with semicolons, where Squall expects JSON.
         for (column, Type { data_type, .. }) in table.physical() {
-            if data_type == DataType::Json || data_type.item().is_some() {
+            if data_type.base() == DataType::Json || data_type.item().is_some() {
                 options.refuse(
                     &column.name.span,
                     "a CSV column cannot be an ARRAY, MAP or ROW",
@@ -141,7 +141,8 @@ impl Format {
             if column.is_required && options.section.get("key").is_none() {
                 nodes::set(&mut field, &["required"], true);
             }
-            if let Some(unit) = unit.filter(|_| declared.data_type == DataType::Timestamp) {
+            if let Some(unit) = unit.filter(|_| matches!(declared.data_type, DataType::Timestamp | DataType::Nested(_)))
+            {
                 nodes::set(&mut field, &["unit"], unit);
             }
             options.set(&format!("fields.{}", column.field()), field);
